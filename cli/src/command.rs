@@ -94,6 +94,7 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Com
     } else if omits_the_command(arguments.get(1)) {
         arguments.insert(arguments.len().min(1), "serve".into());
     }
+
     let matches = without_empty_variables(help::grouped(CommandLine::command()))
         .try_get_matches_from(arguments)
         .map_err(in_plain_words)?;
@@ -119,6 +120,7 @@ fn in_plain_words(error: clap::Error) -> clap::Error {
             None => return error,
         },
     };
+
     clap::Error::raw(error.kind(), error.to_string().trim_start_matches("error: ").replace(&cause, &plain))
 }
 

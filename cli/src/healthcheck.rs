@@ -39,6 +39,7 @@ pub(crate) fn plan(variable: impl Fn(&str) -> Option<OsString>) -> Result<Plan> 
     let Some(text) = variable("ROADSTEAD_ADMIN_LISTEN").filter(|text| !text.is_empty()) else {
         return Ok(Plan(DEFAULTS.map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port))).into()));
     };
+
     let listen = text.to_str().and_then(|text| text.parse().ok());
     let listen = listen.context("ROADSTEAD_ADMIN_LISTEN is not an address such as 0.0.0.0:8081")?;
     Ok(Plan(vec![reachable(listen)]))
@@ -58,6 +59,7 @@ pub(crate) async fn run(plan: Plan) -> Result<(), HealthError> {
 
 async fn check(address: SocketAddr) -> Result<(), HealthError> {
     let no_answer = |error: &reqwest::Error| HealthError::NoAnswer { address, reason: sentence(error) };
+
     // The only possible error is that a crypto provider is already installed, and this program installs no other than
     // ring.
     let _ = rustls::crypto::ring::default_provider().install_default();
@@ -65,11 +67,13 @@ async fn check(address: SocketAddr) -> Result<(), HealthError> {
     // request contains no secret.
     let client = Client::builder().no_proxy().timeout(TIMEOUT).tls_danger_accept_invalid_certs(true);
     let client = client.build().map_err(|error| no_answer(&error))?;
+
     let mut response = client.get(format!("http://{address}/readyz")).send().await;
     if response.is_err() {
         // This command cannot tell whether the listener uses TLS, so it tries HTTPS after HTTP fails.
         response = client.get(format!("https://{address}/readyz")).send().await;
     }
+
     let response = response.map_err(|error| no_answer(&error))?;
     let is_ready = response.status().is_success();
     let text = response.text().await.map_err(|error| no_answer(&error))?;

@@ -25,6 +25,7 @@ pub(crate) fn grouped(program: Command) -> Command {
     let header = program.get_styles().get_header();
     let literal = program.get_styles().get_literal();
     let width = program.get_subcommands().map(|command| command.get_name().len()).max().unwrap_or(0);
+
     let mut template = "{about}\n\n{usage-heading} {usage}\n".to_owned();
     for (heading, names) in GROUPS {
         let _ = writeln!(template, "\n{header}{heading}:{header:#}");
@@ -33,6 +34,7 @@ pub(crate) fn grouped(program: Command) -> Command {
             let _ = writeln!(template, "  {literal}{name:<width$}{literal:#}  {about}");
         }
     }
+
     let _ = write!(template, "\n{header}Options:{header:#}\n{{options}}{{after-help}}");
     program.help_template(template)
 }

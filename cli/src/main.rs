@@ -37,11 +37,13 @@ fn main() -> ExitCode {
         Err(error) => return exit::after_parsing(&error),
     };
     let variable = |name: &str| std::env::var_os(name);
+
     // The servers and the `cluster` and `tls` commands set a umask that makes new files private to this user by
     // default. The client commands keep the user's umask, because their child processes would inherit the change.
     if !matches!(command, Command::Client(_) | Command::CredentialHelper { .. } | Command::TerraformProvider(_)) {
         umask(Mode::RWXG | Mode::RWXO);
     }
+
     // Every setting is validated before anything is bound or written.
     match command {
         Command::Serve { options, restore } => {

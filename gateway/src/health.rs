@@ -94,6 +94,7 @@ impl Health {
         {
             return problem;
         }
+
         // The time is recorded before the probe runs, because a client that disconnects cancels the probe. The next
         // request must not start another probe at once.
         *probed = Some((Instant::now(), probed.and_then(|(_, problem)| problem)));
@@ -105,6 +106,7 @@ impl Health {
             }
             Err(_) => Some("the object store does not answer: new content is served, but not cached"),
         };
+
         *probed = Some((Instant::now(), problem));
         problem
     }
@@ -138,6 +140,7 @@ async fn readyz(State(health): State<Arc<Health>>) -> Result<String, (StatusCode
             "not ready: the certificate for the cluster has expired: replace the files of --cluster-certificate\n";
         return Err((StatusCode::SERVICE_UNAVAILABLE, reason));
     }
+
     let problems = health.problems().await;
     Ok(problems.iter().fold("ready\n".to_owned(), |text, problem| format!("{text}{problem}\n")))
 }

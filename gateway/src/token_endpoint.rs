@@ -83,6 +83,7 @@ impl TokenEndpoint {
     pub async fn serve(&self, request: IncomingRequest) -> Response {
         let IncomingRequest { head, body, id, client, authorized } = request;
         let began = Instant::now();
+
         let request = match self.parse(&head, body, client).await {
             Ok(request) => request,
             Err(reason) => return refusal(&reason, &id),
@@ -91,13 +92,14 @@ impl TokenEndpoint {
             Ok(response) => return response,
             Err(reason) => reason,
         };
+
         let address = request
             .scopes
             .iter()
             .next()
             .map(|address| by_prefix(&self.snapshots.current(), address, self.mirror_registry));
         let address = address.as_ref();
-        let of_story = StoryRequest {
+        let story_request = StoryRequest {
             id: id.clone(),
             client,
             operation: "token",
@@ -110,8 +112,9 @@ impl TokenEndpoint {
             }),
         };
         let mut story =
-            RunningStory::new(&self.stories, Trace::unsampled(began, || trace_parent(&head)), of_story, &head);
+            RunningStory::new(&self.stories, Trace::unsampled(began, || trace_parent(&head)), story_request, &head);
         self.explain(&reason, &request, &mut story);
+
         let response = refusal(&reason, &id);
         story.refuse(response.status());
         if matches!(reason, TokenRefusal::Credentials(AuthError::Malformed | AuthError::Unknown)) {
@@ -141,6 +144,7 @@ impl TokenEndpoint {
         let password = request.password.as_ref().and_then(|password| password.as_ref().ok());
         let token = password.and_then(|password| snapshot.tokens.presented(&TokenHash::of(password.expose())));
         story.principal = token.map(|token| Principal::Authenticated(AuthenticatedPrincipal::of_token(token)));
+
         story.fail(match (reason, token.and_then(|token| token.expires_at)) {
             (TokenRefusal::Credentials(AuthError::Unknown), Some(at)) => {
                 Step::failure(Cause::SignIn, format!("The client's token has expired at {}.", iso8601::format(at)))
@@ -168,6 +172,7 @@ impl TokenEndpoint {
         let snapshot = self.snapshots.current();
         let now = self.clock.now();
         let anonymous_pull = self.anonymous_pull.applies(head);
+
         let principal = match &request.password {
             None => Principal::Anonymous,
             Some(_) if is_disconnected_too_long(&self.snapshots) => {
@@ -196,6 +201,7 @@ impl TokenEndpoint {
                 }
             }
         };
+
         let (subject, admission, name, ends_at) = match &principal {
             Principal::Anonymous => (Subject::Anonymous, None, "anonymous", None),
             Principal::Authenticated(principal) => {
@@ -204,6 +210,7 @@ impl TokenEndpoint {
                 (principal.subject(), principal.admission(), principal.name().name, principal.ends_at())
             }
         };
+
         // In an image name such as `team/app`, `team` may be a virtual registry's path prefix or part of the repository
         // name. Only the pull decides which it is, so the token gets a scope for both.
         let addresses = request.scopes.iter().flat_map(|address| {
@@ -213,10 +220,12 @@ impl TokenEndpoint {
         });
         let scopes =
             addresses.filter(|address| self.may_pull(&snapshot, &principal, address, anonymous_pull)).collect();
+
         let grant = JwtGrant { subject, admission, name: name.to_owned(), scopes: Some(scopes) };
         let lifetime = jwt::lifetime(limits::JWT_LIFETIME, ends_at, now);
         let token = jwt::issue(&snapshot.signing, &grant, lifetime, now);
         let token = token.map_err(|_| TokenRefusal::NoSigningKey)?;
+
         let token = token.expose();
         let response = TokenResponse {
             token,
@@ -252,8 +261,11 @@ impl TokenEndpoint {
 
 /// Selects the registry whose prefix a name begins with, and removes the prefix. Other addresses stay as they are.
 fn by_prefix(snapshot: &Snapshot, address: &RepositoryAddress, mirror: Option<RegistryId>) -> RepositoryAddress {
-    let split = authorization::split_prefix(snapshot, &address.repository, mirror, None);
-    split.filter(|_| address.registry.is_none()).unwrap_or_else(|| address.clone())
+    if address.registry.is_some() {
+        return address.clone();
+    }
+
+    authorization::split_prefix(snapshot, &address.repository, mirror, None).unwrap_or_else(|| address.clone())
 }
 
 fn header_password(head: &Parts) -> Option<Result<Secret, AuthError>> {
@@ -275,6 +287,7 @@ async fn parse_form(head: &Parts, body: Body, buffer: Buffer) -> Result<TokenReq
     if field("grant_type").as_deref() != Some("password") {
         return Err(TokenRefusal::Grant);
     }
+
     let password = field("password").filter(|password| !password.is_empty());
     let password = password.map(|password| Ok(Secret::new(password)));
     Ok(TokenRequest { password: password.or_else(|| header_password(head)), scopes: scopes(head, &form) })
@@ -332,10 +345,12 @@ fn refusal(reason: &TokenRefusal, id: &HeaderValue) -> Response {
     if let TokenRefusal::Credentials(AuthError::Unavailable(error)) = reason {
         warn!(%error, "an identity cannot be checked");
     }
+
     let (status, code, message) = describe(reason);
     let message = format!("{message} (request {})", id.to_str().unwrap_or("-"));
     // The message is repeated in `details`, because that is the field that Docker displays.
     let body = serde_json::json!({ "errors": [{ "code": code, "message": message }], "details": message });
+
     let mut response = json(status, &body);
     match status {
         StatusCode::UNAUTHORIZED => {

@@ -115,6 +115,7 @@ impl Node {
     {
         let raft_config = Arc::new(raft_config(&config).validate()?);
         let storage_error = |source| StartError::Storage { directory: config.data_dir.clone(), source };
+
         let directory = {
             let config = config.clone();
             let file_access = Arc::clone(&components.file_access);
@@ -123,18 +124,22 @@ impl Node {
         };
         let Directory { disk, marker, log, log_closed, state, snapshots, lock } = directory;
         let disk_waits = disk.allow_waits();
+
         let last_index_at_start = log.last_index();
         let feed = Arc::new(ChangeFeed::new(WATCH_WINDOW, Revision(state.applied_index().unwrap_or(0))));
         let compactor = Arc::clone(log.compactor());
         let machine = Machine::new(state.clone(), snapshots.clone(), feed.clone(), compactor).map_err(storage_error)?;
+
         let writer = Writer::start(Arc::clone(&log));
         let store = LogStore::new(Arc::clone(&log), writer.clone(), Arc::clone(&state));
+
         let name = Arc::new(GroupName::new(config.data_dir.clone(), &marker));
         let slow_members = Arc::default();
         let skew = Arc::new(ClockSkew::new(config.node_id, Arc::clone(&components.clock)));
         let (network, watch_membership) = connect(Arc::clone(&name), Arc::clone(&slow_members), Arc::clone(&skew));
         let group = Group::new(config.node_id, raft_config, network, store, machine).await.map_err(raft_error)?;
         watch_membership(group.server_metrics());
+
         let meta = Arc::new(LocalMeta {
             group,
             state,
@@ -145,6 +150,7 @@ impl Node {
             skew,
             quorum_timeout: config.timing.quorum_timeout,
         });
+
         let leadership =
             Leadership::new(config.node_id, Arc::clone(&name), config.timing.clone(), meta.group.clone(), disk);
         let membership = Arc::new(MembershipChanges {
@@ -157,6 +163,7 @@ impl Node {
             group: meta.group.clone(),
             leadership,
         });
+
         let node = Self {
             directory: config.data_dir,
             greeter: Arc::new(Greeter::new(Arc::clone(&membership))),
@@ -169,10 +176,12 @@ impl Node {
             stop: CancellationToken::new().drop_guard(),
             last_index_at_start,
         };
+
         tokio::select! {
             resumed = node.resume_or_found(&config.formation) => resumed?,
             () = node.meta.disk.wait_until_full() => return Err(node.disk_full()),
         }
+
         node.start_jobs();
         Ok(node)
     }
@@ -186,6 +195,7 @@ impl Node {
         if has_no_name && (is_founded || *formation == Formation::Alone) {
             self.membership.found().await.map_err(raft_error)?;
         }
+
         if self.group().voter_ids().eq([self.membership.id]) && self.membership.may_elect() {
             self.group().trigger().elect(false).await.map_err(raft_error)?;
         }
@@ -194,15 +204,18 @@ impl Node {
 
     fn start_jobs(&self) {
         let timing = &self.membership.timing;
+
         self.every(timing.session_check, &self.meta, |meta| async move {
             if let Err(error) = meta.end_expired_sessions().await {
                 debug!(%error, "failed to end expired sessions; the next check tries again");
             }
         });
+
         self.every(timing.heartbeat, &self.membership, |membership| {
             membership.group.runtime_config().elect(membership.may_elect());
             async move { membership.leadership.lead().await }
         });
+
         // Gateways subscribe to this member's stream of metadata changes. A heartbeat on that stream tells them that
         // they are up to date. So heartbeats are sent only while this member itself receives new commits.
         let feed = Arc::clone(&self.meta.feed);
@@ -212,7 +225,9 @@ impl Node {
             }
             std::future::ready(())
         });
+
         self.every(timing.greet_interval, &self.greeter, |greeter| async move { greeter.greet().await });
+
         self.every(timing.checkpoint, &self.meta.state, |state| async move {
             // It is enough to log a failed sync of the state file. Applying the next log entry then fails too,
             // which stops raft.
@@ -276,6 +291,7 @@ impl Node {
                 && metrics.last_applied.index() >= self.last_index_at_start
         };
         let is_done = |metrics: &RaftMetrics<Types>| metrics.running_state.is_err() || is_ready(metrics);
+
         let wait = self.meta.group.wait(None);
         tokio::select! {
             biased;
@@ -320,11 +336,12 @@ impl Node {
         let state = if is_superseded { ServerState::Follower } else { metrics.state };
         let log_entries = self.log.lock().as_ref().map_or(0, |log| log.file.length());
         let size = |name: &str| std::fs::metadata(self.directory.join(name)).map_or(0, |file| file.len());
+
         Status {
             cluster: self.cluster().unwrap_or_default().to_owned(),
             node: metrics.id,
             role: if is_waiting { Role::Waiting } else { role_of(state) },
-            leader: metrics.current_leader.filter(|_| !is_superseded),
+            leader: if is_superseded { None } else { metrics.current_leader },
             term: metrics.current_term,
             voters: metrics.membership_config.voter_ids().collect(),
             last_log: metrics.last_log_index,
@@ -358,20 +375,24 @@ impl Node {
         let Some(OpenLog { file, closed: log_closed, writer, disk_waits, _lock }) = self.log.lock().take() else {
             return Ok(());
         };
+
         self.stop.token().cancel();
         // While the guard `disk_waits` exists, writes to a full disk wait for space. Dropping it makes them fail
         // instead, so that the shutdown cannot hang.
         drop(disk_waits);
+
         self.jobs.close();
         self.jobs.wait().await;
         if let Err(error) = self.meta.group.shutdown().await {
             warn!(%error, "raft failed to shut down");
         }
+
         let flushed = writer.flush().await;
         let state = Arc::clone(&self.meta.state);
         let synced = blocking(move || state.checkpoint()).await;
         let state_closed = self.meta.state.close();
         drop((writer, file));
+
         let closed = async {
             log_closed.wait().await;
             if let Some(closed) = state_closed {
@@ -384,6 +405,7 @@ impl Node {
                 "reads of the metadata are still in progress; its files stay open until they end"
             );
         }
+
         flushed.and(synced)
     }
 }

@@ -45,21 +45,25 @@ impl Directory {
                 StartError::Storage { directory, source }
             }
         };
+
         check_format(path)?;
         create_private(path).map_err(storage_error)?;
         let lock = marker::lock(path)
             .map_err(storage_error)?
             .ok_or_else(|| StartError::InUse { directory: path.to_owned() })?;
         sweep_parts(path).map_err(storage_error)?;
+
         let marker = marker::read(path).map_err(storage_error)?;
         if let Some(marker) = &marker {
             check_marker(path, marker, config)?;
         }
+
         let snapshots = with_path(&path.join(SNAPSHOT_FILE), || Snapshots::open(path)).map_err(storage_error)?;
         let open_log = || LogFile::open(&disk, path, &config.compaction, snapshots.last_index());
         let (log, log_closed) = with_path(&path.join(LOG_FILE), open_log).map_err(storage_error)?;
         let state =
             with_path(&path.join(STATE_FILE), || StateFile::open(Arc::clone(&disk), path)).map_err(storage_error)?;
+
         let marker = match marker {
             Some(marker) => marker,
             // The marker file is written last during setup. If it is missing and the raft log is empty, the directory
@@ -71,6 +75,7 @@ impl Directory {
             }
             None => return Err(StartError::Incomplete { directory: path.to_owned(), missing: "the marker" }),
         };
+
         Ok(Self {
             disk,
             marker,
@@ -96,11 +101,13 @@ pub(crate) fn create_private(path: &Path) -> io::Result<()> {
     if path.exists() {
         return close_files(path);
     }
+
     let mut builder = std::fs::DirBuilder::new();
     builder.recursive(true);
     #[cfg(unix)]
     std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
     builder.create(path)?;
+
     match path.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => sync_directory(parent),
         _ => Ok(()),

@@ -89,6 +89,7 @@ impl LocalMeta {
             let revision = revision(&view)?;
             Ok::<_, RowsError>((query::run(view.rows(), &query, revision)?, revision))
         };
+
         let response = if scans { offload(run).await.map_err(unavailable)? } else { run() };
         response.map_err(read_error)
     }
@@ -193,16 +194,19 @@ impl LocalMeta {
         // This member rejects keep-alives while it has no quorum or its disk is full. It must not end sessions then,
         // because even healthy gateways would appear silent.
         let accepts_keep_alives = !self.disk.is_full() && self.has_quorum_contact();
-        let Some(term) = self.leader_term().filter(|_| accepts_keep_alives) else {
+        let term = if accepts_keep_alives { self.leader_term() } else { None };
+        let Some(term) = term else {
             self.sessions.clear();
             return Ok(Vec::new());
         };
+
         let open: Vec<_> = self.sessions().await?.into_iter().map(|(id, _)| id).collect();
         let expired = self.sessions.expired(term, self.clock.monotonic(), &open);
         if !expired.is_empty() {
             tracing::info!(sessions = ?expired, "ending expired sessions");
             self.propose(Command::ExpireSessions(expired.clone())).await?;
         }
+
         Ok(expired)
     }
 }
@@ -251,12 +255,14 @@ impl MetaStore for LocalMeta {
         let span = Span::begin(SpanKind::Internal, || "metadata write".to_owned());
         let proposal = Proposal { at: self.clock.now(), command };
         self.check_disk()?;
+
         let result = tokio::select! {
             result = timeout(self.quorum_timeout, self.write(proposal)) => result,
             () = self.writes_blocked() => return Err(disk_full()),
         };
         let result = result.map_err(|_| self.no_quorum())??;
         span.end(None);
+
         let applied =
             result.0.ok_or_else(|| MetaError::Damaged("raft returned no outcome for a proposal".to_owned()))?;
         Ok(applied.outcome?)
@@ -270,6 +276,7 @@ impl MetaStore for LocalMeta {
                 after.0
             )));
         }
+
         self.feed.watch(after)
     }
 
@@ -293,9 +300,11 @@ impl Leases for LocalMeta {
         // Rejecting the keep-alive too tells the gateway not to wait for leases from this member.
         self.check_disk()?;
         self.confirm_leadership(by_lease()).await?;
+
         let term = self.leader_term().ok_or(MetaError::NotLeader { leader: None })?;
         let open = self.sessions().await?;
         let (_, own) = open.iter().find(|(id, _)| *id == session).ok_or(Refusal::NoSession)?;
+
         self.skew.record(format!("gateway {}", own.gateway), report.time);
         self.sessions.record_keep_alive(term, session, report, self.clock.monotonic());
         Ok(self.fleet_of(term, open))
@@ -324,6 +333,7 @@ impl Leases for LocalMeta {
             if !self.wait_applied(Revision(token.0), max_wait).await {
                 return Ok(false);
             }
+
             let mut metrics = self.group.metrics();
             loop {
                 let lease = read::lease(self.view(Consistency::Local).await?.rows(), key).map_err(read_error)?;

@@ -75,10 +75,12 @@ pub fn restore(
     if !is_unused(directory).map_err(failed)? {
         return Err(RestoreError::NotEmpty { directory: directory.to_owned() });
     }
+
     create_private(directory).map_err(failed)?;
     for name in names(directory).map_err(failed)?.iter().filter(|name| is_leftover(name)) {
         std::fs::remove_file(directory.join(name)).map_err(failed)?;
     }
+
     let membership = single_member(applied, node_id, address).map_err(failed)?;
     let applied_state = AppliedState { applied: Some(applied.to_message()), membership: Some(membership.to_message()) };
     let rows = open().map_err(RestoreError::Snapshot)?;
@@ -86,6 +88,7 @@ pub fn restore(
     Snapshots::open(directory)
         .and_then(|snapshots| snapshots.rewrite(rows, &applied_state, restored))
         .map_err(failed)?;
+
     LogFile::create_after(&Disk::plain(), directory, applied)
         .and_then(|()| new_name())
         .and_then(|cluster| {
@@ -108,7 +111,7 @@ pub fn is_unused(directory: &Path) -> io::Result<bool> {
 /// Whether an interrupted restore may have left a file of this name. Returns `false` for the marker file and the state
 /// file, so the data directory of a real node is never mistaken for leftovers.
 fn is_leftover(name: &str) -> bool {
-    let is_part = |of| name.starts_with(of) && name.ends_with(PART_SUFFIX);
+    let is_part = |file| name.starts_with(file) && name.ends_with(PART_SUFFIX);
     [SNAPSHOT_FILE, LOG_FILE].contains(&name) || [SNAPSHOT_FILE, LOG_FILE, MARKER_FILE].into_iter().any(is_part)
 }
 
@@ -162,6 +165,7 @@ fn skip_ids(mut counters: Counters, now: Timestamp) -> Counters {
     if counters.last_registry == 0 {
         return counters;
     }
+
     let gap = ID_GAP + now.since(counters.now).as_secs() * IDS_PER_SECOND;
     for last in [
         &mut counters.last_group,
@@ -175,6 +179,7 @@ fn skip_ids(mut counters: Counters, now: Timestamp) -> Counters {
     ] {
         *last = last.saturating_add(gap);
     }
+
     counters
 }
 

@@ -65,12 +65,14 @@ impl Sessions {
     pub(crate) fn fleet(&self, term: u64, open: Vec<(SessionId, Session)>, now: Monotonic) -> Fleet {
         let mut leader_term = self.0.lock();
         let leader_term = current(&mut leader_term, term, now);
+
         let mut merged = MergedSources::default();
         for Heartbeat { at, report } in leader_term.heartbeats.values() {
             for status in report.iter().flat_map(|report| &report.circuits) {
                 merged.add(status, now.since(*at));
             }
         }
+
         let member = |(id, session): (SessionId, Session)| {
             let Heartbeat { at, report } = leader_term.heartbeat(id, now);
             let report = report.as_ref().map(Report::of_member);
@@ -83,11 +85,13 @@ impl Sessions {
     pub(crate) fn expired(&self, term: u64, now: Monotonic, open: &[SessionId]) -> Vec<SessionId> {
         let mut leader_term = self.0.lock();
         let leader_term = current(&mut leader_term, term, now);
+
         if now.since(leader_term.checked_at) >= SESSION_TTL {
             leader_term.counting_since = now;
         }
         leader_term.checked_at = now;
         leader_term.heartbeats.retain(|session, _| open.contains(session));
+
         let counting_since = leader_term.counting_since;
         let is_expired =
             |id: &SessionId| now.since(leader_term.heartbeat(*id, now).at.max(counting_since)) >= SESSION_TTL;

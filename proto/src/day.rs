@@ -55,7 +55,11 @@ impl FromStr for Day {
         let date: NaiveDate = text.parse().map_err(|_| DayError)?;
         // chrono also accepts signs, spaces and fewer digits. Only the exact form is allowed here.
         let is_exact = text.len() == "2026-11-27".len() && date.to_string() == text;
-        u32::try_from(date.to_epoch_days()).ok().filter(|_| is_exact).map(Self).ok_or(DayError)
+        if !is_exact {
+            return Err(DayError);
+        }
+
+        u32::try_from(date.to_epoch_days()).map(Self).map_err(|_| DayError)
     }
 }
 

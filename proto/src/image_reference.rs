@@ -67,6 +67,7 @@ pub fn without_command(text: &str) -> &str {
     if let Some(image) = words.iter().find_map(|word| word.strip_prefix("docker://").or(word.strip_prefix("oci://"))) {
         return image;
     }
+
     let Some(program) = words.iter().skip(1).position(|word| *word == "pull") else { return text.trim() };
     let mut images = words[program + 1..].windows(2).filter(|pair| !takes_value(pair[0]) && !pair[1].starts_with('-'));
     match (images.next(), images.next()) {
@@ -88,6 +89,7 @@ fn split(image: &str) -> Option<(Option<RegistryId>, Option<Namespace>, &str)> {
         let (registry, name) = path.split_once('/')?;
         return Some((Some(RegistryId(registry.parse().ok()?)), None, name));
     }
+
     let with_host =
         image.split_once('/').and_then(|(host, name)| Some((None, Some(Namespace::host(host).ok()?), name)));
     Some(with_host.unwrap_or((None, None, image)))
@@ -101,6 +103,7 @@ impl FromStr for ImageReference {
         fn part<T: FromStr>(text: &str) -> Result<T, ImageReferenceError> {
             text.parse().map_err(|_| ImageReferenceError)
         }
+
         let (registry, namespace, name) = split(without_command(text)).ok_or(ImageReferenceError)?;
         let (name, digest) = match name.split_once('@') {
             Some((name, digest)) => (name, Some(Reference::Digest(part(digest)?))),
@@ -110,6 +113,7 @@ impl FromStr for ImageReference {
             Some((name, tag)) => (name, Some(Reference::Tag(part(tag)?))),
             None => (name, None),
         };
+
         let mut repository: RepositoryName = part(name)?;
         if namespace.as_ref().is_some_and(Namespace::is_docker_hub) {
             repository = repository.official().unwrap_or(repository);
@@ -136,7 +140,11 @@ impl ImageReference {
     /// Splits a name such as `team/alpine` into a virtual registry, selected by `team`, and the repository `alpine`.
     /// `None` if `registry_of` does not know the segment. Use it only if the reference's host is Roadstead itself.
     pub fn with_prefix(&self, registry_of: impl FnOnce(&str) -> Option<RegistryId>) -> Option<Self> {
-        let (prefix, rest) = self.repository.as_str().split_once('/').filter(|_| self.registry.is_none())?;
+        if self.registry.is_some() {
+            return None;
+        }
+
+        let (prefix, rest) = self.repository.as_str().split_once('/')?;
         let registry = Some(registry_of(prefix)?);
         Some(Self { registry, namespace: None, repository: rest.parse().ok()?, reference: self.reference.clone() })
     }

@@ -71,6 +71,7 @@ pub fn is_deceptive(char: char) -> bool {
 pub fn shell_word(value: impl Display) -> String {
     let text = value.to_string();
     let text = if text.starts_with('-') { format!("./{text}") } else { text };
+
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-:@".contains(&byte);
     if !text.is_empty() && text.bytes().all(is_plain) {
         return text;
@@ -78,6 +79,7 @@ pub fn shell_word(value: impl Display) -> String {
     if !text.contains(|char| matches!(char, '\'' | '`' | '\\') || is_deceptive(char)) {
         return format!("'{text}'");
     }
+
     let escaped = |byte| if is_plain(byte) { char::from(byte).to_string() } else { format!("\\{byte:03o}") };
     format!("\"$(printf '{}')\"", text.bytes().map(escaped).collect::<String>())
 }
@@ -99,6 +101,7 @@ pub fn size(bytes: u64) -> String {
         value /= 1000.0;
         unit = units.next();
     }
+
     let decimals = if unit == Some("B") { 0 } else { usize::from(value < 99.95) + usize::from(value < 9.995) };
     format!("{value:.decimals$} {}", unit.unwrap_or_default())
 }
@@ -158,9 +161,10 @@ pub fn sentence(text: &str) -> String {
     // Only a plain word is capitalised, so that an image name such as `library/alpine` keeps its case.
     let is_word = text.split(' ').next().is_some_and(|word| word.chars().all(char::is_alphabetic));
     let mut text = text.to_owned();
-    if let Some(first) = text.get_mut(..1).filter(|_| is_word) {
+    if is_word && let Some(first) = text.get_mut(..1) {
         first.make_ascii_uppercase();
     }
+
     if text.is_empty() || text.ends_with(['.', '?', '…']) { text } else { text + "." }
 }
 

@@ -70,9 +70,14 @@ impl FromStr for TraceContext {
             part.and_then(|part| u128::from_str_radix(part, 16).ok()).ok_or(InvalidTraceContext)
         };
         let [version, trace, span, flags] = [number(2)?, number(32)?, number(16)?, number(2)?];
+
         // Versions after 0 may append further fields to the header, which are ignored.
         let is_valid = version != 0xff && trace != 0 && span != 0 && (version > 0 || parts.next().is_none());
-        is_valid.then_some(Self { trace, span: span as u64, is_sampled: flags & 1 == 1 }).ok_or(InvalidTraceContext)
+        if !is_valid {
+            return Err(InvalidTraceContext);
+        }
+
+        Ok(Self { trace, span: span as u64, is_sampled: flags & 1 == 1 })
     }
 }
 
@@ -215,6 +220,7 @@ impl Trace {
     /// Ends the request. If the trace is exported, returns the span of the whole request.
     pub fn end(&self, export: ExportWhen, name: impl FnOnce() -> String) -> Span {
         let Some((context, parent)) = self.0.root else { return Span(None) };
+
         let is_exported = export == ExportWhen::Always || context.is_sampled;
         let waiting = {
             let mut state = self.0.state.lock();
@@ -224,6 +230,7 @@ impl Trace {
         if !is_exported {
             return Span(None);
         }
+
         for span in waiting {
             self.add(span);
         }
@@ -251,6 +258,7 @@ fn current() -> Option<Scope> {
 pub fn step(step: impl FnOnce() -> Step) {
     let Some(Scope { trace, has_steps: true }) = current() else { return };
     let step = Step { after: trace.elapsed(), ..step() };
+
     let steps = &mut trace.0.state.lock().steps;
     if steps.len() == STEPS_MAX {
         steps.remove(STEPS_MAX / 2);
@@ -278,13 +286,12 @@ pub struct Span(Option<Box<(Trace, SpanRecord)>>);
 impl Span {
     /// Begins a span of the current request. It does nothing without a request or an exporter.
     pub fn begin(kind: SpanKind, name: impl FnOnce() -> String) -> Self {
-        let begun = EXPORTER.get().and_then(|exporter| {
-            let trace = current()?.trace;
-            let (root, _) = trace.0.root?;
-            let context = TraceContext { span: exporter.new_span_id(), ..root };
-            Some(Self::of(trace, context, Some(root.span), kind, name(), Instant::now()))
-        });
-        begun.unwrap_or(Self(None))
+        let Some(exporter) = EXPORTER.get() else { return Self(None) };
+        let Some(Scope { trace, .. }) = current() else { return Self(None) };
+        let Some((root, _)) = trace.0.root else { return Self(None) };
+
+        let context = TraceContext { span: exporter.new_span_id(), ..root };
+        Self::of(trace, context, Some(root.span), kind, name(), Instant::now())
     }
 
     fn of(

@@ -210,11 +210,13 @@ impl Cloud {
         if let Some((setting, _)) = names.into_iter().find(|(_, name)| name.is_empty()) {
             return Err(ConfigError::Empty(setting));
         }
+
         for (setting, endpoint) in [("the endpoint", &self.endpoint), ("the public endpoint", &self.public_endpoint)] {
             if let Some(endpoint) = endpoint {
                 self.validate_endpoint(setting, endpoint)?;
             }
         }
+
         let is_valid = Path::parse(&self.prefix).is_ok_and(|path| path.as_ref() == self.prefix);
         if is_valid { Ok(()) } else { Err(ConfigError::Prefix(self.prefix.clone())) }
     }
@@ -228,6 +230,7 @@ impl Cloud {
             && url.query().is_none()
             && url.fragment().is_none()
             && (allows_path || url.path() == "/");
+
         match url.scheme() {
             "https" if is_base_url => Ok(()),
             "http" if is_base_url && self.allow_http => Ok(()),

@@ -174,6 +174,7 @@ impl Drop for MeteredOperation {
     fn drop(&mut self) {
         self.metrics.record_bytes(self.operation, self.bytes);
         self.metrics.record_outcome(self.operation, self.outcome);
+
         let mut span = std::mem::take(&mut self.span);
         span.number("roadstead.storage.bytes", self.bytes);
         span.end(match self.outcome {

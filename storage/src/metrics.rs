@@ -163,6 +163,7 @@ impl MemoryMetrics {
             let budget = budget.clone();
             observe_memory(meter, purpose, move || budget.used());
         }
+
         let lookups = instrument!(meter.u64_counter(LOOKUPS)).build();
         Self { lookups }
     }

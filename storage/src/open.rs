@@ -109,6 +109,7 @@ pub fn open<'a>(
 
 async fn open_backend(config: &Config, keys: &ChecksumKeys, meter: &Meter) -> Result<Opened, OpenError> {
     config.validate()?;
+
     let upload_bytes = config.upload_bytes;
     let checksum_bytes = config.checksum_bytes();
     match &config.backend {
@@ -168,12 +169,14 @@ async fn open_bucket(
     let bucket = cloud.to_string();
     let http = client::plain_http(cloud)?;
     let check = BucketCheck { bucket, client, http, keys: keys.clone(), options, meter: meter.clone() };
+
     let cause = match timeout(CHECK_TIMEOUT, check.run(&check.client)).await {
         Ok(Ok(capabilities)) => return Ok((objects, Some(capabilities))),
         Ok(Err(error)) if error.is_unavailable() && check.client.breaker.has_failed() => with_causes(&error),
         Ok(Err(error)) => return Err(error),
         Err(_) => format!("its test took more than {CHECK_TIMEOUT:?}"),
     };
+
     warn!(
         bucket = check.bucket,
         cause,
@@ -215,17 +218,20 @@ impl BucketCheck {
                 Ok(capabilities) => break capabilities,
                 Err(error) => error,
             };
+
             let cause = with_causes(&error);
             if logged_at.elapsed() >= limits::OUTAGE_WARNING_EVERY {
                 logged_at = Instant::now();
                 warn!(bucket = self.bucket, cause, "the bucket still cannot be used: nothing is stored");
             }
             self.client.breaker.set_unchecked(Some(cause));
+
             // If only the single request for the format version failed, it is retried soon. The capability tests take
             // about ten requests, so they are retried after a longer pause.
             let is_first_request = matches!(error, CloudError::Open(_));
             sleep(if is_first_request { BUCKET_PROBE_EVERY } else { limits::BUCKET_RETRY_PAUSE }).await;
         };
+
         if capabilities.signed_urls != CapabilityAnswer::Yes {
             objects.stop_signing();
         }
@@ -238,12 +244,14 @@ pub async fn stack(objects: ObjectTier, config: &Config, meter: &Meter) -> Opene
     let segments = objects.segments();
     let cluster_objects = objects.cluster_objects();
     observe_checksums(meter, objects.checksum_memory());
+
     let disk = match &config.disk {
         Some(disk) => {
             Some(DiskTier::open(disk, FreeSpaceFloor(config.min_free_bytes), objects.checksum_keys(), meter).await)
         }
         None => None,
     };
+
     let files = objects.verified_files();
     let objects = Arc::new(MeteredStore::new(Arc::new(objects), "object", meter));
     let memory = Memory { memory_bytes: config.chunk_bytes(), reader_bytes: config.reader_bytes };

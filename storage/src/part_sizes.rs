@@ -27,6 +27,7 @@ pub fn part_at(smallest: u64, size: Option<u64>, at: u64) -> Range<u64> {
         Some(size) => (&[(1000, large)], (size - 1000 * large).div_ceil(PARTS_MAX - 1000)),
         None => (&[(1000, smallest), (500, 2 * smallest), (500, 4 * smallest)], large),
     };
+
     let mut start = 0;
     let mut length = rest;
     for (count, bytes) in runs {
@@ -36,6 +37,7 @@ pub fn part_at(smallest: u64, size: Option<u64>, at: u64) -> Range<u64> {
         }
         start += count * bytes;
     }
+
     let start = at - (at - start) % length;
     start..start + length
 }

@@ -75,6 +75,7 @@ impl RangeRead {
                 }
                 Ok(())
             };
+
             tokio::select! {
                 biased;
                 result = request => return result,
@@ -193,6 +194,7 @@ impl<T> ReadAhead<T> {
                     }
                 }
             }
+
             let first = self.running.front_mut()?;
             if let Ok(item) = timeout(LAG_CHECK_EVERY, first.items.recv()).await {
                 return item;

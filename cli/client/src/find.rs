@@ -20,6 +20,7 @@ pub(super) async fn find<T: Named>(api: &Api, name: &str) -> Result<Received<T>>
     if let Ok(id) = name.parse() {
         return Ok(api.call(action, T::SHOW.id(id)).await?);
     }
+
     let all = api.list(action, T::LIST.unfiltered()).await?;
     let index = position(&all, name, &Names::of_groups(api).await?)?;
     Ok(all.take(index))
@@ -71,6 +72,7 @@ pub(super) async fn registry(api: &Api, name: Option<&str>) -> Result<Received<F
     if let Some(name) = name {
         return find(api, name).await;
     }
+
     let all = api.list("find a registry", v1::LIST_REGISTRIES.unfiltered()).await?;
     let index = default_position(&all, &Names::of_groups(api).await?)?;
     Ok(all.take(index))
@@ -100,7 +102,8 @@ impl<'a> ImageNames<'a> {
             .namespace
             .as_ref()
             .is_none_or(|host| !is_public_or_cloud(host) && mirrored.all(|other| other != host.as_str()));
-        let registry_of = |prefix: &str| FullRegistry::with_prefix(&self.registries, prefix).filter(|_| may_be_own);
+        let registry_of =
+            |prefix: &str| if may_be_own { FullRegistry::with_prefix(&self.registries, prefix) } else { None };
         Some(image.with_prefix(registry_of).unwrap_or(image))
     }
 
@@ -114,6 +117,7 @@ impl<'a> ImageNames<'a> {
     ) -> Result<(Received<FullRegistry>, Vec<String>)> {
         let of_name = || names.iter().find_map(|name| Some(self.parse(name)?.registry?.to_string()));
         let registry = registry(self.api, selected.or_else(of_name).as_deref()).await?;
+
         let below = |name: &String| match self.parse(name) {
             Some(image) if image.registry.is_some_and(|id| id.0 == registry.id()) => {
                 ImageReference { registry: None, ..image }.to_string()
@@ -127,7 +131,7 @@ impl<'a> ImageNames<'a> {
 }
 
 fn default_position(all: &[FullRegistry], names: &Names) -> Result<usize> {
-    match (all.iter().position(|one| one.id() == 1), all.len()) {
+    match (all.iter().position(|registry| registry.id() == 1), all.len()) {
         (Some(index), _) => Ok(index),
         (None, 0) => bail!("there is no registry yet; create one with `roadstead registry create NAME`"),
         (None, 1) => Ok(0),
@@ -147,6 +151,7 @@ fn position<T: Named>(all: &[T], name: &str, names: &Names) -> Result<usize> {
         };
         matches = (0..all.len()).filter(has_label).collect();
     }
+
     let kind = T::KIND;
     let name = shown(name);
     match matches[..] {

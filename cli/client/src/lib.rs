@@ -174,6 +174,7 @@ pub async fn run(command: Command, variable: impl Fn(&str) -> Option<OsString>) 
             unprinted.set(Some(error));
         }
     };
+
     match command {
         Command::Status(_) => say(status::run(&api()?).await?),
         Command::Ui(_) => say(login::ui::run(&api()?).await?),
@@ -208,6 +209,7 @@ pub async fn run(command: Command, variable: impl Fn(&str) -> Option<OsString>) 
         Command::Logout(_) => say(login::logout(&access, &variable)?),
         Command::Doctor(Flat { flags, .. }) => doctor::run(&api()?, flags, &variable, say).await?,
     }
+
     unprinted.take().map_or(Ok(()), |error| Err(error.into()))
 }
 

@@ -100,8 +100,8 @@ impl Names {
     /// Returns the display name of each object in `all`, by ID. Names that occur more than once are qualified with the
     /// group.
     pub(super) fn labels<T: Named>(&self, all: &[T]) -> HashMap<u64, Label> {
-        let path = |one: &T| self.groups.get(&one.group()).map_or("", String::as_str);
-        Label::of_all(&all.iter().map(|one| (one.id(), path(one), one.name())).collect::<Vec<_>>())
+        let path = |object: &T| self.groups.get(&object.group()).map_or("", String::as_str);
+        Label::of_all(&all.iter().map(|object| (object.id(), path(object), object.name())).collect::<Vec<_>>())
     }
 
     pub(super) fn group(&self, id: u64) -> String {
@@ -146,6 +146,7 @@ pub(super) fn name(labels: &HashMap<u64, Label>, id: u64) -> String {
     let Some(label) = labels.get(&id) else { return cell(id) };
     // Commands read digits as an ID, so a numeric name is always qualified with its group.
     let name = if label.name.parse::<u64>().is_ok() { label.with_group() } else { label.to_string() };
+
     // The ID is returned instead of the name if a command would misread the name. A name that begins with `-` would be
     // read as an option. A name with a group, such as `team-a/hub`, would select the wrong object if another object is
     // literally called `team-a/hub`.

@@ -68,6 +68,7 @@ impl PasswordFlags {
         if is_own_file || self.password_env.as_ref().is_some_and(|name| own_secrets::is_own_variable(name)) {
             return Err(own());
         }
+
         let password = self.read_any(&variable)?;
         if password.as_ref().is_some_and(|password| own_secrets::is_own_secret(password, &variable)) {
             return Err(own());

@@ -16,11 +16,14 @@ pub(super) async fn of_other_groups(api: &Api) -> Result<Vec<(u64, String, Strin
     if caller.role == Role::Admin {
         return Ok(Vec::new());
     }
+
     let all = names::all::<FullUpstream>(api).await?;
     let groups = Names::of_groups(api).await?;
     let labels = groups.labels(&all);
     let shared = all.iter().filter(|upstream| upstream.group() != caller.group_id);
-    Ok(shared.map(|one| (one.id(), names::name(&labels, one.id()), groups.group(one.group()))).collect())
+    Ok(shared
+        .map(|upstream| (upstream.id(), names::name(&labels, upstream.id()), groups.group(upstream.group())))
+        .collect())
 }
 
 /// Looks up an upstream, and fails with an explanation if another group owns it.

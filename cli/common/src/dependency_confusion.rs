@@ -33,8 +33,8 @@ impl OrderedUpstream<'_> {
 /// them.
 pub fn warnings<'a>(upstreams: impl Iterator<Item = OrderedUpstream<'a>>) -> Vec<String> {
     let asked_for_all: Vec<_> = upstreams.filter(|upstream| !upstream.owns_names).collect();
-    let warning = |(at, private): (usize, &OrderedUpstream<'a>)| {
-        let public = asked_for_all[at + 1..].iter().find(|later| private.is_more_private_than(later))?.name;
+    let warning = |(index, private): (usize, &OrderedUpstream<'a>)| {
+        let public = asked_for_all[index + 1..].iter().find(|later| private.is_more_private_than(later))?.name;
         let remedy = if private.is_hardened {
             "set its `owns` to `*` (--owns '*') if its images have names of one word, such as python; library/python then stays public"
         } else {
@@ -46,6 +46,7 @@ pub fn warnings<'a>(upstreams: impl Iterator<Item = OrderedUpstream<'a>>) -> Vec
             private.name
         ))
     };
+
     asked_for_all.iter().enumerate().filter_map(warning).collect()
 }
 

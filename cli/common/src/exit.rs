@@ -27,6 +27,7 @@ pub fn after_parsing(error: &clap::Error) -> ExitCode {
         }
         _ => error.print(),
     };
+
     if error.use_stderr() {
         return ExitCode::from(USAGE);
     }
@@ -82,6 +83,7 @@ pub fn sentence(error: &(dyn Error + 'static)) -> String {
         }
         source = cause.source();
     }
+
     // Removes the ` (os error N)` that the standard library appends to the text of a system error.
     while let Some(start) = text.find(" (os error ")
         && let Some(length) = text[start..].find(')')

@@ -34,6 +34,7 @@ pub fn read(path: &Path) -> io::Result<Option<PrivateFile>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error),
     };
+
     let open_to_others = file.metadata()?.permissions().mode() & 0o077 != 0;
     let mut text = String::new();
     file.take(LENGTH_MAX).read_to_string(&mut text)?;
@@ -103,6 +104,7 @@ fn write(path: &Path, content: &str, mode: u32) -> io::Result<()> {
     let linked = fs::hard_link(&partial, path);
     fs::remove_file(&partial)?;
     linked?;
+
     sync_directory_of(path)
 }
 
@@ -114,6 +116,7 @@ fn write_partial(path: &Path, content: &str, mode: u32) -> io::Result<PathBuf> {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
+
     // The file is created with its final mode. With a later `chmod`, other users could open it in between.
     let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&partial)?;
     file.set_permissions(Permissions::from_mode(mode))?;

@@ -60,8 +60,10 @@ impl Logins {
     pub fn get(&self, host: &str) -> io::Result<Option<Login>> {
         let path = self.path(host);
         let Some(file) = private_file::read(&path)? else { return Ok(None) };
+
         let invalid = |error| io::Error::other(format!("{}: {error}; run `roadstead login` again", path.display()));
         let login: Login = serde_json::from_str(file.content.expose()).map_err(invalid)?;
+
         // Each login file is named after its server's host. If the URL inside names a different host, the file is
         // ignored, so that a token never goes to the wrong server.
         Ok(Some(login).filter(|login| host_of(&login.url) == host))
@@ -87,6 +89,7 @@ impl Logins {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
             files => files?,
         };
+
         let files = files.collect::<io::Result<Vec<_>>>()?;
         Ok(files
             .iter()

@@ -68,10 +68,12 @@ impl UpstreamTable {
                 }
                 _ => api_value(field, written),
             };
+
             let invalid = |reason| InvalidSetting { key: field.key(), upstream: self.name.clone(), reason };
             let stored = value.and_then(|value| field.stored(&value)).map_err(invalid)?;
             values.insert(field.name.clone(), field.requested(&stored));
         }
+
         Ok(UpstreamSpec::from_values(values).expect("each value has been validated"))
     }
 }
@@ -138,6 +140,7 @@ impl<'de> Visitor<'de> for TableVisitor {
                 }
             }
         }
+
         table.name = name.ok_or_else(|| A::Error::missing_field("name"))?;
         table.url = url.ok_or_else(|| A::Error::missing_field("url"))?;
         Ok(table)
@@ -152,11 +155,15 @@ enum Key {
 impl<'de> Deserialize<'de> for Key {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let key = String::deserialize(deserializer)?;
-        let own = OWN_KEYS.into_iter().find(|own| *own == key).map(Self::Own);
-        own.or_else(|| upstream_settings().find(|field| field.key() == key).map(Self::Setting)).ok_or_else(|| {
-            let keys: Vec<&str> = OWN_KEYS.into_iter().chain(upstream_settings().map(Field::key)).collect();
-            D::Error::custom(format!("unknown field `{key}`, expected one of `{}`", keys.join("`, `")))
-        })
+        if let Some(own) = OWN_KEYS.into_iter().find(|own| *own == key) {
+            return Ok(Self::Own(own));
+        }
+        if let Some(field) = upstream_settings().find(|field| field.key() == key) {
+            return Ok(Self::Setting(field));
+        }
+
+        let keys: Vec<&str> = OWN_KEYS.into_iter().chain(upstream_settings().map(Field::key)).collect();
+        Err(D::Error::custom(format!("unknown field `{key}`, expected one of `{}`", keys.join("`, `"))))
     }
 }
 
@@ -208,9 +215,10 @@ pub fn parse_password(content: Vec<u8>, source: String) -> Result<Secret, Invali
     let text = Secret::new(String::from_utf8(content).unwrap_or_default());
     let text = text.expose();
     let text = text.strip_suffix('\n').map_or(text, |text| text.strip_suffix('\r').unwrap_or(text));
+
     let is_binary = text.contains(|char: char| char.is_control() && !char.is_ascii_whitespace());
     let is_valid = (1..=limits::CREDENTIAL_MAX).contains(&text.len()) && !is_binary;
-    is_valid.then(|| Secret::new(text)).ok_or(InvalidPassword(source))
+    if is_valid { Ok(Secret::new(text)) } else { Err(InvalidPassword(source)) }
 }
 
 #[cfg(test)]

@@ -30,33 +30,40 @@ pub(super) async fn snapshot(admin: &Admin, out: &Path, local: bool) -> Result<S
     const ACTION: &str = "save the metadata";
     let mut client = admin.client()?;
     let mut chunks = admin.response(ACTION, BACKUP_SILENCE_MAX, client.snapshot(SnapshotRequest { local })).await?;
+
     let failed = || format!("cannot write {}; an existing file is unchanged", out.display());
     let mut partial = if out == Path::new("-") { None } else { Some(PartialFile::create(out).with_context(failed)?) };
+
     let mut size = 0_u64;
     let mut last_progress = Instant::now();
     loop {
         let timed_out = |_| admin.timed_out(ACTION, BACKUP_SILENCE_MAX);
         let chunk = tokio::time::timeout(BACKUP_SILENCE_MAX, chunks.message()).await.map_err(timed_out)?;
         let Some(chunk) = chunk.map_err(|status| admin.failed(ACTION, &status))? else { break };
+
         match &mut partial {
             Some(partial) => partial.file.write_all(&chunk.data),
             None => io::stdout().write_all(&chunk.data),
         }
         .with_context(failed)?;
+
         size += chunk.data.len() as u64;
         if last_progress.elapsed() >= PROGRESS_INTERVAL {
             last_progress = Instant::now();
             progress(format_args!("{} received", roadstead_proto::text::size(size)));
         }
     }
+
     if size == 0 {
         bail!("the node sent an empty snapshot; see its log");
     }
+
     let Some(partial) = partial else {
         io::stdout().flush().with_context(failed)?;
         progress(format_args!("{size} bytes written"));
         return Ok(String::new());
     };
+
     partial.finish().with_context(failed)?;
     Ok(format!(
         "Wrote {size} bytes to {}. The file contains names, addresses and encrypted passwords: store it and the secret key where \
@@ -86,6 +93,7 @@ pub(super) async fn restore(restore: &Restore, origin: Origin) -> Result<String>
         }
         (false, false) => return Err(NotEmpty { directory: data_dir.clone() }.into()),
     }
+
     let snapshot = match origin {
         Origin::File(path) => {
             progress(format_args!("reading {}", path.display()));
@@ -96,6 +104,7 @@ pub(super) async fn restore(restore: &Restore, origin: Origin) -> Result<String>
             source.download(restore.backup, data_dir).await?.0
         }
     };
+
     let cluster = roadstead_node::restore(data_dir, &snapshot, *node_id, &address.to_string(), SystemClock.now())?;
     let data_dir = shell_word(data_dir.display());
     let address = shell_word(address);
@@ -120,6 +129,7 @@ impl PartialFile {
         let mut path = name.to_owned().into_os_string();
         path.push(".part");
         let path = PathBuf::from(path);
+
         // `create_new` makes a concurrent run fail instead of writing to the same file. As a result, the `.part` file
         // of a killed run must be removed by hand.
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;

@@ -68,6 +68,7 @@ impl Admin {
         let node = &self.node;
         let message = status.message();
         let reason = reason(status);
+
         match status.code() {
             Code::PermissionDenied | Code::Unauthenticated => {
                 let advice = if self.has_identity {

@@ -26,6 +26,7 @@ pub(crate) async fn init(admin: &Admin, others: Vec<HostPort>) -> Result<String>
     if !cluster.is_empty() {
         return Ok(format!("The node at {node} is already in cluster {cluster}.\n"));
     }
+
     for other in others {
         let cluster = admin.at(other.clone()).status().await?.cluster;
         if !cluster.is_empty() {
@@ -37,6 +38,7 @@ pub(crate) async fn init(admin: &Admin, others: Vec<HostPort>) -> Result<String>
             );
         }
     }
+
     let mut client = admin.client()?;
     let response = admin.response("initialize the cluster", CALL_TIMEOUT, client.init(InitRequest {})).await?;
     Ok(format!(
@@ -55,6 +57,7 @@ pub(crate) async fn add(admin: &Admin, node: u64, address: &HostPort, voter: boo
     let mut client = admin.client()?;
     let added = admin.response("add the node", ADD_TIMEOUT, add_client.add_node(request));
     tokio::pin!(added);
+
     let mut polls = interval(POLL_EVERY);
     polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut reported = String::new();
@@ -72,13 +75,16 @@ pub(crate) async fn add(admin: &Admin, node: u64, address: &HostPort, voter: boo
             }
             status = poll => {
                 let stage = status.ok().and_then(|status| stage(status.get_ref(), node));
-                if let Some(stage) = stage.filter(|stage| *stage != reported) {
+                if let Some(stage) = stage
+                    && stage != reported
+                {
                     progress(format_args!("node {node}: {stage}"));
                     reported = stage;
                 }
             }
         }
     }
+
     Ok(if voter { format!("Node {node} is a voter now.\n") } else { format!("Node {node} is a learner now.\n") })
 }
 
@@ -92,6 +98,7 @@ fn stage(cluster: &StatusResponse, node: u64) -> Option<String> {
     if status.voter {
         return Some("promoted to voter".to_owned());
     }
+
     match status.role() {
         NodeRole::Learner => {
             let last = cluster.nodes.iter().filter_map(|other| other.committed).max().unwrap_or(0);

@@ -56,6 +56,7 @@ pub(crate) fn plan(flags: Flags, variable: impl Fn(&str) -> Option<OsString>) ->
             return Ok(Plan::Restore(restore, origin));
         }
     };
+
     let NodeAccess { node, cluster_tls } = command.access().clone();
     let node = match (node, variable(NODE_VARIABLE)) {
         (Some(node), _) => node,
@@ -67,6 +68,7 @@ pub(crate) fn plan(flags: Flags, variable: impl Fn(&str) -> Option<OsString>) ->
         }
         (None, _) => DEFAULT_NODE.parse().expect("the default is HOST:PORT"),
     };
+
     let file = |name| variable(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     let cluster_tls = ClusterTlsOptions {
         ca: cluster_tls.ca.or_else(|| file(CA_VARIABLE)),
@@ -80,6 +82,7 @@ pub(crate) fn plan(flags: Flags, variable: impl Fn(&str) -> Option<OsString>) ->
         );
         error.context(text)
     })?;
+
     Ok(Plan::Call(Admin::new(node, identity), command))
 }
 

@@ -26,11 +26,13 @@ pub(super) fn table(status: &StatusResponse, now: Timestamp) -> String {
     } else {
         let _ = writeln!(text, "Cluster {}, term {}, {leader}\n", status.cluster, status.term);
     }
+
     let end = end_of_log(status);
     text.push_str(&aligned(&NODES, status.nodes.iter().map(|node| node_line(node, end, now))));
     for node in status.nodes.iter().filter(|node| !node.error.is_empty()) {
         let _ = writeln!(text, "\nNode {}: {}", node.node, shown(&node.error));
     }
+
     text.push('\n');
     match &status.fleet {
         None => text.push_str("The gateways are unknown, because no leader answers.\n"),
@@ -39,6 +41,7 @@ pub(super) fn table(status: &StatusResponse, now: Timestamp) -> String {
             text.push_str(&aligned(&GATEWAYS, fleet.gateways.iter().map(|gateway| gateway_line(gateway, now))))
         }
     }
+
     for clock in wrong_clocks(status) {
         let _ = writeln!(
             text,
@@ -46,6 +49,7 @@ pub(super) fn table(status: &StatusResponse, now: Timestamp) -> String {
             shown(&clock.to_string())
         );
     }
+
     text
 }
 
@@ -154,6 +158,7 @@ pub(super) fn json(status: &StatusResponse) -> String {
             "error": text(&node.error),
         })
     });
+
     let gateways = status.fleet.as_ref().map(|fleet| {
         let gateways = fleet.gateways.iter().map(|gateway| {
             let report = gateway.report.as_ref();
@@ -171,6 +176,7 @@ pub(super) fn json(status: &StatusResponse) -> String {
         });
         gateways.collect::<Vec<Value>>()
     });
+
     let wrong_clocks = wrong_clocks(status)
         .map(|clock| json!({ "owner": clock.owner, "compared_with": clock.compared_with, "ahead_ms": clock.ahead_ms }));
     let cluster = json!({

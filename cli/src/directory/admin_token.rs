@@ -50,6 +50,7 @@ pub(crate) fn obtain(path: &Path, environment: Option<&Secret>) -> Result<AdminT
             warning: None,
         });
     }
+
     let failed = |source| AdminTokenError::File { path: path.to_owned(), source };
     if let Some(file) = private_file::read_own(path).map_err(failed)? {
         if !is_token(&file.content) {
@@ -59,6 +60,7 @@ pub(crate) fn obtain(path: &Path, environment: Option<&Secret>) -> Result<AdminT
         let origin = AdminTokenSource::File(path.to_owned());
         return Ok(AdminToken { token: file.content, origin, warning });
     }
+
     let token = Secret::new(format!("{TOKEN_PREFIX}{}", random::hex(32).map_err(failed)?));
     private_file::create(path, &token).map_err(failed)?;
     Ok(AdminToken { token, origin: AdminTokenSource::File(path.to_owned()), warning: None })

@@ -32,8 +32,10 @@ impl Directory {
         if path.exists() && !path.is_dir() {
             bail!("{} is not a directory; set another --data-dir", path.display());
         }
+
         roadstead_node::check_format(&path.join(NODE))?;
         prepare(path).map_err(failed(path))?;
+
         // Messages show the absolute path, because operators may not know the working directory of a service.
         let path = path.canonicalize().map_err(failed(path))?;
         let Some(lock) = lock(&path.join(LOCK)).map_err(failed(&path.join(LOCK)))? else {
@@ -42,6 +44,7 @@ impl Directory {
                 path.display()
             );
         };
+
         let directory = Self { path, _lock: lock };
         // If the folder of the embedded raft node exists, it is made private to this user. A missing folder is not
         // created here, because the node creates it itself.
@@ -113,6 +116,7 @@ impl Directory {
             }
             return Ok(GatewayId(name.to_owned()));
         }
+
         let name = format!("gw-{}", random::hex(8).map_err(failed(&path))?);
         private_file::create(&path, &Secret::new(name.as_str())).map_err(failed(&path))?;
         Ok(GatewayId(name))
@@ -143,6 +147,7 @@ pub(crate) fn prepare(path: &Path) -> io::Result<()> {
     if fs::read_dir(path)?.next().is_none() {
         return close(path);
     }
+
     if is_open(path)? {
         warn!(
             "other users of this machine have access to the data directory: run `chmod go-rwx {}`, unless it also holds files \

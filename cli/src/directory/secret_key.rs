@@ -39,6 +39,7 @@ fn read_with(
             (file.content, path.display().to_string(), file.open_to_others.then(|| private_file::exposed(path)))
         }
     };
+
     match Keyring::from_hex(text.expose()) {
         Ok(keyring) => Ok(Some(SecretKey { keyring, origin, warning })),
         Err(source) => bail!("{origin} holds no secret key: {source}; set it to the key of this server or cluster"),
@@ -54,6 +55,7 @@ pub(crate) fn obtain(path: &Path, environment: Option<&Secret>, stored: &Configu
         let warning = key.warning.is_some().then(|| private_file::close(path));
         return Ok(SecretKey { warning, ..key });
     }
+
     // If secrets are already stored, a missing key is an error. Generating a new key would hide that they can no longer
     // be decrypted.
     if let Some(upstream) = stored.upstreams.iter().find(|upstream| upstream.settings.credentials.is_some()) {
@@ -71,6 +73,7 @@ pub(crate) fn obtain(path: &Path, environment: Option<&Secret>, stored: &Configu
             path.display()
         );
     }
+
     let keyring = Keyring::generate().context("cannot create a secret key")?;
     private_file::create(path, &keyring.to_hex()).context(unusable(path))?;
     Ok(SecretKey { keyring, origin: path.display().to_string(), warning: None })

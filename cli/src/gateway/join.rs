@@ -48,6 +48,7 @@ pub(crate) async fn join(
             Some(ConfigureError::Metadata(error @ (MetaError::Unavailable(_) | MetaError::NotLeader { .. }))) => error,
             _ => return attempt.map(Some),
         };
+
         if last_warning.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL) {
             last_warning = Some(Instant::now());
             tracing::warn!(%error, "waiting for the nodes: not ready until one answers");
@@ -81,6 +82,7 @@ async fn with_quorum(
     // Checks a second time that this gateway's key decrypts the stored passwords. Another gateway may have stored the
     // initial configuration meanwhile, with a different key.
     credentials.key.prove(&configured.configuration)?;
+
     if let Some(token) = credentials.token {
         let replaces = has_other_admin_token(&configured.configuration, token).then(|| {
             "the admin token of this gateway has replaced the stored one, which is never accepted again: set the new one on all \
@@ -104,6 +106,7 @@ async fn without_quorum(
         return Err(ConfigureError::from(error).into());
     }
     credentials.key.prove(&configuration)?;
+
     let mut warnings = vec![format!(
         "the nodes have no quorum ({error}): this gateway uses the configuration of one node, and changes nothing"
     )];
@@ -112,6 +115,7 @@ async fn without_quorum(
                        gateway when the nodes have a quorum";
         warnings.push(warning.to_owned());
     }
+
     warnings.extend(settings_without_effect(credentials.settings, &configuration));
     Ok(Configured { configuration, warnings })
 }

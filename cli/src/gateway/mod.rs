@@ -53,6 +53,7 @@ pub(crate) fn backup_source(config: Option<&Path>, variable: Variable<'_>) -> Re
             "no bucket is configured; set --config to the configuration file of a gateway, or --snapshot to a snapshot file"
         );
     }
+
     let key = variable(SECRET_KEY_VARIABLE).map(|key| Secret::new(key.to_string_lossy()));
     let data_dir = pulls.data_dir.unwrap_or_else(|| settings::DEFAULTS.data_dir.into());
     let key_file = cluster.secret_key_file.unwrap_or_else(|| data_dir.join("secret-key"));
@@ -69,9 +70,11 @@ async fn serve(plan: Plan, shutdown: CancellationToken) -> Result<()> {
         tracing::info!("ended while it waited for the nodes");
         return Ok(());
     };
+
     // An error in printing the start-up banner is ignored: a closed standard output is no reason to stop the server.
     let _ = write!(io::stdout(), "{banner}");
     tracing::info!(listen = %banner.listen, admin_listen = %banner.admin, "serving");
+
     gateway.serve(pulls, admin, shutdown).await;
     drop(directory);
     tracing::info!("ended");

@@ -32,6 +32,7 @@ pub(crate) fn admin_token(
     if let Some(token) = environment {
         return Ok(Some((token.clone(), AdminTokenSource::Environment { unused: file.map(Path::to_owned) })));
     }
+
     let Some(path) = file else { return Ok(None) };
     let path = path.to_owned();
     match private_file::read(&path) {

@@ -58,6 +58,7 @@ pub(crate) fn resolve(options: GatewayOptions, variable: Variable<'_>) -> Result
     // Unlike `serve`, a gateway requires a token by default even on a loopback address, because a load balancer may
     // forward remote clients to it.
     pulls.anonymous_pull.get_or_insert(false);
+
     let cluster = ClusterSettings {
         gateway: options.gateway_id.clone().map(gateway_id).transpose()?,
         region: region(&options.region)?,
@@ -67,6 +68,7 @@ pub(crate) fn resolve(options: GatewayOptions, variable: Variable<'_>) -> Result
     };
     let mut settings = settings::resolve(pulls, DEFAULTS, variable)?;
     check(&settings, &cluster)?;
+
     // The cluster options are added to `settings` only after `settings::resolve`, because `roadstead serve` uses that
     // function too, and it rejects cluster options. `settings` needs them because `--check-config` prints them, and
     // because the blob store reads `shared_directory` from them.
@@ -90,16 +92,19 @@ fn region(name: &str) -> Result<RegionId> {
 fn check(settings: &Settings, cluster: &ClusterSettings) -> Result<()> {
     let ClusterOptions { nodes, peer_listen, peer_address, shared_directory, insecure, .. } = &cluster.options;
     let is_loopback = |address: &SocketAddr| address.ip().to_canonical().is_loopback();
+
     if nodes.is_empty() {
         bail!(
             "no node is configured; set --node HOST:PORT or `nodes` in [cluster], or use `roadstead serve`, which needs none"
         );
     }
+
     for (other, flag) in [(settings.options.listen, "--listen"), (settings.options.admin_listen, "--admin-listen")] {
         if other == *peer_listen && other.port() != 0 {
             bail!("--peer-listen and {flag} are both {other}; use different ports");
         }
     }
+
     match peer_address {
         None if peer_listen.ip().is_unspecified() => bail!(
             "--peer-listen {peer_listen} is an unspecified address; set --peer-address HOST:PORT to the address at which other gateways reach this one"
@@ -111,6 +116,7 @@ fn check(settings: &Settings, cluster: &ClusterSettings) -> Result<()> {
         }
         _ => {}
     }
+
     match (&settings.storage.bucket, shared_directory) {
         (None, None) => bail!(
             "no bucket is configured; gateways need a shared one: set [storage.s3], [storage.gcs] or [storage.azure], or set \
@@ -121,6 +127,7 @@ fn check(settings: &Settings, cluster: &ClusterSettings) -> Result<()> {
         ),
         _ => {}
     }
+
     if cluster.identity.is_none() && !insecure {
         let no_tls =
             |what: &str, address: String| Err(anyhow!("{what} {address} is not on this machine, and {NO_TLS}"));
@@ -131,6 +138,7 @@ fn check(settings: &Settings, cluster: &ClusterSettings) -> Result<()> {
             return no_tls("the node", node.to_string());
         }
     }
+
     let is_unreachable = peer_address.as_ref().map_or_else(|| is_loopback(peer_listen), HostPort::is_loopback);
     if is_unreachable && nodes.iter().any(|node| !node.is_loopback()) {
         let address = peer_address.as_ref().map_or_else(|| peer_listen.to_string(), ToString::to_string);
@@ -139,6 +147,7 @@ fn check(settings: &Settings, cluster: &ClusterSettings) -> Result<()> {
              address of this machine that other gateways can connect to"
         );
     }
+
     Ok(())
 }
 

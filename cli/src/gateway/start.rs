@@ -54,17 +54,20 @@ pub(crate) async fn start(plan: Plan, stop: &CancellationToken) -> Result<Option
     let Plan { settings, cluster, clients } = plan;
     let Listeners { pulls, pulls_at, admin, admin_at } = Listeners::bind(&settings).await?;
     let (peers, peers_at) = listen::bind(cluster.options.peer_listen, "--peer-listen").await?;
+
     let directory = Directory::open(&settings.data_dir)?;
     let gateway_id = cluster.gateway.clone().map_or_else(|| directory.gateway_id(), Ok)?;
     let key =
         secrets::key(settings.secret_key.as_ref(), cluster.options.secret_key_file.as_deref(), directory.secret_key())?;
     let token = secrets::admin_token(settings.admin_token.as_ref(), cluster.options.admin_token_file.as_deref())?;
+
     let telemetry = Telemetry::new()?.with_token(settings.metrics_token.clone());
     process_metrics::observe(&telemetry.meter(), "gateway");
     Certificates::default()
         .with_cluster(&cluster.tls, ProcessRole::Gateway, cluster.identity.as_ref())
         .with_pulls(&settings, &clients)
         .watch(telemetry.expiries(), stop.clone());
+
     let (storage, regions) =
         blob_stores::open(&settings, &directory, &cluster.region, &key.keyring, &telemetry.meter()).await?;
 
@@ -77,6 +80,7 @@ pub(crate) async fn start(plan: Plan, stop: &CancellationToken) -> Result<Option
         token: token.as_ref().map(|(token, _)| token),
         store: &storage.cluster_objects,
     };
+
     let pulls = SharedListener::from(pulls);
     let admin = SharedListener::from(admin);
     let joining = join::join(&*meta, &credentials, stop);
@@ -95,6 +99,7 @@ pub(crate) async fn start(plan: Plan, stop: &CancellationToken) -> Result<Option
         ..Banner::new(&settings, &configuration, &directory, pulls_at, admin_at)
     };
     banner.warnings.extend(key.warning);
+
     let mut config = gateway_config::config(&settings, &directory, gateway_id, pulls_at);
     config.region = cluster.region;
     config.peer_address = Some(peer_address);
@@ -115,6 +120,7 @@ pub(crate) async fn start(plan: Plan, stop: &CancellationToken) -> Result<Option
         dialer,
         certificate: settings.certificate.clone(),
     };
+
     let gateway = Gateway::start(config, components).await.context(GATEWAY_FAILED)?;
     let gateway = gateway.with_peers(peers).with_web_interface(WebInterface::new);
     banner.warnings.extend(gateway.check_owner().await);
@@ -134,6 +140,7 @@ async fn not_ready_during<F: Future>(work: F, listeners: [&SharedListener; 2], s
             limits::LAST_REQUEST_TIMEOUT,
         ))
     });
+
     let output = work.await;
     stop.cancel();
     for server in servers {

@@ -46,6 +46,7 @@ impl ApiServer {
         let host = variable("KUBERNETES_SERVICE_HOST")?;
         let host = if host.contains(':') { format!("[{host}]") } else { host };
         let authority = Certificates::from_pem(account_file("ca.crt")?.as_bytes())?;
+
         Ok(Self {
             client: client_builder([&authority], None, HttpVersion::Auto).no_proxy().timeout(QUERY_TIMEOUT).build()?,
             url: format!("https://{host}:{}", variable("KUBERNETES_SERVICE_PORT")?),
@@ -87,6 +88,7 @@ impl ApiServer {
         if let Some(body) = body {
             request = request.header(CONTENT_TYPE, "application/json").body(body.to_string());
         }
+
         let response = request.send().await?;
         let status = response.status();
         match serde_json::from_slice::<Value>(&response.bytes().await?) {

@@ -24,6 +24,7 @@ pub(super) fn respond(input: impl Read) -> Result<Value> {
     if service_account_token.is_empty() {
         bail!("the kubelet sent no token; set `tokenAttributes` for this provider, which needs Kubernetes 1.34");
     }
+
     // The kubelet sends full names, such as docker.io/library/alpine.
     let registry = image.split('/').next().unwrap_or_default();
     Ok(json!({

@@ -109,7 +109,9 @@ impl FromStr for Member {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let member = text.split_once('=').and_then(|(number, address)| number.parse().ok().zip(address.parse().ok()));
-        member.map(|(number, address)| Self { number, address }).ok_or("expected NUMBER=HOST:PORT")
+        let member = text
+            .split_once('=')
+            .and_then(|(number, address)| Some(Self { number: number.parse().ok()?, address: address.parse().ok()? }));
+        member.ok_or("expected NUMBER=HOST:PORT")
     }
 }

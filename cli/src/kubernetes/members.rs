@@ -25,6 +25,7 @@ pub(super) async fn add_missing(identity: &Identity, flags: &Setup) -> Result<()
         }
         (None, _) => bail!("the nodes to join are in no cluster yet"),
     };
+
     // Existing members are skipped. Adding a voter again changes nothing, but the call fails while that node is down.
     for member in &flags.members {
         if !status.nodes.iter().any(|node| node.node == member.number && (node.voter || flags.learner)) {
@@ -38,6 +39,7 @@ pub(super) async fn add_missing(identity: &Identity, flags: &Setup) -> Result<()
 /// rolling restart would lose the quorum. Returns a message for the log.
 pub(super) async fn check_removed(identity: Option<Identity>, flags: &Check) -> Result<&'static str> {
     let Check { namespace, stateful_set, replicas, nodes, .. } = flags;
+
     // Finds the existing pods by DNS: a pod's name resolves for as long as the pod exists, even if it is not ready.
     let pods: Vec<&Member> = nodes.iter().filter(|node| node.address.to_string().to_socket_addrs().is_ok()).collect();
     if pods.is_empty() && ("kubernetes.default.svc", 443).to_socket_addrs().is_err() {
@@ -45,6 +47,7 @@ pub(super) async fn check_removed(identity: Option<Identity>, flags: &Check) -> 
             "the members cannot be found, because this pod resolves no names; repair that, or repeat the change with --no-hooks"
         );
     }
+
     let addresses: Vec<HostPort> = pods.iter().map(|pod| pod.address.clone()).collect();
     let status = match find_cluster(identity.as_ref(), &addresses).await {
         Ok(Some((_, status))) => status,
@@ -58,6 +61,7 @@ pub(super) async fn check_removed(identity: Option<Identity>, flags: &Check) -> 
         // cluster.
         Err(_) => return Ok("The cluster does not respond, but no pod is stopped.\n"),
     };
+
     let is_stopped_member = |number: &u64| number > replicas && status.nodes.iter().any(|node| node.node == *number);
     let mut removals = Vec::new();
     let mut deletion = format!("kubectl -n {namespace} delete pvc");
@@ -75,12 +79,14 @@ pub(super) async fn check_removed(identity: Option<Identity>, flags: &Check) -> 
             removals.join(", ")
         );
     }
+
     if let Some(node) = blocking_voter(&status) {
         bail!(
             "node {node} does not answer, so the restart of another one would lose the quorum; first repair or replace it. If this change is \
              the repair, or restarts no node, repeat it with --no-hooks"
         );
     }
+
     Ok("No member is stopped.\n")
 }
 
@@ -92,9 +98,10 @@ fn blocking_voter(status: &StatusResponse) -> Option<u64> {
     let voters = || status.nodes.iter().filter(|node| node.voter);
     let is_down = |node: &&NodeStatus| matches!(node.role(), NodeRole::Unknown | NodeRole::Waiting | NodeRole::Stopped);
     let down: Vec<u64> = voters().filter(is_down).map(|node| node.node).collect();
+
     let first = voters().map(|node| node.node).max()?;
     let has_no_spare = voters().count() - down.len() == voters().count() / 2 + 1;
-    down.first().copied().filter(|_| has_no_spare && !down.contains(&first))
+    if has_no_spare && !down.contains(&first) { down.first().copied() } else { None }
 }
 
 /// Returns the first of `nodes` that is a member of a raft cluster, or `None` if every node answers that it is in no

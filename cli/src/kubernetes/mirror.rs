@@ -22,9 +22,11 @@ const FILE: &str = "hosts.toml";
 pub(super) async fn run(flags: &Mirror) -> Result<()> {
     let shutdown = CancellationToken::new();
     signals::watch(shutdown.clone()).context("cannot watch for signals")?;
+
     let url = for_machines(flags.url.clone())?;
     write(&flags.directory, &flags.registries, &url)?;
     progress(format_args!("containerd pulls from {} through {url}", flags.registries.join(", ")));
+
     shutdown.cancelled().await;
     remove_except(&flags.directory, &[]).context(cannot_change(&flags.directory))
 }
@@ -49,11 +51,13 @@ fn write(directory: &Path, registries: &[String], url: &Url) -> Result<()> {
             "the machine has a hosts.toml of its own for {registry}; remove it, or remove {registry} from machines.mirrors"
         );
     }
+
     let content = MARK.to_owned() + &roadstead_client::hosts_toml(url.as_str());
     for registry in registries {
         let folder = directory.join(registry);
         replace(&folder, &content).context(cannot_change(&folder))?;
     }
+
     // If an earlier run was killed, its `hosts.toml` files are still there. This removes them for the registries that
     // are no longer listed.
     remove_except(directory, registries).context(cannot_change(directory))

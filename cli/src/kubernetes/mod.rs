@@ -33,6 +33,7 @@ async fn setup(flags: &Setup) -> Result<()> {
     let api = ApiServer::of_pod()?;
     until_done(async || secrets::create_missing(&api, flags).await).await;
     let identity = until_done(async || secrets::identity(&api, &flags.node_certificate).await).await;
+
     tokio::join!(
         until_done(async || stuck_pods::replace(&api, &flags.stateful_set, &flags.members).await),
         until_done(async || members::add_missing(&identity, flags).await),
@@ -46,6 +47,7 @@ async fn check(flags: &Check) -> Result<()> {
     if flags.cluster_tls.certificate.as_ref().is_some_and(|file| !file.exists()) {
         return Ok(print(&"The nodes have no certificate yet, so there is no cluster.\n")?);
     }
+
     let identity = flags.cluster_tls.identity(ProcessRole::Admin)?;
     Ok(print(&members::check_removed(identity, flags).await?)?)
 }

@@ -29,6 +29,7 @@ pub(super) async fn create_missing(api: &ApiServer, flags: &Setup) -> Result<()>
         let keys = json!({"secret-key": random()?, "admin-token": random()?, "metrics-token": random()?});
         create(api, name, "Opaque", &keys).await?;
     }
+
     let Some(authority_name) = &flags.authority else { return Ok(()) };
     let node = &flags.node_certificate;
     let gateway = &flags.gateway_certificate;
@@ -40,6 +41,7 @@ pub(super) async fn create_missing(api: &ApiServer, flags: &Setup) -> Result<()>
         if api.get(Resource::Secret, name).await?.is_some() {
             continue;
         }
+
         let authority = authority(api, authority_name).await?;
         let ca = text(&authority, "tls.crt")?;
         if let Some(secret) = api.get(Resource::Secret, other).await?
@@ -50,6 +52,7 @@ pub(super) async fn create_missing(api: &ApiServer, flags: &Setup) -> Result<()>
                  and restart all pods"
             );
         }
+
         let subject = Subject { roles, name: name.clone(), validity: Validity::from_now(VALID) };
         let issued = Authority::from_key(&Secret::new(text(&authority, "tls.key")?))?.issue(&subject)?;
         create(api, name, TLS, &json!({"ca.crt": ca, "tls.crt": issued.certificate, "tls.key": issued.key.expose()}))
@@ -76,6 +79,7 @@ async fn authority(api: &ApiServer, name: &str) -> Result<Value> {
     if let Some(secret) = api.get(Resource::Secret, name).await? {
         return Ok(secret);
     }
+
     let authority = Authority::new()?;
     let certificate = authority.certificate(Validity::from_now(VALID))?;
     create(api, name, TLS, &json!({"tls.crt": certificate, "tls.key": authority.key().expose()})).await

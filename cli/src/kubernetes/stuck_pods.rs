@@ -16,14 +16,16 @@ pub(super) async fn replace(api: &ApiServer, stateful_set: &str, members: &[Memb
     let set = api.get(Resource::StatefulSet, stateful_set).await?;
     let set = set.filter(|set| set["status"]["observedGeneration"] == set["metadata"]["generation"]);
     let set = set.context(format!("Kubernetes has not processed the StatefulSet {stateful_set} yet"))?;
+
     let mut pods = Vec::new();
     for member in members {
         pods.extend(api.get(Resource::Pod, &format!("{stateful_set}-{}", member.number)).await?);
     }
-    let stuck = stuck(&pods, &set["status"]["updateRevision"]);
-    for pod in stuck.context(format!(
+
+    let stuck = stuck(&pods, &set["status"]["updateRevision"]).context(format!(
         "no pod of the StatefulSet {stateful_set} runs with the current specification; see `kubectl describe pods`"
-    ))? {
+    ))?;
+    for pod in stuck {
         let name = pod["metadata"]["name"].as_str().unwrap_or_default();
         api.delete(Resource::Pod, name, pod).await?;
         progress(format_args!("deleted the pod {name}, which had an earlier specification and did not run"));
@@ -39,6 +41,7 @@ fn stuck<'a>(pods: &'a [Value], revision: &Value) -> Option<Vec<&'a Value>> {
         containers.any(|container| container["name"] == "node" && container["started"] == true)
     };
     let is_current = |pod: &Value| pod["metadata"]["labels"]["controller-revision-hash"] == *revision;
+
     let is_proven = pods.iter().any(|pod| is_current(pod) && runs(pod));
     is_proven.then(|| pods.iter().filter(|pod| !is_current(pod) && !runs(pod)).collect())
 }

@@ -35,6 +35,7 @@ impl fmt::Display for Banner {
         let scheme = if *admin_has_tls { "https" } else { "http" };
         writeln!(f, "  Metrics  {scheme}://{}/metrics", reachable(*admin))?;
         writeln!(f, "  Data     {}", data_dir.display())?;
+
         if cluster.is_none() {
             let address = shell_word(address);
             writeln!(f, "\nIt waits to be a member. Found a cluster with it:\n")?;

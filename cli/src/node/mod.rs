@@ -42,8 +42,10 @@ async fn serve(settings: Settings, shutdown: CancellationToken) -> Result<()> {
     let (listener, listens_at) = listen::bind(options.listen, "--listen").await?;
     let (admin, admin_at) = listen::bind(options.admin_listen, "--admin-listen").await?;
     let address = options.address.clone().unwrap_or_else(|| listens_at.into());
+
     let telemetry = Telemetry::new()?.with_token(metrics_token);
     process_metrics::observe(&telemetry.meter(), "node");
+
     let config = Config {
         data_dir: options.data_dir.clone(),
         node_id: options.node_id,
@@ -72,6 +74,7 @@ async fn serve(settings: Settings, shutdown: CancellationToken) -> Result<()> {
         admin_stop.clone(),
         limits::LAST_REQUEST_TIMEOUT,
     ));
+
     let banner = Banner {
         node: options.node_id,
         listen: listens_at,
@@ -107,6 +110,7 @@ async fn serve(settings: Settings, shutdown: CancellationToken) -> Result<()> {
             }
         }
     };
+
     let closed = node.shutdown().await.context(CLOSE_FAILED);
     admin_stop.cancel();
     // An error of the metrics and probe server is ignored at shutdown, because it loses no data.

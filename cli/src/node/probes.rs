@@ -38,6 +38,7 @@ impl Probes {
         if self.ending.load(Ordering::SeqCst) {
             return Err("ending");
         }
+
         let status = self.node.status();
         if status.role == Role::Waiting {
             return Err(
@@ -50,6 +51,7 @@ impl Probes {
         if status.leader.is_none() {
             return Err("no leader is known");
         }
+
         // The zero timeout polls the future once, because a probe must not wait until the node is ready.
         match tokio::time::timeout(Duration::ZERO, self.node.ready()).await {
             Ok(Ok(())) => Ok(()),

@@ -108,6 +108,7 @@ pub(crate) fn resolve(options: NodeOptions) -> Result<Settings> {
     let identity = options.cluster_tls.identity(ProcessRole::Node)?;
     let certificate = options.server_tls().certificate()?;
     let metrics_token = metrics_token(options.metrics_token_file.as_deref())?;
+
     let NodeOptions { node_id, data_dir, listen, address, admin_listen, insecure, .. } = &options;
     if *node_id == 0 {
         bail!("this node has no number; set --node-id to a unique one for each node of the cluster: 1, 2, 3");
@@ -115,6 +116,7 @@ pub(crate) fn resolve(options: NodeOptions) -> Result<Settings> {
     if data_dir.as_os_str().is_empty() {
         bail!("--data-dir is empty; set it to the directory for all data");
     }
+
     if listen == admin_listen && listen.port() != 0 {
         bail!(
             "--listen and --admin-listen are both {listen}; set --admin-listen to another port, or to 0 for a free one"
@@ -129,9 +131,11 @@ pub(crate) fn resolve(options: NodeOptions) -> Result<Settings> {
         ),
         _ => {}
     }
+
     if identity.is_none() && !listen.ip().to_canonical().is_loopback() && !insecure {
         bail!("--listen {listen} is no loopback address, and {NO_TLS}");
     }
+
     Ok(Settings { options, identity, certificate, metrics_token })
 }
 

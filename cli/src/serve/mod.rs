@@ -55,6 +55,7 @@ pub(crate) fn run(plan: Plan) -> Result<()> {
 async fn serve(plan: Plan, shutdown: CancellationToken) -> Result<()> {
     let listeners = Listeners::bind(&plan.settings).await?;
     let Started { node, gateway, banner, directory } = start::start(plan, &listeners, &shutdown).await?;
+
     // An error in printing the start-up banner is ignored: a closed standard output is no reason to stop the server.
     let _ = write!(io::stdout(), "{banner}");
     tracing::info!(listen = %banner.listen, admin_listen = %banner.admin, "serving");
@@ -73,6 +74,7 @@ async fn serve(plan: Plan, shutdown: CancellationToken) -> Result<()> {
             }
         }
     };
+
     let closed = node.shutdown().await.context(CLOSE_FAILED);
     drop(directory);
     tracing::info!("ended");

@@ -22,7 +22,7 @@ pub(super) fn create(
     admin_token: &Secret,
 ) -> Option<SignInLink> {
     let is_wanted = stored.tokens.is_empty() && is_local(settings, listen) && !is_output_logged().unwrap_or(true);
-    is_wanted.then(|| SignInLink::new(admin_token.clone())).flatten()
+    if is_wanted { SignInLink::new(admin_token.clone()) } else { None }
 }
 
 /// Whether standard output is a file or the journal of systemd, which other users may be able to read.

@@ -62,6 +62,7 @@ pub(crate) async fn start(plan: Plan, listeners: &Listeners, stop: &Cancellation
         Some(wanted) => restore_if_new(wanted, &settings, &directory, &node_config).await?,
         None => None,
     };
+
     // The node itself reports a directory that cannot be read.
     let is_node_new = roadstead_node::is_unused(&node_config.data_dir).unwrap_or(false);
     if is_node_new {
@@ -73,12 +74,14 @@ pub(crate) async fn start(plan: Plan, listeners: &Listeners, stop: &Cancellation
     let id = node_config.node_id;
     let node = Node::start(node_config, node_components).await.context(NODE_FAILED)?;
     Certificates::default().with_pulls(&settings, &clients).watch(telemetry.expiries(), stop.clone());
+
     if node.status().voters.iter().any(|voter| *voter != id) {
         bail!(
             "{} belongs to a cluster of several nodes; start `roadstead node` and `roadstead gateway`, and disable `serve`",
             directory.node().display()
         );
     }
+
     node.ready().await?;
     let meta = node.meta();
 
@@ -90,10 +93,12 @@ pub(crate) async fn start(plan: Plan, listeners: &Listeners, stop: &Cancellation
     let stored = meta.configuration(Consistency::Linearizable).await;
     let stored = stored.map_err(|error| explained(ConfigureError::from(error).into()))?;
     let key = secret_key::obtain(&directory.secret_key(), settings.secret_key.as_ref(), &stored)?;
+
     // The blob store is opened before the initial configuration is stored, so that a start with a wrong bucket fails
     // without storing anything.
     let (storage, regions) =
         blob_stores::open(&settings, &directory, &RegionId::default_region(), &key.keyring, &meter).await?;
+
     // An earlier start may have created the node and then failed, before it had the right key or bucket.
     if !is_node_new && stored.groups.is_empty() {
         let how_to_restore = format!("remove {} and start again with --restore", directory.node().display());
@@ -110,6 +115,7 @@ pub(crate) async fn start(plan: Plan, listeners: &Listeners, stop: &Cancellation
         warnings: key.warning.into_iter().chain(warnings).collect(),
         ..Banner::new(&settings, &configuration, &directory, listeners.pulls_at, listeners.admin_at)
     };
+
     let components = Components {
         meta: meta.clone(),
         nodes: None,
@@ -127,6 +133,7 @@ pub(crate) async fn start(plan: Plan, listeners: &Listeners, stop: &Cancellation
         dialer: Dialer::new(None),
         certificate: settings.certificate.clone(),
     };
+
     let gateway = Gateway::start(config, components).await.context(GATEWAY_FAILED)?;
     let gateway = gateway.with_web_interface(|backend| WebInterface::with_link(backend, link));
     banner.warnings.extend(restore_warning.into_iter().chain(gateway.check_owner().await));

@@ -13,6 +13,7 @@ use super::validate::Settings;
 impl fmt::Display for Settings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         super::precedence::write_options(f, &self.options)?;
+
         for (scheme, proxy) in [("https", &self.proxies.https), ("http", &self.proxies.http)] {
             if let Some(proxy) = proxy {
                 writeln!(f, "# Proxy for {scheme} upstreams: {proxy}")?;
@@ -21,6 +22,7 @@ impl fmt::Display for Settings {
         if let Some(hosts) = &self.proxies.except {
             writeln!(f, "# Without proxy: {hosts} (NO_PROXY)")?;
         }
+
         for deviation in deviations(self) {
             writeln!(f, "# Warning: {deviation}.")?;
         }
@@ -33,6 +35,7 @@ impl fmt::Display for Settings {
 fn deviations(settings: &Settings) -> Vec<String> {
     let PullOptions { listen, admin_listen, trusted_proxies, anonymous_pull, .. } = &settings.options;
     let is_exposed = !is_loopback(*listen) || !trusted_proxies.is_empty() || settings.public_url.is_some();
+
     let mut deviations = Vec::new();
     if is_exposed && *anonymous_pull == Some(true) {
         deviations.push(
@@ -46,22 +49,26 @@ fn deviations(settings: &Settings) -> Vec<String> {
                  use a proxy with TLS, and add it to trusted_proxies"
             ));
     }
+
     if settings.public_url.as_ref().is_some_and(|url| url.as_str().starts_with("http:")) {
         deviations.push("public_url is not https: the tokens of clients can be intercepted".to_owned());
     }
     if settings.oidc_client.as_ref().is_some_and(|client| client.issuer.as_str().starts_with("http:")) {
         deviations.push("the issuer of [oidc] is not https: sign-ins can be intercepted and forged".to_owned());
     }
+
     if !is_loopback(*admin_listen) && settings.metrics_token.is_none() {
         deviations.push(format!(
             "every client that can connect to {admin_listen} can read the metrics: set --metrics-token-file"
         ));
     }
+
     for upstream in &settings.upstreams {
         if upstream.credentials.is_some() && upstream.settings.url.as_str().starts_with("http:") {
             deviations.push(format!("the password of upstream `{}` is sent without TLS", upstream.settings.name));
         }
     }
+
     deviations.extend(dependency_confusion::warnings(settings.upstreams.iter().map(|upstream| OrderedUpstream {
         name: &upstream.settings.name,
         url: upstream.settings.url.clone(),
@@ -69,10 +76,12 @@ fn deviations(settings: &Settings) -> Vec<String> {
         is_hardened: upstream.settings.hardened,
         owns_names: upstream.settings.host_only || !upstream.settings.owns.patterns().is_empty(),
     })));
+
     for network in settings.transport.network.opened().iter().filter(|network| network.prefix_len() < 8) {
         deviations.push(format!(
             "allow_upstream_networks contains {network}, which is more than the addresses of registries"
         ));
     }
+
     deviations
 }

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Result, anyhow, bail};
 use roadstead_base::config::OidcClient;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
@@ -42,12 +42,12 @@ impl OidcOptions {
         if is_default(self) {
             return Ok(None);
         }
+
         let id = self.client_id.clone().filter(|id| !id.is_empty());
-        let (issuer, id) = self
-            .issuer
-            .as_ref()
-            .zip(id)
-            .context("[oidc] needs both `issuer` and `client_id`; set them, or remove its other keys")?;
+        let (Some(issuer), Some(id)) = (&self.issuer, id) else {
+            bail!("[oidc] needs both `issuer` and `client_id`; set them, or remove its other keys");
+        };
+
         let secret = SecretReference {
             table: "[oidc]",
             key: "client_secret",
@@ -55,6 +55,7 @@ impl OidcOptions {
             file: self.client_secret_file.as_deref(),
             env: self.client_secret_env.as_deref(),
         };
+
         let issuer = issuer
             .parse()
             .map_err(|error| anyhow!("the issuer of [oidc] {error}; write it as the provider does in its ID tokens"))?;

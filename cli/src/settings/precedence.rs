@@ -61,6 +61,7 @@ impl<T: Args + DeserializeOwned> Overrides<T> {
             Some(path) => read(path)?,
             None => toml::from_str("").expect("every option has a default"),
         };
+
         // Only options that a flag or an environment variable sets replace the values from the file.
         options.update_from_arg_matches_mut(&mut self.matches).expect("the matches are those of `T`");
         Ok(options)
@@ -101,9 +102,12 @@ impl<T> FromArgMatches for Overrides<T> {
 /// `--upstream` have no variable.
 fn variable(argument: &Arg) -> Option<&'static str> {
     let id = argument.get_id().as_str();
-    let has_one = !matches!(id, "check_config" | "upstreams");
+    if matches!(id, "check_config" | "upstreams") {
+        return None;
+    }
+
     // clap needs a `'static` name. Leaking it is harmless, because the flag definitions live as long as the process.
-    has_one.then(|| &*format!("ROADSTEAD_{}", id.replace('-', "_").to_uppercase()).leak())
+    Some(&*format!("ROADSTEAD_{}", id.replace('-', "_").to_uppercase()).leak())
 }
 
 /// Makes clap treat empty environment variables as unset. Also keeps the values of the other variables out of the help

@@ -25,6 +25,7 @@ impl SecretReference<'_> {
     /// Reads the secret, which must be a single non-empty line. `None` if neither a file nor a variable is configured.
     pub(crate) fn read(&self, variable: Variable<'_>) -> Result<Option<Secret>> {
         let Some(bytes) = self.content(variable)? else { return Ok(None) };
+
         // Trailing line breaks are removed, because editors and `echo` append one.
         let secret = String::from_utf8(bytes).ok().map(|text| Secret::new(text.trim_end_matches(['\n', '\r'])));
         let is_line = |secret: &Secret| !secret.expose().is_empty() && !secret.expose().contains(char::is_control);
@@ -44,6 +45,7 @@ impl SecretReference<'_> {
                  and set `{key}_file` or `{key}_env`"
             );
         }
+
         match (self.file, self.env) {
             (None, None) => Ok(None),
             (Some(_), Some(_)) => bail!("{table} has both `{key}_file` and `{key}_env`; remove one"),

@@ -45,6 +45,7 @@ impl ClusterTlsOptions {
         if *self == Self::default() {
             return Ok(None);
         }
+
         let required = |path: &Option<PathBuf>, missing| {
             path.clone().ok_or_else(|| {
                 anyhow!(
@@ -60,6 +61,7 @@ impl ClusterTlsOptions {
             certificate: read("--cluster-certificate", &certificate)?,
             key: Secret::new(read("--cluster-key", &required(&self.key, "--cluster-key")?)?),
         };
+
         check_certificates("--cluster-ca", &ca, &pem.authority)?;
         check_certificates("--cluster-certificate", &certificate, &pem.certificate)?;
         verify(&pem.authority, &pem.certificate, role).map_err(|reason| {
@@ -69,6 +71,7 @@ impl ClusterTlsOptions {
                 certificate.display()
             )
         })?;
+
         Ok(Some(pem))
     }
 
@@ -102,6 +105,7 @@ impl ServerTlsFiles {
             (None, Some(_)) => return Err(incomplete("--tls-certificate")),
             (Some(_), None) => return Err(incomplete("--tls-key")),
         };
+
         let pem = read("--tls-certificate", certificate)?;
         check_certificates("--tls-certificate", certificate, &pem)?;
         Ok(Some((pem, Secret::new(read("--tls-key", key)?))))
@@ -136,9 +140,11 @@ pub(crate) fn verify(authority: &str, certificate: &str, role: ProcessRole) -> R
         let root = root.map_err(|error| format!("the authority cannot be read: {error}"))?;
         roots.add(root).map_err(|error| format!("the authority cannot be used: {error}"))?;
     }
+
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(certificate.as_bytes()).collect();
     let chain = chain.map_err(|error| format!("it cannot be read: {error}"))?;
     let (leaf, between) = chain.split_first().ok_or("it is empty")?;
+
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider)
         .build()

@@ -66,6 +66,7 @@ fn read_one(host: ConnectionHost, table: &ConnectionTable) -> Result<OriginConne
             "[[upstream_connection]] `{host}` sets nothing; add `ca`, `client_certificate` with `client_key`, or `http`"
         );
     }
+
     let authorities = match ca {
         None => None,
         Some(path) => {
@@ -73,6 +74,7 @@ fn read_one(host: ConnectionHost, table: &ConnectionTable) -> Result<OriginConne
             Some(Certificates::from_pem(&pem).map_err(|error| unusable(&host, "ca", path, error))?)
         }
     };
+
     let incomplete = |present, missing| {
         anyhow!(
             "[[upstream_connection]] `{host}` has {present} but no {missing}; set both, even if they name the same file"
@@ -84,6 +86,7 @@ fn read_one(host: ConnectionHost, table: &ConnectionTable) -> Result<OriginConne
         (Some(_), None) => return Err(incomplete("client_certificate", "client_key")),
         (None, Some(_)) => return Err(incomplete("client_key", "client_certificate")),
     };
+
     let http = match http {
         None | Some(Http::Auto) => HttpVersion::Auto,
         Some(Http::Http1) => HttpVersion::Http1,

@@ -43,6 +43,7 @@ pub(crate) fn resolve(
     if tables.len() > limits::UPSTREAMS_PER_REGISTRY {
         bail!("{} upstreams are configured; a registry has at most {}", tables.len(), limits::UPSTREAMS_PER_REGISTRY);
     }
+
     let mut upstreams: Vec<InitialUpstream> = Vec::new();
     for (number, table) in (1..).zip(tables) {
         let upstream = resolve_one(number, table, validity, variable)?;
@@ -69,6 +70,7 @@ fn resolve_one(
             limits::NAME_MAX
         );
     }
+
     let url = table.url.parse().map_err(|source| match source {
         UpstreamUrlError::Extra => anyhow!(
             "the url of upstream `{name}` must not contain credentials, a query or a fragment; set `username`, and \
@@ -79,15 +81,18 @@ fn resolve_one(
              https://host:port/path"
         ),
     })?;
+
     if table.group.as_ref().is_some_and(|group| group != "default" && group != "1") {
         bail!(
             "upstream `{name}` has another `group` than `default`, which is the only one that the first start creates"
         );
     }
+
     let credentials = credentials(&name, table, variable)?;
     let mut spec = table.settings()?;
     spec.common.connection.username.clone_from(&table.username);
     let mut settings = UpstreamSettings { validity, ..UpstreamSettings::new(&*name, url) };
+
     // The settings are validated with the admin role, because they come from the operator who starts the server.
     spec.apply(&mut settings, Role::Admin)
         .and_then(|()| check_auth(None, &settings, Role::Admin))
@@ -114,6 +119,7 @@ fn credentials(name: &str, table: &UpstreamTable, variable: Variable<'_>) -> Res
     if is_own_file || table.password_env.as_ref().is_some_and(|name| own_secrets::is_own_variable(name)) {
         return Err(own_secret_error(name));
     }
+
     let parse = |content| parse_password(content, format!("the file or variable of upstream `{name}`"));
     let (username, password) = match (
         table.username.as_ref().filter(|username| !username.is_empty()),

@@ -78,12 +78,14 @@ pub(crate) fn resolve(mut options: PullOptions, role: RoleDefaults, variable: Va
     if options.cluster.is_some() || options.cluster_tls.is_some() {
         bail!("[cluster] and [cluster_tls] are for `roadstead gateway`; start that with this file, or remove them");
     }
+
     let data_dir = options.data_dir.get_or_insert_with(|| role.data_dir.into()).clone();
     let drain_delay = options.drain_delay.get_or_insert(role.drain_delay).0;
     let has_configured_upstreams = !options.upstreams.is_empty();
     if !has_configured_upstreams {
         options.upstreams = upstreams::defaults();
     }
+
     if options.listen == options.admin_listen && options.listen.port() != 0 {
         bail!(
             "--listen and --admin-listen are both {}; set --admin-listen to another port, or to 0 for a free one",
@@ -105,6 +107,7 @@ pub(crate) fn resolve(mut options: PullOptions, role: RoleDefaults, variable: Va
             SizeText(STORE_SIZE_MIN)
         );
     }
+
     let settings = Settings {
         upstreams: upstreams::resolve(&options.upstreams, options.cache_validity.0, variable)?,
         has_configured_upstreams,
@@ -121,9 +124,11 @@ pub(crate) fn resolve(mut options: PullOptions, role: RoleDefaults, variable: Va
         drain_delay,
         options,
     };
+
     for InitialUpstream { settings: UpstreamSettings { name, url, .. }, credentials } in &settings.upstreams {
         let allowed = settings.transport.network.check_url(&url.api(""));
         allowed.map_err(|source| anyhow!("upstream `{name}` cannot be used: {source}"))?;
+
         let is_own = |password: &Secret| {
             settings.own_secrets().into_iter().any(|own| has_secret(password.expose(), own.expose()))
         };
@@ -131,6 +136,7 @@ pub(crate) fn resolve(mut options: PullOptions, role: RoleDefaults, variable: Va
             return Err(upstreams::own_secret_error(name));
         }
     }
+
     Ok(settings)
 }
 
@@ -140,6 +146,7 @@ impl Settings {
         let tokens = [&self.admin_token, &self.secret_key, &self.metrics_token];
         let buckets = self.storage.bucket.iter().chain(self.storage.regions.values());
         let client_secret = self.oidc_client.as_ref().and_then(|client| client.secret.as_ref());
+
         tokens
             .into_iter()
             .flatten()
@@ -186,6 +193,7 @@ pub(crate) fn metrics_token(path: Option<&Path>) -> Result<Option<Secret>> {
     let text =
         std::fs::read_to_string(path).context(format!("cannot read --metrics-token-file from {}", path.display()))?;
     let token = Secret::new(text.trim());
+
     if is_token(&token) && is_random_token(&token) {
         Ok(Some(token))
     } else {

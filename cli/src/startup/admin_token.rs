@@ -18,6 +18,7 @@ pub(crate) async fn put_admin_token(meta: &dyn MetaStore, token: &Secret) -> Res
         tracing::warn!("{warning}");
         return Ok(Some(warning));
     }
+
     let reason = match meta.propose(Command::SetAdminToken(TokenHash::of(token.expose()))).await {
         Ok(_) => return Ok(None),
         Err(MetaError::Refused(Refusal::FormerAdminToken)) => "was replaced or revoked, and is not accepted",
@@ -27,6 +28,7 @@ pub(crate) async fn put_admin_token(meta: &dyn MetaStore, token: &Secret) -> Res
         Err(MetaError::Refused(Refusal::NoGroup(_))) => return Err(ConfigureError::NoGroup),
         Err(error) => return Err(error.into()),
     };
+
     let warning = format!(
         "the admin token of this process {reason}: set the current admin token in its place, or a new random one, which \
          then replaces the current one"

@@ -63,6 +63,7 @@ impl Banner {
             let remark = if settings.host_only { "  (for names with this host)" } else { "" };
             (settings.name.clone(), format!("{}{remark}", settings.url))
         };
+
         Self {
             listen,
             public_url: settings.public_url.clone(),
@@ -126,6 +127,7 @@ pub(crate) fn reachable(address: SocketAddr) -> SocketAddr {
 impl fmt::Display for Banner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "Roadstead {} is ready.\n", env!("CARGO_PKG_VERSION"))?;
+
         match self.prefix() {
             Some(prefix) if self.public_url.is_some() => {
                 write!(f, "  Pull prefix  {prefix}\n  Listens at   {}", reachable(self.listen))?;
@@ -137,11 +139,13 @@ impl fmt::Display for Banner {
             write!(f, "  (and port {} of every other address of this machine)", self.listen.port())?;
         }
         writeln!(f)?;
+
         let width = self.upstreams.iter().map(|(name, _)| name.chars().count()).max().unwrap_or_default();
         for (position, (name, url)) in (1..).zip(&self.upstreams) {
             let label = if position == 1 { "Upstreams" } else { "" };
             writeln!(f, "  {label:<11}  {position}. {name:<width$}  {url}")?;
         }
+
         writeln!(f, "  Web UI       {}/ui/", self.url())?;
         let token = match &self.token {
             None => "none is set here; the stored one counts".to_owned(),
@@ -157,9 +161,11 @@ impl fmt::Display for Banner {
         }
         writeln!(f, "  Metrics      {}://{}/metrics", self.scheme(), reachable(self.admin))?;
         writeln!(f, "  Data         {}", self.data_dir.display())?;
+
         for warning in &self.warnings {
             writeln!(f, "\nWarning: {warning}.")?;
         }
+
         if let Some(link) = &self.sign_in_link {
             let minutes = SIGN_IN_LINK_LIFETIME.as_secs() / 60;
             writeln!(f, "\nOpen the web interface as admin. This link works once, for {minutes} minutes:\n")?;
@@ -190,6 +196,7 @@ impl fmt::Display for Banner {
                 None => writeln!(f, "  docker login --username admin {host}")?,
             }
         }
+
         writeln!(f, "\nThe first command to try:\n")?;
         let Some(registry) = &self.registry else {
             // All registries were deleted, so the banner suggests creating one instead of pulling.

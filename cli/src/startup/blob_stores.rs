@@ -53,9 +53,11 @@ pub(crate) async fn open(
         let max_bytes = settings.options.blob_disk.map(|size| size.0);
         config.disk = (max_bytes != Some(0)).then_some(DiskConfig { path: directory.disk_tier(), max_bytes });
     }
+
     // The memory for read buffers is at least an eighth of the in-memory blob cache. A machine with more memory usually
     // has a faster network, and serves more reads at once.
     config.reader_bytes = config.reader_bytes.max(config.memory_bytes / 8);
+
     let failed = "the stored blobs cannot be opened";
     let opened = roadstead_storage::open(&config, keys, meter).await.context(failed)?;
     if settings.storage.redirects.is_some() && signs_no_urls(&opened) {
@@ -64,6 +66,7 @@ pub(crate) async fn open(
              sign URLs"
         );
     }
+
     let mut regions = HashMap::new();
     for (region, bucket) in settings.storage.regions.iter().filter(|(region, _)| *region != own) {
         regions.insert(region.clone(), open_for_reading(bucket, keys, meter).context(failed)?);

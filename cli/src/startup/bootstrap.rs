@@ -48,7 +48,6 @@ pub(crate) async fn configure(
     keyring: &Keyring,
     admin_token: Option<&Secret>,
 ) -> Result<Configured, ConfigureError> {
-    let mut warnings = Vec::new();
     let is_own = |text: &str| keyring.has_key(text) || admin_token.is_some_and(|token| token.expose() == text);
     let reveals = |upstream: &&InitialUpstream| {
         upstream.credentials.as_ref().is_some_and(|pair| any_part(pair.password.expose(), is_own))
@@ -56,6 +55,8 @@ pub(crate) async fn configure(
     if let Some(upstream) = settings.upstreams.iter().find(reveals) {
         return Err(ConfigureError::OwnSecret(upstream.settings.name.clone()));
     }
+
+    let mut warnings = Vec::new();
     match seed::first_registry(stored) {
         None => {
             meta.propose(Command::Bootstrap(seed::bootstrap(settings, keyring)?)).await?;
@@ -65,6 +66,7 @@ pub(crate) async fn configure(
         }
         Some(_) => {}
     }
+
     let configuration = meta.configuration(Consistency::Linearizable).await?;
     warnings.extend(settings_without_effect(settings, &configuration));
     Ok(Configured { configuration, warnings })
@@ -76,6 +78,7 @@ pub(crate) fn settings_without_effect(settings: &Settings, configuration: &Confi
     let mirror = settings.mirror_registry().filter(|id| configuration.registry(*id).is_none());
     let mirror = mirror
         .map(|id| format!("mirror_registry is {id}, which does not exist: image names without a prefix are not found"));
+
     let has_owner = |ProtectedImages(images): &&ProtectedImages| {
         let group_of = |upstream: &Upstream| groups.iter().find(|group| group.id == upstream.group);
         upstreams.iter().any(|upstream| group_of(upstream).is_some_and(|group| images.owner.has(group, upstream)))
@@ -84,5 +87,6 @@ pub(crate) fn settings_without_effect(settings: &Settings, configuration: &Confi
     let unowned = unowned.map(|images| {
         format!("protected_images has `{images}`, which protects nothing: no upstream belongs to this group, or has this name in the group `{DEFAULT_GROUP}`")
     });
+
     mirror.into_iter().chain(unowned).collect()
 }

@@ -69,6 +69,7 @@ impl CertificateFiles {
                 )]
             }
         };
+
         files.into_iter().flatten().collect()
     }
 
@@ -136,10 +137,12 @@ impl Certificates {
             transport: transport.clone(),
             clients: clients.clone(),
         });
+
         let regions = storage.regions.iter().map(|(region, bucket)| (format!("storage {region} ca"), bucket));
         for (name, bucket) in storage.bucket.iter().map(|bucket| ("storage ca".to_owned(), bucket)).chain(regions) {
             self.0.extend(bucket.certificates.clone().map(|file| CertificateFiles::Bucket { name, file }));
         }
+
         self.with_server(&options.server_tls(), certificate.as_ref())
     }
 
@@ -160,10 +163,12 @@ async fn watch(mut files: CertificateFiles, expiries: Expiries) {
         checks.tick().await;
         let reloaded = files.reload();
         failures = if reloaded.is_ok() { 0 } else { failures.saturating_add(1) };
+
         let certificate = files.name();
         let watched = files.expiries();
         let now = SystemClock.now();
         expiries.update(certificate, &watched, now);
+
         match reloaded {
             Ok(true) => {
                 let days_left = watched.iter().map(|(_, at)| now.days_until(*at)).min();

@@ -28,6 +28,7 @@ fn lowest_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
         let kibibytes = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?.split_whitespace().next()?;
         kibibytes.parse::<u64>().ok()?.checked_mul(1024)
     });
+
     // Each line of `/proc/self/cgroup` is `ID:CONTROLLERS:PATH`, see cgroups(7). The memory limits of the parent
     // cgroups apply too, so they are collected as well.
     let mut limits = Vec::from_iter(machine);
@@ -41,6 +42,7 @@ fn lowest_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
             Path::new(group.trim_start_matches('/')).ancestors().map(|group| Path::new(root).join(group).join(file));
         limits.extend(files.filter_map(|file| read(&file)?.trim().parse::<u64>().ok()));
     }
+
     limits.into_iter().min()
 }
 

@@ -41,7 +41,7 @@ pub(crate) fn config(settings: &Settings, directory: &Directory, gateway: Gatewa
             entries_per_group: options.entries_per_group,
             requests_per_client: options.requests_per_client,
             manifest_memory: options.manifest_memory.0,
-            smallest_range: Limits::default().smallest_range.filter(|_| options.parallel_ranges),
+            smallest_range: if options.parallel_ranges { Limits::default().smallest_range } else { None },
         },
         own_secrets: settings.own_secrets().into_iter().cloned().chain(own_secrets::of_environment()).collect(),
         auth_file_dir: options.auth_file_dir.clone(),

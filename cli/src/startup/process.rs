@@ -39,6 +39,7 @@ pub(crate) fn run<F: Future<Output = Result<()>>>(
     roadstead_base::telemetry::init_tracing(log_format.into());
     raise_open_files();
     disable_huge_pages();
+
     let refused = "the process cannot be set up";
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().context(refused)?;
     let traces = runtime.block_on(async { TraceExport::start(name) })?;
@@ -47,6 +48,7 @@ pub(crate) fn run<F: Future<Output = Result<()>>>(
         signals::watch(shutdown.clone()).context(refused)?;
         role(shutdown).await
     });
+
     traces.inspect(|traces| traces.end());
     runtime.shutdown_timeout(LAST_WORK);
     ended

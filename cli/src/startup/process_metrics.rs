@@ -45,6 +45,7 @@ pub(crate) fn observe(meter: &Meter, role: &'static str) {
     gauge("process_threads", "Threads of the operating system", || status("Threads:"));
     gauge("process_open_fds", "Open file descriptors", open_files);
     gauge("process_max_fds", "Limit of open file descriptors", || getrlimit(Resource::Nofile).current);
+
     meter
         .f64_observable_counter("process_cpu_seconds")
         .with_description("Processor time in user and system mode")

@@ -84,6 +84,7 @@ impl Source {
                 _ => return backup,
             }
         }
+
         &all[0]
     }
 
@@ -102,6 +103,7 @@ impl Source {
             }
         };
         progress(format_args!("backups in {}: {existing}", self.name));
+
         let mut file = tempfile::tempfile_in(directory).context(UNWRITABLE)?;
         let name = backup.name;
         for part in &backup.parts {
@@ -109,6 +111,7 @@ impl Source {
             let read = backups::read_part(&self.store, &self.keyring, *part, &mut file).await;
             read.context(format!("cannot read the backup {name}"))?;
         }
+
         Ok((file, name))
     }
 }
@@ -127,11 +130,13 @@ pub(crate) async fn restore_if_new(
             "--restore has no effect, because {path} has metadata: remove the flag, or move that folder away to restore"
         )));
     }
+
     let key = settings.secret_key.as_ref();
     let source = Source::new(settings.storage.bucket.clone(), directory.blobs(), key, directory.secret_key())?;
     let (snapshot, backup) = source.download(wanted, directory.path()).await?;
     roadstead_node::restore(&node.data_dir, &snapshot, node.node_id, &node.address, SystemClock.now())?;
     tracing::info!(%backup, "restored a backup of the metadata");
+
     Ok(Some(format!(
         "the backup {backup} is restored; the admin token named here replaces the one in that backup. Repeat the recalls and revocations since then, which `roadstead audit --kind change` lists"
     )))

@@ -44,17 +44,19 @@ pub(crate) fn difference(configured: &[InitialUpstream], stored: &[&Upstream], k
             return Some(format!("{name} is not stored"));
         };
         let keys = ignored_keys(upstream, stored, keyring);
-        keys.first().map(|_| format!("{name} is stored with another {}", keys.join(", ")))
+        if keys.is_empty() { None } else { Some(format!("{name} is stored with another {}", keys.join(", "))) }
     };
     let differences: Vec<_> = configured.iter().filter_map(describe).collect();
-    differences.first().map(|_| {
-        format!(
-            "the configured upstreams differ from the stored ones and are ignored: {}. --upstream, --cache-validity and \
-             [[upstream]] apply on the first start only. `roadstead export` shows the stored ones, and `roadstead upstream` or \
-             `roadstead apply` changes them",
-            differences.join("; ")
-        )
-    })
+    if differences.is_empty() {
+        return None;
+    }
+
+    Some(format!(
+        "the configured upstreams differ from the stored ones and are ignored: {}. --upstream, --cache-validity and \
+         [[upstream]] apply on the first start only. `roadstead export` shows the stored ones, and `roadstead upstream` or \
+         `roadstead apply` changes them",
+        differences.join("; ")
+    ))
 }
 
 /// The names of the settings that are configured with another value than the default and the stored one.
@@ -62,10 +64,12 @@ fn ignored_keys(upstream: &InitialUpstream, stored: &Upstream, keyring: &Keyring
     let (configured, stored) = (&upstream.settings, &stored.settings);
     let default = UpstreamSettings::new(&*configured.name, configured.url.clone());
     let mut keys = Vec::from_iter((configured.url != stored.url).then_some("url"));
+
     // To compare the configured password with the stored one, it is encrypted first.
     if upstream.credentials.is_some() && !sealed(upstream, keyring).is_ok_and(|sealed| sealed.is_same_account(stored)) {
         keys.push("username or password");
     }
+
     macro_rules! compare {
         ($($field:ident $key:literal),*) => {
             $(keys.extend((configured.$field != default.$field && configured.$field != stored.$field).then_some($key));)*

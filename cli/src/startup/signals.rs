@@ -12,6 +12,7 @@ const ENDED_BY_SIGNAL: i32 = 128;
 pub(crate) fn watch(shutdown: CancellationToken) -> io::Result<()> {
     let mut signals =
         Signals { terminate: signal(SignalKind::terminate())?, interrupt: signal(SignalKind::interrupt())? };
+
     tokio::spawn(async move {
         let (name, _) = signals.next().await;
         tracing::info!(
@@ -19,6 +20,7 @@ pub(crate) fn watch(shutdown: CancellationToken) -> io::Result<()> {
             "shutting down: no new pulls, running ones may end; a second signal ends the process at once"
         );
         shutdown.cancel();
+
         let (name, number) = signals.next().await;
         tracing::warn!(signal = name, "exiting at once: running pulls are aborted");
         std::process::exit(ENDED_BY_SIGNAL + number);

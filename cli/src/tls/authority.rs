@@ -78,6 +78,7 @@ impl Authority {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+
         let identifier = params.key_identifier(&self.key);
         let identifier = encode_hex(&identifier[..identifier.len().min(6)]);
         params.distinguished_name = distinguished_name(&format!("Roadstead authority {identifier}"));
@@ -105,6 +106,7 @@ impl Authority {
         params.use_authority_key_identifier_extension = true;
         set_validity(&mut params, subject.validity);
         params.serial_number = Some(serial()?);
+
         let issuer = self.params();
         let certificate = params.signed_by(&key, &Issuer::from_params(&issuer, &self.key))?;
         Ok(Issued { certificate: certificate.pem(), key: Secret::new(key.serialize_pem()) })

@@ -64,6 +64,7 @@ impl Files {
             io::ErrorKind::AlreadyExists => exists(name, path),
             _ => unusable(&path, source),
         };
+
         private_file::create(&self.key(name), key).map_err(|source| failed(self.key(name), source))?;
         let path = self.certificate(name);
         private_file::create_public(&path, certificate).map_err(|source| failed(path, source))
@@ -81,6 +82,7 @@ impl Files {
             }
             Err(source) => Err(unusable(&path, source)),
         };
+
         Ok((read(self.authority())?, read(self.authority_key()).map(Secret::new)?))
     }
 }

@@ -34,10 +34,12 @@ pub(crate) fn plan(Flags { command }: Flags) -> Result<Command> {
             "--name `{name}` cannot be used; use 1 to 64 letters, digits, `-`, `_` and `.`, starting with a letter or digit, but not `ca`"
         );
     }
+
     let (Command::Init { valid, .. } | Command::Issue { valid, .. }) = &command;
     if !(VALID_MIN..=VALID_MAX).contains(&valid.0) {
         bail!("--valid is {valid}; it must be between {} and {}", DurationText(VALID_MIN), DurationText(VALID_MAX));
     }
+
     Ok(command)
 }
 
@@ -60,8 +62,10 @@ pub(crate) fn run(command: Command) -> Result<()> {
 
 fn init(files: Files, valid: Duration) -> Result<String> {
     files.ensure_missing(AUTHORITY)?;
+
     let authority = Authority::new()?;
     files.write_authority(&authority.certificate(Validity::from_now(valid))?, &authority.key())?;
+
     let directory = shell_word(files.path().display());
     Ok(format!(
         "Created a certificate authority:\n\n  \
@@ -78,9 +82,11 @@ fn init(files: Files, valid: Duration) -> Result<String> {
 
 fn issue(files: Files, role: ProcessRole, name: String, valid: Duration) -> Result<String> {
     files.ensure_missing(&name)?;
+
     let (certificate, key) = files.read_authority()?;
     let subject = Subject { roles: vec![role], name: name.clone(), validity: Validity::from_now(valid) };
     let issued = Authority::from_key(&key)?.issue(&subject)?;
+
     // The new certificate is verified against the authority's certificate before anything is written. This fails if
     // `ca.key` and `ca.pem` do not belong together, or if the authority has expired.
     if let Err(reason) = verify(&certificate, &issued.certificate, role) {
@@ -91,6 +97,7 @@ fn issue(files: Files, role: ProcessRole, name: String, valid: Duration) -> Resu
             files.authority().display()
         );
     }
+
     files.write(&name, &issued.certificate, &issued.key)?;
     Ok(format!(
         "Issued a certificate of the role {role}:\n\n  {}\n  {}  its private key\n\n\

@@ -28,22 +28,24 @@ pub async fn code(api: &Api, group: Option<u64>) -> Result<String, Failure> {
     let caller = api.call(&server.action, v1::WHOAMI).await?.into_value();
     let is_admin = caller.role == Role::Admin;
     let group = group.or((!is_admin).then_some(caller.group_id));
+
     let mut code = Code::default();
     for resource in RESOURCES.into_iter().filter(|resource| is_admin || !resource.is_for_admins()) {
         let schema = resource.schema();
         let group_field = if schema.name == "group" { "id" } else { "group_id" };
         for object in resource.list(&server).await? {
-            let its_id = id(&object, "id");
+            let object_id = id(&object, "id");
             match schema.name {
                 _ if group.is_some_and(|group| id(&object, group_field) != group) => {}
-                "group" if its_id == FIRST_GROUP || !is_admin => code.add_data_source(&schema, &object),
+                "group" if object_id == FIRST_GROUP || !is_admin => code.add_data_source(&schema, &object),
                 // The caller's token and the admin token are not exported. As resources, they would be revoked by
                 // `terraform destroy`, which needs a valid token itself.
-                "token" if Some(its_id) == caller.token_id || is_admin_token(&object) => {}
+                "token" if Some(object_id) == caller.token_id || is_admin_token(&object) => {}
                 _ => code.add_resource(&schema, &object),
             }
         }
     }
+
     Ok([vec![HEAD.to_owned(), hcl::requirements()], code.blocks, code.imports].concat().join("\n"))
 }
 
@@ -75,6 +77,7 @@ impl Code {
             .is_string()
             .then_some("The stored password stays. To send another, set password_wo and password_wo_version.");
         self.blocks.push(hcl::block(&head, &schema.attributes, object, &self.addresses, comment));
+
         let address = format!("{}.{label}", schema.type_name());
         self.imports.push(format!("import {{\n  to = {address}\n  id = \"{}\"\n}}\n", id(object, "id")));
         self.addresses.insert((schema.name, id(object, "id")), address);
@@ -93,6 +96,7 @@ impl Code {
         if !words.first().is_some_and(|word| word.starts_with(|c: char| c.is_ascii_alphabetic())) {
             words.insert(0, schema.name);
         }
+
         let mut label = words.join("_").to_lowercase();
         while !self.labels.insert((schema.name, label.clone())) {
             label = format!("{label}_{}", id(object, "id"));

@@ -32,10 +32,13 @@ pub(super) fn block(
     let (long, short): (Vec<_>, Vec<_>) =
         assignments(attributes, object, addresses).partition(|(_, value)| value.contains('\n'));
     let width = short.iter().map(|(name, _)| name.len()).max().unwrap_or_default();
+
     let mut paragraphs =
         vec![short.iter().map(|(name, value)| format!("  {name:width$} = {value}\n")).collect::<Vec<_>>().concat()];
     paragraphs.extend(long.iter().map(|(name, value)| format!("  {name} = {value}\n")));
-    paragraphs.extend(comment.map(|comment| format!("  # {comment}\n")));
+    if let Some(comment) = comment {
+        paragraphs.push(format!("  # {comment}\n"));
+    }
     format!("{head} {{\n{}}}\n", paragraphs.join("\n"))
 }
 

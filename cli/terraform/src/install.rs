@@ -19,6 +19,7 @@ pub(super) fn run(mirror: Option<PathBuf>) -> Result<()> {
     let directory = mirror.join(SOURCE).join(VERSION).join(platform());
     let path = directory.join(format!("{PROGRAM}_v{VERSION}"));
     copy_program(&directory, &path).with_context(|| format!("cannot install the provider as {}", path.display()))?;
+
     let next = "Add this to your Terraform code, and run `terraform init`:";
     Ok(print(&format_args!("Installed {}\n\n{next}\n\n{}", path.display(), requirements()))?)
 }

@@ -52,6 +52,7 @@ async fn serve() -> Result<()> {
     // record them in its state.
     let _ignored = signal(SignalKind::interrupt()).context(START_FAILED)?;
     let terraform = parent_id();
+
     let (directory, listener) = listen().with_context(|| {
         format!(
             "cannot listen on a socket in {}; set TMPDIR to a directory with a short path",
@@ -61,8 +62,10 @@ async fn serve() -> Result<()> {
     let (certificate, tls) = tls()?;
     let stopped = CancellationToken::new();
     let router = router(&Arc::new(Provider::default()), stopped.clone());
+
     let socket = directory.path().join(SOCKET);
     print(&format_args!("1|6|unix|{}|grpc|{}\n", socket.display(), STANDARD_NO_PAD.encode(certificate)))?;
+
     loop {
         tokio::select! {
             accepted = listener.accept() => {
@@ -87,6 +90,7 @@ fn tls() -> Result<(CertificateDer<'static>, TlsAcceptor)> {
         rcgen::generate_simple_self_signed(["localhost".to_owned()]).context("cannot create a certificate")?;
     let certificate = generated.cert.der().clone();
     let key = PrivatePkcs8KeyDer::from(generated.signing_key.serialize_der());
+
     let mut config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()
         .and_then(|builder| builder.with_no_client_auth().with_single_cert(vec![certificate.clone()], key.into()))
@@ -123,6 +127,7 @@ fn router(provider: &Arc<Provider>, stopped: CancellationToken) -> Router {
         stopped.cancel();
         async {}
     });
+
     methods
         .into_iter()
         .fold(Router::new(), |router, (name, method)| router.route(&format!("/tfplugin6.Provider/{name}"), method))

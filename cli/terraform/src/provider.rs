@@ -45,6 +45,7 @@ impl Provider {
             }
             Ok(())
         });
+
         Diagnostics {
             diagnostics: configured
                 .err()
@@ -92,6 +93,7 @@ impl Provider {
             resource.check_plan(prior.as_ref(), &plan.values, &config)?;
             Ok(plan)
         };
+
         match plan() {
             Ok(plan) => PlanResponse {
                 planned_state: Some(plan.values.encode()),
@@ -129,6 +131,7 @@ impl Provider {
             let schema = resource.schema();
             Ok(select(&schema.attributes, &existing(resource, &self.server("import", &schema)?, id).await?))
         };
+
         match imported.await {
             Ok(state) => {
                 let resource =
@@ -146,8 +149,10 @@ impl Provider {
             let schema = (source.schema)();
             let mut wanted = decode(request.config.as_ref())?.known;
             wanted.remove("id");
+
             let mut objects = source.resource.list(&self.server("find", &schema)?).await?;
             objects.retain(|object| wanted.iter().all(|(name, value)| field(object, name) == value));
+
             let wanted: Vec<String> = wanted.iter().map(|(name, value)| format!("{name} = {value}")).collect();
             let subject = format!("{} with {}", schema.noun(), wanted.join(" and "));
             match objects.as_slice() {
@@ -166,6 +171,7 @@ impl Provider {
         let resource = resources::find(&request.type_name)?;
         let schema = resource.schema();
         let prior = state.as_ref().map(|prior| prior.attributes.clone());
+
         let Some(planned) = Values::decode(request.new_state.as_ref())? else {
             // The object is read again before it is deleted, to confirm that its ID still refers to the same object.
             // The Terraform plan may have been made without a refresh, or with another API token.
@@ -181,12 +187,14 @@ impl Provider {
             *state = None;
             return Ok(());
         };
+
         let config = decode(request.config.as_ref())?;
         // `check_plan` already ran during planning, but runs again during the apply. For attributes listed in
         // `ignore_changes`, Terraform sends the configured values only now, so the first run could not check them.
         resource.check_plan(prior.as_ref(), &planned, &config)?;
         let settings = state::settings(&schema, &planned.known, &config.known);
         self.check_references(&schema, prior.as_ref(), &settings).await?;
+
         let changed = match prior {
             Some(prior) => resource.update(&self.server("change", &schema)?, id(&prior, "id"), &prior, &settings).await,
             None => {
@@ -196,6 +204,7 @@ impl Provider {
                 resource.complete(&server, &created, &settings).await
             }
         };
+
         match (&changed, state.clone()) {
             (Ok(actual), before) => *state = Some(before.unwrap_or_default().applied(&schema, &planned.known, actual)),
             // A change with several requests may have succeeded in part, so the state is read from the server again.
@@ -232,6 +241,7 @@ impl Provider {
         let schema = resource.schema();
         let server = self.server("read", &schema)?;
         let id = id(&state.attributes, "id");
+
         let Some(actual) = resource.read(&server, id).await? else {
             // A 404 may also mean that the object exists, but in a group that the provider's API token cannot access.
             // That case is an error, so that Terraform does not drop an existing object from its state.
@@ -246,9 +256,11 @@ impl Provider {
                 None => Ok(None),
             };
         };
+
         if !state.describes(&actual) {
             return Ok(None);
         }
+
         let managed = resource.managed(&server, &state.attributes, actual).await?;
         Ok(Some(state.refreshed(&schema, &managed)))
     }

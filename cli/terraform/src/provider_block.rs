@@ -42,6 +42,7 @@ pub(super) fn connect(config: &Object) -> Result<Api, Failure> {
         CA_VARIABLE if text("ca").is_some() => None,
         _ => std::env::var_os(name),
     };
+
     let mut connection = Connection::find(access, variable).map_err(|error| match error {
         ServerAccessError::NoToken(_) if text("token").is_some() => {
             Failure::invalid("token", "must be one word of ASCII characters")
@@ -49,6 +50,7 @@ pub(super) fn connect(config: &Object) -> Result<Api, Failure> {
         ServerAccessError::Url { .. } if text("url").is_some() => Failure::of_command(&error).about("url"),
         _ => Failure::of_command(&error),
     })?;
+
     if text("token").is_some() {
         connection.origin = TokenSource::ProviderBlock;
     }

@@ -121,6 +121,7 @@ impl From<&'static Field> for Attribute {
             FieldKind::TextsByName => Type::Map,
             FieldKind::Objects(fields) => Type::Objects(fields.iter().map(Self::from).collect()),
         };
+
         let source = if field.is_required { Source::Required } else { Source::Optional(field.default.clone()) };
         Self { field: Some(field), ..Self::new(&field.name, value_type, source, &field.description) }
     }
@@ -213,9 +214,9 @@ impl Attribute {
 
     /// Whether two values are equal once the server has normalised them, such as `2030-01-01` and
     /// `2030-01-01T00:00:00Z`.
-    pub(super) fn is_same(&self, one: &Value, other: &Value) -> bool {
+    pub(super) fn is_same(&self, left: &Value, right: &Value) -> bool {
         let stored = |value: &Value| if value.is_null() { Some(Value::Null) } else { self.stored(value).ok() };
-        one == other || stored(one).is_some_and(|one| Some(one) == stored(other))
+        left == right || stored(left).is_some_and(|left| Some(left) == stored(right))
     }
 
     pub(super) fn default_value(&self) -> &Value {
@@ -292,7 +293,9 @@ impl Type {
             Self::Id(resource) => value.as_u64().map(|id| (*resource, id)).into_iter().collect(),
             Self::List(item_type) => items.flat_map(|item| item_type.references(item)).collect(),
             Self::Objects(attributes) => items
-                .flat_map(|item| attributes.iter().flat_map(|one| one.value_type.references(&item[one.name])))
+                .flat_map(|item| {
+                    attributes.iter().flat_map(|attribute| attribute.value_type.references(&item[attribute.name]))
+                })
                 .collect(),
             _ => Vec::new(),
         }
@@ -314,8 +317,10 @@ impl Type {
                 if item.is_null() {
                     return self.validate(item);
                 }
-                attributes.iter().try_for_each(|one| {
-                    one.validate(&item[one.name]).map_err(|reason| format!("item {number}: {} {reason}", one.name))
+                attributes.iter().try_for_each(|attribute| {
+                    attribute
+                        .validate(&item[attribute.name])
+                        .map_err(|reason| format!("item {number}: {} {reason}", attribute.name))
                 })
             }),
             _ => Ok(()),

@@ -61,6 +61,7 @@ pub(super) fn plan(schema: &Schema, prior: Option<&Object>, config: &Values) -> 
         };
         values.known.insert(name.to_owned(), known.clone());
     }
+
     let changes = |name: &&str| prior.is_some_and(|prior| values.known.get(*name) != Some(field(prior, name)));
     let replacing = schema.attributes.iter().filter(|attribute| attribute.replaces).map(|attribute| attribute.name);
     Plan { replaced_by: replacing.filter(changes).collect(), values }
@@ -112,11 +113,15 @@ impl State {
         let mut attributes = select(&schema.attributes, &self.attributes);
         for (attribute, value) in reported(schema, actual) {
             let known = field(&attributes, attribute.name);
-            let value = attribute.managed.iter().fold(value, |value, managed| managed(known, value));
+            let value = match attribute.managed {
+                Some(managed) => managed(known, value),
+                None => value,
+            };
             if !attribute.is_same(known, &value) {
                 attributes.insert(attribute.name.to_owned(), value);
             }
         }
+
         let created_at = field(actual, "created_at").as_str().unwrap_or_default().to_owned();
         let group = field(actual, if schema.name == "group" { "id" } else { "group_id" }).as_u64();
         Self { attributes, origin: Origin { created_at, group } }
@@ -125,7 +130,10 @@ impl State {
 
 /// Returns those attributes of the schema that are present in the API response `actual`, with their values.
 fn reported<'a>(schema: &'a Schema, actual: &'a Object) -> impl Iterator<Item = (&'a Attribute, Value)> {
-    schema.attributes.iter().filter_map(|one| Some((one, one.value_type.select(actual.get(one.name)?))))
+    schema
+        .attributes
+        .iter()
+        .filter_map(|attribute| Some((attribute, attribute.value_type.select(actual.get(attribute.name)?))))
 }
 
 #[cfg(test)]

@@ -31,6 +31,7 @@ impl Values {
             Ok(Packed::Map(attributes)) => attributes,
             _ => return Err(Failure::new("Terraform sent a value that is not an object")),
         };
+
         let mut values = Self::default();
         for (name, packed) in attributes {
             let name = name.as_str().unwrap_or_default().to_owned();

@@ -61,6 +61,7 @@ pub fn tls_config<'a>(
         .expect("ring supports the default versions")
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(Verifier::new(authorities)));
+
     let mut tls = match identity {
         Some(identity) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity.certified_key()))),
         None => builder.with_no_client_auth(),

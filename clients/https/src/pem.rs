@@ -92,6 +92,7 @@ impl ClientIdentity {
         })?;
         let provider = rustls::crypto::ring::default_provider();
         let key = provider.key_provider.load_private_key(key).map_err(|_| PemError::UnusableKey)?;
+
         // The public keys are compared by hand, because `CertifiedKey::keys_match` refuses X.509 version 1
         // certificates. `openssl x509 -req` creates those if no extensions are given.
         let certified = Certificate::from_der(&chain[0]).map_err(|_| PemError::BadCertificate(1))?;
@@ -99,6 +100,7 @@ impl ClientIdentity {
         if key.public_key().is_none_or(|public| Some(&*public) != certified.as_deref()) {
             return Err(PemError::OtherKey);
         }
+
         Ok(Self(Arc::new(CertifiedKey::new(chain, key))))
     }
 

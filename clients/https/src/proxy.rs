@@ -53,6 +53,7 @@ impl Proxies {
             found.map(|(name, value)| value.to_str().and_then(|text| parse(name, text)).ok_or(ProxyError(name)))
         };
         let mut lists = ["NO_PROXY", "no_proxy"].into_iter().filter_map(|name| variable(name)?.into_string().ok());
+
         Ok(Self {
             https: proxy(["HTTPS_PROXY", "https_proxy"]).transpose()?,
             http: proxy(["HTTP_PROXY", "http_proxy"]).transpose()?,
@@ -101,6 +102,7 @@ fn covers(entry: &str, url: &Url) -> bool {
         entry.parse().is_ok_and(|network: IpNet| network.contains(&address))
             || has_port && host.parse().is_ok_and(|listed: IpAddr| listed.to_canonical() == address)
     };
+
     match url.host() {
         _ if entry == "*" => true,
         Some(Host::Ipv4(address)) => has_address(address.into()),

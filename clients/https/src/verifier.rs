@@ -58,6 +58,7 @@ impl Verifier {
     ) -> Result<(), Error> {
         let (trusted, anchors): (Vec<_>, Vec<_>) =
             self.trusted().filter_map(|der| Some((der, anchor_from_trusted_cert(der).ok()?))).unzip();
+
         let presented = others.iter().filter_map(|der| EndEntityCert::try_from(der).ok());
         let names: Vec<_> = presented.map(|other| other.issuer().to_vec()).chain([leaf.issuer().to_vec()]).collect();
         let issuers = others.iter().filter_map(|der| anchor_from_trusted_cert(der).ok()).chain(anchors.clone());
@@ -66,6 +67,7 @@ impl Verifier {
         if others.iter().fold(leaf.der().len(), |sum, der| sum + der.len()) * constraints > NAME_COMPARISONS_MAX {
             return Err(Error::MaximumNameConstraintComparisonsExceeded);
         }
+
         // webpki checks the issuing certificates incompletely, so this adds the missing checks. webpki uses only the
         // name, the key and the name constraints of a trust anchor, and ignores the key usage of all issuers.
         let check_issuers = |path: &VerifiedPath<'_>| {
@@ -73,10 +75,12 @@ impl Verifier {
             let issuers = path.intermediate_certificates().map(webpki::Cert::der).chain([trusted[anchor].clone()]);
             issuers.enumerate().try_for_each(|(below, der)| check_issuer(&der, below, now))
         };
+
         let budget = Budget::default();
         let algorithms = webpki::ALL_VERIFICATION_ALGS.iter().chain(ALGORITHMS.all);
         let algorithms: Vec<_> = algorithms.map(|algorithm| Budgeted(*algorithm, &budget)).collect();
         let algorithms: Vec<_> = algorithms.iter().map(|algorithm| algorithm as _).collect();
+
         match leaf.verify_for_usage(&algorithms, &anchors, others, now, &budget, None, Some(&check_issuers)) {
             Err(_) if budget.is_exceeded() => Err(Error::MaximumPathBuildCallsExceeded),
             // `openssl req -x509` marks a self-signed server certificate as a CA, and webpki rejects it for that. The
@@ -93,6 +97,7 @@ fn check_alone(der: &[u8], time: UnixTime) -> Result<Certificate, Error> {
     let fields = certificate.tbs_certificate();
     let not_before = UnixTime::since_unix_epoch(fields.validity().not_before.to_unix_duration());
     let not_after = UnixTime::since_unix_epoch(fields.validity().not_after.to_unix_duration());
+
     match fields.get_extension().map_err(|_| Error::BadDer)? {
         _ if time < not_before => Err(Error::CertNotValidYet { time, not_before }),
         _ if time > not_after => Err(Error::CertExpired { time, not_after }),
@@ -115,6 +120,7 @@ fn check_issuer(der: &CertificateDer<'_>, below: usize, now: UnixTime) -> Result
     if fields.version() == Version::V1 {
         return Ok(());
     }
+
     // Parsing with webpki refuses a certificate that has unknown critical extensions.
     EndEntityCert::try_from(der)?;
     let usage = fields.get_extension::<pkix::KeyUsage>().map_err(|_| Error::BadDer)?;
@@ -149,6 +155,7 @@ fn refusal(error: Error, check: FailedCheck) -> rustls::Error {
             | Error::BadDerTime
     );
     let can_pin = check == FailedCheck::Chain && !is_date_or_usage;
+
     let other = format!("it or an issuer is malformed or not supported ({error:.60})");
     let reason = match error {
         // No advice is added here: each caller recognises this error, and names its own setting for certificate
@@ -179,6 +186,7 @@ fn refusal(error: Error, check: FailedCheck) -> rustls::Error {
         }
         _ => other.as_str(),
     };
+
     let pin = if can_pin { "; or pin the server: give its own certificate as its certificate authority" } else { "" };
     // `rustls::Error::Other` is used, because `CertificateError::Other` prints its text in the `Debug` form.
     let text: Box<dyn std::error::Error + Send + Sync> = format!("invalid peer certificate: {reason}{pin}").into();
@@ -197,6 +205,7 @@ impl ServerCertVerifier for Verifier {
         let refuse_leaf = |error| refusal(error, FailedCheck::Leaf);
         let leaf = EndEntityCert::try_from(der).map_err(refuse_leaf)?;
         leaf.verify_is_valid_for_subject_name(host).map_err(refuse_leaf)?;
+
         if self.trusted().any(|trusted| trusted == der) {
             check_alone(der, now).map_err(refuse_leaf)?;
         } else {

@@ -48,8 +48,11 @@ pub(super) fn tried(group: GroupId, stored: Option<(UpstreamId, &str)>, at: &Ori
 pub(super) fn rule_changes(before: &[Rule], after: &[Rule]) -> Option<RuleChanges> {
     let only_warns = |rule: &Rule| rule.effect == Effect::Warn;
     RuleChanges::between(before, after, only_warns, |rule| {
-        let advice =
-            rule.instead.as_ref().filter(|_| rule.effect != Effect::Replace).map(|image| format!("use {image}"));
+        let advice = if rule.effect == Effect::Replace {
+            None
+        } else {
+            rule.instead.as_ref().map(|image| format!("use {image}"))
+        };
         let message: Vec<String> = rule.reason.iter().map(ToString::to_string).chain(advice).collect();
         if message.is_empty() { rule.to_string() } else { format!("{rule} ({})", message.join("; ")) }
     })
@@ -92,6 +95,7 @@ pub(super) fn described(command: &Command, outcome: Option<&Outcome>, snapshot: 
     };
     let of_registry = |id: &RegistryId| snapshot.registries.get(id).map(|view| view.registry.group);
     let created = outcome.and_then(created_id);
+
     match command {
         Command::CreateGroup(path) => change("group.create", created, Some(path.as_str()), created.map(GroupId)),
         Command::ChangeRules { group, .. } | Command::ChangeTeams { group, .. } => {

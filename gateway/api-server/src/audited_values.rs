@@ -58,15 +58,18 @@ pub(super) fn complete(
     after: Option<&Configuration>,
 ) {
     change.related = related(command, before).unwrap_or_default();
+
     let old = settings(change, before).unwrap_or_default();
     let new = after.and_then(|after| settings(change, after)).unwrap_or_default();
     let name = old["name"].as_str().or(new["name"].as_str()).map(str::to_owned);
     change.object.name = change.object.name.take().or(name);
+
     // If a sign-in rule moves to another group, its audit record shows settings of both groups. The record is therefore
     // assigned to no group, so that only admins can read it.
     if old["group"].is_string() && new["group"].is_string() && old["group"] != new["group"] {
         change.group = None;
     }
+
     change.values =
         after.map(|after| differences(&old, &new).into_iter().chain(password(&change.object, before, after)).collect());
 
@@ -103,6 +106,7 @@ fn related(command: &Command, all: &Configuration) -> Option<Vec<ObjectLine>> {
         }
         _ => return None,
     };
+
     let registry = all.registry(registry)?;
     let object = |kind: &str, id, name| ObjectLine { kind: kind.to_owned(), id: Some(id), name };
     let upstream = upstream.map(|id| object("upstream", id.0, upstream_name(all, registry, id)));
@@ -172,7 +176,7 @@ fn settings(change: &AuditedChange, all: &Configuration) -> Option<Value> {
         }
         "webhook" => {
             let group = all.groups.iter().find(|group| Some(group.id) == change.group)?;
-            let webhook = group.webhooks.iter().find(|one| Some(&one.name) == change.object.name.as_ref())?;
+            let webhook = group.webhooks.iter().find(|webhook| Some(&webhook.name) == change.object.name.as_ref())?;
             json!({ "host": webhook.host, "teams": webhook.teams.iter().map(|team| team.as_str()).collect::<Value>() })
         }
         "gitlab" => json!({ "url": all.gitlab.as_ref()?.url.as_str() }),
@@ -212,6 +216,7 @@ fn upstream_settings(upstream: &api::FullUpstream) -> Value {
     let all = json!(upstream);
     let names = api::spec::upstream_settings().map(|field| field.name.as_str()).chain(["name", "url"]);
     let mut settings: Value = names.map(|name| (name, all[name].clone())).collect();
+
     settings["username"] = json!(upstream.common.username.as_deref().map(abbreviated));
     settings["ca"] = json!(upstream.ca.as_ref().map(|pem| Digest::sha256(pem.as_bytes()).to_string()));
     settings["rules"] = texts(&upstream.rules);
@@ -231,9 +236,17 @@ fn without_middle(name: &str) -> String {
 /// Returns the audit entry for a changed upstream password, with the values hidden. A change of only the user name is
 /// reported as a changed password too, because stored credentials can only be compared as a whole.
 fn password(object: &ObjectLine, before: &Configuration, after: &Configuration) -> Option<FieldChange> {
-    let id = UpstreamId(object.id.filter(|_| object.kind == "upstream")?);
+    if object.kind != "upstream" {
+        return None;
+    }
+
+    let id = UpstreamId(object.id?);
     let [old, new] = [before, after].map(|all| all.upstream(id)?.settings.credentials.as_ref());
-    let is_same = old.zip(new).map_or(old == new, |(old, new)| old.is_same_pair(new));
+    let is_same = match (old, new) {
+        (Some(old), Some(new)) => old.is_same_pair(new),
+        _ => old == new,
+    };
+
     let [old, new] = [old, new].map(|credentials| credentials.map(|_| HIDDEN.to_owned()));
     (!is_same).then(|| FieldChange { field: "password".to_owned(), old, new })
 }
@@ -244,11 +257,13 @@ fn differences(old: &Value, new: &Value) -> Vec<FieldChange> {
     let is_whole = old.is_null() || new.is_null();
     let fields: BTreeSet<&String> =
         [old, new].into_iter().filter_map(Value::as_object).flat_map(|map| map.keys()).collect();
+
     let difference = |field: &String| {
         let (old, new) = (&old[field], &new[field]);
         if old == new || (is_whole && (field == "name" || *old == false || *new == false)) {
             return None;
         }
+
         let shown = |text: String| if field == "username" { without_middle(&text) } else { text };
         let change =
             FieldChange { field: field.clone(), old: text(old, new).map(shown), new: text(new, old).map(shown) };

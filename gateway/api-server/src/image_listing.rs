@@ -75,6 +75,7 @@ impl ImageListing {
         let listed = object.references.iter().zip(&object.last_uses);
         let listed: Vec<_> = listed.filter(|((upstream, _), _)| hardened.contains_key(upstream)).collect();
         self.bytes += if listed.is_empty() { 0 } else { size };
+
         for &((upstream, repository), used) in &listed {
             let key = (repository.clone(), *upstream);
             if self.images.len() >= IMAGES_MAX && !self.images.contains_key(&key) {
@@ -84,6 +85,7 @@ impl ImageListing {
             if is_manifest && self.manifests.len() < MANIFESTS_MAX {
                 self.manifests.push((object.object.digest, key.clone()));
             }
+
             let image = self.images.entry(key).or_default();
             image.bytes += size;
             image.shared_bytes += if listed.len() > 1 { size } else { 0 };
@@ -100,10 +102,12 @@ impl ImageListing {
             listed.pulls = listed.pulls.saturating_add(counts.pulls);
             listed.last_used.1 = listed.last_used.1.max(Timestamp(counts.last_pulled_at));
         }
+
         if self.pull_rows >= PULL_ROWS_MAX {
             self.is_cut = true;
             return;
         }
+
         let ImagePulls { tags, teams, .. } = self.pulls.entry(key).or_default();
         let before = tags.len() + teams.len();
         let of_tag = image.tag.clone().map(|tag| tags.entry(tag).or_default());
@@ -153,9 +157,9 @@ impl ImageListing {
 
 /// Whether one character is missing, added or replaced, or two neighbours are swapped.
 fn is_typing_error(name: &[u8], typed: &[u8]) -> bool {
-    let start = name.iter().zip(typed).take_while(|(one, other)| one == other).count();
+    let start = name.iter().zip(typed).take_while(|(a, b)| a == b).count();
     let (name, typed) = (&name[start..], &typed[start..]);
-    let end = name.iter().rev().zip(typed.iter().rev()).take_while(|(one, other)| one == other).count();
+    let end = name.iter().rev().zip(typed.iter().rev()).take_while(|(a, b)| a == b).count();
     match (&name[..name.len() - end], &typed[..typed.len() - end]) {
         ([] | [_], [] | [_]) => true,
         ([first, second], swapped) => swapped == [*second, *first],

@@ -19,6 +19,7 @@ pub fn document(endpoints: &[Operation]) -> Value {
         settings.meta_schema = None;
     });
     let mut answers = settings.into_generator();
+
     let mut paths = Map::new();
     for endpoint in endpoints {
         let path = endpoint.path.replace("{*", "{");
@@ -26,6 +27,7 @@ pub fn document(endpoints: &[Operation]) -> Value {
         let method = endpoint.method.as_str().to_ascii_lowercase();
         methods[method] = operation(endpoint, &mut answers);
     }
+
     let mut schemas = answers.take_definitions(true);
     schemas.extend(errors());
     json!({
@@ -90,6 +92,7 @@ fn operation(endpoint: &Operation, answers: &mut SchemaGenerator) -> Value {
         "tags": [tag],
         "responses": responses(endpoint, answers),
     });
+
     let (in_body, outside): (Vec<Parameter>, Vec<Parameter>) =
         endpoint.parameters().into_iter().partition(|parameter| parameter.location == ParameterLocation::Body);
     if !outside.is_empty() {
@@ -137,6 +140,7 @@ fn body(fields: Vec<Parameter>, unknown: UnknownKeys) -> Value {
 fn responses(endpoint: &Operation, answers: &mut SchemaGenerator) -> Value {
     let mut responses = Map::new();
     let mut put = |status: StatusCode, answer: Value| responses.insert(status.as_str().to_owned(), answer);
+
     let mut success = json!({ "description": endpoint.success.canonical_reason().unwrap_or_default() });
     if endpoint.success != StatusCode::NO_CONTENT {
         let schema = (endpoint.answer)(answers).to_value();
@@ -150,6 +154,7 @@ fn responses(endpoint: &Operation, answers: &mut SchemaGenerator) -> Value {
         success["headers"] = page_headers();
     }
     put(endpoint.success, success);
+
     let reference = |name: &str| json!({ "$ref": format!("#/components/schemas/{name}") });
     let refused = |description: &str, schema: Value| json!({ "description": description, "content": { "application/json": { "schema": schema } } });
     let message = |description: &str| refused(description, reference("Message"));
@@ -166,6 +171,7 @@ fn responses(endpoint: &Operation, answers: &mut SchemaGenerator) -> Value {
         put(StatusCode::PAYLOAD_TOO_LARGE, message("The body is too long"));
         put(StatusCode::UNSUPPORTED_MEDIA_TYPE, message("The body is neither JSON nor a form"));
     }
+
     // The HTTP server sends 414 and 431 before any handler runs, so these responses have no body.
     put(StatusCode::URI_TOO_LONG, json!({ "description": "The URL is longer than 64 KiB" }));
     put(

@@ -36,11 +36,12 @@ impl PageParams {
     pub(super) fn cut<T, B>(self, all: impl IntoIterator<Item = T>, render: impl Fn(T) -> B) -> (Vec<B>, ListExtent) {
         let skip = (self.page - 1).saturating_mul(self.per_page);
         let until = skip.saturating_add(self.per_page);
+
         let mut entries = Vec::new();
         let mut total = 0;
-        for one in all {
+        for entry in all {
             if (skip..until).contains(&total) {
-                entries.push(render(one));
+                entries.push(render(entry));
             }
             total += 1;
         }
@@ -54,6 +55,7 @@ impl PageParams {
         let next = extent.has_next.then_some(page + 1);
         let previous = page.checked_sub(1).filter(|page| *page > 0);
         let text = |number: Option<u64>| number.map(|number| number.to_string()).unwrap_or_default();
+
         let mut headers = HeaderMap::new();
         let mut put = |name: &'static str, value: String| {
             if let Ok(value) = HeaderValue::from_str(&value) {
@@ -68,6 +70,7 @@ impl PageParams {
             put("x-total", text(extent.total));
             put("x-total-pages", text(pages));
         }
+
         let others = [(next, "next"), (previous, "prev"), (Some(1), "first"), (pages, "last")];
         let links = others.into_iter().filter_map(|(page, relation)| {
             Some(format!("<{base}{}>; rel=\"{relation}\"", of_page(uri, page?, per_page)))

@@ -34,12 +34,15 @@ pub(super) async fn read(
     if unknown == UnknownKeys::Reject {
         let is_known = |name: &str| {
             is_credential(name)
-                || parameters.iter().any(|one| one.name == name && one.location != ParameterLocation::Path)
+                || parameters
+                    .iter()
+                    .any(|parameter| parameter.name == name && parameter.location != ParameterLocation::Path)
         };
         if let Some(name) = query.keys().chain(body.keys()).find(|name| !is_known(name)) {
             return Err(ApiError::unknown(name));
         }
     }
+
     let mut values = Map::new();
     for Parameter { name, location, required, schema } in parameters {
         let value = match location {
@@ -63,8 +66,9 @@ pub(super) async fn read(
             None => {}
         }
     }
-    let changeable = parameters.iter().filter(|one| one.location == ParameterLocation::Body);
-    let names: Vec<&str> = changeable.map(|one| one.name.as_str()).collect();
+
+    let changeable = parameters.iter().filter(|parameter| parameter.location == ParameterLocation::Body);
+    let names: Vec<&str> = changeable.map(|parameter| parameter.name.as_str()).collect();
     if head.method == Method::PATCH && !names.is_empty() && !names.iter().any(|name| values.contains_key(*name)) {
         let names = names.join(", ");
         return Err(ApiError::Malformed(format!("{names} are missing, at least one parameter must be provided")));
@@ -99,6 +103,7 @@ async fn parts(content_type: &str, body: &Bytes) -> Result<Map<String, Value>, A
     let boundary = multer::parse_boundary(content_type).map_err(malformed)?;
     let body = futures::stream::iter([Ok::<_, Infallible>(body.clone())]);
     let mut form = Multipart::new(body, boundary);
+
     let mut fields = Map::new();
     while let Some(field) = form.next_field().await.map_err(malformed)? {
         let Some(name) = field.name().map(str::to_owned) else { continue };

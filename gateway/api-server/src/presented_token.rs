@@ -28,6 +28,7 @@ pub(super) fn presented(head: &Parts) -> Option<Secret> {
         let find = |wanted: &str| query.iter().find(|(name, _)| name == wanted);
         PARAMETERS.into_iter().find_map(find).map(|(_, value)| Secret::new(value.as_ref()))
     };
+
     let found = of_header.or_else(of_authorization).or_else(of_query)?;
     (1..=limits::PASSWORD_MAX).contains(&found.expose().len()).then_some(found)
 }

@@ -67,6 +67,7 @@ where
             () = end => {}
         }
     });
+
     let lines = stream::poll_fn(move |context| lines.poll_recv(context).map(|line| line.map(Ok::<_, Infallible>)));
     Reply::new(Body::from_stream(lines), JSON_LINES)
 }

@@ -144,9 +144,11 @@ impl<K: Hash + Eq + Send + Sync + 'static, T: Send + Sync + 'static> ReportCache
         if let Some(kept) = self.kept_for(&key, &source).filter(|kept| self.is_current(kept, &source)) {
             return Ok(Arc::clone(&kept.count.result));
         }
+
         let start = Instant::now();
         let count = count.await?;
         let result = Arc::clone(&count.result);
+
         if !count.is_provisional && self.kept.get(&key).is_none_or(|other| other.source.changes <= source.changes) {
             let is_recounted = AtomicBool::new(false);
             let kept = KeptCount { count, source, counted_at: Instant::now(), took: start.elapsed(), is_recounted };

@@ -112,6 +112,7 @@ pub(super) fn router(services: Arc<Services>, routes: Vec<Route>) -> Router {
     // The OpenAPI document is built when it is first requested. Most gateways never serve it, and building it takes
     // longer than all the rest of the gateway's start-up.
     let document = Arc::new(LazyLock::new(move || Bytes::from(openapi::document(&endpoints).to_string())));
+
     let mut by_path: HashMap<&'static str, (MethodRouter<Arc<Services>>, Vec<String>)> = HashMap::new();
     for route in routes.into_iter().map(Arc::new) {
         let Ok(filter) = MethodFilter::try_from(route.endpoint.method.clone()) else { continue };
@@ -125,8 +126,10 @@ pub(super) fn router(services: Arc<Services>, routes: Vec<Route>) -> Router {
         };
         *methods = std::mem::take(methods).on(filter, answer);
     }
+
     let describe = move || async move { ([(CONTENT_TYPE, "application/json")], Bytes::clone(&document)) };
     by_path.insert(openapi::PATH, (get(describe), vec!["GET".to_owned()]));
+
     let mut router = Router::new();
     for (path, (methods, names)) in by_path {
         router = router.route(path, methods.fallback(move || async move { ApiError::Method(names.join(", ")) }));
@@ -154,7 +157,10 @@ async fn answer(
     let (head, body) = request.into_parts();
     let parameters = route.parameters.get_or_init(|| route.endpoint.parameters());
     let unknown = route.endpoint.unknown_parameters();
-    if let Some(handler) = route.anonymous.as_ref().filter(|_| presented_token::presented(&head).is_none()) {
+
+    if let Some(handler) = &route.anonymous
+        && presented_token::presented(&head).is_none()
+    {
         let parameters = params::read(parameters, unknown, &HashMap::new(), &head, &Bytes::new()).await?;
         let call = AnonymousCall {
             common: Arc::clone(&services.common),
@@ -164,10 +170,12 @@ async fn answer(
         };
         return handler(call, services, parameters).await;
     }
+
     let caller = signed_in(services, &head, &origin).await?;
     if caller.check().is_some() != route.endpoint.is_for_workers {
         return Err(ApiError::Forbidden);
     }
+
     let path = match path {
         Ok(Path(path)) => path,
         Err(PathRejection::MissingPathParams(_)) => HashMap::new(),
@@ -182,6 +190,7 @@ async fn answer(
         Bytes::new()
     };
     let mut parameters = params::read(parameters, unknown, &path, &head, &body).await?;
+
     // The rights are checked again, because the caller may have lost them while it slowly sent the body.
     let caller = caller.renewed(&services.common.snapshots.current()).ok_or(ApiError::Unauthorized)?;
     // The admin role does not depend on a group, so the router can check it. Other roles are checked by the handler,
@@ -189,6 +198,7 @@ async fn answer(
     if route.endpoint.role == Role::Admin && caller.role != Role::Admin {
         return Err(ApiError::Forbidden);
     }
+
     let id = parameters.remove("id").unwrap_or_default();
     let [page, per_page] = ["page", "per_page"].map(|name| parameters.get(name).and_then(Value::as_i64));
     let call = Call {
@@ -226,6 +236,7 @@ async fn signed_in(
             "this gateway has been disconnected from the metadata nodes for too long to verify a token",
         ));
     }
+
     let snapshot = services.common.snapshots.current();
     let now = services.common.clock.now();
     match services.router.authenticator.sign_in_to_manage(&token, &snapshot, origin.client, now).await {
@@ -253,5 +264,6 @@ pub(super) async fn serve(router: Router, request: IncomingRequest) -> Response 
     if let Some(uri) = without_last_slash(&head.uri) {
         head.uri = uri;
     }
+
     router.oneshot(Request::from_parts(head, body)).await.unwrap_or_else(|never| match never {})
 }

@@ -33,6 +33,7 @@ impl<'de, T: Deserialize<'de>, const MAX: usize> Visitor<'de> for BoundedList<T,
             let Some(element) = list.next_element()? else { return Ok(self) };
             self.0.push(element);
         }
+
         while list.next_element::<IgnoredAny>()?.is_some() {}
         Ok(self)
     }

@@ -108,6 +108,7 @@ where
             Entry::Vacant(entry) => {
                 let guard = FlightGuard { key: entry.key().clone(), running: Arc::clone(&self.running) };
                 let requesters = Requesters::new(requester);
+
                 // Boxed, because the `async` block would otherwise reserve space for the future twice. Thousands of
                 // requests may wait.
                 let work = Box::pin(trace::carried(loop_detection::carried(work(requesters.clone()))));
@@ -117,10 +118,12 @@ where
                     let _guard = guard;
                     work.await
                 });
+
                 let result = task.map(|result| result.map_err(|_| Abandoned)).boxed().shared();
                 (entry.insert((result, requesters)).0.clone(), FlightRole::Led)
             }
         };
+
         result.await.map(|value| (value, role))
     }
 }

@@ -50,6 +50,7 @@ impl SharedContent {
                 continue;
             }
             let Some(place) = self.pending.try_take(&permit.group()) else { return };
+
             // If the content is a manifest, note right away that this upstream also refers to the manifest's children,
             // such as its layers. The client will request them before the background fetch of the manifest ends.
             metadata.insert_children(
@@ -58,6 +59,7 @@ impl SharedContent {
                 &manifest.map(roadstead_base::oci::manifest::children).unwrap_or_default(),
             );
             self.attempts.insert(entry.clone(), (), limits::REFETCH_PAUSE);
+
             let warm_up = Arc::clone(&self.warm_up);
             let permit = permit.at(view).for_client(ClientKey::Background, None);
             let attempts = self.attempts.clone();

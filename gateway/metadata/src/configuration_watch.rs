@@ -120,6 +120,7 @@ impl Snapshots {
         if revision < at_least.max(self.current().revision) {
             return Err(MetaError::Unavailable(format!("the node that answered is only at revision {}", revision.0)));
         }
+
         let snapshot = Snapshot::build(configuration, &self.keyring);
         (self.observer)(&snapshot);
         self.current.store(Arc::new(snapshot));
@@ -135,6 +136,7 @@ impl Snapshots {
         loop {
             let mut has_received = false;
             let Err(ended) = self.watch_once(&mut revision, &mut has_received, &notify).await;
+
             // Reset the backoff if the connection worked for a while. A long pause left over from an earlier outage
             // would delay changes such as the revocation of a token.
             if has_received {
@@ -154,6 +156,7 @@ impl Snapshots {
                 }
                 error => warn!(%error, "the watch of the metadata failed: it is opened again"),
             }
+
             sleep(pause).await;
             pause = (pause * 2).min(RETRY_MAX);
         }
@@ -177,6 +180,7 @@ impl Snapshots {
                     continue;
                 }
             };
+
             match change.kind {
                 Changed::Configuration if self.current().revision < change.revision => {
                     self.reload(change.revision).await?;
@@ -185,10 +189,12 @@ impl Snapshots {
                 changed => notify(Some(changed)),
             }
             *revision = change.revision;
+
             // The time of last contact is updated only after the change is applied. A gateway that cannot load a
             // change, such as a revoked token, must count as disconnected.
             self.record_event();
             *has_received = true;
+
             // The revision is published only after the change is applied, so that a caller of `wait_for` no longer
             // finds deleted entries in the cache.
             self.reached.send_replace(revision.0);

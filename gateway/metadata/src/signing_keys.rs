@@ -46,6 +46,7 @@ impl SigningKeys {
                 None
             }
         };
+
         Self {
             current: keys.iter().rev().filter(|key| key.retired_at.is_none()).find_map(open),
             newest: keys.last().map(|key| key.id),

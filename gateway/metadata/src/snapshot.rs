@@ -167,6 +167,7 @@ impl RegistryView {
                 by_host.entry(host).or_default().push(Arc::clone(view));
             }
         }
+
         let has_rules = upstreams.iter().any(|view| view.has_rules());
         let registry = Arc::new(registry);
         let whole = Self {
@@ -181,6 +182,7 @@ impl RegistryView {
             hosts: HashMap::default(),
             searches: None,
         };
+
         let hosts = by_host.into_iter().map(|(host, upstreams)| (host, whole.narrowed(upstreams))).collect();
         let search = |with_hub: bool| {
             let is_asked =
@@ -206,12 +208,15 @@ impl RegistryView {
     /// `None` if no upstream stands for it.
     pub fn for_host(&self, host: &str, path: &RepositoryName) -> Option<(&Arc<Self>, RepositoryName)> {
         if let Some(view) = self.hosts.get(host) {
-            let official = view.upstreams.iter().any(|one| one.is_hub()).then(|| path.official());
-            return Some((view, official.flatten().unwrap_or_else(|| path.clone())));
+            let is_hub = view.upstreams.iter().any(|upstream| upstream.is_hub());
+            let official = if is_hub { path.official() } else { None };
+            return Some((view, official.unwrap_or_else(|| path.clone())));
         }
+
         // An upstream's address may have a path, as in `harbor.example/proxy`. The longest one wins.
         let name = format!("{host}/{path}");
-        name.rmatch_indices('/').find_map(|(at, _)| Some((self.hosts.get(&name[..at])?, name[at + 1..].parse().ok()?)))
+        name.rmatch_indices('/')
+            .find_map(|(slash, _)| Some((self.hosts.get(&name[..slash])?, name[slash + 1..].parse().ok()?)))
     }
 
     /// The registry reduced to the upstreams of one host.
@@ -250,10 +255,15 @@ impl Snapshot {
     /// Builds the snapshot of a configuration and decrypts its credentials.
     pub fn build(configuration: Configuration, keyring: &Keyring) -> Self {
         let groups: HashMap<GroupId, Group> = configuration.groups.into_iter().map(|group| (group.id, group)).collect();
-        let upstream_labels =
-            labels(&groups, configuration.upstreams.iter().map(|one| (one.id.0, one.group, &*one.settings.name)));
-        let registry_labels =
-            labels(&groups, configuration.registries.iter().map(|one| (one.id.0, one.group, &*one.name)));
+        let upstream_labels = labels(
+            &groups,
+            configuration.upstreams.iter().map(|upstream| (upstream.id.0, upstream.group, &*upstream.settings.name)),
+        );
+        let registry_labels = labels(
+            &groups,
+            configuration.registries.iter().map(|registry| (registry.id.0, registry.group, &*registry.name)),
+        );
+
         let views: HashMap<UpstreamId, Arc<UpstreamView>> = configuration
             .upstreams
             .into_iter()
@@ -264,6 +274,7 @@ impl Snapshot {
                 )
             })
             .collect();
+
         let mut registries: HashMap<RegistryId, (Registry, Vec<Arc<UpstreamView>>)> =
             configuration.registries.into_iter().map(|registry| (registry.id, (registry, Vec::new()))).collect();
         // A link attaches an upstream to a registry. Links are sorted by position within each registry, so the
@@ -272,20 +283,23 @@ impl Snapshot {
             if let (Some((registry, linked)), Some(view)) =
                 (registries.get_mut(&link.registry), views.get(&link.upstream))
             {
-                let of_other_group = || {
-                    let upstream = view.upstream.used_by(registry.group);
-                    let policy = Arc::new(view.upstream.settings.shared_policy());
-                    Arc::new(UpstreamView {
-                        other_group: Some(registry.group),
-                        host: upstream.naming_for(registry.group).host().into(),
-                        upstream,
-                        policy,
-                        ..UpstreamView::clone(view)
-                    })
-                };
-                linked.push(if registry.group == view.upstream.group { Arc::clone(view) } else { of_other_group() });
+                if registry.group == view.upstream.group {
+                    linked.push(Arc::clone(view));
+                    continue;
+                }
+
+                let upstream = view.upstream.used_by(registry.group);
+                let policy = Arc::new(view.upstream.settings.shared_policy());
+                linked.push(Arc::new(UpstreamView {
+                    other_group: Some(registry.group),
+                    host: upstream.naming_for(registry.group).host().into(),
+                    upstream,
+                    policy,
+                    ..UpstreamView::clone(view)
+                }));
             }
         }
+
         let recalls_fingerprint = recalls_fingerprint(&configuration.verdicts);
         let verdicts_of = Verdicts::by_group(configuration.verdicts);
         Self {

@@ -37,6 +37,7 @@ pub(super) fn api_services(services: &Services) -> api::Services {
     let FetchServices { session, snapshots, clock, client, objects, .. } = services.fetch.clone();
     let usage_reports = ConcurrencyLimits::new(USAGE_REPORTS_MAX, USAGE_REPORTS_OF_A_GROUP_MAX);
     let storage_counts = ConcurrencyLimits::new(STORAGE_COUNTS_MAX, STORAGE_COUNTS_OF_A_GROUP_MAX);
+
     api::Services {
         common: Arc::new(api::Common {
             meta: Arc::clone(&services.meta),

@@ -71,6 +71,7 @@ pub(super) fn start(
     spawn(until(stop, space_manager(services, inputs.audit_retention).run()));
     spawn(until(stop, warm_up_schedule(services).run()));
     spawn(until(stop, images_in_use(services).run()));
+
     tasks
 }
 
@@ -111,6 +112,7 @@ fn update_caches(
             Some(Changed::Purged(entry)) => Some(entry.upstream),
             _ => None,
         };
+
         metadata.forget();
         lister.forget(purged);
     }

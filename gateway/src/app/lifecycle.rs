@@ -118,8 +118,10 @@ impl Gateway {
         let background_stop = CancellationToken::new();
         let background_tasks =
             background_tasks::start(&services, task_inputs, Arc::clone(&public.puller.lister), &background_stop);
+
         let peers_stop = CancellationToken::new();
         let peers = peers.map(|incoming| serve_peers(&services, incoming, peers_stop.clone()));
+
         let admin_stop = CancellationToken::new();
         let admin = tokio::spawn(http_server::serve(
             admin,
@@ -141,6 +143,7 @@ impl Gateway {
             if let Some(prefetcher) = &prefetcher {
                 prefetcher.stop();
             }
+
             tokio::time::sleep(config.drain_delay).await;
             let deadline = Instant::now() + config.drain_timeout;
             services.stories.connections_close_at(deadline);
@@ -148,6 +151,7 @@ impl Gateway {
             blobs.downloads.drain();
             deadline
         };
+
         let transport = ListenerTransport { certificate, proxies: TrustedProxies::of(&config.trusted_proxies) };
         let requests = fetch.metrics.requests.clone();
         let served =
@@ -162,6 +166,7 @@ impl Gateway {
             warn!("downloads are still running at the end of the drain timeout: they are aborted");
             blobs.downloads.abort();
         }
+
         peers_stop.cancel();
         if let Some(peers) = peers
             && tokio::time::timeout_at(deadline.max(Instant::now() + limits::LAST_REQUEST_TIMEOUT), peers)
@@ -178,6 +183,7 @@ impl Gateway {
         background_stop.cancel();
         background_tasks.close();
         background_tasks.wait().await;
+
         admin_stop.cancel();
         if admin.await.is_err() {
             warn!("the task of the admin listener failed");
@@ -195,6 +201,7 @@ fn serve_peers(services: &Services, incoming: Incoming, stop: CancellationToken)
         tasks: services.fetch.tasks.clone(),
         guard: Guard::of(identity),
     };
+
     let incoming = listen::accept(incoming, identity.cloned(), CancellationToken::new());
     let routes = Routes::new(PeerServer::new(service));
     tokio::spawn(async move {

@@ -69,6 +69,7 @@ impl ProviderSignIn {
         let Ok(_slot) = tokio::time::timeout(limits::IDENTITY_TIMEOUT, self.sign_ins.take(&network)).await else {
             return Err(SignInError::Unavailable("too many sign-ins come from this address".to_owned()));
         };
+
         let result = self.session_token(attempt, code).await.inspect_err(log);
         if matches!(result, Err(SignInError::Refused(_) | SignInError::IdToken(_) | SignInError::NoRule { .. })) {
             self.refused_sign_ins.add(client, request).await;

@@ -60,6 +60,7 @@ fn puller(services: &Services) -> Puller {
         .prefetch
         .map(|settings| Prefetcher::new(Arc::clone(blobs), Arc::clone(&clock), metrics.cache, tasks, settings));
     let shared = Arc::new(SharedContent::new(Arc::clone(warm_up), Arc::clone(&clock)));
+
     Puller {
         refused_sign_ins: Arc::clone(&services.refused_sign_ins),
         audit: Arc::clone(&services.audit),
@@ -123,6 +124,7 @@ impl RequestHandler for PublicHandler {
         if let Some(proxies) = &self.proxies {
             request.client = proxies.client_of(request.client, &mut request.head);
         }
+
         match self.cluster_names.passed(&request.head.headers) {
             Ok(None) => self.route(request).await,
             Ok(Some(clusters)) => Box::pin(loop_detection::passed_through(clusters, self.route(request))).await,
@@ -141,9 +143,11 @@ impl PublicHandler {
         if !rest.starts_with("/v2") && !rest.starts_with(TOKEN_PATH) {
             return None;
         }
+
         let prefix: Prefix = prefix.parse().ok()?;
         let registry =
             self.puller.authorizer.snapshots.current().prefixes.get(prefix.as_str()).copied().unwrap_or(NO_REGISTRY);
+
         let mut parts = uri.clone().into_parts();
         parts.path_and_query = format!("{}{rest}", ApiBase(Some(registry))).try_into().ok();
         Some((Uri::from_parts(parts).ok()?, prefix))
@@ -154,6 +158,7 @@ impl PublicHandler {
             request.head.uri = uri;
             request.head.extensions.insert(prefix);
         }
+
         match request.head.uri.path() {
             "/livez" | "/readyz" => self.probes.answer(request).await,
             path if path.starts_with("/api/") => {
@@ -163,9 +168,11 @@ impl PublicHandler {
                 let answer = |request| Box::pin(self.token_endpoint.serve(request));
                 self.puller.authorizer.unfinished.limit(request, answer).await
             }
-            _ => match self.pages.as_ref().filter(|_| is_for_pages(&request.head)) {
-                Some(pages) => self.puller.authorizer.unfinished.limit(request, |request| pages.answer(request)).await,
-                None => self.puller.serve((&request).into()).await,
+            _ => match &self.pages {
+                Some(pages) if is_for_pages(&request.head) => {
+                    self.puller.authorizer.unfinished.limit(request, |request| pages.answer(request)).await
+                }
+                _ => self.puller.serve((&request).into()).await,
             },
         }
     }

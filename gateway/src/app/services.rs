@@ -108,12 +108,14 @@ impl Services {
         let (fetch, refusals) = fetch_services(&config, &components, &clock, metrics, Arc::clone(&statistics)).await?;
         let Components { meta, nodes, segments, cluster_objects, exchange, identities, keyring, telemetry, .. } =
             components;
+
         let resolver = Arc::new(fetch.resolver(ManifestMemory::new(config.limits.manifest_memory)));
         let blobs = Arc::new(fetch.blobs(
             Arc::clone(&meta),
             spool_space(&config)?,
             config.limits.smallest_range.map(ParallelRanges::new),
         ));
+
         let usage = Arc::new(UsageLog::new(&meta, Arc::clone(&fetch.clock), config.region.clone()));
         let warm_up = Arc::new(WarmUp {
             pins_and_cooldowns: Arc::new(PinsAndCooldowns {
@@ -138,6 +140,7 @@ impl Services {
             client: Arc::clone(&fetch.client),
             usage: Arc::clone(&usage),
         });
+
         let owner = BucketOwner {
             meta: Arc::clone(&meta),
             store: cluster_objects,
@@ -160,6 +163,7 @@ impl Services {
         let (audit_tasks, audit_reader, audit_retention) =
             open_audit(&config, &fetch, counter, segments, &keyring, &clock)?;
         let audit = Arc::clone(&audit_retention.log);
+
         let name = config.gateway.0.clone();
         let failures = ClusterFailures::new(name, Arc::clone(&fetch.client), Arc::clone(&fetch.clock));
         let stories = Arc::new(StoryLog::new(
@@ -169,6 +173,7 @@ impl Services {
             Arc::clone(&fetch.clock),
             fetch.metrics.records.clone(),
         ));
+
         let clock_check = Arc::new(clock_check(&fetch, Arc::clone(&clock)));
         let expiries = telemetry.expiries().clone();
         let identity = fetch.dialer.identity().cloned();
@@ -224,7 +229,8 @@ fn sign_in(
 ) -> (Authenticator, Option<Arc<CodeFlow>>) {
     let client = config.oidc_client.clone();
     let providers = IdentityProviders::new(Arc::clone(&identities), Arc::clone(clock)).with_web_client(client.clone());
-    (Authenticator::new(providers), client.map(|client| Arc::new(CodeFlow::new(client, identities, Arc::clone(clock)))))
+    let code_flow = client.map(|client| Arc::new(CodeFlow::new(client, identities, Arc::clone(clock))));
+    (Authenticator::new(providers), code_flow)
 }
 
 async fn fetch_services(
@@ -239,6 +245,7 @@ async fn fetch_services(
     let metadata =
         Arc::new(MetadataCache::new(Arc::clone(&components.meta), config.region.clone(), Arc::clone(&clock)));
     let objects = Arc::new(StoredObjects::new(Arc::clone(&metadata)));
+
     let registration = Registration {
         gateway: config.gateway.clone(),
         region: config.region.clone(),
@@ -246,6 +253,7 @@ async fn fetch_services(
         version: env!("CARGO_PKG_VERSION").to_owned(),
     };
     let session = Arc::new(Session::new(Arc::clone(&components.leases), registration, random_number));
+
     let tasks = TaskTracker::new();
     let recorder = Recorder::new(
         Arc::clone(&components.store),
@@ -256,6 +264,7 @@ async fn fetch_services(
         metrics.cache.clone(),
         tasks.clone(),
     );
+
     let exchange = Arc::new(ObservedExchange {
         inner: Arc::clone(&components.exchange),
         names: components.keyring.cluster_names(),
@@ -280,6 +289,7 @@ async fn fetch_services(
             is_own_secret,
         ),
     );
+
     let context = FetchServices {
         client: Arc::new(client),
         store: Arc::clone(&components.store),
@@ -307,9 +317,11 @@ async fn load_snapshots(
 ) -> Result<Snapshots, StartError> {
     let snapshots =
         Snapshots::load(Arc::clone(&components.meta), Arc::clone(&components.keyring), Arc::clone(clock)).await?;
+
     let Metrics { upstreams, registries, .. } = metrics.clone();
     components.telemetry.register(upstreams.collector())?;
     components.telemetry.register(registries.collector())?;
+
     Ok(snapshots.observed_by(move |snapshot| {
         upstreams.set_upstreams(snapshot.upstreams().map(|view| (view.upstream.id, &view.label, &view.source)));
         registries.set_registries(snapshot.registries.iter().map(|(id, view)| (*id, &view.label)));
@@ -342,6 +354,7 @@ fn open_audit(
         // that is required for storing images.
         floor: FreeSpaceFloor(config.min_free_bytes / 2),
     };
+
     let opened = audit::open(
         storage,
         Box::new(counter),

@@ -34,6 +34,7 @@ impl Puller {
             Operation::Tags(_) | Operation::Referrers { .. } => return None,
         };
         let registry = pull.registry.or(self.authorizer.mirror_registry)?;
+
         Some(AuditedPull {
             request: request.id.clone(),
             has_access: is_authorized || self.authorizer.has_access(&principal, registry, request.head),
@@ -63,11 +64,13 @@ impl Puller {
             redirected_bytes,
             other_image,
         } = response;
+
         let status = response.status().as_u16();
         let Some(mut pull) = pull.filter(|pull| is_audited(pull, status)) else { return response };
         if let Some(other) = other_image {
             other.rename(&mut pull);
         }
+
         let digest = response.headers().get(DOCKER_CONTENT_DIGEST).cloned();
         let outcome =
             PullOutcome { status, cache, upstream, digest, is_image, error: cause, refusal, warning, redirected_bytes };

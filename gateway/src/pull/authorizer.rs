@@ -57,6 +57,7 @@ impl PullAuthorizer {
             Err(error) if error.is_about_credentials() => (None, error),
             Err(error) => return (None, Err(error)),
         };
+
         // The credentials were refused, so the pull is tried anonymously. A client may have sent credentials that are
         // meant for another registry.
         match self.candidates(&snapshot, &Principal::Anonymous, pull, head) {
@@ -103,6 +104,7 @@ impl PullAuthorizer {
         let allows_anonymous =
             self.anonymous_pull.applies(head) || registry.is_some_and(|view| view.registry.anonymous_pull);
         let asks_for_token = self.anonymous_pull == AnonymousPull::Local && snapshot.tokens.all().nth(1).is_some();
+
         match self.principal(&snapshot, head, client).await? {
             Principal::Anonymous if !allows_anonymous => Err(self.challenge(self.missing_credentials(), head)),
             Principal::Anonymous if asks_for_token => Err(self.challenge(ChallengeReason::Missing, head)),
@@ -122,6 +124,7 @@ impl PullAuthorizer {
                 authentication.await
             }
         };
+
         match principal {
             Ok(Principal::Authenticated(_)) if is_disconnected_too_long(&self.snapshots) => {
                 Err(PullError::Disconnected)
@@ -178,11 +181,13 @@ impl PullAuthorizer {
                 Err(AccessError::UnknownRegistry) => return Err(PullError::UnknownRegistry),
                 Err(AccessError::SignIn) => return Err(self.challenge(self.missing_credentials(), head)),
             };
+
         // The token's scope is checked only after access to the registry. Otherwise an "insufficient scope" error
         // would reveal that another tenant's registry exists.
         if !covers(principal, pull) {
             return Err(self.challenge(ChallengeReason::InsufficientScope, head));
         }
+
         authorization::candidates(&access, pull.image_request(), self.clock.now()).map_err(|error| match error {
             NoCandidate::Denied(denial) => PullError::Denied { name: pull.name(&pull.repository), denial },
             NoCandidate::UnknownHost(host) if pull.with_host.is_some() => PullError::UnknownHost(host, registry),
@@ -219,10 +224,12 @@ fn as_written(head: &Parts) -> (String, Option<RepositoryAddress>) {
     let prefix = head.extensions.get::<Prefix>();
     let address = match route::parse(&head.method, head.uri.path(), None) {
         Ok(PullRequest::Pull(Pull { registry, repository, .. })) => {
-            Some(RepositoryAddress { registry: registry.filter(|_| prefix.is_none()), repository })
+            let registry = if prefix.is_some() { None } else { registry };
+            Some(RepositoryAddress { registry, repository })
         }
         _ => None,
     };
+
     let base = match prefix {
         Some(prefix) => format!("/{}", prefix.as_str()),
         None => ApiBase::split(head.uri.path()).0.to_string(),

@@ -54,6 +54,7 @@ impl BlobResponder {
     ) -> Result<PullResponse, ServeError> {
         let Parts { method, headers, uri, .. } = request.head;
         let content_headers = blob_headers(digest);
+
         // A HEAD request, or a conditional request for a blob that the client already has, needs only the size. No
         // download is started.
         if method == Method::HEAD || not_modified(headers, &content_headers) {
@@ -66,11 +67,13 @@ impl BlobResponder {
             };
             return Ok(PullResponse::new(accept_ranges(response), status, None));
         }
+
         let mut source = self.blobs.find(permit, digest, &[]).await?;
         let selection = match range::requested(headers, content_headers.etag()) {
             None => Selection::Whole,
             Some(ranges) => self.select(permit, digest, &mut source, ranges).await?,
         };
+
         // A request for several ranges is never redirected, because an object store serves only one range per request.
         if !matches!(selection, Selection::Parts(_))
             && let Some(redirected) = self.redirected(permit, digest, &source, request).await
@@ -81,6 +84,7 @@ impl BlobResponder {
             };
             return Ok(PullResponse { redirected_bytes, ..redirected });
         }
+
         let size = source.size;
         let whole = 0..source.size.unwrap_or(u64::MAX);
         let ranges = match &selection {
@@ -89,6 +93,7 @@ impl BlobResponder {
             Selection::Parts(parts) => parts.clone(),
         };
         let (source, bytes) = ClientBody::open(&self.blobs, ongoing, source, ranges).await?;
+
         // A blob's digest can be verified only at the end of its download. A range that is served during the download
         // may therefore contain unverified bytes, so HTTP caches must not store it.
         let is_unverified = !matches!(selection, Selection::Whole) && source.object().is_none();
@@ -96,6 +101,7 @@ impl BlobResponder {
         if is_unverified {
             response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
         }
+
         self.record_use(permit, digest, source.upstream);
         response.extensions_mut().insert(HasOwnBudget);
         Ok(PullResponse::new(accept_ranges(response), source.status, Some(source.upstream)))
@@ -117,8 +123,10 @@ impl BlobResponder {
         {
             source.promise_size(size);
         }
+
         let Some(size) = source.size else { return Ok(Selection::Whole) };
         let selection = range::select(Some(ranges), size).map_err(|range::Unsatisfiable| ServeError::Range { size })?;
+
         // While a large blob is still being downloaded, `Range: bytes=0-` gets a 200 instead of a 206. A 206 would make
         // containerd request the rest in parallel ranges, which cannot arrive faster than the download. If the cache
         // has no room for the blob, each of those ranges would even download it again.
@@ -139,6 +147,7 @@ impl BlobResponder {
         let size = whole.size;
         let status = whole.status;
         let body = |bytes, length| stream(bytes, length, status.label(), self.metrics.clone());
+
         match selection {
             Selection::Whole => {
                 let mut response = respond(&whole, body(bytes, size));

@@ -41,9 +41,12 @@ impl UnfinishedRequests {
         let (id, authorized) = (request.id.clone(), request.authorized.clone());
         let client = address_key(request.client);
         let admit = |authentication| self.admit(&client, authentication, &request.head.headers);
-        let (slots, must_sign_in) = admit(Authentication::Anonymous)
-            .map_or_else(|_| (admit(Authentication::SignedIn), true), |slots| (Ok(slots), false));
+        let (slots, must_sign_in) = match admit(Authentication::Anonymous) {
+            Ok(slots) => (Ok(slots), false),
+            Err(_) => (admit(Authentication::SignedIn), true),
+        };
         let Ok(slots) = slots else { return render(&PullError::TooManyRequests, &id) };
+
         let mut answer = pin!(maybe_done(answer(request)));
         // `answer` is polled once so that it checks the credentials and stores the result in `authorized`. One poll is
         // enough, because tokens and browser sessions are verified without waiting.
@@ -51,6 +54,7 @@ impl UnfinishedRequests {
         if must_sign_in && !authorized.is_signed_in() {
             return render(&PullError::TooManyRequests, &id);
         }
+
         answer.as_mut().await;
         let mut response = answer.take_output().expect("the future has completed");
         response.extensions_mut().insert(slots);

@@ -188,15 +188,19 @@ pub(super) fn render(error: &PullError, id: &HeaderValue) -> Response {
     let message = format!("{message} (request {id})");
     let body = OciErrorBody { errors: [OciError { code, message: &message }] };
     let body = serde_json::to_vec(&body).unwrap_or_default();
+
     let mut response = Response::new(Body::from(body));
     *response.status_mut() = status;
+
     // For a 5xx response, docker and containerd print only the status line, so the request id goes into the reason
     // phrase too.
-    if let Some(reason) = status.canonical_reason().filter(|_| status.is_server_error())
+    if status.is_server_error()
+        && let Some(reason) = status.canonical_reason()
         && let Ok(phrase) = ReasonPhrase::try_from(format!("{reason} (request {id})"))
     {
         response.extensions_mut().insert(phrase);
     }
+
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     if let Some((name, value)) = header
         && let Ok(value) = HeaderValue::from_str(&value)
@@ -211,6 +215,7 @@ fn describe(error: &PullError) -> ErrorResponse {
     let unavailable = |message| {
         ErrorResponse::plain(StatusCode::SERVICE_UNAVAILABLE, OciCode::Unavailable, message).retry_after(None)
     };
+
     match error {
         PullError::Route(error) => route(error),
         PullError::SignIn { reason, challenge } => ErrorResponse::plain(
@@ -325,6 +330,7 @@ fn fetch(content: RequestedContent, name: &str, hint: Option<&str>, error: &Fetc
     let failed = |status, code, reason: &str| {
         ErrorResponse::plain(status, code, format!("{label} {name}: {reason}")).retry_after(error.retry_after())
     };
+
     if let Some(UpstreamDenial { status, code, message }) = error.denial() {
         let upstream = match error {
             FetchError::Upstream { upstream, .. } if *status == StatusCode::LOOP_DETECTED => {
@@ -335,14 +341,17 @@ fn fetch(content: RequestedContent, name: &str, hint: Option<&str>, error: &Fetc
         let message = format!("{label} {name} was refused by {upstream}: {message}");
         return ErrorResponse::plain(*status, OciCode::Upstream(code.clone()), message);
     }
+
     if let FetchError::Upstream { upstream, fault: UpstreamFault::QueueFull } = error {
         let reason =
             format!("too many requests wait for upstream `{upstream}`; try again after the time in Retry-After");
         return failed(StatusCode::SERVICE_UNAVAILABLE, OciCode::Unavailable, &reason);
     }
+
     if let FetchError::Upstream { fault: fault @ UpstreamFault::ForeignRealm(_), .. } = error {
         return failed(StatusCode::BAD_GATEWAY, OciCode::Unavailable, &format!("an upstream fails: {fault}"));
     }
+
     match error.code() {
         ErrorCode::NotFound => {
             let code = match content {

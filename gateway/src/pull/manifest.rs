@@ -40,10 +40,12 @@ impl ManifestResponder {
         Parts { method, headers, .. }: &Parts,
     ) -> Result<PullResponse, ServeError> {
         let candidate = previous.as_deref().unwrap_or(candidate);
-        let (permit, reference) = (&candidate.permit, candidate.reference.as_ref().ok_or(FetchError::NotFound)?);
+        let permit = &candidate.permit;
+        let reference = candidate.reference.as_ref().ok_or(FetchError::NotFound)?;
         if is_selected {
             self.held.served(candidate, reference, &resolved);
         }
+
         let entry = permit.entry(resolved.upstream, reference.clone());
         let digest = entry.reference.digest().copied();
         let manifest = resolved.manifest;
@@ -52,6 +54,7 @@ impl ManifestResponder {
             let scope = if is_unchanged || method == Method::HEAD { Scope::StoredBlobs } else { Scope::AllBlobs };
             prefetcher.manifest_served(permit, resolved.upstream, &manifest, scope);
         }
+
         let head = ResponseHead {
             content_headers: manifest.content_headers,
             media_type: None,
@@ -61,10 +64,10 @@ impl ManifestResponder {
             immutable: digest.is_some(),
             age: resolved.age,
         };
-        let usage = Some(&self.usage).filter(|_| !candidates.is_for_worker);
+        let counts_as_use = !candidates.is_for_worker;
         let mut response = if is_unchanged || method == Method::HEAD {
-            if let Some(usage) = usage {
-                usage.record_revalidation(permit.group(), entry);
+            if counts_as_use {
+                self.usage.record_revalidation(permit.group(), entry);
             }
             if is_unchanged { unchanged(&head) } else { respond(&head, Body::empty()) }
         } else {
@@ -73,13 +76,15 @@ impl ManifestResponder {
                 None => None,
                 Some(ranges) => part(ranges, size)?,
             };
-            if let Some(usage) = usage {
-                usage.record_download(permit.group(), entry);
+
+            if counts_as_use {
+                self.usage.record_download(permit.group(), entry);
             }
             if let Some(digest) = &digest {
                 self.shared.served(permit, resolved.upstream, digest, Some(&manifest.bytes));
             }
             self.metrics.sent(part.as_ref().map_or(size, |part| part.end - part.start), resolved.status.label());
+
             match part {
                 None => respond(&head, manifest.bytes.into()),
                 Some(part) => {
@@ -91,10 +96,12 @@ impl ManifestResponder {
                 }
             }
         };
+
         let warning = candidate.notice(resolved.upstream, notice.as_ref()).cloned();
         if let Some(value) = warning.as_ref().and_then(|warning| HeaderValue::from_str(warning.header()).ok()) {
             response.headers_mut().insert(WARNING, value);
         }
+
         Ok(PullResponse {
             is_image: manifest.is_image,
             warning,

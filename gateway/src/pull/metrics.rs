@@ -53,6 +53,7 @@ impl PullMetrics {
             .build();
         let broken_bodies = counter("roadstead_pull_bodies_broken", "Response bodies that failed before their end");
         broken_bodies.add(0, &[]);
+
         let hits = |operation| HitMetrics {
             pulls: pulls.bind(&pull_labels(operation, 200, HIT)),
             first_byte: first_byte.bind(&first_byte_labels(operation, HIT)),

@@ -79,7 +79,7 @@ pub struct Puller {
 
 fn awaits_check(answer: &Answer) -> bool {
     let Err(failure) = answer else { return false };
-    matches!(&failure.0, PullError::Denied { denial, .. } if denial.unchecked.as_ref().is_some_and(|one| one.is_imminent))
+    matches!(&failure.0, PullError::Denied { denial, .. } if denial.unchecked.as_ref().is_some_and(|check| check.is_imminent))
 }
 
 impl Puller {
@@ -99,6 +99,7 @@ impl Puller {
             },
             Err(error) => ("invalid", NO_CONTENT, render(&PullError::Route(error), id)),
         };
+
         self.metrics.answered(operation, response.status().as_u16(), cache, started.elapsed());
         log_level::answered(request, response.status(), cache);
         response
@@ -109,6 +110,7 @@ impl Puller {
         let mirror_registry = self.authorizer.mirror_registry;
         pull.locate(&self.authorizer.snapshots.current(), mirror_registry);
         let mut story = PullStory::new(&self.stories, &pull, pull.registry.or(mirror_registry), request, started);
+
         let (principal, candidates) = self.authorizer.authorize(&pull, request).await;
         let is_authorized = candidates.is_ok();
         let answer = match candidates {
@@ -118,6 +120,7 @@ impl Puller {
             }
             Err(error) => Err(Box::new((error, None))),
         };
+
         let mut response = match answer {
             Ok(response) => response,
             Err(failure) => {
@@ -126,11 +129,12 @@ impl Puller {
                 PullResponse { other_image, ..Box::pin(self.refuse(&error, request)).await }
             }
         };
-        if let Some(Ok(host)) = pull.namespace.as_ref().filter(|_| is_authorized).map(|host| host.as_str().try_into()) {
+        if is_authorized && let Some(Ok(host)) = pull.namespace.as_ref().map(|host| host.as_str().try_into()) {
             response.response.headers_mut().insert(OCI_NAMESPACE, host);
         }
+
         let story = story.end(principal.as_ref());
-        let name = response.upstream.is_none().then(|| self.authorizer.full_name(&pull)).flatten();
+        let name = if response.upstream.is_none() { self.authorizer.full_name(&pull) } else { None };
         let audited =
             principal.and_then(|principal| self.audited_pull(pull, name, principal, request, started, is_authorized));
         let cache = response.cache;
@@ -155,6 +159,7 @@ impl Puller {
             Principal::Anonymous => Authentication::Anonymous,
         };
         request.authorized.set(authentication);
+
         let first = &candidates.all()[self.resolver.candidates.first_in_memory(&candidates)];
         if let Operation::Manifest(_) = pull.operation
             && let Some(served) = self.pins_and_cooldowns.in_memory(&candidates, first)
@@ -163,21 +168,25 @@ impl Puller {
             let result = self.manifests.respond(&candidates, first, served, request.head);
             return self.describe(pull, &candidates, first, result);
         }
+
         let trace = story.waits(principal, &candidates);
         let client = client_key(principal, request.client);
         let slots = self.authorizer.unfinished.admit(&client, authentication, &request.head.headers);
         let slots = slots.map_err(|error| Box::new((error, None)))?;
+
         // This future is boxed. Otherwise it would enlarge that of every request, also of those answered from memory.
         let candidates = candidates.for_client(&client, Some(&slots));
         let for_client = |renewed: Candidates| renewed.for_client(&client, Some(&slots));
         let waiting = Box::pin(trace.run(self.answer_after_waiting(pull, principal, candidates, for_client, request)));
         let mut response = waiting.instrument(info_span!("request", id = ?request.id)).await?;
+
         response.response.extensions_mut().insert(slots);
         Ok(response)
     }
 
-    /// Tries the candidates, and again while a check is about to end. If the configuration changes meanwhile, the client may have lost its access, or a rule or recall may
-    /// be new. An answer that the new candidates would not give is dropped, and they are tried once.
+    /// Tries the candidates, and retries while a check is about to end. If the configuration changes meanwhile, the
+    /// client may have lost its access, or a rule or recall may be new. An answer that the new candidates would not
+    /// give is dropped, and they are tried once.
     async fn answer_after_waiting(
         &self,
         pull: &Pull,
@@ -188,6 +197,7 @@ impl Puller {
     ) -> Answer {
         let snapshots = &self.authorizer.snapshots;
         let renew = async || self.authorizer.authorize(pull, request).await.1.map_err(|error| Box::new((error, None)));
+
         let end_of_wait = tokio::time::Instant::now() + CHECK_WAIT;
         let (used, answer) = loop {
             let (used, answer) = self.try_candidates(pull, principal, &candidates, request).await;
@@ -195,13 +205,17 @@ impl Puller {
             if !awaits_check(&answer) || tokio::time::Instant::now() >= end_of_wait {
                 break (used, answer);
             }
+
             // A pass changes the configuration. A failure does not, and is noticed by the next attempt.
-            let _ = timeout(Duration::from_secs(1), snapshots.wait_until(|now| now.revision != revision)).await;
+            let _ =
+                timeout(Duration::from_secs(1), snapshots.wait_until(|snapshot| snapshot.revision != revision)).await;
             candidates = for_client(renew().await?);
         };
+
         if candidates.revision == snapshots.current().revision {
             return answer;
         }
+
         let renewed = renew().await?;
         let is_valid = |response: &PullResponse| {
             let digest = response
@@ -215,6 +229,7 @@ impl Puller {
         if answer.as_ref().map_or(true, is_valid) {
             return answer;
         }
+
         drop(answer);
         self.try_candidates(pull, principal, &for_client(renewed), request).await.1
     }
@@ -243,7 +258,7 @@ impl Puller {
                     Box::pin(self.blobs.respond(permit, &ongoing, digest, request)).await
                 }
                 Operation::Tags(page) => {
-                    let mirrored = pull.namespace.as_ref().filter(|_| pull.with_host.is_none());
+                    let mirrored = if pull.with_host.is_none() { pull.namespace.as_ref() } else { None };
                     tag_list::respond(&self.lister, candidate, page, head.uri.path(), mirrored).await
                 }
                 Operation::Referrers { subject, artifact_type } => {
@@ -251,6 +266,7 @@ impl Puller {
                 }
             }
         };
+
         let (candidate, result) = self.resolver.candidates.run(candidates, Recheck::WhenDue, attempt).await;
         (candidate, self.describe(pull, candidates, candidate, result))
     }
@@ -274,10 +290,9 @@ impl Puller {
                 if let Some(other) = &mut other {
                     other.name = candidate.name_at_only_host();
                 }
-                Err(Box::new((
-                    pull_error(&self.authorizer.snapshots.current(), pull, candidates, candidate, error),
-                    other,
-                )))
+
+                let error = pull_error(&self.authorizer.snapshots.current(), pull, candidates, candidate, error);
+                Err(Box::new((error, other)))
             }
         }
     }
@@ -285,6 +300,7 @@ impl Puller {
     /// Logs and counts a failed request, and builds its response.
     async fn refuse(&self, error: &PullError, request: RequestHead<'_>) -> PullResponse {
         log_level::failed(request.id, error);
+
         let mut refusal = None;
         match error {
             PullError::SignIn { reason: ChallengeReason::Invalid, .. } if !request.has_jwt() => {
@@ -296,6 +312,7 @@ impl Puller {
             PullError::Denied { denial, .. } => refusal = Some(Box::new(denial.as_ref().into())),
             _ => {}
         }
+
         PullResponse { cause: error.cause(), refusal, ..PullResponse::without_content(render(error, request.id)) }
     }
 

@@ -31,6 +31,7 @@ impl Multipart {
         let boundary = hex[..hex.len().min(BOUNDARY_LENGTH)].to_owned();
         let media_type = format!("multipart/byteranges; boundary={boundary}");
         let mut body = Self { length: 0, media_type, boundary, size, parts };
+
         let parts = body.parts.iter().enumerate();
         let parts: u64 = parts.map(|(index, part)| body.head(index).len() as u64 + part.end - part.start).sum();
         body.length = parts + body.end().len() as u64;
@@ -61,6 +62,7 @@ impl Multipart {
                 let left = left - piece.len() as u64;
                 return Ok(Some((piece, (body, bytes, next, left))));
             }
+
             let (text, left) = match body.parts.get(next) {
                 Some(part) => (body.head(next), part.end - part.start),
                 None if next == body.parts.len() => (body.end(), 0),

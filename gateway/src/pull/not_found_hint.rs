@@ -37,6 +37,7 @@ pub(super) fn pull_error(
         ServeError::Refused(denial) => return PullError::Denied { name, denial },
         ServeError::Range { size } => return PullError::Range { size },
     };
+
     let last = candidate.permit.registry().upstreams.last().map(|view| &view.upstream.settings.name);
     // The last upstream sent a 404, but possibly from a proxy in front of it, so it counted as a failure. The client
     // still gets a 404. Referrers requests are the exception: there, a 404 would mean that Roadstead has no referrers
@@ -47,12 +48,14 @@ pub(super) fn pull_error(
     {
         return PullError::UnprovenNotFound { content, name, error };
     }
+
     let has_hint =
         matches!(content, RequestedContent::Manifest | RequestedContent::Tags) && candidate.replaced.is_none();
     match &candidates.denial {
         Some(denial) if error.code() == ErrorCode::NotFound => PullError::Denied { name, denial: Arc::clone(denial) },
         _ => {
-            PullError::Fetch { content, name, hint: hint(snapshot, candidates, candidate).filter(|_| has_hint), error }
+            let hint = if has_hint { hint(snapshot, candidates, candidate) } else { None };
+            PullError::Fetch { content, name, hint, error }
         }
     }
 }
@@ -66,6 +69,7 @@ fn hint(snapshot: &Snapshot, candidates: &Candidates, candidate: &Candidate) -> 
             owner.upstream.settings.name
         ));
     }
+
     let request = &candidates.request;
     match (repository.as_str().split_once('/'), &request.host) {
         // containerd appends `/v2` to the address of a mirror, unless `override_path` is set.
@@ -84,11 +88,13 @@ fn hint(snapshot: &Snapshot, candidates: &Candidates, candidate: &Candidate) -> 
         }
         _ => {}
     }
+
     let considered = match &request.host {
         Some(host) => candidates.registry.for_host(host.as_str(), repository)?.0,
         None => &candidates.registry,
     };
     let upstreams = || considered.upstreams.iter().map(|view| (view, &view.upstream.settings));
+
     // Only the docker client expands `alpine` to `library/alpine`. An upstream without `stands_for` may mirror Docker Hub.
     let may_have_hub = upstreams().any(|(view, settings)| {
         view.is_hub() || (settings.stands_for.is_none() && settings.owns.patterns().is_empty())
@@ -98,12 +104,14 @@ fn hint(snapshot: &Snapshot, candidates: &Candidates, candidate: &Candidate) -> 
             "the official images of Docker Hub are under library/: did you mean library/{repository}?"
         ));
     }
+
     if let Some((_, owner)) = upstreams().find(|(view, _)| view.policy.excludes(repository)) {
         return Some(format!(
             "upstream `{}` was not asked, because its setting `owns` does not include this name",
             owner.name
         ));
     }
+
     let (other, _) = upstreams()
         .find(|(view, _)| request.host.is_none() && !candidate.permit.allows(view.upstream.id) && !view.is_hub())?;
     Some(format!("other registries need their host in the name, as in {}", other.full_name(repository)))

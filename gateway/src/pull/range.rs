@@ -30,7 +30,11 @@ pub struct Unsatisfiable;
 /// client's partial copy is then of other content, so it needs the whole body (RFC 9110 §13.1.5).
 pub(super) fn requested<'a>(headers: &'a HeaderMap, etag: &HeaderValue) -> Option<&'a str> {
     let value = headers.get(RANGE)?;
-    headers.get(IF_RANGE).is_none_or(|validator| validator == etag).then(|| value.to_str().unwrap_or("bytes"))
+    if headers.get(IF_RANGE).is_some_and(|validator| validator != etag) {
+        return None;
+    }
+
+    Some(value.to_str().unwrap_or("bytes"))
 }
 
 /// Parses a `Range` header for a body of `size` bytes. A malformed byte range is an error. If the whole body were sent
@@ -43,6 +47,7 @@ pub fn select(value: Option<&str>, size: u64) -> Result<Selection, Unsatisfiable
     if !unit.trim().eq_ignore_ascii_case("bytes") {
         return Ok(Selection::Whole);
     }
+
     let mut parts = Vec::new();
     for (position, range) in ranges.split(',').map(str::trim).enumerate() {
         if position == PARTS_MAX {
@@ -53,12 +58,14 @@ pub fn select(value: Option<&str>, size: u64) -> Result<Selection, Unsatisfiable
             parts.extend(parse_range(range, size)?);
         }
     }
+
     if has_overlap(&parts) {
         return Err(Unsatisfiable);
     }
     if parts.len() > UNORDERED_PARTS_MAX {
         parts.sort_unstable_by_key(|part| part.start);
     }
+
     match parts.len() {
         0 => Err(Unsatisfiable),
         1 => Ok(Selection::Part(parts.remove(0))),
@@ -91,6 +98,7 @@ fn number(text: &str) -> Result<Option<u64>, Unsatisfiable> {
     if !text.bytes().all(|byte| byte.is_ascii_digit()) {
         return Err(Unsatisfiable);
     }
+
     // A number that overflows `u64` is treated as `u64::MAX`, which is beyond the end of every body. As the end of a
     // range it means "to the end". As the start of a range it selects nothing.
     Ok(Some(text.parse().unwrap_or(u64::MAX)))

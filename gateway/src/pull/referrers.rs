@@ -20,6 +20,7 @@ pub(super) async fn respond(
     artifact_type: Option<&str>,
 ) -> Result<PullResponse, ServeError> {
     let referrers = lister.referrers(permit, subject, artifact_type).await?;
+
     let mut response = list(referrers.index.into(), OCI_INDEX, referrers.status);
     if artifact_type.is_some() {
         response.headers_mut().insert(FILTERS_APPLIED, HeaderValue::from_static("artifactType"));
@@ -27,5 +28,6 @@ pub(super) async fn respond(
     if referrers.partial {
         response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     }
+
     Ok(PullResponse::new(response, referrers.status, None))
 }

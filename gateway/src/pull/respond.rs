@@ -60,6 +60,7 @@ fn value(text: &str) -> HeaderValue {
 pub(super) fn respond(head: &ResponseHead<'_>, body: Body) -> Response {
     let mut response = Response::new(body);
     *response.headers_mut() = head.content_headers.headers().clone();
+
     let headers = response.headers_mut();
     if head.status != CacheStatus::Hit {
         headers.insert(CACHE_STATUS, value(&head.status.render()));
@@ -73,6 +74,7 @@ pub(super) fn respond(head: &ResponseHead<'_>, body: Body) -> Response {
     if head.immutable {
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("max-age=31536000, immutable"));
     }
+
     let length = head.range.as_ref().map(|range| range.end - range.start).or(head.size);
     if let Some(length) = length {
         headers.insert(CONTENT_LENGTH, length.into());
@@ -81,6 +83,7 @@ pub(super) fn respond(head: &ResponseHead<'_>, body: Body) -> Response {
         headers.insert(CONTENT_RANGE, value(&format!("bytes {}-{}/{size}", range.start, range.end - 1)));
         *response.status_mut() = StatusCode::PARTIAL_CONTENT;
     }
+
     response
 }
 
@@ -118,6 +121,7 @@ pub(super) fn unchanged(head: &ResponseHead<'_>) -> Response {
 pub(super) fn redirected(head: &ResponseHead<'_>, url: &SignedUrl) -> Option<Response> {
     let mut location = HeaderValue::from_str(url.expose()).ok()?;
     location.set_sensitive(true);
+
     let mut response = respond(head, Body::empty());
     let headers = response.headers_mut();
     headers.remove(CONTENT_TYPE);

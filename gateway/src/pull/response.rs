@@ -99,7 +99,11 @@ impl OtherImage {
     /// Describes `candidate`, unless it is the name as the client wrote it.
     pub(super) fn of(candidates: &Candidates, candidate: &Candidate) -> Option<Self> {
         let repository = candidate.permit.repository();
-        (candidate.replaced.is_some() || *repository != candidates.request.repository).then(|| Self {
+        if candidate.replaced.is_none() && *repository == candidates.request.repository {
+            return None;
+        }
+
+        Some(Self {
             repository: repository.clone(),
             reference: candidate.reference.clone(),
             replaced: candidate.replaced.clone(),
@@ -110,7 +114,8 @@ impl OtherImage {
     /// Rewrites the audit record to name the served image. If a rule replaced the image, the record also keeps the
     /// requested name.
     pub(super) fn rename(self, pull: &mut AuditedPull) {
-        pull.requested = self.replaced.map(|by| with_reference(&by.original, Some(&pull.reference)).into());
+        pull.requested =
+            self.replaced.map(|replaced_by| with_reference(&replaced_by.original, Some(&pull.reference)).into());
         pull.repository = self.repository;
         pull.name = self.name;
         if let Some(reference) = self.reference {

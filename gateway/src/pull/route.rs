@@ -63,6 +63,7 @@ impl Pull {
         {
             (self.registry, self.is_to_mirror, self.repository) = (address.registry, false, address.repository);
         }
+
         if let Some(view) = self.registry.or(mirror_registry).and_then(|id| snapshot.registries.get(&id))
             && let Some((host, repository)) = split_host(view, &self.repository, self.namespace.as_ref())
         {
@@ -77,6 +78,7 @@ impl Pull {
             _ => None,
         };
         let reference = reference.or_else(|| self.operation.reference());
+
         ImageRequest {
             host: self.namespace.clone(),
             is_to_mirror: self.is_to_mirror,
@@ -154,6 +156,7 @@ fn decoded(path: &str) -> Result<Cow<'_, str>, RouteError> {
     if !path.contains('%') {
         return Ok(Cow::Borrowed(path));
     }
+
     let mut decoded_path = String::with_capacity(path.len());
     for (position, segment) in path.split('/').enumerate() {
         if position > 0 {
@@ -173,12 +176,14 @@ pub fn parse(method: &Method, path: &str, query: Option<&str>) -> Result<PullReq
     if method != Method::GET && method != Method::HEAD {
         return Err(RouteError::Method);
     }
+
     let path = decoded(path)?;
     let (ApiBase(base), rest) = ApiBase::split(&path);
     let rest = rest.strip_prefix("/v2").ok_or(RouteError::Unknown)?;
     let Some(rest) = rest.strip_prefix('/') else {
         return if rest.is_empty() { Ok(PullRequest::Ping(base)) } else { Err(RouteError::Unknown) };
     };
+
     let (registry, rest) = match base {
         Some(_) => (base, rest),
         None => pull_path::split(rest).map_err(|pull_path::NoRegistryId| RouteError::Unknown)?,
@@ -186,6 +191,7 @@ pub fn parse(method: &Method, path: &str, query: Option<&str>) -> Result<PullReq
     if rest.is_empty() {
         return Ok(PullRequest::Ping(registry));
     }
+
     let (name, kind, reference) = split(rest).ok_or(RouteError::Unknown)?;
     let (name, with_port) = without_port(name);
     let repository: RepositoryName = name.parse().map_err(RouteError::Name)?;
@@ -197,6 +203,7 @@ pub fn parse(method: &Method, path: &str, query: Option<&str>) -> Result<PullReq
         PathKind::Referrers => Operation::Referrers { subject: digest(reference)?, artifact_type: query.artifact_type },
         PathKind::Uploads => return Err(RouteError::Method),
     };
+
     let (is_to_mirror, namespace) = (registry == base, with_port.or(query.namespace));
     Ok(PullRequest::Pull(Pull { registry, is_to_mirror, namespace, repository, with_host: None, operation }))
 }
@@ -207,6 +214,7 @@ fn without_port(name: &str) -> (Cow<'_, str>, Option<Namespace>) {
     if !name.contains(':') {
         return (name.into(), None);
     }
+
     let is_host = |segment: &&str| segment.contains(':') && !name.ends_with(segment);
     match name.split('/').take(2).find(is_host).map(|segment| (segment, segment.parse::<Namespace>())) {
         Some((segment, Ok(host))) => (name.replacen(segment, host.without_port(), 1).into(), Some(host)),
@@ -235,13 +243,16 @@ impl PullQuery {
             if value.is_empty() {
                 continue;
             }
+
             match &*key {
                 "ns" if query.namespace.is_none() => {
                     query.namespace = Some(value.parse().map_err(RouteError::Namespace)?);
                 }
                 "n" if query.page.limit.is_none() => {
-                    let is_number = value.bytes().all(|byte| byte.is_ascii_digit());
-                    query.page.limit = Some(value.parse().ok().filter(|_| is_number).ok_or(RouteError::Limit)?);
+                    if !value.bytes().all(|byte| byte.is_ascii_digit()) {
+                        return Err(RouteError::Limit);
+                    }
+                    query.page.limit = Some(value.parse().map_err(|_| RouteError::Limit)?);
                 }
                 "last" if query.page.after.is_none() => query.page.after = Some(value.into_owned()),
                 "artifactType" if query.artifact_type.is_none() => query.artifact_type = Some(value.into_owned()),
@@ -268,6 +279,7 @@ fn split(rest: &str) -> Option<(&str, PathKind, &str)> {
     if let Some(name) = head.strip_suffix("/blobs/uploads") {
         return Some((name, PathKind::Uploads, reference));
     }
+
     let (name, word) = head.rsplit_once('/')?;
     let kind = match (word, reference) {
         ("blobs", "uploads") => PathKind::Uploads,

@@ -50,9 +50,10 @@ impl<'a> PullStory<'a> {
     }
 
     fn running(&mut self) -> &mut RunningStory {
-        let running = self.running.take();
-        let begin = || self.begin(Trace::unsampled(self.began, || trace_parent(self.request.head)));
-        let running = running.unwrap_or_else(begin);
+        let running = match self.running.take() {
+            Some(running) => running,
+            None => self.begin(Trace::unsampled(self.began, || trace_parent(self.request.head))),
+        };
         self.running.insert(running)
     }
 

@@ -31,6 +31,7 @@ pub(super) async fn respond(
 ) -> Result<PullResponse, ServeError> {
     let list = lister.tags(candidate).await?;
     let (tags, next) = select_page(&list.tags, page);
+
     let body = body(candidate.permit.repository(), tags);
     let mut response = respond::list(body.into(), JSON, list.status);
     if let Some(link) = next.and_then(|last| link(path, page.limit, namespace, last)) {
@@ -51,7 +52,8 @@ fn select_page<'a>(tags: &'a [Tag], page: &ListPage) -> (&'a [Tag], Option<&'a T
         Some(after) => &tags[tags.partition_point(|tag| tag.as_str() <= after.as_str())..],
     };
     let selected = page.limit.map_or(rest, |limit| &rest[..limit.min(rest.len())]);
-    (selected, selected.last().filter(|_| selected.len() < rest.len()))
+    let has_more = selected.len() < rest.len();
+    (selected, if has_more { selected.last() } else { None })
 }
 
 /// The link to the next page. It is relative, so that it works behind any proxy. Tags and digits need no escaping.

@@ -51,6 +51,7 @@ impl InProcess {
         if let Some(host) = head.uri.authority().and_then(|host| host.as_str().parse().ok()) {
             headers.insert(HOST, host);
         }
+
         Self {
             handler,
             headers,
@@ -86,6 +87,7 @@ impl Transport for InProcess {
         let (mut head, body) = request.into_parts();
         head.headers.extend(self.headers.clone());
         head.extensions = self.extensions.clone();
+
         let request = IncomingRequest {
             head,
             body: Body::from(body),
@@ -121,6 +123,7 @@ impl<T: Clone + DeserializeOwned> List<T> {
         if let Some(entries) = self.entries.get(rows.clone()) {
             return Ok(entries.to_vec());
         }
+
         let page = api.call(self.request.clone().page(rows.start / PER_PAGE_MAX + 1, PER_PAGE_MAX)).await?;
         Ok(page.into_iter().skip(rows.start % PER_PAGE_MAX).take(rows.len()).collect())
     }

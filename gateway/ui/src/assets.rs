@@ -49,6 +49,7 @@ pub fn address(name: &str) -> String {
 
 pub fn serve(name: &str, version: Option<&str>) -> Option<Response> {
     let asset = Asset::find(name)?;
+
     // Browsers may cache the file only if the hash in the URL matches it. The hashes can differ during an upgrade, when
     // the page came from a gateway of another version.
     let caching = if version == Some(asset.version()) { "public, max-age=31536000, immutable" } else { "no-store" };

@@ -62,12 +62,16 @@ impl Browser {
 
     /// Advice on configuring docker and podman for an address without TLS. `None` if the address has TLS.
     pub fn plain_http_advice(&self) -> Option<&'static str> {
+        if self.is_secure() {
+            return None;
+        }
+
         let is_loopback = ["localhost", "127.", "[::1]"].iter().any(|start| self.host().starts_with(start));
-        (!self.is_secure()).then_some(if is_loopback {
-"This address works only on this machine. It has no TLS, so podman needs `--tls-verify=false`."
-} else {
-"This address has no TLS, so docker needs it in `insecure-registries`, and podman needs `--tls-verify=false`."
-})
+        Some(if is_loopback {
+            "This address works only on this machine. It has no TLS, so podman needs `--tls-verify=false`."
+        } else {
+            "This address has no TLS, so docker needs it in `insecure-registries`, and podman needs `--tls-verify=false`."
+        })
     }
 
     /// The path and query of the request.

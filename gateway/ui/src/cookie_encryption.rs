@@ -62,6 +62,7 @@ pub fn unseal(keyring: &Keyring, purpose: Purpose, now: Timestamp, text: &str) -
     let (key_id, rest) = bytes.split_first_chunk()?;
     let (nonce, ciphertext) = rest.split_first_chunk()?;
     let sealed = SealedSecret { key_id: *key_id, nonce: *nonce, ciphertext: ciphertext.to_vec() };
+
     let content = keyring.open(purpose, &sealed).ok()?;
     let (end, content) = content.expose().split_once(' ')?;
     let ends_at = Timestamp(end.parse().ok()?);

@@ -41,9 +41,12 @@ pub fn routes() -> Router {
 
 async fn show(Extension(browser): Extension<Arc<Browser>>, visit: Result<Visit>) -> Result {
     let path = Path::new(browser.uri.path().trim_start_matches(PREFIX));
-    if let Some(image) = FILES.get_file(path).filter(|_| path.starts_with("images")) {
+    if path.starts_with("images")
+        && let Some(image) = FILES.get_file(path)
+    {
         return Ok(([(CONTENT_TYPE, "image/png")], image.contents()).into_response());
     }
+
     let page = PAGES.get(path).ok_or_else(PageError::not_found)?;
     layout::render(&browser, visit.as_ref().ok().map(|visit| &visit.caller), &page.title, page)
 }
@@ -79,6 +82,7 @@ impl Page {
                         _ => None,
                     });
                     let title: String = texts.collect();
+
                     events.push(Event::Start(Tag::Heading { level, id: Some(anchor(&title).into()), classes, attrs }));
                     events.extend(content.into_iter().chain([Event::End(TagEnd::Heading(level))]));
                     titles.push(title);
@@ -94,6 +98,7 @@ impl Page {
                 event => events.push(event),
             }
         }
+
         let mut html = String::new();
         html::push_html(&mut html, events.into_iter());
         Self { title: titles.into_iter().next().unwrap_or_default(), html }

@@ -47,9 +47,11 @@ impl PageError {
             let reason = reasons[0].as_str().unwrap_or_default();
             return Self { field: Some(field.clone()), ..Self::new(status, reason) };
         }
+
         if let Some(text) = body["error"].as_str() {
             return Self { field: text.split(' ').next().map(str::to_owned), ..Self::new(status, text) };
         }
+
         // The API's message looks like `503 Service Unavailable: <cause>`. The status is stripped, and only the cause
         // is kept.
         let text = body["message"].as_str().unwrap_or_default();
@@ -108,8 +110,7 @@ impl From<axum::Error> for PageError {
     }
 }
 
-/// The response only carries the error as an extension. The module `serve` renders it, because that needs the page
-/// layout.
+/// The response only carries the error as an extension. `WebInterface` renders it, because that needs the page layout.
 impl IntoResponse for PageError {
     fn into_response(self) -> Response {
         (self.status, axum::Extension(self)).into_response()

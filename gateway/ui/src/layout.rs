@@ -52,6 +52,7 @@ pub fn render(browser: &Browser, caller: Option<&Caller>, title: &str, content: 
     let theme = browser.cookie(THEME).filter(|theme| theme == "light" || theme == "dark");
     let notice =
         browser.cookie(NOTICE).filter(|notice| !notice.is_empty() && caller.is_some() && !browser.is_partial());
+
     let layout = Layout {
         browser,
         visitor: caller,
@@ -61,6 +62,7 @@ pub fn render(browser: &Browser, caller: Option<&Caller>, title: &str, content: 
         notice: notice.as_deref(),
         content: &content.dyn_render()?,
     };
+
     let mut response = Html(layout.render()?).into_response();
     if notice.is_some() {
         response.headers_mut().append(SET_COOKIE, browser.set_cookie(NOTICE, "", Duration::ZERO));

@@ -25,8 +25,10 @@ pub async fn growing(page: Response, parts: impl Stream<Item = String> + Send + 
     let (mut head, page) = page.into_parts();
     let page = axum::body::to_bytes(page, usize::MAX).await.map_err(PageError::internal)?;
     let page = String::from_utf8_lossy(&page);
+
     let (before, after) = page.split_once(MARK).ok_or_else(|| PageError::internal("the page has no place to grow"))?;
     let parts = stream::iter([before.to_owned()]).chain(parts).chain(stream::iter([after.to_owned()]));
+
     // Without this header, nginx buffers the response and the browser sees no progress.
     head.headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
     Ok(Response::from_parts(head, Body::from_stream(parts.map(Ok::<_, Infallible>))))

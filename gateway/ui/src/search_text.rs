@@ -26,6 +26,7 @@ impl<'a> SearchText<'a> {
         if is_long_enough && hex.len() <= 128 && hex.bytes().all(|byte| byte.is_ascii_hexdigit()) {
             return Self::Digest(text);
         }
+
         let has_spaces = text.contains(char::is_whitespace);
         let lower = text.to_lowercase();
         let is_error = lower.split_whitespace().any(|word| ["error", "failed"].contains(&word.trim_matches(':')));

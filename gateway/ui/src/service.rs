@@ -68,6 +68,7 @@ impl WebInterface {
         if let Some(asset) = uri.path().strip_prefix(assets::PREFIX).and_then(|name| assets::serve(name, uri.query())) {
             return asset;
         }
+
         let api = Api { transport: InProcess::new(Arc::clone(&self.backend.api), &request) };
         let IncomingRequest { mut head, body, .. } = request;
         let mut browser = Browser::new(&self.backend, &head, Fields::default());
@@ -109,6 +110,7 @@ impl WebInterface {
             let message = format!("Only the pages of {} may send this form. Nothing was changed.", browser.base_url);
             return Err(PageError::new(StatusCode::FORBIDDEN, message));
         }
+
         let signed_in = self.session(api, browser).await?;
         if is_form {
             let limit = if signed_in.is_some() { FORM_MAX } else { PUBLIC_FORM_MAX };
@@ -120,6 +122,7 @@ impl WebInterface {
             };
             browser.form = Fields::parse(&form);
         }
+
         Ok(signed_in)
     }
 
@@ -127,11 +130,13 @@ impl WebInterface {
     async fn session(&self, api: &Api, browser: &Browser) -> Result<Option<(Api, Caller, Timestamp)>> {
         let Some(cookie) = SESSION.get(browser) else { return Ok(None) };
         let Some((token_id, token)) = cookie.content.expose().split_once(' ') else { return Ok(None) };
+
         let api = api.transport.with_token(&Secret::new(token));
         let caller = match api.call(v1::WHOAMI).await {
             Err(error) if error.status == StatusCode::UNAUTHORIZED => return Ok(None),
             caller => caller?,
         };
+
         let has_ended = match self.backend.sessions.is_signed_out(&caller, cookie.ends_at).await {
             // The session also ends if the token's ID differs from the one in the cookie. A revoked token can be
             // created again with the same value but a new ID, and that must not revive its old sessions.
@@ -141,6 +146,7 @@ impl WebInterface {
             Err(_) if browser.uri.path() == sign_in::SIGN_OUT => false,
             Err(_) => return Err(PageError::new(StatusCode::SERVICE_UNAVAILABLE, NO_METADATA)),
         };
+
         Ok((!has_ended).then_some((api, caller, cookie.ends_at)))
     }
 }
@@ -163,12 +169,14 @@ fn error_page(browser: &Browser, caller: Option<&Caller>, error: &PageError) -> 
         if browser.is_partial() {
             return (StatusCode::NO_CONTENT, [("hx-refresh", "true")]).into_response();
         }
+
         // After the sign-in, the visitor returns to the requested URL. That is skipped for a form, whose URL may accept
         // only POST.
         let is_form = browser.headers.contains_key(ORIGIN);
-        let next = Some(browser.target()).filter(|target| !is_form && *target != "/ui/").unwrap_or_default();
+        let next = if is_form || browser.target() == "/ui/" { "" } else { browser.target() };
         return Redirect::to(&Fields::of("next", next).link(sign_in::PATH)).into_response();
     }
+
     match layout::render(browser, caller, error.title(), error) {
         Ok(page) => (error.status, page).into_response(),
         Err(error) => error.status.into_response(),
@@ -176,7 +184,8 @@ fn error_page(browser: &Browser, caller: Option<&Caller>, error: &PageError) -> 
 }
 
 async fn set_theme(Extension(browser): Extension<Arc<Browser>>) -> Response {
-    let theme = Some(browser.form.text("theme")).filter(|theme| ["light", "dark"].contains(theme));
-    let cookie = browser.set_cookie(THEME, theme.unwrap_or_default(), PREFERENCE_LIFETIME);
+    let requested = browser.form.text("theme");
+    let theme = if matches!(requested, "light" | "dark") { requested } else { "" };
+    let cookie = browser.set_cookie(THEME, theme, PREFERENCE_LIFETIME);
     ([(SET_COOKIE, cookie)], Redirect::to(local_target(browser.form.text("next")))).into_response()
 }

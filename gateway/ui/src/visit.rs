@@ -166,6 +166,7 @@ impl Visit {
         if let Some(page) = self.ask(question)? {
             return Ok(page);
         }
+
         self.api.call(request).await?;
         self.done(next, notice)
     }

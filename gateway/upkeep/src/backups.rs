@@ -301,6 +301,7 @@ async fn write(
             part.is_last = piece.is_none();
             content.extend(piece.unwrap_or_default());
         }
+
         let keyring = Arc::clone(keyring);
         let object = offload(move || encode(&keyring, part, &content)).await.map_err(io::Error::other)??;
         bytes += object.len();

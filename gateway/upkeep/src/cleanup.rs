@@ -50,15 +50,18 @@ impl AgeLimits {
         if !session.is_oldest_in_region() {
             return Ok(());
         }
+
         for policy in self.meta.configuration(Consistency::Local).await?.cleanup_policies {
             if !policy.is_due(clock.now()) && policy.unfinished_run(session.region()).is_none() {
                 continue;
             }
+
             let group = snapshots.current().group_path(policy.group);
             let Some(confirmed) = self.clock_check.confirmed().await else {
                 info!(group, "a cleanup waits until the bucket or an upstream confirms this gateway's clock");
                 continue;
             };
+
             // Recent pulls are first reported to the metadata store. Otherwise the cleanup would treat their images as
             // unused.
             self.usage.send().await;
@@ -66,6 +69,7 @@ impl AgeLimits {
             let protected = self.protected.clone();
             let step = Command::EvictUnused { region, group: policy.group, protected, confirmed };
             let Evicted { objects, bytes, .. } = evict(&*self.meta, step).await?;
+
             self.metrics.evicted_objects.add(objects);
             self.metrics.evicted_bytes.add(bytes);
             if objects > 0 {

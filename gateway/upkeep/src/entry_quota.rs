@@ -65,9 +65,11 @@ impl EntryQuota {
     async fn check(&self) -> Result<(), MetaError> {
         let mut over_quota = self.entries().await?;
         over_quota.retain(|_, entries| entries.count > self.entries_per_group);
+
         let full = over_quota.iter().filter(|(_, entries)| entries.count / FULL_QUOTAS >= self.entries_per_group);
         self.objects.set_full_groups(full.map(|(group, _)| *group).collect());
         self.metrics.groups_over_quota.set(over_quota.len() as u64);
+
         let session = &self.clock_check.session;
         for (group, entries) in over_quota {
             if session.has_oldest_session(&session.fleet().gateways)
@@ -82,6 +84,7 @@ impl EntryQuota {
     async fn entries(&self) -> Result<HashMap<GroupId, GroupEntries>, MetaError> {
         let configuration = self.meta.configuration(Consistency::Local).await?;
         let counts: HashMap<_, _> = self.meta.entry_counts(Consistency::Local).await?.0.into_iter().collect();
+
         let mut of_groups = HashMap::<_, GroupEntries>::new();
         for upstream in &configuration.upstreams {
             // An upstream's `epoch` changes when its whole cache is invalidated. A count from an earlier epoch covers
@@ -106,6 +109,7 @@ impl EntryQuota {
             quota,
             "a group exceeds its quota of cache entries: the entries that were unused for longest are dropped"
         );
+
         let mut keep = FIRST_ROUND_KEEPS;
         // An entry's time of last use is only accurate to `LAST_USED_INTERVAL`. With a shorter `keep`, entries that are
         // still in use could be removed.
@@ -118,6 +122,7 @@ impl EntryQuota {
             }
             keep /= 2;
         }
+
         warn!(
             group = path,
             quota,

@@ -41,8 +41,11 @@ pub fn authorities(snapshot: &Snapshot, includes: impl Fn(&Expiring) -> bool) ->
     let watched = upstreams.into_values().filter_map(|view| {
         let upstream = &view.upstream;
         let expiring =
-            Some(Expiring::UpstreamCa { upstream: view.label.with_group(), id: upstream.id, group: upstream.group })
-                .filter(&includes)?;
+            Expiring::UpstreamCa { upstream: view.label.with_group(), id: upstream.id, group: upstream.group };
+        if !includes(&expiring) {
+            return None;
+        }
+
         Some((expiring, Certificates::from_pem(upstream.settings.ca.as_ref()?.as_bytes()).ok()?.expires_at()?))
     });
     watched.collect()
@@ -64,6 +67,7 @@ pub async fn run(expiries: Expiries, snapshots: Arc<Snapshots>, clock: Arc<dyn C
             watched = [tokens(&snapshot), authorities(&snapshot, |_| true)].map(first_to_expire).concat();
         }
         drop(snapshot);
+
         expiries.update("configuration", &watched, clock.now());
         tokio::time::sleep(limits::FAST_CHECK_EVERY).await;
     }

@@ -30,11 +30,13 @@ pub async fn run(meta: Arc<dyn MetaStore>, clock_check: Arc<ClockCheck>) {
     let ClockCheck { clock, session, snapshots, .. } = &*clock_check;
     let mut completed_for = None;
     let started = Instant::now();
+
     loop {
         sleep(limits::FAST_CHECK_EVERY).await;
         if session.is_unavailable() || !session.has_oldest_session(&session.fleet().gateways) {
             continue;
         }
+
         let now = clock.now();
         let snapshot = snapshots.current();
         // Expired tokens and audit records are deleted only after another server has confirmed this gateway's clock.
@@ -44,6 +46,7 @@ pub async fn run(meta: Arc<dyn MetaStore>, clock_check: Arc<ClockCheck>) {
         if clock.confirmed().is_none() && (started.elapsed() >= IDLE_MAX || has_expired()) {
             clock_check.confirmed().await;
         }
+
         let confirmed = clock.confirmed().unwrap_or_default();
         // The removal of obsolete rows is requested again in each new hour, and after a change of the configuration,
         // which may have deleted a registry.
@@ -51,6 +54,7 @@ pub async fn run(meta: Arc<dyn MetaStore>, clock_check: Arc<ClockCheck>) {
         if completed_for == state {
             continue;
         }
+
         match sweep(&*meta, confirmed).await {
             Ok(()) => completed_for = state,
             Err(error) => {
@@ -69,6 +73,7 @@ async fn sweep(meta: &dyn MetaStore, confirmed: Timestamp) -> Result<(), MetaErr
         }
         sleep(STEP_PAUSE).await;
     }
+
     if removed > 0 {
         info!(rows = removed, "obsolete rows were removed from the metadata");
     }

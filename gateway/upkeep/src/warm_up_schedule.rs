@@ -78,13 +78,21 @@ impl WarmUpSchedule {
         let runs = ConcurrencyLimits::new(RUNS_MAX, RUNS_OF_A_GROUP_MAX);
         loop {
             sleep(DUE_CHECK_EVERY).await;
-            let is_responsible = self.session.is_oldest_in_region();
+
+            if !self.session.is_oldest_in_region() {
+                last.clear();
+                continue;
+            }
+
             let snapshot = self.snapshots.current();
             let scheduled =
                 |id: &RegistryId| snapshot.registries.get(id).and_then(|view| view.registry.warm_up.as_ref());
-            last.retain(|id, last| is_responsible && scheduled(id).is_some_and(|scheduled| last.is_current(scheduled)));
-            for (id, view) in snapshot.registries.iter().filter(|_| is_responsible) {
-                if let (Some(scheduled), false) = (&view.registry.warm_up, last.contains_key(id)) {
+            last.retain(|id, last| scheduled(id).is_some_and(|scheduled| last.is_current(scheduled)));
+
+            for (id, view) in &snapshot.registries {
+                if let Some(scheduled) = &view.registry.warm_up
+                    && !last.contains_key(id)
+                {
                     let schedule = self.clone();
                     let id = *id;
                     let list = scheduled.clone();
@@ -109,6 +117,7 @@ impl WarmUpSchedule {
         // registry's setting.
         let request =
             WarmUpRequest { principal: &Principal::Anonymous, anonymous_pull: true, registry, platforms: &platforms };
+
         let mut run = WarmUpRun::default();
         let mut report_failure = |image: &str, error: WarmUpError| {
             self.metrics.warmed_up(registry, "failed");
@@ -119,6 +128,7 @@ impl WarmUpSchedule {
                 run.errors.push(error.to_string().chars().take(ERROR_CHARACTERS_MAX).collect());
             }
         };
+
         let pulled = self.pulled_tags(registry, scheduled).await.unwrap_or_else(|error| {
             report_failure("the tags in use", WarmUpError::Statistics(error.to_string()));
             Vec::new()
@@ -135,6 +145,7 @@ impl WarmUpSchedule {
                 Err(error) => report_failure(name, error),
             }
         }
+
         for (name, image) in stored {
             if self.warm_up.is_deleted(&image).await {
                 report_failure(name, WarmUpError::Deleted);
@@ -142,6 +153,7 @@ impl WarmUpSchedule {
                 self.metrics.warmed_up(registry, "stored");
             }
         }
+
         info!(registry = %label, images = scheduled.images.len() + pulled.len(), failed = run.failed, "a scheduled warm-up has ended");
         run.ended_at = self.warm_up.clock.now().0;
         if let Err(error) = self.save(registry, scheduled, run).await {
@@ -156,6 +168,7 @@ impl WarmUpSchedule {
         scheduled: &Scheduled,
     ) -> Result<Vec<(String, Arc<UpstreamView>)>, MetaError> {
         let Some(days) = scheduled.pulled_days else { return Ok(Vec::new()) };
+
         let today = Day::of(self.warm_up.clock.now());
         let query = StatisticsQuery {
             registry: Some(id.0),
@@ -165,6 +178,7 @@ impl WarmUpSchedule {
             ..StatisticsQuery::total(Series::Images, today.before(days).start(), today.after(1).start())
         };
         let rows = self.meta.statistics(&query, Consistency::Local).await?.rows;
+
         let snapshot = self.snapshots.current();
         // Clients can invent tags, which then count as failed pulls.
         let was_served = |row: &&StatisticsRow| row.counts().pulls > 0 || row.counts().tag_lookups > 0;
@@ -182,6 +196,7 @@ impl WarmUpSchedule {
             let with_result = Scheduled { last_run: Some(run), ..scheduled.clone() };
             Command::UpdateRegistry(UpdateRegistry { warm_up: Some(Some(with_result)), ..UpdateRegistry::of(registry) })
         };
+
         let counted = WarmUpRun { failed: run.failed, ended_at: run.ended_at, ..WarmUpRun::default() };
         let quota = ConfigurationQuota { per_group: self.configuration_per_group, total: limits::CONFIGURATION_MAX };
         let checked = Command::Within { quota, open_shared_upstreams: false, command: Box::new(update(run)) };

@@ -42,6 +42,7 @@ impl WebhookClient {
         let origin = url.as_ref().and_then(|url| url.origin().ascii_serialization().parse().ok());
         let (url, origin) = url.zip(origin).ok_or("must be a URL with http or https, and without a user name")?;
         self.exchange.check_address(&origin).await.map_err(|forbidden| format!("is not allowed: {forbidden}"))?;
+
         let mut key = [0; 32];
         getrandom::fill(&mut key).map_err(|error| error.to_string())?;
         let secret = Secret::new(format!("{SECRET_PREFIX}{}", STANDARD.encode(key)));
@@ -65,6 +66,7 @@ impl WebhookClient {
         let opened = self.keyring.open(Purpose::Webhook, &webhook.sealed).map_err(|error| error.to_string())?;
         let (secret, url) = opened.expose().split_once(' ').unwrap_or_default();
         let (seconds, body) = (self.clock.now().0 / 1000, message.to_string());
+
         let headers = [
             ("content-type", "application/json".to_owned()),
             ("webhook-id", id.to_owned()),
@@ -85,6 +87,7 @@ impl WebhookClient {
             group: Some(group),
             ca: None,
         };
+
         let host = &webhook.host;
         match self.exchange.send(request).await.map(|response| response.status) {
             Ok(status) if status.is_success() => Ok(()),

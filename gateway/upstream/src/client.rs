@@ -116,9 +116,11 @@ impl UpstreamClient {
             Arc::clone(&buffers),
             passwords,
         );
+
         let challenges = Remembered::new(limits::TOKENS_IN_MEMORY, Arc::clone(&clock));
         let without_ranges = Remembered::new(limits::TOKENS_IN_MEMORY, Arc::clone(&clock));
         let breakers = CircuitBreakers::new(stagger, metrics.clone());
+
         let client = Self {
             requests,
             exchange,
@@ -158,10 +160,12 @@ impl UpstreamClient {
     pub fn open_fault(&self, view: &UpstreamView, circuit: Circuit, requester: &Requester) -> Option<UpstreamFault> {
         let fault = self.breakers.refusal(view, circuit, self.clock.monotonic())?;
         self.metrics.request_not_sent(view.upstream.id, circuit.label(), fault.exact_reason());
+
         // No request is sent, but the pull's trace shows one that was sent and failed. Users can read the trace, and
         // must not learn from the circuit breaker's state whether an internal host exists.
         trace::step(|| steps::asked(&view.upstream.settings.name));
         trace::step(|| fault.step(&view.upstream.settings.name));
+
         self.counter(view, requester).paused();
         Some(fault)
     }
@@ -245,6 +249,7 @@ impl UpstreamClient {
             };
             SourceStatus { failure: Some(failure), ..SourceStatus::new(group, source) }
         };
+
         // Credential failures are limited to half of the report's entries. They stay listed for days, and could
         // otherwise crowd out a current outage.
         let refusals = self.guard.failures(now).chain(self.tokens.passwords.failures()).take(REPORTED_SOURCES_MAX / 2);
@@ -295,8 +300,9 @@ impl UpstreamClient {
     /// Reserves an extra connection for prefetching a blob. Returns `None` if the host of the upstream's blobs has
     /// recently reported overload, and its reduced limit on extra connections is reached.
     pub fn speed_up(&self, view: &UpstreamView) -> Option<SpeedUp> {
-        let own = || Origin::of(&view.upstream.settings.url.api(""));
-        self.hosts.get_or_default(&self.blob_origins.get(&view.source).unwrap_or_else(own)).speed_up()
+        let registry_origin = || Origin::of(&view.upstream.settings.url.api(""));
+        let origin = self.blob_origins.get(&view.source).unwrap_or_else(registry_origin);
+        self.hosts.get_or_default(&origin).speed_up()
     }
 
     /// Handles a 429 or 503 from the host of `url` by closing the gateway's optional connections (ranges and
@@ -316,15 +322,17 @@ impl UpstreamClient {
         ) {
             return false;
         }
+
         // Parallel ranges and prefetches are closed for two hosts: the one that refused the request, and the registry
         // itself. The registry is included because a prefetch is attributed to it until the gateway learns where it
         // redirects blob requests.
         let hosts = [url, &view.upstream.settings.url.api("")].map(|url| self.host(url).give_way(RANGES_PAUSE));
-        let (pause, most) = match fault.retry_after() {
+        let (pause, max_repeats) = match fault.retry_after() {
             Some(_) => (PAUSE_BEFORE_RETRY_AFTER, 1),
             None => (FIRST_PAUSE_AFTER_REFUSAL * 2u32.pow(repeats), REFUSALS_MAX),
         };
-        let is_repeated = hosts.contains(&true) && repeats < most && pause < deadline.remaining() / 2;
+
+        let is_repeated = hosts.contains(&true) && repeats < max_repeats && pause < deadline.remaining() / 2;
         if is_repeated {
             tokio::time::sleep(pause).await;
         }
@@ -369,13 +377,16 @@ impl UpstreamClient {
         // The number of requests that wait for headers is limited to bound memory use: incomplete response headers may
         // take hundreds of KiB for each request.
         let _slot = deadline.turn(&self.requests, &view.source).await?;
+
         if let Some(authorization) = authorization {
             headers.insert(AUTHORIZATION, authorization.header.clone());
         }
+
         let timeout = deadline.remaining();
         if timeout.is_zero() {
             return Err(deadline.over());
         }
+
         let group = Some(view.upstream.group);
         let ca = view.upstream.settings.ca.clone();
         let request =

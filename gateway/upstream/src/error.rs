@@ -280,6 +280,7 @@ impl UpstreamFault {
             }
             _ => (Cause::UpstreamUnavailable, format!("fails: {fault}")),
         };
+
         let is_paused = matches!(self, Self::Paused { .. }) && !fault.is_unreachable();
         let pause = if is_paused { " Requests to it are paused." } else { "" };
         Step::failure(cause, format!("Upstream `{upstream}` {text}.{pause}")).with_detail(self.detail())

@@ -115,10 +115,12 @@ impl Drivers {
         if count == 1 {
             return Ok(drivers);
         }
+
         let listener =
             TcpListener::bind(listen).await.with_context(|| format!("cannot listen on {listen} (--drivers-listen)"))?;
         let port = listener.local_addr()?.port();
         eprintln!("Waiting for the other drivers. On each, run: roadstead-loadtest join THIS-MACHINE:{port}");
+
         while drivers.machines.len() < count as usize {
             let Ok(mut link) = Link::new(listener.accept().await?.0) else { continue };
             match link.expect().await {
@@ -149,15 +151,20 @@ impl Drivers {
         for (driver, link) in (1..).zip(&mut self.links) {
             link.send(&Job { driver: driver % job.drivers, ..job.clone() }).await?;
         }
+
         let access = self.access.access(job.server)?;
         let mut own = Some(job.start(&access, stop)?);
         let mut others: Vec<_> = self.links.iter_mut().collect();
+
         while own.is_some() || !others.is_empty() {
             let mut samples = Vec::new();
             if let Some(running) = &mut own {
                 samples.push(running.sample().await);
-                own = own.filter(|_| !samples[0].is_last);
+                if samples[0].is_last {
+                    own = None;
+                }
             }
+
             for link in std::mem::take(&mut others) {
                 if stop.is_cancelled() {
                     link.send(&()).await?;
@@ -185,6 +192,7 @@ pub(crate) async fn join(Args { leader, servers, access }: Args) -> anyhow::Resu
             connected => break Link::new(connected.with_context(|| format!("cannot connect to {leader}"))?)?,
         }
     };
+
     link.send(&Greeting { version: VERSION.to_owned(), machine: describe_machine() }).await?;
     while let Some(order) = link.receive::<Option<Job>>().await? {
         let Some(mut job) = order else { continue };
@@ -194,10 +202,12 @@ pub(crate) async fn join(Args { leader, servers, access }: Args) -> anyhow::Resu
                 job.prefixes = own.prefixes()?;
             }
         }
+
         let access = access.access(job.server)?;
         for work in &job.work {
             eprintln!("{}: pulling from {}", work.load.name, job.prefixes.join(", "));
         }
+
         let stop = CancellationToken::new();
         let mut running = job.start(&access, &stop)?;
         loop {
@@ -213,6 +223,7 @@ pub(crate) async fn join(Args { leader, servers, access }: Args) -> anyhow::Resu
             }
         }
     }
+
     eprintln!("The test has ended. The report is at {leader}.");
     Ok(())
 }

@@ -51,6 +51,7 @@ impl LocalRoadstead {
         let node = "node --node-id=1 --data-dir=node --listen=127.0.0.1:0 --admin-listen=127.0.0.1:0";
         let node = cluster.start_server(node, "Address").await?;
         cluster.run(&format!("cluster init --node={node}")).await?;
+
         let gateway = format!("gateway --node={node} --shared-directory=blobs --peer-listen=127.0.0.1:0 {options}");
         Ok((cluster.serve_pulls(&gateway).await?, node))
     }
@@ -66,12 +67,14 @@ impl LocalRoadstead {
         let mut command = self.command(arguments);
         command.env("ROADSTEAD_ADMIN_TOKEN", &self.admin_token).env("ROADSTEAD_SECRET_KEY", random_hex()?);
         let output = BufReader::new(self.spawn(command.stdout(Stdio::piped()))?.stdout.take().expect("it is piped"));
+
         let sender;
         (sender, self.printed) = mpsc::unbounded_channel();
         // The pipe is read to its end even without a receiver, because a server fails if it cannot print.
         thread::spawn(move || {
             output.lines().map_while(Result::ok).filter(|line| sender.send(line.clone()).is_ok()).count()
         });
+
         while let Some(line) = self.printed.recv().await {
             if let Some(word) = line.trim().strip_prefix(label).and_then(|rest| rest.split_whitespace().next()) {
                 return Ok(word.to_owned());

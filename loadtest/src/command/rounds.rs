@@ -77,12 +77,15 @@ pub(super) async fn play(
 
     let mut versions = vec![ImageSet::default()];
     for round in 0..plan.rounds {
-        if let Some(upstream) = upstream.as_ref().filter(|_| round == 0 || needs_new_images) {
+        if let Some(upstream) = upstream
+            && (round == 0 || needs_new_images)
+        {
             eprintln!("Creating the synthetic images, to be served at {}", upstream.url());
             let seed = if needs_new_images { SystemTime::UNIX_EPOCH.elapsed()?.as_nanos() as u64 } else { 0 };
             let scenario = scenario.clone();
             versions = spawn_blocking(move || ImageSet::versions(&scenario, seed)).await?;
         }
+
         let (mut first_load, mut first_version) = (0, 0);
         for loads in scenario.stages() {
             let rebuilds = loads.iter().flat_map(|load| &load.events).filter(|event| event.rebuild.is_some()).count();
@@ -91,6 +94,7 @@ pub(super) async fn play(
                 if stop.is_cancelled() {
                     return Ok(());
                 }
+
                 let turn = Turn {
                     plan,
                     loads,
@@ -103,6 +107,7 @@ pub(super) async fn play(
                 turn.prepare(drivers, round == 0 || needs_new_images).await?;
                 turn.measure(drivers, round, &mut results[first_load..][..loads.len()]).await?;
             }
+
             first_load += loads.len();
             first_version += rebuilds;
         }
@@ -123,6 +128,7 @@ impl Turn<'_> {
             Some(_) => Work { images: self.versions[0].repositories(&load.images), load },
             None => Work { images: self.plan.images.clone(), load },
         });
+
         Job {
             servers: self
                 .plan
@@ -152,21 +158,25 @@ impl Turn<'_> {
             upstream.change(toml::from_str::<Change>(RESET)?).await?;
             upstream.change(self.plan.scenario.upstream.clone()).await?;
         }
+
         let name = "Warming the cache".to_owned();
         let runners = self.server.prefixes.len() as u64;
         let warm: Vec<_> = self.loads.iter().filter(|load| load.warm && is_cold).collect();
         if warm.is_empty() || self.server.is_baseline {
             return Ok(());
         }
+
         let wants_all = warm.iter().any(|load| load.images.is_empty());
-        let images = warm.iter().filter(|_| !wants_all).flat_map(|load| load.images.clone()).collect();
+        let images = if wants_all { Vec::new() } else { warm.iter().flat_map(|load| load.images.clone()).collect() };
         let job = self.job([Load { name, runners, images, verify: warm[0].verify, ..Load::default() }].into_iter(), 0);
         let mut display = LiveDisplay::new(&job, String::new());
         drivers.play(Job { is_warm_up: true, ..job }, self.stop, |samples| display.show(samples)).await?;
+
         let Some(reason) = display.total.failures.keys().next() else {
             self.stop.run_until_cancelled(tokio::time::sleep(warm[0].settle.0)).await;
             return Ok(());
         };
+
         let advice = match self.upstream {
             _ if reason.contains(" 401 ") || reason.contains(" 403 ") => {
                 format!("Put a token that may pull, or USER:PASSWORD, into {}.", token_variable(self.position))
@@ -188,6 +198,7 @@ impl Turn<'_> {
         for event in self.events().filter(|event| event.at.0.is_zero()) {
             self.apply(event, &mut versions).await?;
         }
+
         let client = drivers.access.access(server)?.client();
         let mut readings = vec![None; self.server.monitors.len()];
         self.read_monitors(&client, &mut readings, &mut Cost::default()).await;
@@ -206,6 +217,7 @@ impl Turn<'_> {
         for result in results.iter_mut() {
             result.servers[server].begin_round();
         }
+
         let began = Instant::now();
         let pulls = drivers.play(job, self.stop, |samples| {
             display.show(samples);
@@ -214,6 +226,7 @@ impl Turn<'_> {
                 result.servers[server].add_second(samples.iter().filter_map(|sample| sample.tallies.get(load)));
             }
         });
+
         let mut later = self.events().filter(|event| !event.at.0.is_zero()).peekable();
         let events = async {
             while let Some(event) = later.peek().copied() {
@@ -229,29 +242,37 @@ impl Turn<'_> {
                 self.read_monitors(&client, &mut readings, &mut cost).await;
             }
         };
+
         tokio::select! {
             ended = pulls => ended?,
             failed = events => failed?,
             never = monitors => { let _: Infallible = never; }
         }
+
         self.read_monitors(&client, &mut readings, &mut cost).await;
         if let Some(counters) = self.upstream.map(|upstream| upstream.counters()) {
             (cost.upstream_bytes, cost.upstream_requests) = (Some(counters.bytes()), Some(counters.total()));
         }
         cost.seconds = began.elapsed().as_secs_f64();
         cost.pulls = display.total.latencies.count();
+
         let total = results[0].servers[server].cost.get_or_insert_default();
         total.add(&of_drivers);
         total.add(&cost);
-        later.next().filter(|_| !self.server.is_baseline).map_or(Ok(()), |event| {
-            Err(anyhow!("the load ended before the event “{}”, which did not happen", event.name))
-        })
+
+        if let Some(event) = later.next()
+            && !self.server.is_baseline
+        {
+            return Err(anyhow!("the load ended before the event “{}”, which did not happen", event.name));
+        }
+        Ok(())
     }
 
     async fn apply(&self, event: &Event, versions: &mut std::slice::Iter<'_, ImageSet>) -> anyhow::Result<()> {
         if !event.name.is_empty() {
             eprintln!("Event: {}", event.name);
         }
+
         if let Some(upstream) = self.upstream {
             if event.rebuild.is_some()
                 && let Some(version) = versions.next()
@@ -260,11 +281,13 @@ impl Turn<'_> {
             }
             upstream.change(event.upstream.clone().unwrap_or_default()).await?;
         }
+
         // The baseline run pulls directly from the upstream, so it has no server under test. The `--on` shell commands
         // act on that server, and are therefore skipped.
         if self.server.is_baseline {
             return Ok(());
         }
+
         for (name, command) in self.plan.commands.iter().filter(|(name, _)| *name == event.name) {
             let mut shell = std::process::Command::new("sh");
             shell.args(["-c", command]).stdout(std::io::stderr());
@@ -280,6 +303,7 @@ impl Turn<'_> {
     async fn read_monitors(&self, client: &reqwest::Client, readings: &mut [Option<f64>], cost: &mut Cost) {
         let read =
             futures::future::join_all(self.server.monitors.iter().map(|monitor| read_monitor(client, monitor))).await;
+
         let mut memory = None;
         for (last, (seconds, resident)) in
             readings.iter_mut().zip(read).filter_map(|(last, read)| Some((last, read.ok()?)))
@@ -309,9 +333,11 @@ impl LiveDisplay {
     fn new(job: &Job, detail: String) -> Self {
         let names: Vec<_> = job.work.iter().map(|work| work.load.name.as_str()).collect();
         eprintln!("{}{detail}", names.join(" + "));
+
         let time = job.work.iter().filter_map(|work| work.load.time).map(|time| time.0.as_secs().max(1)).max();
         let pulls =
             job.work.iter().map(|Work { load, images }| load.pulls.unwrap_or(load.runners * images.len() as u64));
+
         let style = ProgressStyle::with_template("{bar:10} {wide_msg}").expect("the template is valid");
         let bar = ProgressBar::new(100).with_style(style).with_finish(indicatif::ProgressFinish::AndClear);
         let (total, recent) = Default::default();
@@ -332,6 +358,7 @@ impl LiveDisplay {
             self.recent.add(tally);
         }
         self.seconds += 1;
+
         let (completed, failed) = (self.total.latencies.count(), self.total.failed());
         let percent =
             self.time.map_or((completed + failed) * 100 / self.pulls, |time| self.seconds * 100 / time).min(100);
@@ -347,6 +374,7 @@ impl LiveDisplay {
             time(quantiles.p50),
             time(quantiles.max),
         );
+
         if self.seconds.is_multiple_of(LINE_SECONDS) {
             (self.recent, self.recent_since) = (Tally::default(), Instant::now());
             if self.bar.is_hidden() {

@@ -139,9 +139,13 @@ impl LoadArgs {
         load.rate = self.rate.or(load.rate);
         load.max_p99 = self.max_p99.or(load.max_p99);
         load.verify &= !self.no_verify;
+
         if self.time.is_some() || self.pulls.is_some() {
             // Scale the ramp-up and the times of the scenario's scheduled actions (events) to the new duration.
-            if let Some((new, old)) = self.time.zip(load.time).filter(|(_, old)| !old.0.is_zero()) {
+            if let Some(new) = self.time
+                && let Some(old) = load.time
+                && !old.0.is_zero()
+            {
                 let moments = load.events.iter_mut().map(|event| &mut event.at).chain([&mut load.ramp]);
                 for moment in moments {
                     moment.0 = new.0.mul_f64(moment.0.div_duration_f64(old.0).min(1.0));
@@ -170,11 +174,13 @@ impl Args {
             self.load.apply(load);
         }
         scenario.check()?;
+
         // The scenario's title is dropped if the command line overrides the size of the load or the images, because the
         // title may describe the original values.
         if self.load.changes_the_size() || !self.images.is_empty() {
             scenario.title.clear();
         }
+
         if self.images.is_empty() {
             ensure!(
                 !scenario.images.is_empty(),
@@ -191,10 +197,12 @@ impl Args {
                 "the events of this scenario change the synthetic upstream, so it cannot pull other images"
             );
         }
+
         let servers = Server::all(&self.servers, &self.monitors)?;
         for image in &self.images {
             format!("{}{image}", servers[0].prefixes[0]).parse::<ImageName>()?;
         }
+
         let mut commands = Vec::new();
         for text in &self.commands {
             let known = text.split_once('=').filter(|(name, _)| scenario.events().any(|event| event.name == *name));
@@ -202,6 +210,7 @@ impl Args {
                 .with_context(|| format!("--on {text}: expected the name of an event of the scenario before `=`"))?;
             commands.push((name.to_owned(), command.to_owned()));
         }
+
         Ok((
             Plan { scenario, servers, images: self.images.clone(), commands, rounds: self.rounds, upstream: None },
             text,
@@ -213,12 +222,14 @@ impl Args {
         if !self.images.is_empty() {
             return Ok(None);
         }
+
         let listen = if self.start_roadstead { Config::default().listen } else { self.upstream_listen };
         let started = Upstream::start(Config { listen, ..Config::default() }).await;
         let url = plan
             .upstream
             .insert(started.with_context(|| format!("cannot listen on {listen} (--upstream-listen)"))?)
             .url();
+
         if plan.servers.len() == 1 && !self.no_baseline {
             if self.drivers > 1 && (listen.ip().is_loopback() || listen.ip().is_unspecified()) {
                 eprintln!(
@@ -229,9 +240,11 @@ impl Args {
                 plan.servers.push(Server { is_baseline: true, ..Server::at("no cache", &url) });
             }
         }
+
         if !self.start_roadstead {
             return Ok(None);
         }
+
         let roadstead = LocalRoadstead::start(&format!("--upstream=driver={url}")).await?;
         plan.servers[0] = Server::at("Roadstead", &format!("{}/all", roadstead.url));
         // The server is monitored only on systems that have `/proc`.
@@ -245,6 +258,7 @@ impl Args {
         if self.start_roadstead {
             return Ok(vec![format!("Roadstead: the driver’s machine ({})", describe_machine())]);
         }
+
         let client = self.access.access(0)?.client();
         let mut sentences = Vec::new();
         for server in servers.iter().filter(|server| !server.is_baseline) {
@@ -267,6 +281,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         signal = terminated(), if starts_roadstead => signal?,
         code = test(args, &has_begun, &stop) => return code,
     }
+
     // Exit at once. Dropping the runtime would wait for the blocking tasks that still hash images.
     std::process::exit(130)
 }
@@ -279,9 +294,10 @@ async fn test(args: Args, has_begun: &Cell<bool>, stop: &CancellationToken) -> a
             return Ok(BAD_USAGE.into());
         }
     };
+
     let prints_json = args.json.as_ref().is_some_and(|path| path.as_os_str() == "-");
     // Open the report files now, so that a wrong path fails before a long run and not after it.
-    let json = args.json.as_ref().filter(|_| !prints_json);
+    let json = if prints_json { None } else { args.json.as_ref() };
     for path in args.html.iter().chain(json) {
         File::options()
             .create(true)
@@ -289,6 +305,7 @@ async fn test(args: Args, has_begun: &Cell<bool>, stop: &CancellationToken) -> a
             .open(path)
             .with_context(|| format!("cannot write {}", path.display()))?;
     }
+
     let _roadstead = args.start_servers(&mut plan).await?;
     let machines = args.describe_machines(&plan.servers).await?;
     let mut drivers = Drivers::gather(args.access, args.drivers, args.drivers_listen).await?;
@@ -301,6 +318,7 @@ async fn test(args: Args, has_begun: &Cell<bool>, stop: &CancellationToken) -> a
         Err(error) => Some(format!("The test is incomplete: {error:#}")),
         Ok(()) => stop.is_cancelled().then(|| "The test was interrupted.".to_owned()),
     };
+
     let missed = if incomplete.is_some() { ExitCode::FAILURE } else { THRESHOLD_MISSED.into() };
     let setup = Setup::new(started_at, plan.rounds, machines, drivers.machines.clone(), scenario);
     let report = Report::new(&plan.scenario, setup, loads, incomplete, plan.events_without_effect());

@@ -70,6 +70,7 @@ impl Server {
         if servers.is_empty() {
             servers.push(Self { name: "The server".to_owned(), prefixes: vec![String::new()], ..Self::default() });
         }
+
         let names: Vec<_> = servers.iter().map(|server| server.name.clone()).collect();
         for monitor in monitors {
             ensure!(
@@ -95,6 +96,7 @@ impl Server {
                 machines.push(format!("the driver’s machine ({})", describe_machine()));
                 continue;
             }
+
             let metrics = scrape(client, monitor).await?;
             let size = metric(&metrics, "roadstead_machine_processors")
                 .zip(metric(&metrics, "roadstead_machine_memory_bytes"));
@@ -104,6 +106,7 @@ impl Server {
                 }),
             );
         }
+
         machines.sort();
         let alike = machines.chunk_by(String::eq).map(|alike| match alike.len() {
             1 => alike[0].clone(),
@@ -119,6 +122,7 @@ pub(super) async fn read_monitor(client: &reqwest::Client, monitor: &str) -> any
     if let Ok(pid) = monitor.parse() {
         return Ok((processor_time(&[pid])?.as_secs_f64(), current_resident(&[pid])?));
     }
+
     let metrics = scrape(client, monitor).await?;
     let value = |name: &str| metric(&metrics, name).with_context(|| format!("it has no metric {name}"));
     Ok((value("process_cpu_seconds_total")?, value("process_resident_memory_bytes")? as u64))

@@ -68,6 +68,7 @@ impl Args {
         if let Auth::Token(token) = &mut profile.auth {
             token.realm_host.clone_from(&self.realm_host);
         }
+
         let names = self.host_names.iter().chain(&self.cdn_host).chain(&self.realm_host).cloned().collect();
         Config {
             tls: authority.map(|authority| Tls { names, ..Tls::new(authority) }),
@@ -86,9 +87,11 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     // line.
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
+
     let authority = args.tls.as_deref().map(|directory| create_authority(directory, args.listen)).transpose()?;
     let config = args.config(authority);
     let upstream = Upstream::start(config).await.with_context(|| format!("cannot listen on {}", args.listen))?;
+
     println!("serving {} (redirects to {})", upstream.url(), upstream.cdn_url());
     if let Some(directory) = &args.tls {
         println!("CA certificate: {}", directory.join(CA_FILE).display());
@@ -96,6 +99,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     if let Some(url) = upstream.control_url() {
         println!("control API: {url}/_control/");
     }
+
     let project = upstream.project().map_or_else(String::new, |project| format!("{project}/"));
     for recipe in &args.images {
         let image = upstream.create_image(Recipe { tar: args.tar, ..recipe.clone() }).await;
@@ -104,6 +108,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
             println!("    {}  {} bytes", blob.digest, blob.size);
         }
     }
+
     println!("ready");
     tokio::select! {
         _ = terminate.recv() => {}
@@ -128,8 +133,10 @@ fn recipe(text: &str) -> Result<Recipe, String> {
     let (name, recipe) = text.split_once('=').ok_or_else(malformed)?;
     let (repository, tag) = name.rsplit_once(':').ok_or_else(malformed)?;
     let (seed, sizes) = recipe.split_once(':').ok_or_else(malformed)?;
+
     let seed = seed.parse().map_err(|_| malformed())?;
     let layers = sizes.split(',').map(size).collect::<Result<_, _>>()?;
+
     let recipe = Recipe { repository: repository.to_owned(), tag: tag.to_owned(), seed, layers, tar: false };
     recipe.check().map_err(|error| error.to_string())?;
     Ok(recipe)

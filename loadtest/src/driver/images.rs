@@ -43,6 +43,7 @@ impl ImageSet {
                 images.extend(self.images.iter().filter(|(family, ..)| family == name).cloned());
                 continue;
             }
+
             changed.push(name);
             let sizes: Vec<_> = layers.iter().map(|size| size.0).collect();
             for number in 1..=count.unwrap_or(1) {
@@ -55,6 +56,7 @@ impl ImageSet {
                 images.push((name.clone(), format!("loadtest/{name}-{number}"), builder.build()));
             }
         }
+
         let digests: String = images.iter().map(|(.., image)| image.digest()).collect();
         Self { tag: digest_of(digests.as_bytes())["sha256:".len()..][..12].to_owned(), images }
     }
@@ -63,8 +65,9 @@ impl ImageSet {
     /// the scenario file by name; if it is empty, all are selected. The list alternates between the entries, so that
     /// each of them has popular images.
     pub fn repositories(&self, families: &[String]) -> Vec<String> {
-        let wanted = self.images.chunk_by(|one, next| one.0 == next.0);
+        let wanted = self.images.chunk_by(|image, next| image.0 == next.0);
         let wanted = wanted.filter(|images| families.is_empty() || families.contains(&images[0].0));
+
         let mut ranked: Vec<_> = wanted.flat_map(|images| images.iter().enumerate()).collect();
         ranked.sort_by_key(|(rank, _)| *rank);
         ranked.into_iter().map(|(_, (_, repository, _))| repository.clone()).collect()

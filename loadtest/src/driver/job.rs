@@ -111,6 +111,7 @@ impl Job {
         let mut runners = JoinSet::new();
         let mut tallies = Vec::new();
         let usage = ProcessorUsage::now();
+
         for Work { mut load, images } in self.work {
             if self.is_warm_up {
                 load.runners = self.prefixes.len() as u64;
@@ -120,12 +121,14 @@ impl Job {
                 ![images.len(), self.tags.len(), self.prefixes.len(), self.drivers as usize].contains(&0),
                 "the job is empty"
             );
+
             let mut names = Vec::new();
             for (from, tag) in &self.tags {
                 let at_each_address =
                     |image| self.prefixes.iter().map(|prefix| format!("{prefix}{image}{tag}").parse()).collect();
                 names.push((from.0, images.iter().map(at_each_address).collect::<Result<_, _>>()?));
             }
+
             let options = Options {
                 access: Arc::clone(access),
                 tally: SharedTally::default(),
@@ -135,6 +138,7 @@ impl Job {
                 latency: load.latency.0,
             };
             tallies.push(options.tally.clone());
+
             let shared = Arc::new(Runners {
                 options,
                 names,
@@ -150,6 +154,7 @@ impl Job {
                 runners.spawn(Arc::clone(&shared).run(runner));
             }
         }
+
         Ok(RunningJob { runners, tallies, next_sample: usage.at + SAMPLE_PERIOD, usage })
     }
 }
@@ -164,12 +169,14 @@ impl RunningJob {
         };
         let is_last = timeout_at(self.next_sample, all_ended).await.is_ok();
         self.next_sample += SAMPLE_PERIOD;
+
         let before = std::mem::replace(&mut self.usage, ProcessorUsage::now());
         let ProcessorUsage { at, driver, machine } = self.usage;
         let processor_seconds = driver.saturating_sub(before.driver).as_secs_f64();
         // The kernel counts processor time in ticks of 10 ms, so the utilisation of a very short last sample would be
         // meaningless.
         let seconds = (at - before.at).max(SAMPLE_PERIOD / 2).as_secs_f64();
+
         Sample {
             tallies: self.tallies.iter().map(|tally| std::mem::take(&mut *tally.lock())).collect(),
             processor_seconds,
@@ -188,6 +195,7 @@ impl Runners {
         let pulls = load.pulls.unwrap_or(if load.time.is_some() { u64::MAX } else { load.runners * images });
         let address =
             load.address.map_or((runner / self.drivers) as usize, |address| address - 1) % self.names[0].1[0].len();
+
         let mut session = None;
         let mut free_at = *began + load.ramp.0.mul_f64(runner as f64 / load.runners as f64);
         for step in 0.. {
@@ -201,6 +209,7 @@ impl Runners {
             if pull >= pulls || load.time.is_some_and(|time| due >= *began + time.0) {
                 break;
             }
+
             // Sleep only if the pull is not due yet: tokio's timer waits for the next millisecond even if the deadline
             // has passed.
             if due > Instant::now() {
@@ -209,6 +218,7 @@ impl Runners {
             if self.stop.is_cancelled() {
                 break;
             }
+
             let image = if load.zipf > 0.0 { self.popularity.image(pull) } else { (turn % images) as usize };
             let tag = self.names.iter().rfind(|(from, _)| *began + *from <= due).unwrap_or(&self.names[0]);
             if load.client.pulls_images() {
@@ -216,6 +226,7 @@ impl Runners {
             }
             let names = if self.is_warm_up { &tag.1[image][address..=address] } else { &tag.1[image] };
             let pulling = session.get_or_insert_with(|| Session::new(options.clone(), address)).pull(names);
+
             // Timeout and latency count from when the pull was due, not from when it began. Waiting for a free
             // simulated client delays a user as much as a slow response does.
             let result = timeout_at(due + load.timeout.0, pulling).await;
@@ -230,6 +241,7 @@ impl Runners {
                     Err(_) => tally.fail(format!("not complete after {}", String::from(load.timeout)), 1),
                 }
             }
+
             // The pause between pulls varies, so that the simulated clients do not stay in step. After a failure it is
             // at least 100 ms; otherwise a server that is down would cause millions of failures.
             let pause = load.pause.0.mul_f64(0.5 + chance(!pull));

@@ -42,6 +42,7 @@ pub fn describe_machine() -> String {
     let file = |name: &str| fs::read_to_string(format!("/proc/{name}")).unwrap_or_default();
     let processor = file("cpuinfo");
     let model = processor.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));
+
     let memory =
         parse_kibibytes(&file("meminfo"), "MemTotal").map(|total| format!(", {:.0} GB", total as f64 * 1024.0 / 1e9));
     let model = model.map_or(std::env::consts::ARCH, |(_, model)| model);

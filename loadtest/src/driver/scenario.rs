@@ -166,10 +166,12 @@ impl Scenario {
     pub fn check(&self) -> anyhow::Result<()> {
         ensure!(!self.loads.is_empty(), "the scenario has no [[load]]");
         self.upstream.check()?;
+
         let known = |families: &[ImageFamily], name: &String| {
             ensure!(families.iter().any(|family| family.name == *name), "no earlier [[image]] has the name `{name}`");
             Ok(())
         };
+
         let (mut images, mut bytes) = (0, 0_u64);
         for (index, ImageFamily { name, layers, count, base }) in self.images.iter().enumerate() {
             let is_valid = name
@@ -178,6 +180,7 @@ impl Scenario {
             ensure!(is_valid, "the name of the image `{name}` may have only lower-case letters, digits and hyphens");
             ensure!(known(&self.images[..index], name).is_err(), "two images have the name `{name}`");
             base.iter().try_for_each(|base| known(&self.images[..index], base))?;
+
             let count = u64::from(count.unwrap_or(1));
             ensure!(count > 0, "the `count` of the image `{name}` must be at least 1");
             images += count;
@@ -187,9 +190,11 @@ impl Scenario {
             images <= IMAGES_MAX && bytes <= BYTES_MAX,
             "a scenario may have at most {IMAGES_MAX} images and 1 TiB"
         );
+
         let is_in_order =
             |stage: &[Load]| stage.iter().flat_map(|load| &load.events).is_sorted_by_key(|event| event.at.0);
         ensure!(self.stages().all(is_in_order), "events must be listed in the order of their times");
+
         for load in &self.loads {
             let mut families = load.images.iter().chain(load.events.iter().flat_map(|event| &event.rebuild));
             let checked = families.try_for_each(|name| known(&self.images, name)).and_then(|()| load.check());
@@ -205,6 +210,7 @@ impl Load {
         ensure!(self.rate.is_none_or(|rate| (0.001..=1e7).contains(&rate)), "`rate` must be 0.001 to 10,000,000");
         ensure!((0.0..=10.0).contains(&self.zipf), "`zipf` must be 0 to 10");
         ensure!(self.address != Some(0), "`address` counts from 1");
+
         for Event { at, name, upstream, .. } in &self.events {
             ensure!(
                 at.0.is_zero() || self.time.is_none_or(|time| at.0 < time.0),

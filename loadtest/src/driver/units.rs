@@ -63,6 +63,7 @@ pub fn size(text: &str) -> Result<u64, String> {
         "GiB" => 1 << 30,
         _ => return Err(malformed()),
     };
+
     number.parse::<u64>().ok().and_then(|number| number.checked_mul(unit)).ok_or_else(malformed)
 }
 

@@ -78,6 +78,7 @@ pub(super) fn next(bytes: &[u8], platform: &Platform) -> Result<Next, ManifestEr
     let Some(manifests) = document.manifests else {
         return Ok(Next::Blobs { config: document.config.ok_or(ManifestError::NoImage)?, layers: document.layers });
     };
+
     // An entry without a platform may be anything, such as a nested index. Entries that state the platform take
     // precedence.
     let chosen = (manifests.iter().find(|entry| entry.platform.as_ref() == Some(platform)))

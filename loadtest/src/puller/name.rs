@@ -61,6 +61,7 @@ impl FromStr for ImageName {
             Some(_) => return Err(malformed()),
             None => (None, text),
         };
+
         let (host, path) = rest.split_once('/').ok_or_else(malformed)?;
         let (path, digest) = path.split_once('@').map_or((path, None), |(path, digest)| (path, Some(digest)));
         let (name, tag) = path.split_once(':').map_or((path, None), |(name, tag)| (name, Some(tag)));
@@ -68,6 +69,7 @@ impl FromStr for ImageName {
         if host.is_empty() || host.contains('@') || name.is_empty() || reference.is_empty() {
             return Err(malformed());
         }
+
         // Without an explicit scheme, a local host gets HTTP and any other host gets HTTPS, as in container engines.
         let scheme = scheme.unwrap_or(if is_local(host) { "http" } else { "https" });
         let base = Url::parse(&format!("{scheme}://{host}/v2/{name}")).map_err(|_| malformed())?;

@@ -40,6 +40,7 @@ impl Session {
         if self.options.client == ClientKind::Docker {
             self.send(Kind::Resolve, names, |client, name| client.get(name.root())).await?;
         }
+
         let (config, layers) = self.resolve(names).await?;
         let mut seen = HashSet::new();
         let mut transfers = Vec::new();
@@ -56,6 +57,7 @@ impl Session {
             let (_, layers) = self.resolve(names).await?;
             self.layers.insert(names[0].clone(), layers);
         }
+
         let layers = self.layers.get_mut(&names[0]).filter(|layers| !layers.is_empty()).ok_or(PullError::NoLayers)?;
         layers.rotate_left(1);
         let layer = layers[0].clone();
@@ -68,9 +70,11 @@ impl Session {
             client.head(name.manifest(name.reference())).header("accept", accept())
         });
         let head = head.await?;
+
         // `Docker-Content-Digest` is optional. Without it, the manifest is fetched by its tag, as real clients do.
         let digest = head.headers().get("docker-content-digest").and_then(|value| value.to_str().ok());
         let mut manifest = self.manifest(names, digest.unwrap_or(names[0].reference()), None).await?;
+
         for _ in 0..=MAX_NESTED_INDEXES {
             match next(&manifest, &self.options.access.platform)? {
                 Next::Manifest(entry) => manifest = self.manifest(names, &entry.digest, Some(entry.size)).await?,

@@ -75,6 +75,7 @@ impl Access {
                 ca.display()
             );
         }
+
         let tls = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
         let mut tls = tls.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth();
         // The simulated clients stand for separate machines, which could not resume each other's TLS sessions.
@@ -166,6 +167,7 @@ impl Session {
                 Err(PullError::NoAnswer { .. }) if address + 1 < first + names.len() => address += 1,
                 answer => return answer,
             }
+
             self.address.store(address, Ordering::Relaxed);
             self.options.tally.lock().retries += 1;
         }
@@ -185,9 +187,11 @@ impl Session {
             authorizations().insert(name.repository().to_owned(), authorization.clone());
             response = self.exchange(kind, request(&self.client, name), authorization).await?;
         }
+
         if !response.status().is_success() {
             return Err(PullError::Refused { kind, status: response.status() });
         }
+
         if let Some(status) = response.headers().get("cache-status").and_then(|value| value.to_str().ok()) {
             let mut tally = self.options.tally.lock();
             tally.cache_answers += 1;
@@ -203,11 +207,13 @@ impl Session {
             refusal.headers().get(WWW_AUTHENTICATE).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let parameter = |key: &str| Some(challenge.split_once(&format!("{key}=\""))?.1.split_once('"')?.0);
         let login = self.options.access.login.clone();
-        let Some(mut realm) =
-            parameter("realm").and_then(|realm| Url::parse(realm).ok()).filter(|_| !challenge.starts_with("Basic"))
-        else {
+        if challenge.starts_with("Basic") {
+            return Ok(login);
+        }
+        let Some(mut realm) = parameter("realm").and_then(|realm| Url::parse(realm).ok()) else {
             return Ok(login);
         };
+
         let service = parameter("service").map(|service| ("service", service));
         realm
             .query_pairs_mut()
@@ -215,12 +221,14 @@ impl Session {
             .append_pair("scope", &format!("repository:{}:pull", name.repository()));
         let kind = Kind::Token;
         // If the registry uses TLS, the password is sent only to a token endpoint that uses TLS too.
-        let login = login.filter(|_| realm.scheme() == "https" || refusal.url().scheme() == "http");
+        let login = if realm.scheme() == "https" || refusal.url().scheme() == "http" { login } else { None };
+
         // Read the body of the 401 to its end, so that the connection can be reused.
         let _ = refusal.bytes().await;
         let response = self.exchange(kind, self.client.get(realm), login).await?;
         let status = response.status();
         let body = response.bytes().await.map_err(no_answer(kind))?;
+
         let token =
             serde_json::from_slice(&body).ok().and_then(|answer: TokenAnswer| answer.token.or(answer.access_token));
         token.map(|token| secret_header(format!("Bearer {token}"))).ok_or(PullError::Refused { kind, status })
@@ -235,6 +243,7 @@ impl Session {
         if !self.options.latency.is_zero() {
             tokio::time::sleep(self.options.latency).await;
         }
+
         let request = authorization.into_iter().fold(request, |request, value| request.header(AUTHORIZATION, value));
         request.send().await.map_err(no_answer(kind))
     }
@@ -243,6 +252,7 @@ impl Session {
     pub(super) async fn received(&self, bytes: usize) {
         self.options.tally.lock().bytes += bytes as u64;
         let Some(bandwidth) = self.options.bandwidth else { return };
+
         let until = {
             let mut free_at = self.link_free_at.lock();
             // `free_at` is moved forward by the time for which the simulated link was idle. Otherwise the client could

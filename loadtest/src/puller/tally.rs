@@ -45,6 +45,7 @@ impl Tally {
         for (reason, count) in &other.failures {
             self.fail(reason.clone(), *count);
         }
+
         self.bytes += other.bytes;
         self.retries += other.retries;
         self.hits += other.hits;

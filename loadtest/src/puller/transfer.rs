@@ -44,19 +44,23 @@ struct PartialObject {
 impl Transfer<'_> {
     /// Returns the content of a manifest, and discards that of a blob.
     pub(super) async fn run(self) -> Result<Vec<u8>, PullError> {
-        let hash = match self.reference.split_once(':').filter(|_| self.session.options.verify) {
+        let hash = match self.reference.split_once(':') {
+            _ if !self.session.options.verify => None,
             None => None,
             Some(("sha256", _)) => Some(Context::new(&SHA256)),
             Some(("sha512", _)) => Some(Context::new(&SHA512)),
             Some(_) => return Err(PullError::UnknownDigest(self.reference.to_owned())),
         };
         let mut received = PartialObject { offset: 0, hash, content: Vec::new() };
-        if let Some(size) =
-            self.size.filter(|size| *size > RANGE_BYTES && self.session.options.client == ClientKind::Ranges)
+
+        if let Some(size) = self.size
+            && size > RANGE_BYTES
+            && self.session.options.client == ClientKind::Ranges
         {
             self.in_ranges(size, &mut received).await?;
             return self.verify(received);
         }
+
         let mut attempts = 0;
         loop {
             let before = received.offset;
@@ -70,6 +74,7 @@ impl Transfer<'_> {
                 }
                 ended => return ended.and_then(|()| self.verify(received)),
             }
+
             tokio::time::sleep(RETRY_DELAY * attempts).await;
             self.session.options.tally.lock().retries += 1;
         }
@@ -88,6 +93,7 @@ impl Transfer<'_> {
             }
             response.bytes().await.map_err(no_answer(kind))
         };
+
         let mut ranges = stream::iter((0..size).step_by(RANGE_BYTES as usize)).map(read).buffered(PARALLEL_RANGES);
         while let Some(bytes) = ranges.try_next().await? {
             if let Some(hash) = &mut received.hash {
@@ -110,12 +116,14 @@ impl Transfer<'_> {
             if offset > 0 { request.header("range", format!("bytes={offset}-")) } else { request }
         };
         let mut response = self.session.send(kind, self.names, request).await?;
+
         let mut skip = self.already_received(&response, offset)?;
         let limit = if kind == Kind::Blob { self.size.unwrap_or(u64::MAX) } else { MANIFEST_BYTES_MAX };
         while let Some(chunk) = response.chunk().await.map_err(no_answer(kind))? {
             let duplicate = usize::try_from(skip).unwrap_or(usize::MAX).min(chunk.len());
             skip -= duplicate as u64;
             let new = &chunk[duplicate..];
+
             if let Some(hash) = &mut received.hash {
                 hash.update(new);
             }
@@ -123,6 +131,7 @@ impl Transfer<'_> {
             if received.offset > limit {
                 return Err(PullError::WrongSize { kind });
             }
+
             if kind != Kind::Blob {
                 received.content.extend_from_slice(new);
             }
@@ -138,6 +147,7 @@ impl Transfer<'_> {
         if response.status() != StatusCode::PARTIAL_CONTENT {
             return Ok(offset);
         }
+
         let range = response.headers().get("content-range").and_then(|value| value.to_str().ok());
         let begins = range.and_then(|range| range.strip_prefix("bytes ")?.split_once('-')?.0.parse().ok());
         if begins == Some(offset) { Ok(0) } else { Err(PullError::WrongRange { kind: self.kind }) }

@@ -95,6 +95,7 @@ impl Content {
             let start = usize::try_from(offset).expect("a literal fits in memory");
             return bytes.slice(start..start + len);
         }
+
         let mut target = BytesMut::zeroed(len);
         self.fill(offset, &mut target);
         target.freeze()
@@ -181,6 +182,7 @@ fn fill_noise(seed: u64, offset: u64, target: &mut [u8]) {
         head.copy_from_slice(&word(seed, index)[skip..skip + head.len()]);
         index += 1;
     }
+
     let (words, tail) = body.as_chunks_mut();
     for target in words {
         *target = word(seed, index);
@@ -203,6 +205,7 @@ fn tar_header(file_name: &str, len: u64) -> Vec<u8> {
     put(148, "        ");
     put(156, "0");
     put(257, "ustar\x0000");
+
     let checksum: u32 = block.iter().map(|byte| u32::from(*byte)).sum();
     block[148..156].copy_from_slice(format!("{checksum:06o}\0 ").as_bytes());
     block

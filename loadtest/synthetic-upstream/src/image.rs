@@ -163,6 +163,7 @@ impl Image {
             "layers": [payload.descriptor().to_json()],
             "subject": subject.descriptor().to_json(),
         });
+
         Self {
             manifest: Manifest::from_json(Form::Oci.manifest(), &manifest),
             config,
@@ -272,6 +273,7 @@ impl ImageBuilder {
             self.addressed(Blob::new(self.form.layer(self.layers), content))
         });
         let layers: Vec<Blob> = self.base.iter().cloned().chain(own).collect();
+
         let config = json!({
             "architecture": self.platform.1,
             "os": self.platform.0,
@@ -285,6 +287,7 @@ impl ImageBuilder {
             },
         });
         let config = self.addressed(Blob::new(self.form.config(), Content::literal(config.to_string())));
+
         let mut manifest = json!({
             "schemaVersion": 2,
             "config": config.descriptor().to_json(),
@@ -295,6 +298,7 @@ impl ImageBuilder {
         }
         let manifest = Manifest::from_json(self.form.manifest(), &manifest);
         let manifest = if self.sha512 { manifest.by_sha512() } else { manifest };
+
         Image { manifest, config, layers, platform: self.platform }
     }
 

@@ -24,6 +24,7 @@ impl Index {
                 entry
             })
             .collect();
+
         let manifest = json!({ "schemaVersion": 2, "mediaType": form.index(), "manifests": entries });
         Self { manifest: Manifest::from_json(form.index(), &manifest), images }
     }

@@ -72,6 +72,7 @@ impl Service {
         let MembershipError::NotLeader { leader: Some(leader) } = &error else {
             return Err(to_status(&error));
         };
+
         let (client, request) = self.prepare_forward(leader, request)?;
         forward(client, request).await
     }
@@ -84,9 +85,11 @@ impl Service {
                 "the leader changed {HOPS_MAX} times during this call; try again"
             )));
         }
+
         let dialer = &self.node.membership().dialer;
         let channel =
             dialer.channel(leader, ProcessRole::Node).map_err(|error| Status::unavailable(error.to_string()))?;
+
         let mut forwarded = Request::new(request.into_inner());
         forwarded.metadata_mut().insert(HOPS_HEADER, MetadataValue::from(hops + 1));
         Ok((AdminClient::new(channel), forwarded))
@@ -148,6 +151,7 @@ impl Admin for Service {
 
     async fn snapshot(&self, request: Request<pb::SnapshotRequest>) -> Result<Response<SnapshotPieces>> {
         self.guard.admit(&request, CallKind::Snapshot)?;
+
         if !request.get_ref().local {
             match self.meta.configuration(Consistency::Linearizable).await {
                 Ok(_) => {}
@@ -166,11 +170,13 @@ impl Admin for Service {
                 Err(error) => return Err(only_local(error)),
             }
         }
+
         let view = self.meta.state.read().map_err(|error| Status::unavailable(error.to_string()))?;
         let pieces = export::pieces(view).map(|piece| match piece {
             Ok(data) => Ok(pb::SnapshotPiece { data }),
             Err(error) => Err(Status::data_loss(format!("failed to read the metadata: {error}"))),
         });
+
         // If the server stops during the export, the stream ends with an error. Otherwise a truncated snapshot would
         // look complete to the client.
         let closing = self.closing.clone();

@@ -27,6 +27,7 @@ impl Leases for Service {
         request: Request<pb::AwaitReleaseRequest>,
     ) -> Result<Response<pb::AwaitReleaseResponse>> {
         self.guard.admit(&request, CallKind::Metadata)?;
+
         let wait = AwaitRelease::from_message(request.into_inner()).map_err(malformed)?;
         let result =
             self.closing.run_until_cancelled(self.meta.await_release(&wait.key, wait.token, wait.patience)).await;

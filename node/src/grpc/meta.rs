@@ -38,6 +38,7 @@ impl Meta for Service {
     /// The response metadata has the revision (raft log index) of the state that was read.
     async fn read(&self, request: Request<pb::ReadRequest>) -> Result<Response<pb::QueryResponse>> {
         self.guard.admit(&request, CallKind::Metadata)?;
+
         served(trace_of(request.metadata()), "roadstead.meta.v1.Meta/Read", async {
             let seen = revision_of(request.metadata());
             let ReadRequest { query, consistency } =
@@ -45,6 +46,7 @@ impl Meta for Service {
             if consistency == Consistency::Local && !self.meta.wait_applied(seen, READ_CATCH_UP).await {
                 return Err(behind(self.meta.applied(), seen));
             }
+
             let read = self.meta.read_at(query, consistency).await;
             let (response, revision) = read.map_err(|error| to_status(&error))?;
             Ok(with_revision(revision, response.to_message()))
@@ -54,6 +56,7 @@ impl Meta for Service {
 
     async fn propose(&self, request: Request<pb::Proposal>) -> Result<Response<pb::Outcome>> {
         self.guard.admit(&request, CallKind::Metadata)?;
+
         served(trace_of(request.metadata()), "roadstead.meta.v1.Meta/Propose", async {
             let proposal = Proposal::from_message(request.into_inner()).map_err(malformed)?;
             let outcome = match self.meta.propose(proposal.command).await {
@@ -61,6 +64,7 @@ impl Meta for Service {
                 Err(MetaError::Refused(refusal)) => Err(refusal),
                 Err(error) => return Err(to_status(&error)),
             };
+
             // The response includes a raft log index, which the client sends with later reads so that they see this
             // write. The member's current applied index is used, because it already covers the write.
             Ok(with_revision(self.meta.applied(), outcome.to_message()))
@@ -74,6 +78,7 @@ impl Meta for Service {
     /// shared buffer of recent changes. If it falls behind that buffer, it gets [`MetaError::Compacted`].
     async fn watch(&self, request: Request<pb::WatchRequest>) -> Result<Response<Self::WatchStream>> {
         self.guard.admit(&request, CallKind::Metadata)?;
+
         // A member that receives no new commits refuses to stream changes. Otherwise the gateway would conclude from
         // the stream that nothing has changed, and would trust stale data.
         if !self.node.membership().leadership.is_current() {
@@ -83,6 +88,7 @@ impl Meta for Service {
                 "this node receives no changes: it has no contact with a quorum, or its disk is full",
             ));
         }
+
         let watch = self.meta.watch(Revision(request.into_inner().after)).await.map_err(|error| to_status(&error))?;
         let events = stream::unfold(Some(watch), async |watch| {
             let mut watch = watch?;
@@ -91,6 +97,7 @@ impl Meta for Service {
                 Err(error) => Some((Err(to_status(&error)), None)),
             }
         });
+
         let stopped = MetaError::Unavailable("this node is shutting down".to_owned());
         let end = stream::once(async move { Err(to_status(&stopped)) });
         let events = events.take_until(self.closing.clone().cancelled_owned()).chain(end);

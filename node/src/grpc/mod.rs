@@ -66,11 +66,13 @@ pub async fn serve_through<IO: Connection>(
     let close_connections = CancellationToken::new();
     let guard = Guard::of(identity.as_ref());
     let service = Service { node: Arc::clone(&node), meta: node.meta(), guard, closing: closing.clone() };
+
     let meta = MetaServer::new(service.clone()).max_decoding_message_size(limits::RPC_MESSAGE_MAX);
     let lease = LeasesServer::new(service.clone()).max_decoding_message_size(limits::RPC_MESSAGE_MAX);
     let raft = RaftServer::new(service.clone()).max_decoding_message_size(limits::RPC_MESSAGE_MAX);
     let admin = AdminServer::new(service);
     let routes = Routes::new(meta).add_service(lease).add_service(raft).add_service(admin);
+
     let incoming = listen::accept(incoming, identity, close_connections.clone());
     let close = async {
         stop.cancelled().await;

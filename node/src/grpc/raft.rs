@@ -50,11 +50,13 @@ fn stopped(error: impl Display) -> Status {
 impl Raft for Service {
     async fn append(&self, request: Request<pb::AppendRequest>) -> Result<Response<pb::AppendResponse>> {
         let (envelope, message) = self.admit(request, |message| message.envelope.take())?;
+
         // A member with a full disk rejects new log entries. Raft may be blocked on the disk, and the leader keeps
         // resending the entries, so they would pile up in memory.
         if !message.entries.is_empty() && self.meta.disk.is_full() {
             return Err(Status::unavailable("the disk of this node is full"));
         }
+
         let rpc = wire::append_request_from(message).map_err(|error| {
             // This member stops if it cannot decode a log entry. If it skipped the entry, its state would diverge from
             // that of the other members.
@@ -64,6 +66,7 @@ impl Raft for Service {
             ));
             malformed(error)
         })?;
+
         self.node.membership().leadership.record_contact();
         let response = self.node.group().append_entries(rpc).await.map_err(stopped)?;
         Ok(Response::new(pb::AppendResponse { time: self.time(), ..wire::append_response(response) }))
@@ -95,12 +98,14 @@ impl Raft for Service {
 
     async fn snapshot(&self, request: Request<Streaming<pb::SnapshotPiece>>) -> Result<Response<pb::SnapshotResponse>> {
         self.guard.admit(&request, CallKind::Raft)?;
+
         let mut pieces = request.into_inner();
         let mut first =
             pieces.message().await?.ok_or_else(|| Status::invalid_argument("the snapshot stream is empty"))?;
         self.node.membership().name.check(first.envelope.take()).map_err(misdirected)?;
         self.node.membership().leadership.record_contact();
         let vote = wire::vote(first.vote.take()).map_err(malformed)?;
+
         let write_error = |error: io::Error| Status::internal(format!("failed to store the snapshot: {error}"));
         let mut incoming = self.node.snapshots.receive().map_err(write_error)?;
         let mut data = first.data;
@@ -117,12 +122,14 @@ impl Raft for Service {
                 None => break,
             }
         }
+
         let received = blocking(move || {
             let snapshot = incoming.finish()?;
             Ok(Snapshot { meta: snapshot.reader()?.meta()?, snapshot })
         });
         let snapshot = received.await.map_err(malformed)?;
         tracing::info!(snapshot = ?snapshot.meta.last_log_id, "received a snapshot");
+
         let response = self.node.group().install_full_snapshot(vote, snapshot).await.map_err(stopped)?;
         Ok(Response::new(wire::snapshot_response(&response)))
     }
@@ -130,6 +137,7 @@ impl Raft for Service {
     async fn join(&self, request: Request<pb::JoinRequest>) -> Result<Response<pb::JoinResponse>> {
         self.guard.admit(&request, CallKind::Raft)?;
         let pb::JoinRequest { envelope, address, joins_after } = request.into_inner();
+
         let name = &self.node.membership().name;
         let envelope = name.check_node(envelope).map_err(|error| match error {
             Misdirected::OtherNode { local, .. } => {
@@ -137,6 +145,7 @@ impl Raft for Service {
             }
             error => misdirected(error),
         })?;
+
         self.node.membership().accept(envelope.cluster, &address, joins_after).await.map_err(|error| match error {
             JoinError::Name(AdoptError::Storage(_)) => Status::internal(error.to_string()),
             JoinError::Stopped(_) => Status::unavailable(error.to_string()),
@@ -147,15 +156,18 @@ impl Raft for Service {
 
     async fn greet(&self, request: Request<pb::GreetRequest>) -> Result<Response<pb::GreetResponse>> {
         let (envelope, message) = self.admit(request, |message| message.envelope.take())?;
+
         let metrics = self.node.group().server_metrics().borrow_watched().clone();
         let committed = &metrics.committed_membership_config;
         let effective = metrics.membership_config.membership();
         let is_member =
             [effective, committed.membership()].iter().any(|membership| membership.get_node(&envelope.from).is_some());
+
         let (found, refusal) = match self.node.greeter.handle_address(envelope.from, &message.address).await {
             Ok(found) => (found, String::new()),
             Err(error) => (false, error.to_string()),
         };
+
         Ok(Response::new(pb::GreetResponse {
             is_member,
             membership: committed.log_id().as_ref().map(StoredValue::to_message),

@@ -21,6 +21,7 @@ pub(crate) async fn verify_address(
 ) -> Result<(), MembershipError> {
     let not_found = |reason| MembershipError::NotFound { node, address: address.to_owned(), reason };
     let channel = dialer.channel(address, ProcessRole::Node).map_err(|error| not_found(error.to_string()))?;
+
     // The request leaves out the sender's address, because the receiver would verify that address by calling back. If
     // both members had moved, they would then call each other without end.
     let request = pb::GreetRequest { envelope: Some(name.envelope(node)), address: String::new() };

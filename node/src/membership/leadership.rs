@@ -43,6 +43,7 @@ impl Leadership {
         if self.name.get().is_none() {
             return Err(MembershipError::NoGroup);
         }
+
         let metrics = self.group.metrics().borrow_watched().clone();
         if metrics.current_leader == Some(self.id) && metrics.state == openraft::ServerState::Leader {
             Ok(metrics)
@@ -63,6 +64,7 @@ impl Leadership {
         if self.name.get().is_none() {
             return;
         }
+
         let knows_leader = |metrics: &RaftMetrics<Types>| {
             let leads = metrics.state == openraft::ServerState::Leader;
             metrics.current_leader.is_some_and(|leader| leader != self.id || leads)
@@ -97,6 +99,7 @@ impl Leadership {
         if self.disk.is_full() {
             return false;
         }
+
         match self.leading() {
             Ok(metrics) => metrics.last_quorum_acked.is_some_and(|at| at.elapsed() < recent),
             Err(_) => {
@@ -122,17 +125,20 @@ impl Leadership {
             self.is_yielding.store(false, Ordering::Relaxed);
             return;
         };
+
         // Once a leadership transfer has been requested, raft accepts no writes until another member leads. So the
         // transfer is requested again until it succeeds, even if the disk has space by now.
         let yields = self.disk.is_full() || self.is_yielding.load(Ordering::Relaxed);
         if !yields || !self.has_quorum(&metrics) {
             return;
         }
+
         let voters: Vec<u64> = metrics.membership_config.voter_ids().collect();
         let Some(successor) = most_up_to_date(&metrics, self.id, &voters, self.timing.election_max) else { return };
         if !self.is_yielding.swap(true, Ordering::Relaxed) {
             tracing::warn!(to = successor, "transferring the leadership, because the disk of this node is full");
         }
+
         // Fails only if raft has stopped.
         drop(self.group.trigger().transfer_leader(successor).await);
     }
@@ -167,6 +173,7 @@ pub(super) fn most_up_to_date(
     let replicated = |voter: &u64| replication.get(voter).copied().flatten();
     let acked =
         |voter: &u64| metrics.heartbeat.as_ref().and_then(|heartbeats| heartbeats.get(voter).cloned()).flatten();
+
     let others = voters.iter().filter(|voter| **voter != own_id);
     others.max_by_key(|voter| (acked(voter).is_some_and(|at| at.elapsed() < recent), replicated(voter))).copied()
 }

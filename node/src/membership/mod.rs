@@ -94,6 +94,7 @@ impl MembershipChanges {
                 MembershipError::Joining { cluster }
             });
         }
+
         self.found().await
     }
 
@@ -104,6 +105,7 @@ impl MembershipChanges {
             let member = (self.id, BasicNode::new(&self.address));
             self.group.initialize(BTreeMap::from([member])).await.map_err(unavailable)?;
         }
+
         let name = new_name().map_err(unavailable)?;
         self.join(name.clone(), 0).await.map_err(unavailable)?;
         Ok(name)
@@ -118,10 +120,12 @@ impl MembershipChanges {
         if !address.is_empty() && address != self.address {
             return Err(JoinError::OtherAddress { configured: self.address.clone(), requested: address.to_owned() });
         }
+
         let has_log = self.group.is_initialized().await.map_err(|error| JoinError::Stopped(error.to_string()))?;
         if has_log && self.name.get() == Some(&cluster) {
             return Err(JoinError::FormerMember { node: self.id, cluster });
         }
+
         Ok(self.join(cluster, joins_after).await?)
     }
 
@@ -156,10 +160,12 @@ impl MembershipChanges {
                 "the address is missing: name the one at which other nodes reach the new node",
             ));
         }
+
         self.leadership.wait_for_leader().await;
         let metrics = self.leadership.leading()?;
         let membership = metrics.membership_config.membership();
         check_address_free(membership, new.node, &new.address)?;
+
         match membership.get_node(&new.node) {
             Some(existing) if existing.addr != new.address => {
                 return Err(MembershipError::NumberTaken { node: new.node, address: existing.addr.clone() });
@@ -178,6 +184,7 @@ impl MembershipChanges {
                 info!(node = new.node, address = new.address, "added a learner");
             }
         }
+
         self.wait_caught_up(new.node).await?;
         let is_voter = membership.voter_ids().any(|voter| voter == new.node);
         if new.voter && !is_voter {
@@ -196,10 +203,12 @@ impl MembershipChanges {
     async fn confirm_absence(&self, node: u64) -> Result<u64> {
         self.leadership.confirm().await?;
         self.wait_committed(0).await?;
+
         let metrics = self.leadership.leading()?;
         if metrics.membership_config.membership().get_node(&node).is_some() {
             return Err(MembershipError::Busy);
         }
+
         Ok(metrics.committed_membership_config.log_id().map_or(0, |id| id.index))
     }
 
@@ -221,6 +230,7 @@ impl MembershipChanges {
         let join_failed = |reason: String| MembershipError::JoinFailed { address: new.address.clone(), reason };
         let channel =
             self.dialer.channel(&new.address, ProcessRole::Node).map_err(|error| join_failed(error.to_string()))?;
+
         let request =
             pb::JoinRequest { envelope: Some(self.name.envelope(new.node)), address: new.address.clone(), joins_after };
         let joined = timeout(self.timing.change_timeout, async { raft_client(channel).join(request).await }).await;
@@ -236,6 +246,7 @@ impl MembershipChanges {
         if node == self.id {
             return Ok(());
         }
+
         let mut metrics = self.group.metrics();
         let wait = async {
             loop {
@@ -253,6 +264,7 @@ impl MembershipChanges {
                 metrics.changed().await.map_err(unavailable)?;
             }
         };
+
         timeout(CATCH_UP_TIMEOUT, wait).await.unwrap_or(Err(MembershipError::LearnerBehind { node }))
     }
 
@@ -265,6 +277,7 @@ impl MembershipChanges {
         self.leadership.wait_for_leader().await;
         let metrics = self.leadership.leading()?;
         let membership = metrics.membership_config.membership();
+
         if membership.get_node(&node).is_none() {
             return Err(MembershipError::NoMember { node });
         }
@@ -272,18 +285,21 @@ impl MembershipChanges {
         if voters == BTreeSet::from([node]) {
             return Err(MembershipError::LastVoter { node });
         }
+
         if node == self.id {
             let leader = self.transfer(None).await?;
             let leader =
                 self.group.metrics().borrow_watched().membership_config.membership().get_node(&leader).cloned();
             return Err(MembershipError::NotLeader { leader: leader.map(|node| node.addr) });
         }
+
         let removed = BTreeSet::from([node]);
         let change = if voters.contains(&node) {
             ChangeMembers::RemoveVoters(removed)
         } else {
             ChangeMembers::RemoveNodes(removed)
         };
+
         self.change(change).await?;
         info!(node, "removed a member");
         Ok(())
@@ -303,6 +319,7 @@ impl MembershipChanges {
             self.leadership.confirm().await?;
             return Ok(self.id);
         }
+
         let membership = metrics.membership_config.membership();
         let voters: Vec<u64> = membership.voter_ids().collect();
         let deadline = Instant::now() + self.timing.change_timeout;
@@ -326,6 +343,7 @@ impl MembershipChanges {
             None => most_up_to_date(&metrics, self.id, &voters, self.timing.election_max)
                 .ok_or(MembershipError::NoSuccessor)?,
         };
+
         info!(to = successor, "transferring the leadership");
         let has_successor =
             |metrics: &RaftMetrics<Types>| metrics.current_leader.is_some_and(|leader| leader != self.id);
@@ -340,6 +358,7 @@ impl MembershipChanges {
                 }
             }
         };
+
         let metrics = timeout_at(deadline, transferred).await.map_err(|_| MembershipError::NoSuccessor)??;
         match metrics.current_leader {
             Some(leader) if to.is_none_or(|to| to == leader) => Ok(leader),
@@ -356,6 +375,7 @@ impl MembershipChanges {
         if is_alone || !self.leadership.has_quorum(&metrics) {
             return;
         }
+
         let transferred = timeout(self.timing.quorum_timeout, self.transfer(None)).await;
         match transferred.unwrap_or(Err(MembershipError::NoSuccessor)) {
             Ok(leader) => info!(leader, "transferred the leadership"),
@@ -389,6 +409,7 @@ impl MembershipChanges {
                 }
             }
         };
+
         // The timeout only ends the wait. A membership change that raft has already begun may still complete.
         timeout(self.timing.change_timeout, changed).await.unwrap_or_else(|_| Err(no_quorum()))
     }
@@ -396,8 +417,8 @@ impl MembershipChanges {
 
 /// Checks that no other member has `address`.
 fn check_address_free(membership: &raft::Membership, node: u64, address: &str) -> Result<()> {
-    match membership.nodes().find(|(other, member)| **other != node && member.addr == address) {
-        Some((other, _)) => Err(MembershipError::AddressTaken { node: *other, address: address.to_owned() }),
+    match membership.nodes().find(|(owner, member)| **owner != node && member.addr == address) {
+        Some((owner, _)) => Err(MembershipError::AddressTaken { node: *owner, address: address.to_owned() }),
         None => Ok(()),
     }
 }

@@ -62,6 +62,7 @@ impl GroupName {
         if !marker.cluster.is_empty() {
             let _ = name.set(marker.cluster.clone());
         }
+
         Self {
             directory,
             node: marker.node,

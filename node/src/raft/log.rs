@@ -115,6 +115,7 @@ impl RaftLogStorage<Types> for LogStore {
                 tail.last = Some(last.log_id);
             }
         }
+
         self.writer.append(entries, flushed)
     }
 
@@ -125,6 +126,7 @@ impl RaftLogStorage<Types> for LogStore {
             tail.pending.split_off(&end);
             tail.last = tail.last.min(last).max(tail.purged);
         }
+
         self.writer.run(LogOperation::TruncateFrom(end)).await
     }
 
@@ -140,6 +142,7 @@ impl RaftLogStorage<Types> for LogStore {
             tail.last = tail.last.max(Some(upto));
             tail.pending = tail.pending.split_off(&(upto.index + 1));
         }
+
         // The entries are deleted in the background, because that may take long, and raft sends no heartbeats while it
         // waits for this call. Later writes are queued behind the deletion. If a crash comes first, the entries are
         // deleted after the restart.

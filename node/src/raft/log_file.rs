@@ -98,6 +98,7 @@ impl LogFile {
         let create_tables = |write: &WriteTransaction| write.open_table(ENTRIES).map(drop);
         let path = directory.join(LOG_FILE);
         let (database, closed) = open_database(disk, &path, LOG_CACHE_BYTES, create_tables)?;
+
         let tail = load_tail(&database.begin_read().map_err(failed)?)?;
         let growth = tail.estimate_bytes_after(covered, std::fs::metadata(&path)?.len());
         let compactor = Arc::new(Compactor::new(compaction.clone(), growth));
@@ -162,19 +163,23 @@ impl LogFile {
             if from >= to {
                 return Ok(Vec::new());
             }
+
             let on_disk_until = tail.pending.keys().next().map_or(to, |first| to.min(*first)).max(from);
             let pending: Vec<_> = tail.pending.range(on_disk_until..to).map(|(_, entry)| Arc::clone(entry)).collect();
+
             // The read transaction begins while the lock on the in-memory entries is held, so that no entry is missed.
             // Entries that are already on disk are visible to the transaction. All others were copied from `pending`.
             let transaction =
                 if from < on_disk_until { Some(self.database.begin_read().map_err(failed)?) } else { None };
             (from, on_disk_until, transaction, pending)
         };
+
         let mut entries = Vec::new();
         let mut remaining = bytes;
         if let Some(transaction) = transaction {
             remaining = read_disk(&transaction, from, on_disk_until, remaining, &mut entries)?;
         }
+
         for entry in pending {
             if remaining == 0 {
                 break;
@@ -184,6 +189,7 @@ impl LogFile {
             }
             entries.push((*entry).clone());
         }
+
         Ok(entries)
     }
 }
@@ -197,6 +203,7 @@ fn read_disk(
     into: &mut Vec<Entry>,
 ) -> io::Result<usize> {
     let table = transaction.open_table(ENTRIES).map_err(failed)?;
+
     // The first index may be greater than 0: after a snapshot was installed, the log begins after the snapshot's last
     // entry.
     let first = table.first().map_err(failed)?.map_or(from, |(first, _)| first.value());
@@ -206,6 +213,7 @@ fn read_disk(
         if index.value() != expected {
             break;
         }
+
         into.push(Entry::decode(value.value()).map_err(|error| {
             damaged(format!(
                 "entry {expected} of the raft log cannot be decoded ({error}): it is damaged or from a newer version"
@@ -217,6 +225,7 @@ fn read_disk(
             return Ok(0);
         }
     }
+
     if expected == to {
         return Ok(remaining.max(1));
     }
@@ -227,6 +236,7 @@ fn load_tail(transaction: &ReadTransaction) -> io::Result<PendingLog> {
     let facts = transaction.open_table(FACTS).map_err(failed)?;
     let fact = |key: &str| facts.get(key).map_err(failed).map(|value| value.map(|value| value.value().to_vec()));
     let log_id = |key: &str| fact(key)?.map(|bytes| LogId::decode(&bytes)).transpose();
+
     let purged = log_id(PURGED)?;
     let entries = transaction.open_table(ENTRIES).map_err(failed)?;
     let last = match entries.last().map_err(failed)? {
@@ -234,6 +244,7 @@ fn load_tail(transaction: &ReadTransaction) -> io::Result<PendingLog> {
         None => None,
     };
     let committed = log_id(COMMITTED)?;
+
     Ok(PendingLog {
         vote: fact(VOTE)?.map(|bytes| Vote::decode(&bytes)).transpose()?,
         committed,

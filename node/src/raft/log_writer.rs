@@ -140,6 +140,7 @@ async fn drive(file: Arc<LogFile>, mut jobs: Jobs) {
     // crash may have interrupted the deletion.
     let mut is_swept = false;
     let mut swept_to = None;
+
     loop {
         while !is_swept && !jobs.is_closed() {
             swept_to = file.tail().purged_on_disk();
@@ -148,6 +149,7 @@ async fn drive(file: Arc<LogFile>, mut jobs: Jobs) {
                 break;
             }
         }
+
         let received = match commit_index_due_at {
             Some(at) => timeout_at(at, jobs.recv_many(&mut batch, BATCH_MAX)).await.ok(),
             None => Some(jobs.recv_many(&mut batch, BATCH_MAX).await),
@@ -158,6 +160,7 @@ async fn drive(file: Arc<LogFile>, mut jobs: Jobs) {
             commit_index_due_at.get_or_insert_with(|| Instant::now() + COMMITTED_LAG);
             continue;
         }
+
         let task_file = Arc::clone(&file);
         let first = std::mem::take(&mut batch);
         let committed = offload(move || commit_all(&task_file, first, jobs)).await;
@@ -172,6 +175,7 @@ async fn drive(file: Arc<LogFile>, mut jobs: Jobs) {
         if is_closed {
             return;
         }
+
         is_swept &= file.tail().purged_on_disk() == swept_to;
         // Schedules a write for an unsaved raft commit index, unless the last transaction failed. After a failure redb
         // refuses all further transactions, so another attempt would be pointless.
@@ -194,6 +198,7 @@ async fn sweep_some(file: &Arc<LogFile>) -> bool {
 
 fn sweep(file: &LogFile) -> io::Result<bool> {
     let Some(purged) = file.tail().purged_on_disk() else { return Ok(true) };
+
     let mut transaction = file.database.begin_write().map_err(failed)?;
     transaction.set_durability(Durability::None).map_err(failed)?;
     let mut entries = transaction.open_table(ENTRIES).map_err(failed)?;
@@ -201,6 +206,7 @@ fn sweep(file: &LogFile) -> io::Result<bool> {
     if first > purged {
         return Ok(true);
     }
+
     entries.retain_in::<u64, _>(first..=purged.min(first + SWEEP_STEP), |_, _| false).map_err(failed)?;
     drop(entries);
     transaction.commit().map_err(failed)?;
@@ -231,6 +237,7 @@ fn commit(file: &LogFile, batch: Vec<Job>) -> bool {
     if let Err(error) = &result {
         tracing::error!(%error, "failed to write the raft log");
     }
+
     if let Ok(saved) = &result {
         let mut tail = file.tail();
         tail.mark_synced(batch.iter().flat_map(Job::entries), *saved);
@@ -238,6 +245,7 @@ fn commit(file: &LogFile, batch: Vec<Job>) -> bool {
             tail.mark_purge_saved(upto);
         }
     }
+
     let result = result.map(drop);
     for job in batch {
         job.receiver.send(&result);
@@ -270,6 +278,7 @@ fn write(file: &LogFile, batch: &[Job], committed: Option<LogId>) -> io::Result<
         for job in batch {
             execute(&job.operation, &mut entries, &mut facts, file.compactor())?;
         }
+
         // The commit index is saved only if the file contains the entry at that index, because a restart applies all
         // entries up to it. On a follower, the commit index can be ahead of the entries on disk.
         let purged = facts.get(PURGED).map_err(failed)?.map(|bytes| LogId::decode(bytes.value())).transpose()?;
@@ -280,6 +289,7 @@ fn write(file: &LogFile, batch: &[Job], committed: Option<LogId>) -> io::Result<
         }
         saved
     };
+
     transaction.commit().map_err(failed)?;
     Ok(saved)
 }

@@ -73,6 +73,7 @@ impl Machine {
                 membership = StoredMembership::new(applied, changed);
             }
         }
+
         let applied_state =
             AppliedState { applied: applied.map(|id| id.to_message()), membership: Some(membership.to_message()) };
         let state = Arc::clone(&self.state);
@@ -82,6 +83,7 @@ impl Machine {
         let answers = answers.await?;
         self.applied = applied;
         self.membership = membership;
+
         // The changes are sent to the watching gateways only after the transaction has committed, so that a gateway can
         // read a change as soon as it learns of it.
         let changes = answers.iter().filter_map(|answer| answer.0.as_ref()).flat_map(|answer| &answer.changes);
@@ -89,11 +91,13 @@ impl Machine {
             self.feed.publish(change.clone());
         }
         self.feed.reached(Revision(applied.map_or(0, |id| id.index)));
+
         for (responder, answer) in responders.into_iter().zip(answers) {
             if let Some(responder) = responder {
                 responder.send(answer);
             }
         }
+
         Ok(())
     }
 
@@ -159,6 +163,7 @@ impl RaftStateMachine<Types> for Machine {
         let snapshots = Arc::clone(&self.snapshots);
         let expected = meta.clone();
         blocking(move || install(&state, &snapshots, expected, snapshot)).await?;
+
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         self.feed.compact(Revision(self.applied.map_or(0, |id| id.index)));
@@ -178,6 +183,7 @@ fn install(state: &StateFile, snapshots: &Snapshots, meta: SnapshotMeta, snapsho
     if reader.meta()? != meta {
         return Err(damaged("the content of the snapshot does not match its metadata"));
     }
+
     snapshots.offer(snapshot, meta)?;
     state.replace(|rows| {
         while let Some((key, value)) = reader.next_row()? {
@@ -214,6 +220,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
                 }
                 result => return result,
             }
+
             // The next attempt to write the snapshot uses a new read transaction, because keeping the old one open
             // would stop redb from reusing space.
             view = self.state.read()?;

@@ -188,6 +188,7 @@ impl Peer {
         let slow = Arc::clone(&self.peers.slow);
         let target = self.target;
         let sent_at = Instant::now();
+
         let spawn = |client| {
             let call = tokio::time::timeout(NODE_CALL_TIMEOUT.max(limit), call(client));
             let task = tokio::spawn(async move {
@@ -197,6 +198,7 @@ impl Peer {
             });
             async { task.await.unwrap_or_else(|_| Err(Status::unavailable("the call was aborted"))) }
         };
+
         self.call(action, limit, spawn).await
     }
 }
@@ -222,10 +224,12 @@ impl RaftNetworkV2<Types> for Peer {
         let request = wire::append_request(self.envelope(), &rpc);
         let timeout = NODE_CALL_TIMEOUT + Duration::from_secs((request.encoded_len() / APPEND_BYTES_PER_SECOND) as u64);
         let call = |mut client: RaftClient<Channel>| async move { client.append(request).await };
+
         let response = match rpc.entries.is_empty() {
             true => self.timed_call(RPCTypes::AppendEntries, option.hard_ttl(), call).await?,
             false => self.call(RPCTypes::AppendEntries, timeout, call).await?,
         };
+
         self.record_time(response.time);
         decoded(wire::append_response_from(response))
     }
@@ -276,11 +280,13 @@ impl RaftNetworkV2<Types> for Peer {
         let first =
             pb::SnapshotPiece { envelope: Some(self.envelope()), vote: Some(vote.to_message()), data: Bytes::new() };
         let pieces = pieces(first, snapshot.snapshot, Arc::clone(&progress));
+
         let call = |mut client: RaftClient<Channel>| async move { client.snapshot(pieces).await };
         let transfer = pin!(self.call(RPCTypes::InstallSnapshot, option.hard_ttl(), call));
         let cancel = pin!(cancel);
         let stall = pin!(progress.stall());
         let interruption = select(cancel, stall);
+
         match select(transfer, interruption).await {
             Either::Left((response, _)) => Ok(decoded(wire::snapshot_response_from(response?))?),
             Either::Right((Either::Left((closed, _)), _)) => Err(closed.into()),
@@ -330,6 +336,7 @@ fn pieces(
             if let Some(first) = first {
                 return Some((first, (None, file)));
             }
+
             let mut file = file?;
             let read = blocking(move || {
                 let mut data = vec![0; SNAPSHOT_PIECE];
@@ -337,6 +344,7 @@ fn pieces(
                 data.truncate(length);
                 Ok((data, file))
             });
+
             match read.await {
                 Ok((data, file)) if !data.is_empty() => {
                     progress.0.fetch_add(1, Ordering::Relaxed);

@@ -37,6 +37,7 @@ impl SlowMembers {
             }
             return;
         }
+
         let count = before.saturating_add(1);
         late.insert(node, LateAnswers { count, round_trip, at: Instant::now() });
         if count == LATE_ANSWERS {

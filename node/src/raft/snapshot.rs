@@ -56,6 +56,7 @@ impl Snapshots {
     pub(crate) fn current(&self) -> io::Result<Option<Snapshot>> {
         let meta = self.current.lock();
         let Some(meta) = meta.clone() else { return Ok(None) };
+
         let path = self.directory.join(SNAPSHOT_FILE);
         Ok(Some(Snapshot { meta, snapshot: SnapshotFile { file: File::open(&path)?, path, is_part: false } }))
     }
@@ -77,11 +78,13 @@ impl Snapshots {
     pub(crate) fn build(&self, view: &View, before_offer: impl FnOnce() -> io::Result<()>) -> io::Result<Snapshot> {
         let applied_state = view.applied_state()?;
         let part = self.new_part()?;
+
         let mut writer = RecordWriter::new(SyncingWriter::buffered(&part.file));
         writer.write(header_record(&applied_state))?;
         view.for_each(|key, value| writer.write(row_record(key, value)))?;
         writer.finish()?.flush()?;
         part.file.sync_all()?;
+
         before_offer()?;
         self.offer(part, meta_of(&applied_state)?)?;
         self.current()?.ok_or_else(|| damaged("the snapshot that was just written is missing"))
@@ -99,11 +102,13 @@ impl Snapshots {
         let part = self.new_part()?;
         let mut writer = RecordWriter::new(SyncingWriter::buffered(&part.file));
         writer.write(header_record(applied_state))?;
+
         while let Some((key, value)) = rows.next_row()? {
             if let Some(value) = map(&key, value)? {
                 writer.write(row_record(&key, &value))?;
             }
         }
+
         writer.finish()?.flush()?;
         part.file.sync_all()?;
         self.offer(part, meta_of(applied_state)?)
@@ -115,6 +120,7 @@ impl Snapshots {
         if current.as_ref().is_some_and(|current| current.last_log_id >= meta.last_log_id) {
             return Ok(());
         }
+
         if !file.is_part {
             // `file` is not a temporary file, but the current snapshot of another data directory. It is copied, so that
             // the rename below does not take it away from there.
@@ -123,6 +129,7 @@ impl Snapshots {
             copy.file.sync_all()?;
             file = copy;
         }
+
         replace(&file.path, &self.directory.join(SNAPSHOT_FILE))?;
         file.is_part = false;
         *current = Some(meta);
@@ -263,6 +270,7 @@ impl Export {
         if self.is_finished {
             return Ok(None);
         }
+
         let writer = &mut self.writer;
         let last = &mut self.last;
         let is_complete = self.view.for_each_after(last.clone().as_deref(), |key, value| {
@@ -273,10 +281,12 @@ impl Export {
             }
             Ok(has_room)
         })?;
+
         if is_complete {
             self.writer.write_trailer()?;
             self.is_finished = true;
         }
+
         Ok(Some(std::mem::take(&mut self.writer.out)))
     }
 }
@@ -299,6 +309,7 @@ impl Reader {
             return Err(damaged("the snapshot does not begin with a header"));
         };
         OtherFormat::check(header.format).map_err(failed)?;
+
         hash.update(&bytes);
         Ok(Self { input, header, hash, rows: 0 })
     }
@@ -352,10 +363,12 @@ fn read_record(input: &mut impl Read) -> io::Result<Vec<u8>> {
             break;
         }
     }
+
     let length = prost::encoding::decode_varint(&mut bytes.as_slice()).map_err(failed)?;
     if length > RECORD_BYTES_MAX {
         return Err(damaged(format!("the snapshot contains a record of {length} bytes, more than {RECORD_BYTES_MAX}")));
     }
+
     let read = input.take(length).read_to_end(&mut bytes)?;
     if u64::try_from(read).is_ok_and(|read| read == length) {
         Ok(bytes)

@@ -27,6 +27,7 @@ impl Write for SyncingWriter<'_> {
             self.file.sync_data()?;
             self.unsynced = 0;
         }
+
         Ok(written)
     }
 

@@ -48,17 +48,20 @@ impl Greeter {
         if !has_moved && self.membership.leadership.has_leader() {
             return;
         }
+
         if has_moved && metrics.current_leader == Some(self.membership.id) {
             if let Err(error) = self.record_own_address(membership).await {
                 self.log_rejection(self.membership.id, &error);
             }
             return;
         }
+
         let time_limit = if has_moved { ANNOUNCE_TIMEOUT } else { NODE_CALL_TIMEOUT };
         let local_index = metrics.committed_membership_config.log_id().map_or(0, |id| id.index);
         for (node, address) in self.others(membership) {
             let Some(response) = self.greet_one(node, &address, time_limit).await else { continue };
             let remote_index = response.membership.map_or(0, |id| id.index);
+
             // Stop if the peer reports that this node is no longer a member. The report is trusted only if the peer's
             // raft membership is at least as recent as the local one. Otherwise the peer may simply not know yet that
             // this node was added.
@@ -66,6 +69,7 @@ impl Greeter {
                 self.membership.stop_reason.set(format!("node {} was removed from the cluster", self.membership.id));
                 return;
             }
+
             if !response.refusal.is_empty() {
                 self.log_rejection(self.membership.id, &response.refusal);
             }
@@ -74,7 +78,7 @@ impl Greeter {
 
     fn others(&self, membership: &raft::Membership) -> Vec<(u64, String)> {
         let others = membership.nodes().filter(|(node, _)| **node != self.membership.id);
-        others.map(|(node, other)| (*node, other.addr.clone())).collect()
+        others.map(|(node, member)| (*node, member.addr.clone())).collect()
     }
 
     async fn greet_one(&self, node: u64, address: &str, time_limit: Duration) -> Option<pb::GreetResponse> {
@@ -83,6 +87,7 @@ impl Greeter {
             envelope: Some(self.membership.name.envelope(node)),
             address: self.membership.address.clone(),
         };
+
         let response = timeout(time_limit, async { raft_client(channel).greet(request).await }).await;
         Some(response.ok()?.ok()?.into_inner())
     }
@@ -97,10 +102,12 @@ impl Greeter {
         if !has_changed || address.is_empty() {
             return Ok(false);
         }
+
         let is_leader = metrics.current_leader == Some(self.membership.id);
         if !is_leader && metrics.current_leader != Some(node) {
             return Ok(false);
         }
+
         let found = async {
             // It is not checked whether the raft membership lists this address for another member, because two members
             // may have swapped addresses. It is enough that `node` responds at the address.
@@ -119,13 +126,17 @@ impl Greeter {
             self.membership.verify_address(self.membership.id, &self.membership.address, NODE_CALL_TIMEOUT).await?;
             return self.record_address(self.membership.id, &self.membership.address).await;
         }
+
         let mut is_found = false;
         let mut refusal = None;
         for (node, address) in others {
             let Some(response) = self.greet_one(node, &address, ANNOUNCE_TIMEOUT).await else { continue };
             is_found |= response.found;
-            refusal = refusal.or(Some(response.refusal).filter(|refusal| !refusal.is_empty()));
+            if refusal.is_none() && !response.refusal.is_empty() {
+                refusal = Some(response.refusal);
+            }
         }
+
         match refusal {
             // The leader's new address is recorded if at least one other member has reached it.
             _ if is_found => self.record_address(self.membership.id, &self.membership.address).await,

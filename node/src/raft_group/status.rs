@@ -30,6 +30,7 @@ impl Node {
             certificate_expires_at: self.membership().dialer.identity().map(|identity| identity.renew_before().0),
             error: self.membership().stop_reason.reason().unwrap_or_else(|| self.problem(&status)),
         };
+
         pb::StatusResponse {
             cluster: status.cluster,
             leader: status.leader.unwrap_or(0),
@@ -47,6 +48,7 @@ impl Node {
         if status.slow_voters.is_empty() {
             return String::new();
         }
+
         let slow = status.slow_voters.iter().map(|(node, took)| format!("{} ms to node {node}", took.as_millis()));
         let slow = slow.collect::<Vec<_>>().join(" and ");
         let limit = self.membership().timing.heartbeat_timeout.as_millis();
@@ -58,11 +60,13 @@ impl Node {
     pub(crate) async fn group_status(&self) -> pb::StatusResponse {
         let mut all = self.own_status().await;
         let membership = self.group().metrics().borrow_watched().membership_config.membership().clone();
+
         let others = membership.nodes().filter(|(node, _)| **node != self.membership().id);
-        let requests = others.map(|(node, other)| async {
-            let response = self.request_status(&other.addr).await;
-            (*node, other.addr.clone(), response)
+        let requests = others.map(|(node, member)| async {
+            let response = self.request_status(&member.addr).await;
+            (*node, member.addr.clone(), response)
         });
+
         for (node, address, response) in join_all(requests).await {
             let status = response.and_then(|mut response| {
                 let position = response.nodes.iter().position(|status| status.node == node);
@@ -77,6 +81,7 @@ impl Node {
                 ..Default::default()
             }));
         }
+
         for status in &mut all.nodes {
             status.voter = membership.voter_ids().any(|voter| voter == status.node);
             // Shows the address from the raft membership, which the other members connect to. It may differ from the
@@ -85,6 +90,7 @@ impl Node {
                 status.address.clone_from(&member.addr);
             }
         }
+
         all.nodes.sort_by_key(|status| status.node);
         all
     }
@@ -95,6 +101,7 @@ impl Node {
             .dialer
             .channel(address, roadstead_rpc::ProcessRole::Node)
             .map_err(|error| error.to_string())?;
+
         let mut client = AdminClient::new(channel);
         match timeout(NODE_CALL_TIMEOUT, client.status(pb::StatusRequest { local: true })).await {
             Ok(Ok(response)) => Ok(response.into_inner()),

@@ -118,13 +118,16 @@ pub(crate) fn open_database(
 ) -> io::Result<(OpenDatabase, Closed)> {
     let is_new = !path.exists();
     let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
+
     let mut builder = Builder::new();
     builder.set_cache_size(cache);
     let database = disk.open(&builder, file, path).map_err(failed)?;
     check_format(&database, create_tables)?;
+
     if is_new {
         sync_directory(path.parent().unwrap_or(Path::new(".")))?;
     }
+
     let (sender, receiver) = oneshot::channel();
     Ok((OpenDatabase { database, _closed: sender }, Closed(receiver)))
 }
@@ -135,6 +138,7 @@ fn check_format(database: &Database, create_tables: CreateTables) -> io::Result<
         Err(TableError::TableDoesNotExist(_)) => None,
         Err(error) => return Err(failed(error)),
     };
+
     match found {
         Some(bytes) => {
             let version = pb::FileFormat::decode(bytes.as_slice()).map_err(failed)?.version;

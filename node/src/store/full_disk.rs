@@ -250,10 +250,12 @@ impl DatabaseFile {
                 result => return result,
             }
         }
+
         let mut delayed = self.delayed.lock();
         if delayed.bytes >= DELAYED_BYTES_MAX {
             self.disk.retry_while_full(&self.path, || delayed.write_to(&*self.file))?;
         }
+
         delayed.push(change());
         self.has_delayed.store(true, Ordering::Release);
         Ok(())
@@ -287,11 +289,13 @@ impl StorageBackend for DatabaseFile {
         if !self.has_delayed.load(Ordering::Acquire) {
             return self.file.read(offset, out);
         }
+
         let delayed = self.delayed.lock();
         // A change that extends the file may still be buffered, so the file on disk may be shorter than redb expects.
         let on_disk = usize::try_from(self.file.len()?.saturating_sub(offset)).unwrap_or(usize::MAX).min(out.len());
         self.file.read(offset, &mut out[..on_disk])?;
         out[on_disk..].fill(0);
+
         delayed.apply_to(offset, out);
         Ok(())
     }
@@ -315,6 +319,7 @@ impl StorageBackend for DatabaseFile {
         if !self.is_extended.swap(false, Ordering::AcqRel) {
             self.disk.retry_while_full(&self.path, || self.write_delayed())?;
         }
+
         // A failed sync is never repeated, even if it failed for lack of space: the kernel may have dropped the pages
         // that it could not write.
         self.file.sync_data()

@@ -55,6 +55,7 @@ pub(crate) fn read(directory: &Path) -> io::Result<Option<Marker>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error),
     };
+
     let marker = pb::NodeMarker::decode(bytes.as_slice()).map_err(failed)?;
     OtherFormat::check(marker.format).map_err(failed)?;
     Ok(Some(Marker { cluster: marker.cluster, node: marker.node, joined_after: marker.joined_after }))
@@ -71,6 +72,7 @@ pub(crate) fn write(directory: &Path, marker: &Marker) -> io::Result<()> {
         node: marker.node,
         joined_after: marker.joined_after,
     };
+
     let mut file = File::create(&part)?;
     file.write_all(&message.encode_to_vec())?;
     file.sync_all()?;

@@ -38,6 +38,7 @@ impl<T: ReadableTable<&'static [u8], &'static [u8]>> Rows for TableRows<T> {
             Some(after) if *after >= prefix => Bound::Excluded(after.as_slice()),
             _ => Bound::Included(prefix.as_slice()),
         };
+
         let mut result = Vec::new();
         for row in self.0.range::<&[u8]>((start, Bound::Unbounded)).map_err(RowsError::new)?.take(limit) {
             let (key, value) = row.map_err(RowsError::new)?;
@@ -46,6 +47,7 @@ impl<T: ReadableTable<&'static [u8], &'static [u8]>> Rows for TableRows<T> {
             }
             result.push((key.value()[TABLE_ID_BYTES..].to_vec(), value.value().to_vec()));
         }
+
         Ok(result)
     }
 }

@@ -106,9 +106,11 @@ impl StateFile {
         let database = self.database()?;
         let mut write = database.begin_write().map_err(failed)?;
         write.set_durability(Durability::None).map_err(failed)?;
+
         let mut rows = TableRows(write.open_table(ROWS).map_err(failed)?);
         let (result, applied_state) = change(&mut rows)?;
         drop(rows);
+
         put_applied_state(&write, &applied_state)?;
         write.commit().map_err(failed)?;
         self.applied.store(applied_state.count(), Ordering::Release);
@@ -122,14 +124,17 @@ impl StateFile {
         if self.unsynced() == 0 {
             return Ok(());
         }
+
         let mut write = self.database()?.begin_write().map_err(failed)?;
         write.set_quick_repair(true);
+
         // The applied log index is read inside the write transaction, so that it is exactly the index that this commit
         // makes durable.
         let covered = {
             let facts = write.open_table(FACTS).map_err(failed)?;
             count(applied(&facts)?.as_ref())
         };
+
         write.commit().map_err(failed)?;
         self.durable.store(covered, Ordering::Release);
         Ok(())
@@ -160,9 +165,11 @@ impl StateFile {
         if part.exists() {
             std::fs::remove_file(&part)?;
         }
+
         let new = open(&self.disk, &part)?;
         let mut write = new.database.begin_write().map_err(failed)?;
         write.set_quick_repair(true);
+
         let mut rows = TableRows(write.open_table(ROWS).map_err(failed)?);
         let applied_state = fill(&mut rows)?;
         drop(rows);

@@ -45,6 +45,7 @@ pub(crate) fn evict(context: &mut Context<'_>, eviction: &EvictObjects) -> Resul
         let is_complete = objects::forget_protected(context, region, EVICTION_STEP)? < EVICTION_STEP;
         return Ok(Outcome::Evicted(Evicted { is_complete, ..Evicted::default() }));
     }
+
     let order = EvictionOrder::for_space(context, eviction, EVICTION_STEP)?;
     let (evicted, last_used) = evict_in_order(context, order, protected)?;
     if let Some(last_used) = last_used {
@@ -66,6 +67,7 @@ pub(crate) fn evict_unused(
     let Some(unused_since) = cleanup_policies::begin_run_if_due(context, region, group, now)? else {
         return Ok(Outcome::Evicted(Evicted { is_complete: true, ..Evicted::default() }));
     };
+
     let order = EvictionOrder::for_age(context, region, group, unused_since, now, EVICTION_STEP)?;
     let (evicted, _) = evict_in_order(context, order, protected)?;
     cleanup_policies::record_batch(context, region, group, evicted)?;
@@ -81,6 +83,7 @@ fn evict_in_order(
 ) -> Result<(Evicted, Option<Timestamp>), ApplyError> {
     let links = context.all()?;
     let before = objects::usage(context, &order.region)?;
+
     let groups: Vec<Group> = context.all()?;
     let upstreams: Vec<Upstream> = context.all()?;
     let patterns_at = |upstream: &Upstream| {
@@ -88,6 +91,7 @@ fn evict_in_order(
         protected.iter().filter_map(|pattern| Some((upstream.id, pattern.at(group?, upstream)?))).collect::<Vec<_>>()
     };
     let protected: Vec<_> = upstreams.iter().flat_map(patterns_at).collect();
+
     let mut step = Step {
         protected: &protected,
         rules: KeepingRules::load(context, &links)?,
@@ -103,6 +107,7 @@ fn evict_in_order(
     if !step.removed.is_empty() {
         context.changed(Changed::Evicted(step.removed));
     }
+
     let after = objects::usage(context, &order.region)?;
     let objects = before.live_objects.saturating_sub(after.live_objects);
     let bytes = before.live_bytes.saturating_sub(after.live_bytes);
@@ -121,6 +126,7 @@ fn other_user(
     for entry in references {
         groups.extend(last_used::groups(context, entry)?);
     }
+
     for group in groups {
         let exists = || context.rows.contains(Table::Groups, &id_key(group.0));
         if group != object.group && exists()? && order.would_keep(context, group, object)? {
@@ -171,6 +177,7 @@ impl<'a> Step<'a> {
             Goal::Space { live_bytes, .. } => live_bytes,
             Goal::Age { .. } => 0,
         };
+
         while objects::usage(context, &order.region)?.live_bytes > live_bytes {
             if self.work >= EVICTION_STEP || self.removed.len() >= ANNOUNCED_MAX || order.is_over() {
                 return Ok(false);
@@ -202,12 +209,14 @@ impl<'a> Step<'a> {
         if self.read >= CONTENT_MAX && !references.iter().all(|entry| self.has_loaded(entry)) {
             return Ok(false);
         }
+
         self.work += 1 + references.len();
         if !position.is_protected() && self.is_protected(context, digest, &references)? {
             self.has_moved = true;
             objects::protect(context, region, digest, object)?;
             return Ok(true);
         }
+
         let is_last_copy = read::locations(context.rows, digest)?.len() == 1;
         let used = match order.goal {
             // For the only copy of an image, an age limit counts the uses in all regions. A region can use an image
@@ -221,6 +230,7 @@ impl<'a> Step<'a> {
             objects::change_group(context, region, digest, object, group)?;
             return Ok(true);
         }
+
         if let Goal::Age { unused_since, .. } = order.goal
             && used >= unused_since
         {
@@ -228,11 +238,13 @@ impl<'a> Step<'a> {
             objects::record_use(context, region, digest, used)?;
             return Ok(true);
         }
+
         if is_last_copy && !self.remove_images(context, &references)? {
             // The work limit was reached before all cache entries of the object were removed. The object keeps its
             // position in the eviction order, so that the next command continues with it.
             return Ok(false);
         }
+
         if let Some(live) = read::location(context.rows, digest, region)? {
             objects::retire_live(context, region, &live)?;
         }
@@ -270,6 +282,7 @@ impl<'a> Step<'a> {
             let content_max = if may_protect { images::CONTENT_MAX } else { CONTENT_MAX };
             let images = RepositoryImages::load(context, upstream, repository, content_max)?;
             self.read += images.examined;
+
             let mut protected = HashSet::new();
             let mut is_protected = false;
             let mut protect = |images: &RepositoryImages, patterns: &[&ProtectedImages], rules: &[ImageRules]| {
@@ -278,6 +291,7 @@ impl<'a> Step<'a> {
                 protected.extend(images.content_of_images(is_protected_tag, &kept));
                 is_protected |= images.is_cut && !(patterns.is_empty() && kept.is_empty());
             };
+
             if may_protect {
                 protect(&images, &self.patterns(upstream, repository), &self.rules.of(upstream, repository));
                 for other in links::upstreams_beside(self.links, upstream) {
@@ -288,6 +302,7 @@ impl<'a> Step<'a> {
                     self.work += 1;
                 }
             }
+
             self.repositories.insert(key.clone(), Repository { images, protected, is_protected });
         }
         Ok(self.repositories.get_mut(&key).expect("it was loaded"))
@@ -321,10 +336,12 @@ impl<'a> Step<'a> {
         if !entries::is_image(context, manifest)? {
             return Ok(Vec::new());
         }
+
         let Repository { images, .. } = self.load(context, manifest.upstream, &manifest.repository)?;
         if images.is_cut {
             return Ok(Vec::new());
         }
+
         let content = images.content_only_of(&manifest.reference);
         let examined = images.examined;
         self.work += examined;
@@ -353,6 +370,7 @@ impl<'a> Step<'a> {
             }
             self.remove(context, entry)?;
         }
+
         // The caller reads at most `EVICTION_STEP` references. If it got that many, there may be more, as with a base
         // layer that thousands of repositories share.
         Ok(references.len() < EVICTION_STEP)

@@ -22,15 +22,18 @@ use crate::{ApplyError, Context, read};
 pub(super) fn open_session(context: &mut Context<'_>, registration: &Registration) -> Result<Outcome, ApplyError> {
     let Registration { gateway, region, address, version } = registration;
     let id = SessionId(context.revision.0);
+
     let previous: Vec<SessionId> = read::sessions(context.rows)?
         .into_iter()
         .filter(|(_, session)| session.gateway == gateway.0)
         .map(|(id, _)| id)
         .collect();
     expire_sessions(context, &previous)?;
+
     if let Some(lost) = load::<LostGateway>(context.rows, Table::LostGateways, gateway.0.as_bytes())? {
         store(context.rows, Table::LostGateways, gateway.0.as_bytes(), &LostGateway { is_back: true, ..lost })?;
     }
+
     let session = Session {
         gateway: gateway.0.clone(),
         region: region.clone(),
@@ -56,6 +59,7 @@ pub(super) fn end_sessions(context: &mut Context<'_>, ids: &[SessionId]) -> Resu
     if ids.is_empty() {
         return Ok(Outcome::Done);
     }
+
     // A full scan is cheap, because there is only one lease for each running download.
     for (key, value) in context.rows.scan(Table::Leases, &[], None, usize::MAX)? {
         let lease = Lease::decode(&value)?;
@@ -63,6 +67,7 @@ pub(super) fn end_sessions(context: &mut Context<'_>, ids: &[SessionId]) -> Resu
             context.rows.delete(Table::Leases, &key)?;
         }
     }
+
     for id in ids {
         context.rows.delete(Table::Sessions, &id_key(id.0))?;
     }
@@ -78,6 +83,7 @@ pub(super) fn acquire(context: &mut Context<'_>, request: &AcquireRequest) -> Re
     if !context.rows.contains(Table::Sessions, &id_key(request.session.0))? {
         return Err(Refusal::NoSession.into());
     }
+
     if let Some(digest) = reference.digest()
         && let Some(access) = read::content_access(context.rows, &upstream, repository, digest)?
         && let Some(location) = read::location(context.rows, digest, &request.region)?
@@ -85,6 +91,7 @@ pub(super) fn acquire(context: &mut Context<'_>, request: &AcquireRequest) -> Re
     {
         return Ok(Outcome::Acquired(Acquired::Stored { location, access }));
     }
+
     let key = table::lease_key(&request.key);
     if let Some(lease) = load::<Lease>(context.rows, Table::Leases, &key)?
         && lease.session != request.session
@@ -93,6 +100,7 @@ pub(super) fn acquire(context: &mut Context<'_>, request: &AcquireRequest) -> Re
         let address = holder.map(|session| session.address).unwrap_or_default();
         return Ok(Outcome::Acquired(Acquired::Held(Holder { session: lease.session, token: lease.token, address })));
     }
+
     // The lease is free, or this gateway already holds it. The latter means that the gateway lost the earlier response
     // and is retrying, so the lease is granted again with a new token.
     let token = FencingToken(context.revision.0);

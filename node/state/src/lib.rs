@@ -136,6 +136,7 @@ pub fn apply(rows: &mut dyn RowsMut, proposal: &Proposal, revision: Revision) ->
     // would freeze the time until the real time caught up.
     let is_set_back = counters.now.since(proposal.at) > CLOCK_TOLERANCE;
     counters.now = if is_set_back { proposal.at } else { counters.now.max(proposal.at) };
+
     let mut context =
         Context { rows, revision, counters, changes: Vec::new(), quota: None, may_open_shared_upstreams: true };
     let outcome = match dispatch(&mut context, &proposal.command) {
@@ -143,6 +144,7 @@ pub fn apply(rows: &mut dyn RowsMut, proposal: &Proposal, revision: Revision) ->
         Err(ApplyError::Refused(refusal)) => Err(refusal),
         Err(ApplyError::Rows(error)) => return Err(error),
     };
+
     let Context { rows, counters, changes, .. } = context;
     store(rows, Table::Counters, table::COUNTERS_KEY, &counters)?;
     Ok(Applied { outcome, changes })

@@ -81,7 +81,11 @@ pub(super) fn pages(
 ) -> impl Iterator<Item = Result<Vec<Row>, RowsError>> {
     let mut has_more = true;
     std::iter::from_fn(move || {
-        let page = has_more.then(|| rows.scan(table, prefix, after.as_deref(), size))?;
+        if !has_more {
+            return None;
+        }
+
+        let page = rows.scan(table, prefix, after.as_deref(), size);
         after = page.as_ref().ok().and_then(|page| page.get(size - 1)).map(|(key, _)| key.clone());
         has_more = after.is_some();
         Some(page)

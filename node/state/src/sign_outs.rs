@@ -23,10 +23,12 @@ fn key(owner: &str, ends_at: Timestamp) -> Vec<u8> {
 
 pub(super) fn add(context: &mut Context<'_>, owner: &str, ends_at: Timestamp) -> Result<Outcome, ApplyError> {
     context.rows.put(Table::SignOuts, &key(owner, ends_at), &[])?;
+
     let rows = context.rows.scan(Table::SignOuts, &prefix(owner), None, usize::MAX)?;
     if rows.len() > SIGN_OUTS_OF_AN_OWNER_MAX {
         context.rows.delete(Table::SignOuts, &rows[0].0)?;
     }
+
     Ok(Outcome::Done)
 }
 

@@ -91,12 +91,15 @@ pub(super) fn step(context: &mut Context<'_>, confirmed: Timestamp) -> Result<Ou
         Some(progress) if is_current(&progress) => return remove_routes_of_deleted_registries(context),
         _ => SweepProgress { day: today, confirmed_day: Day::of(confirmed), table: TABLES[0].id().into(), after: None },
     };
+
     let table = progress.table;
     let mut after = progress.after.clone();
-    let mut tables = TABLES.into_iter().skip_while(|other| u32::from(other.id()) != table).peekable();
+    let mut tables = TABLES.into_iter().skip_while(|candidate| u32::from(candidate.id()) != table).peekable();
+
     let mut sweep = Sweep::new(context, confirmed)?;
     let mut left = limits::REMOVAL_STEP;
     let mut removed = 0;
+
     while let Some(&table) = tables.peek()
         && left > 0
     {
@@ -106,16 +109,24 @@ pub(super) fn step(context: &mut Context<'_>, confirmed: Timestamp) -> Result<Ou
             let oldest = id_key(day_of_statistics(context, confirmed)?.before(kept).0.into());
             rows.retain(|(key, _)| key[..] < oldest[..]);
         }
+
         for (key, value) in &rows {
             removed += u64::from(sweep.remove_if_obsolete(context, table, key, value)?);
         }
+
         left -= rows.len();
-        after = rows.pop().map(|(key, _)| key).filter(|_| left == 0);
-        tables.next_if(|_| left > 0);
+        if left == 0 {
+            after = rows.pop().map(|(key, _)| key);
+        } else {
+            after = None;
+            tables.next();
+        }
     }
+
     let table = tables.peek().map_or(0, |table| table.id().into());
     let progress = SweepProgress { table, after, ..progress };
     store(context.rows, Table::Sweep, PROGRESS_KEY, &progress)?;
+
     Ok(Outcome::Swept { rows: removed, is_complete: table == 0 && is_current(&progress) })
 }
 
@@ -152,14 +163,17 @@ fn remove_routes_of_deleted_registries(context: &mut Context<'_>) -> Result<Outc
     let mut after = None;
     while let Some((key, _)) = context.rows.scan(Table::Routes, &[], after.as_deref(), 1)?.pop() {
         let registry = key.first_chunk::<8>().ok_or(InvalidKey(Table::Routes))?;
+
         if !context.rows.contains(Table::Registries, registry)? {
             let routes = context.rows.scan(Table::Routes, registry, None, limits::REMOVAL_STEP)?;
             routes.iter().try_for_each(|(key, _)| context.rows.delete(Table::Routes, key))?;
             return Ok(Outcome::Swept { rows: routes.len() as u64, is_complete: false });
         }
+
         // Skips the remaining routes of this registry: no repository name contains the byte 255.
         after = Some([&registry[..], &[u8::MAX]].concat());
     }
+
     Ok(Outcome::Swept { rows: 0, is_complete: true })
 }
 
@@ -195,6 +209,7 @@ impl Sweep {
         let now = context.counters.now;
         let is_older = |at: Timestamp, kept: Duration| now.since(at) > kept;
         let parsed = |entry: Option<EntryRef>| entry.ok_or(InvalidKey(table));
+
         let is_obsolete = match table {
             Table::StatisticsByDay | Table::StatisticsByHalfHour => true,
             Table::Tokens => {
@@ -266,6 +281,7 @@ impl Sweep {
             }
             _ => false,
         };
+
         if is_obsolete {
             context.rows.delete(table, key)?;
         }
@@ -278,6 +294,7 @@ impl Sweep {
     /// removed from the cache.
     fn apply_purge(&self, context: &mut Context<'_>, entry: &EntryRef, purge: Purge) -> Result<(), ApplyError> {
         context.counters.last_swept_purge = context.counters.last_swept_purge.max(purge.epoch);
+
         let Some(tag) = entry.reference.tag() else { return Ok(()) };
         for link in self.links.iter().filter(|link| link.upstream == entry.upstream) {
             let key = TagKey { registry: link.registry, repository: entry.repository.clone(), tag: tag.clone() };
@@ -300,10 +317,12 @@ impl Sweep {
             (true, true) => RESERVED_TAG_KEPT,
             (false, _) => EMPTY_TAG_KEPT,
         };
+
         let manifest = table::content_key(entry.upstream, &entry.repository, &tag.digest);
         if !is_invalidated && context.rows.contains(Table::ContentAccess, &manifest)? {
             return Ok(false);
         }
+
         Ok(self.confirmed.since(last_used::at(context, entry, tag.checked_at)?) > kept)
     }
 
@@ -311,6 +330,7 @@ impl Sweep {
         if let Some(epoch) = self.epochs.get(&id) {
             return Ok(*epoch);
         }
+
         let epoch = read::upstream(context.rows, id)?.map(|upstream| upstream.epoch);
         self.epochs.insert(id, epoch);
         Ok(epoch)
@@ -320,7 +340,10 @@ impl Sweep {
 /// Whether a tag or digest is cached, or is referenced by a cached manifest. If so, the sweep keeps its usage counts.
 /// They are removed later, when the entry or that manifest leaves the cache.
 fn is_cached_or_named(context: &Context<'_>, entry: &EntryRef) -> Result<bool, RowsError> {
-    let is_cached = read::has_entry(context.rows, entry)?;
-    let Some(digest) = entry.reference.digest().filter(|_| !is_cached) else { return Ok(is_cached) };
+    if read::has_entry(context.rows, entry)? {
+        return Ok(true);
+    }
+
+    let Some(digest) = entry.reference.digest() else { return Ok(false) };
     context.rows.contains(Table::Descriptors, &table::content_key(entry.upstream, &entry.repository, digest))
 }

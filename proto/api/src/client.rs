@@ -97,8 +97,11 @@ impl<T: Transport> Client<T> {
         let mut entries = Vec::new();
         let mut number = 1;
         loop {
-            let all = request.clone();
-            let page = self.page(if all.operation.paginated { all.page(number, PER_PAGE_MAX) } else { all }).await?;
+            let unpaged = request.clone();
+            let page = self
+                .page(if unpaged.operation.paginated { unpaged.page(number, PER_PAGE_MAX) } else { unpaged })
+                .await?;
+
             // The next page is followed only if its number is higher, so that a faulty server cannot cause an endless
             // loop.
             let next = page.next().filter(|next| *next > number);
@@ -182,6 +185,7 @@ fn encode(operation: &Operation, arguments: &Arguments) -> Result<http::Request<
     let escape = |text: &str| utf8_percent_encode(text, ESCAPED).to_string();
     let mut target = operation.path.replace("{*id}", "{id}").replace("{id}", &escape(&arguments.id));
     let mut request = http::Request::new(Bytes::new());
+
     if matches!(operation.method, Method::GET | Method::DELETE) {
         for (index, (name, value)) in arguments.fields.iter().enumerate() {
             let value = value.as_str().map_or_else(|| escape(&value.to_string()), escape);
@@ -191,6 +195,7 @@ fn encode(operation: &Operation, arguments: &Arguments) -> Result<http::Request<
         *request.body_mut() = Value::Object(arguments.fields.iter().cloned().collect()).to_string().into();
         request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     }
+
     request.headers_mut().insert(ACCEPT, HeaderValue::from_static(operation.media_types[0]));
     *request.method_mut() = operation.method.clone();
     *request.uri_mut() = target.parse().map_err(|_| ResponseError::UrlTooLong)?;

@@ -16,6 +16,7 @@ pub fn entry_id(entry: &EntryRef) -> String {
             Algorithm::Sha512 => [b"d\x02", digest.hash()].concat(),
         },
     };
+
     let upstream = entry.upstream.0.to_be_bytes();
     URL_SAFE_NO_PAD.encode([&upstream, entry.repository.as_str().as_bytes(), b"\0", &reference].concat())
 }
@@ -25,12 +26,14 @@ pub fn entry_of_id(id: &str) -> Option<EntryRef> {
     let bytes = URL_SAFE_NO_PAD.decode(id).ok()?;
     let (upstream, rest) = bytes.split_first_chunk()?;
     let (repository, reference) = rest.split_at(rest.iter().position(|byte| *byte == 0)?);
+
     let reference = match reference {
         [0, b't', tag @ .., 0] => Reference::Tag(str::from_utf8(tag).ok()?.parse().ok()?),
         [0, b'd', 1, hash @ ..] => Reference::Digest(Digest::from_hash(Algorithm::Sha256, hash)?),
         [0, b'd', 2, hash @ ..] => Reference::Digest(Digest::from_hash(Algorithm::Sha512, hash)?),
         _ => return None,
     };
+
     let repository = str::from_utf8(repository).ok()?.parse().ok()?;
     Some(EntryRef { upstream: UpstreamId(u64::from_be_bytes(*upstream)), repository, reference })
 }

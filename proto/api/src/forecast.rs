@@ -48,6 +48,7 @@ fn denying(explained: &Explanation) -> Option<&ExplainedUpstream> {
     if explained.answered_by.is_some() || with(Verdict::Allowed).any(has_delivered) {
         return None;
     }
+
     let source = with(Verdict::Denied).find(|upstream| has_delivered(upstream));
     source.or_else(|| with(Verdict::Denied).find(|upstream| upstream.rule.is_some()))
 }
@@ -62,28 +63,35 @@ pub fn headline(explained: &Explanation, time: &dyn Fn(&Time) -> String) -> (Str
     if let Some(reason) = &explained.refused {
         return ("may not be pulled.".to_owned(), sentence(reason));
     }
+
     let by_rules = &explained.by_rules;
     if by_rules.replaces.is_some() {
         let replacement = format!("{}:{}", explained.name, explained.reference);
         let (answer, detail) = availability(explained, time);
         return (format!("is replaced by {replacement}."), format!("That image {answer} {detail}"));
     }
+
     if let Some(pin) = explained.pin() {
         let digest = short_id(pin.digest.as_deref().unwrap_or_default());
         return (format!("is pinned to {digest}."), pin.reason.as_deref().map(sentence).unwrap_or_default());
     }
+
     let (answer, mut detail) = availability(explained, time);
-    if let Some(verdict) =
-        by_rules.history.first().filter(|newest| newest.is_blocked()).and_then(|newest| newest.verdict)
+    let Some(newest) = by_rules.history.first() else { return (answer, detail) };
+
+    if newest.is_blocked()
+        && let Some(verdict) = newest.verdict
     {
         detail += &format!(" Its newest image was {verdict}, so pulls get an older one.");
     }
-    if let Some(check) = by_rules.history.first().and_then(|newest| newest.missing_check.as_ref()) {
+    if let Some(check) = &newest.missing_check {
         detail += &format!(" Its newest image has not passed the check “{check}”, so pulls get an older one.");
     }
-    let held = by_rules.history.first().and_then(|newest| newest.held_until.as_ref());
-    let held = held.map(|until| format!(" A newer image is held until {}.", time(until)));
-    (answer, detail + &held.unwrap_or_default())
+    if let Some(until) = &newest.held_until {
+        detail += &format!(" A newer image is held until {}.", time(until));
+    }
+
+    (answer, detail)
 }
 
 fn availability(explained: &Explanation, time: &dyn Fn(&Time) -> String) -> (String, String) {
@@ -92,6 +100,7 @@ fn availability(explained: &Explanation, time: &dyn Fn(&Time) -> String) -> (Str
         Some(size) => format!("{size}, from “{}”.", source.name),
         None => format!("It comes from “{}”.", source.name),
     };
+
     let is_partial = !explained.stored_images.is_empty() && complete_images(explained).next().is_none();
     let failing = upstream(explained, explained.asked_first).filter(|first| first.failure.is_some());
     let (answer, consequence) = match (explained.freshness, failing, &explained.fresh_until) {
@@ -109,12 +118,14 @@ fn availability(explained: &Explanation, time: &dyn Fn(&Time) -> String) -> (Str
         }
         _ => ("is cached, but has expired.".to_owned(), " It is served only if the upstream confirms it."),
     };
+
     (answer, from + consequence)
 }
 
 fn without_copy(explained: &Explanation, time: &dyn Fn(&Time) -> String) -> (String, String) {
     let allowed = || explained.upstreams.iter().filter(|upstream| upstream.verdict == Verdict::Allowed);
     let pair = |answer: &str, detail: &str| (answer.to_owned(), detail.to_owned());
+
     match (upstream(explained, explained.asked_first), &explained.deletion) {
         _ if allowed().next().is_none() => pair("cannot be pulled.", "The registry has no upstream for it."),
         _ if allowed().all(|upstream| upstream.not_here) => {

@@ -33,6 +33,7 @@ impl FromStr for Platform {
         if !(2..=3).contains(&parts.len()) || !parts.iter().all(is_valid) {
             return Err(PlatformError);
         }
+
         let variant = parts.get(2).copied().map(str::to_owned);
         Ok(Self { os: parts[0].to_owned(), architecture: parts[1].to_owned(), variant })
     }

@@ -72,6 +72,7 @@ pub fn conform(schema: &Value, value: Value, unknown: UnknownKeys) -> Result<Val
         }
         return Err(error);
     }
+
     let has_type = |name| has_type(schema, name);
     let conformed = match value {
         Value::Null => has_type("null").then_some(Value::Null),
@@ -89,7 +90,7 @@ pub fn conform(schema: &Value, value: Value, unknown: UnknownKeys) -> Result<Val
 /// Whether the `type` of a schema is `name`, or a list that contains it.
 pub fn has_type(schema: &Value, name: &str) -> bool {
     let types = &schema["type"];
-    types == name || types.as_array().is_some_and(|types| types.iter().any(|one| one == name))
+    types == name || types.as_array().is_some_and(|types| types.iter().any(|type_name| type_name == name))
 }
 
 /// Parses a list or an object that a form contains as JSON text.
@@ -106,6 +107,7 @@ fn object(schema: &Value, value: Value, unknown: UnknownKeys) -> Result<Value, S
     if required.any(|name| !fields.contains_key(name)) {
         return Err(SchemaError::Invalid);
     }
+
     let mut conformed = Map::new();
     for (name, value) in fields {
         let others = schema.get("additionalProperties").filter(|others| others.is_object());
@@ -118,6 +120,7 @@ fn object(schema: &Value, value: Value, unknown: UnknownKeys) -> Result<Value, S
             None => {}
         }
     }
+
     Ok(conformed.into())
 }
 
@@ -135,6 +138,7 @@ fn text(schema: &Value, value: Value) -> Option<Value> {
         Value::Bool(truth) => truth.to_string(),
         _ => return None,
     };
+
     let is_value = match (schema.get("const"), &schema["enum"]) {
         (Some(value), _) => *value == text,
         (None, Value::Array(values)) => values.iter().any(|value| *value == text),
@@ -147,6 +151,7 @@ fn text(schema: &Value, value: Value) -> Option<Value> {
         _ => !text.contains('\0'),
     };
     let is_time = schema["format"] != "date-time" || iso8601::parse(&text).is_some();
+
     (is_value && fits && is_time).then_some(Value::String(text))
 }
 
@@ -156,6 +161,7 @@ fn integer(schema: &Value, value: &Value) -> Option<Value> {
         Value::Number(number) => number.to_string(),
         _ => return None,
     };
+
     match schema["minimum"].as_u64() {
         Some(least) => text.parse::<u64>().ok().filter(|number| *number >= least).map(Value::from),
         None => text.parse::<i64>().ok().map(Value::from),
@@ -174,6 +180,7 @@ fn boolean(value: &Value) -> Option<Value> {
         Value::Bool(_) | Value::Number(_) => value.to_string(),
         _ => return None,
     };
+
     match text.as_str() {
         "true" | "t" | "1" | "yes" | "on" => Some(Value::Bool(true)),
         "false" | "f" | "0" | "no" | "off" => Some(Value::Bool(false)),

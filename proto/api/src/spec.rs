@@ -83,7 +83,11 @@ pub fn name(text: &str) -> Result<DisplayName, FieldError> {
 
 /// Validates the description of any resource. An empty one becomes `None`.
 pub fn description(text: &str) -> Result<Option<Description>, FieldError> {
-    (!text.is_empty()).then(|| text.parse().map_err(invalid("description"))).transpose()
+    if text.is_empty() {
+        return Ok(None);
+    }
+
+    text.parse().map(Some).map_err(invalid("description"))
 }
 
 /// A field of a specification, read from the JSON Schema of its type.
@@ -140,6 +144,7 @@ fn fields_of<S: Spec>() -> Vec<Field> {
     let settings = SchemaSettings::draft2020_12().for_serialize().with(|settings| settings.inline_subschemas = true);
     let example = S::example();
     let defaults = S::deserialize(&example).ok().and_then(|spec| spec.stored().ok()).expect("the example is valid");
+
     let mut fields = properties(settings.into_generator().into_root_schema_for::<S>().as_value());
     for field in &mut fields {
         field.stored = stored_value::<S>;
@@ -149,6 +154,7 @@ fn fields_of<S: Spec>() -> Vec<Field> {
             field.description.truncate(field.description.find(" Default: ").unwrap_or(usize::MAX));
         }
     }
+
     fields
 }
 
@@ -171,6 +177,7 @@ fn properties(schema: &Value) -> Vec<Field> {
         stored: |_, value| Ok(value.clone()),
     };
     let mut fields: Vec<Field> = schema["properties"].as_object().into_iter().flatten().map(field).collect();
+
     // Sorts the fields into the order of the Rust struct. The schema's `properties` are sorted by name, but its
     // `required` list keeps the struct's order. Fields that are not in that list come last.
     let position = |field: &Field| schema["required"].as_array()?.iter().position(|name| *name == field.name);

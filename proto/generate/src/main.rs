@@ -15,10 +15,12 @@ fn generate(into: &Path) -> Result<(), Box<dyn Error>> {
     collect(Path::new(SCHEMA), &mut files)?;
     files.sort();
     let descriptors = protox::compile(files, [SCHEMA])?;
+
     // The old files are deleted first, so that none remains for a protobuf package that was removed.
     for file in std::fs::read_dir(into)? {
         std::fs::remove_file(file?.path())?;
     }
+
     // The `bytes` fields of the messages listed below become `Bytes` instead of `Vec<u8>`, so that blob and snapshot
     // data is not copied out of the receive buffer.
     let mut config = prost_build::Config::new();
@@ -27,6 +29,7 @@ fn generate(into: &Path) -> Result<(), Box<dyn Error>> {
     for page in ["ChecksPage", "Outboxes", "PullersPage", "StatisticsPage"] {
         config.message_attribute(format!(".roadstead.meta.v1.{page}"), "#[derive(Eq)]");
     }
+
     tonic_prost_build::configure().out_dir(into).compile_fds_with_config(descriptors, config)?;
     Ok(())
 }

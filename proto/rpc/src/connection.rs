@@ -44,6 +44,7 @@ impl PeerConnection {
         if self.end.as_mut().is_some_and(|end| end.as_mut().poll(cx).is_pending()) {
             return Ok(());
         }
+
         self.end = None;
         Err(io::ErrorKind::ConnectionAborted.into())
     }

@@ -133,6 +133,7 @@ impl Dialer {
         if let Some(channel) = channels.open.get(&(address.to_owned(), role)) {
             return Ok(channel.clone());
         }
+
         let channel = self.open(address, role)?;
         channels.open.insert((address.to_owned(), role), channel.clone());
         Ok(channel)
@@ -158,6 +159,7 @@ impl Dialer {
             .keep_alive_while_idle(true)
             .initial_stream_window_size(limits::RPC_STREAM_WINDOW)
             .initial_connection_window_size(limits::RPC_CONNECTION_WINDOW);
+
         let connect = Arc::clone(&self.connect);
         let identity = self.identity.clone();
         let connector = tower::service_fn(move |uri: Uri| {
@@ -173,6 +175,7 @@ impl Dialer {
                 Ok::<_, io::Error>(TokioIo::new(stream))
             }
         });
+
         Ok(endpoint.connect_with_connector_lazy(connector))
     }
 }

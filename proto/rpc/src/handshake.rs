@@ -55,6 +55,7 @@ pub(super) fn accept<IO: Connection>(
             }
         }
     };
+
     futures::stream::unfold((incoming.fuse().boxed(), handshakes), next).boxed()
 }
 
@@ -63,6 +64,7 @@ impl Handshakes {
         if self.begun.len() >= unidentified_connections::most() {
             self.make_room(unidentified_connections::most());
         }
+
         let client = address_of(&stream).unwrap_or(Ipv4Addr::UNSPECIFIED.into()).into();
         let identity = self.identity.clone();
         let close = self.close.clone();

@@ -175,6 +175,7 @@ impl Identity {
         let mut changes = self.changes();
         let config = Arc::clone(&changes.borrow_and_update().server);
         let stream = TlsAcceptor::from(config).accept(stream).await?;
+
         let peer = Peer::new(stream.get_ref().1.peer_certificates(), None);
         let certificate = peer.chain.first().cloned();
         let identity = self.clone();
@@ -184,6 +185,7 @@ impl Identity {
                 () = identity.distrusts(peer, changes) => {}
             }
         };
+
         Ok(PeerConnection::new(Box::new(stream), certificate, end))
     }
 
@@ -193,6 +195,7 @@ impl Identity {
         let config = Arc::clone(&changes.borrow_and_update().client);
         let name = ServerName::try_from(role.host()).map_err(io::Error::other)?;
         let stream = TlsConnector::from(config).connect(name.clone(), stream).await?;
+
         let peer = Peer::new(stream.get_ref().1.peer_certificates(), Some(name));
         let certificate = peer.chain.first().cloned();
         let identity = self.clone();
@@ -200,6 +203,7 @@ impl Identity {
             identity.distrusts(peer, changes).await;
             tokio::time::sleep(limits::RPC_DRAIN_TIMEOUT).await;
         };
+
         Ok(PeerConnection::new(Box::new(stream), certificate, end))
     }
 
@@ -256,11 +260,13 @@ impl MutualTls {
             authorities.add(authority)?;
         }
         let authorities = Arc::new(authorities);
+
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let CertifiedKey { chain, key, expires_at } = CertifiedKey::from_pem(&pem.certificate, &pem.key)?;
         let clients =
             WebPkiClientVerifier::builder_with_provider(Arc::clone(&authorities), Arc::clone(&provider)).build()?;
         let servers = WebPkiServerVerifier::builder_with_provider(authorities, Arc::clone(&provider)).build()?;
+
         let mut server = ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_safe_default_protocol_versions()?
             .with_client_cert_verifier(Arc::clone(&clients))
@@ -269,13 +275,16 @@ impl MutualTls {
             .with_safe_default_protocol_versions()?
             .with_webpki_verifier(Arc::clone(&servers))
             .with_client_auth_cert(chain, key)?;
+
         // Session resumption is disabled. A resumed session does not verify certificates again, so it could begin after
         // they have expired.
         server.session_storage = Arc::new(NoServerSessionStorage {});
         server.send_tls13_tickets = 0;
         client.resumption = Resumption::disabled();
+
         server.alpn_protocols = vec![b"h2".to_vec()];
         client.alpn_protocols.clone_from(&server.alpn_protocols);
+
         Ok(Self {
             server: Arc::new(server),
             client: Arc::new(client),

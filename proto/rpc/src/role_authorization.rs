@@ -57,6 +57,7 @@ impl Guard {
         if !self.requires_certificate {
             return Ok(());
         }
+
         let roles = call.allowed_roles();
         let certificate = request.extensions().get::<PeerCertificate>().and_then(|certificate| certificate.0.as_ref());
         let admitted = certificate.is_some_and(|certificate| {
@@ -66,6 +67,7 @@ impl Guard {
         if admitted {
             return Ok(());
         }
+
         let required: Vec<_> = roles.iter().map(|role| role.name()).collect();
         Err(Status::permission_denied(format!(
             "this call requires a client certificate of a {}",

@@ -37,6 +37,7 @@ pub async fn served<T>(
 ) -> Result<T, Status> {
     let Some(trace) = trace else { return answer.await };
     let result = trace.run(answer).await;
+
     // This span is exported only if the trace is sampled, even if the call has failed. The failure is not lost: the
     // caller records it in its own span, and exports that span if its request fails.
     let span = described(trace.end(ExportWhen::Sampled, || method.to_owned()), method);

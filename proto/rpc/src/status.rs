@@ -36,6 +36,7 @@ pub fn to_status(error: &MetaError) -> Status {
         MetaError::Unavailable(reason) | MetaError::Damaged(reason) => reason.clone(),
         other => other.to_string(),
     };
+
     let mut status = match error {
         MetaError::Refused(refusal) => {
             let refused: Result<Outcome, Refusal> = Err(*refusal);
@@ -43,12 +44,14 @@ pub fn to_status(error: &MetaError) -> Status {
         }
         _ => Status::new(code, message),
     };
+
     status.metadata_mut().insert(ERROR_HEADER, MetadataValue::from_static(kind));
     if let MetaError::NotLeader { leader: Some(leader) } = error
         && let Ok(leader) = leader.parse()
     {
         status.metadata_mut().insert(LEADER_HEADER, leader);
     }
+
     status
 }
 

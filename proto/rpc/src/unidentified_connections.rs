@@ -57,14 +57,17 @@ pub fn remove_surplus<T>(connections: &mut Vec<T>, kept: usize, client: impl Fn(
             (*newer, position)
         })
         .collect();
+
     // Sorts the connections so that those to remove come first. `newer` counts a connection and all later ones from the
     // same client. The highest count comes first, so the busiest client loses its oldest connections. On a tie, the
     // older connection comes first.
     by_surplus.sort_unstable_by(|(newer, position), other| other.0.cmp(newer).then(position.cmp(&other.1)));
+
     let mut is_surplus = vec![false; connections.len()];
-    for (_, at) in by_surplus.iter().take(connections.len().saturating_sub(kept)) {
-        is_surplus[*at] = true;
+    for (_, position) in by_surplus.iter().take(connections.len().saturating_sub(kept)) {
+        is_surplus[*position] = true;
     }
+
     let mut decisions = is_surplus.into_iter();
     connections.extract_if(.., |_| decisions.next().unwrap_or_default()).collect()
 }

@@ -167,6 +167,7 @@ impl TagEntry {
     pub fn confirmed(before: Option<&Self>, digest: Digest, upstream_epoch: Epoch, now: Timestamp) -> Self {
         let seen = SeenDigest::new(digest, now);
         let history = before.map_or_else(|| [seen].into_iter().collect(), |before| before.history.with(seen));
+
         let before = before.filter(|before| before.upstream_epoch == upstream_epoch);
         Self {
             digest,

@@ -280,6 +280,7 @@ impl FromStr for ProtectedImages {
             Some(("upstream", name)) => ImageOwner::Upstream(name.trim().to_owned()),
             _ => return Err(ProtectedImagesError::Owner),
         };
+
         let (image, tag) = match pattern.split_once(':') {
             Some((image, tag)) => (image, Some(tag.parse()?)),
             None => (pattern, None),

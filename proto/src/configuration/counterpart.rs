@@ -64,9 +64,12 @@ impl CounterpartExceptions {
         if texts.len() > EXCEPTIONS_MAX {
             return Err(ExceptionsError::TooMany);
         }
-        let parse =
-            |(number, text): (usize, &T)| text.as_ref().parse().map_err(|error| ExceptionsError::Entry(number, error));
-        (1..).zip(texts).map(parse).collect::<Result<_, _>>().map(Self)
+
+        (1..)
+            .zip(texts)
+            .map(|(number, text)| text.as_ref().parse().map_err(|error| ExceptionsError::Entry(number, error)))
+            .collect::<Result<_, _>>()
+            .map(Self)
     }
 
     /// The mappings in their text form, such as `golang:* = golang:1.25-dev`, in which they are stored and shown.
@@ -125,6 +128,7 @@ impl fmt::Display for CounterpartException {
         if let Some(tag) = &self.tag {
             write!(f, ":{}", tag.as_str())?;
         }
+
         let Some(CounterpartName { repository, tag }) = &self.counterpart else { return write!(f, " = {NONE}") };
         write!(f, " = {repository}")?;
         if let Some(tag) = tag {

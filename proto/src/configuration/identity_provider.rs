@@ -46,12 +46,14 @@ impl FromStr for WebUrl {
         {
             return Err(WebUrlError);
         }
+
         let url = Url::parse(text).map_err(|_| WebUrlError)?;
         let has_credentials = !url.username().is_empty() || url.password().is_some();
         let has_host = url.host_str().is_some_and(|host| !host.is_empty());
         if has_credentials || url.fragment().is_some() || !has_host || text.contains(":///") {
             return Err(WebUrlError);
         }
+
         Ok(Self(text.to_owned()))
     }
 }

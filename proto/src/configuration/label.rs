@@ -25,13 +25,16 @@ impl Label {
             *in_all.entry(name).or_default() += 1;
             *in_group.entry((group, name)).or_default() += 1;
         }
-        let label = |&(id, group, name): &(u64, &str, &str)| {
-            let count = in_group[&(group, name)];
-            let needs_group = in_all[name] > count;
-            let name = if count > 1 { format!("{name}#{id}") } else { name.to_owned() };
-            (id, Self { group: group.to_owned(), name, needs_group })
-        };
-        objects.iter().map(label).collect()
+
+        objects
+            .iter()
+            .map(|&(id, group, name)| {
+                let count = in_group[&(group, name)];
+                let needs_group = in_all[name] > count;
+                let name = if count > 1 { format!("{name}#{id}") } else { name.to_owned() };
+                (id, Self { group: group.to_owned(), name, needs_group })
+            })
+            .collect()
     }
 
     /// The label in the form `group/name`. Unlike the `Display` form, it does not change when another group creates an

@@ -83,7 +83,7 @@ impl Configuration {
 
     /// The team of an account that has pulled in a group.
     pub fn team(&self, group: GroupId, account: &str) -> String {
-        let group = self.groups.iter().find(|one| one.id == group);
+        let group = self.groups.iter().find(|candidate| candidate.id == group);
         group.map(|group| group.teams.clone()).unwrap_or_default().of(account).to_owned()
     }
 

@@ -41,18 +41,24 @@ impl Prefix {
             let words = text.split(|char: char| !char.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
             words.collect::<Vec<_>>().join("-").to_ascii_lowercase()
         };
+
         // A group's first registry has the same name as the group. Its prefix becomes, for example, `shop_all` instead
         // of `shop_shop`.
         let name = if name == group_path { FIRST.to_owned() } else { slug(name) };
-        let alone = name.parse::<Self>().ok().filter(|alone| is_first_group && !alone.may_be_hub_account());
-        alone.or_else(|| {
-            format!("{}_{name}", group_path.split('/').map(slug).collect::<Vec<_>>().join("--")).parse().ok()
-        })
+        if is_first_group
+            && let Ok(alone) = name.parse::<Self>()
+            && !alone.may_be_hub_account()
+        {
+            return Some(alone);
+        }
+
+        let group = group_path.split('/').map(slug).collect::<Vec<_>>().join("--");
+        format!("{group}_{name}").parse().ok()
     }
 
     /// Parses the value of the `prefix` setting. An empty text means that no prefix is set.
     pub fn optional(text: &str) -> Result<Option<Self>, PrefixError> {
-        (!text.is_empty()).then(|| text.parse()).transpose()
+        if text.is_empty() { Ok(None) } else { text.parse().map(Some) }
     }
 
     /// Whether this could be the name of an account at Docker Hub. A Docker ID has 4 to 30 letters and digits.
@@ -71,7 +77,7 @@ impl FromStr for Prefix {
     fn from_str(text: &str) -> Result<Self, PrefixError> {
         let is_segment = text.parse::<RepositoryName>().is_ok() && !text.contains(['.', '/']);
         let is_valid = is_segment && text.len() <= LENGTH_MAX && !RESERVED.contains(&text);
-        is_valid.then(|| Self(text.to_owned())).ok_or(PrefixError)
+        if is_valid { Ok(Self(text.to_owned())) } else { Err(PrefixError) }
     }
 }
 

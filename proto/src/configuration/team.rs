@@ -30,8 +30,8 @@ impl TeamPattern {
     /// `shop/*` both match the account `job:shop/checkout`.
     pub fn matches(&self, account: &str) -> bool {
         let path = path_of(account);
-        let parents = path.match_indices('/').filter(|_| account.starts_with("job:")).map(|(at, _)| &path[..at]);
-        parents.chain([path]).any(|path| self.0.matches(path))
+        let mut parents = path.match_indices('/').map(|(slash, _)| &path[..slash]);
+        (account.starts_with("job:") && parents.any(|parent| self.0.matches(parent))) || self.0.matches(path)
     }
 
     /// Whether the pattern matches a client's account, or the name of its team.
@@ -74,7 +74,7 @@ impl Teams {
     #[must_use]
     pub fn with(&self, changed: &[Team]) -> Self {
         let mut all: Vec<_> = changed.iter().chain(self.as_slice()).cloned().collect();
-        all.sort_by(|one, other| one.name.cmp(&other.name));
+        all.sort_by(|left, right| left.name.cmp(&right.name));
         all.dedup_by(|later, first| later.name == first.name);
         all.retain(|team| !team.members.is_empty());
         Self((!all.is_empty()).then(|| all.into()))
@@ -103,7 +103,7 @@ fn path_of(account: &str) -> &str {
 fn default_team(account: &str) -> &str {
     let path = path_of(account);
     let is_project = account.strip_prefix("job:") == Some(path);
-    path.rsplit_once('/').filter(|_| is_project).map_or(path, |(parent, _)| parent)
+    if is_project && let Some((parent, _)) = path.rsplit_once('/') { parent } else { path }
 }
 
 #[cfg(test)]

@@ -117,6 +117,7 @@ impl Verdicts {
         for verdict in all {
             lists.entry(verdict.group).or_default().push(verdict);
         }
+
         let common = lists.remove(&None).map(|list| Self::new(list, Self::default())).unwrap_or_default();
         let own: BTreeMap<_, _> =
             lists.into_iter().map(|(group, list)| (group, Self::new(list, common.clone()))).collect();
@@ -128,12 +129,14 @@ impl Verdicts {
         let mut by_name = BTreeMap::<String, Arc<NamedVerdicts>>::new();
         let reasons: BTreeMap<_, _> = list
             .iter()
-            .filter(|one| one.name.is_none())
-            .filter_map(|one| Some((one.digest, one.reason.clone()?)))
+            .filter(|verdict| verdict.name.is_none())
+            .filter_map(|verdict| Some((verdict.digest, verdict.reason.clone()?)))
             .collect();
+
         for mut verdict in list {
             // The reason is stored only once.
             verdict.reason = verdict.cause.map_or(verdict.reason, |cause| reasons.get(&cause).cloned());
+
             let named = verdict.name.clone().map(|name| Arc::make_mut(by_name.entry(name).or_default()));
             let index = match (named, &verdict.check) {
                 (Some(named), Some(check)) => {
@@ -143,11 +146,13 @@ impl Verdicts {
                 (Some(named), None) => &mut named.decisions,
                 (None, _) => &mut recalls,
             };
+
             // A person's own recall of a digest says more than one that follows from another digest.
             if verdict.cause.is_none() || !index.contains_key(&verdict.digest) {
                 index.insert(verdict.digest, verdict);
             }
         }
+
         Self(Some(Arc::new(Index { recalls, by_name, of_all_groups })))
     }
 

@@ -191,6 +191,7 @@ pub fn decode_hex(text: &str) -> Option<Vec<u8>> {
             _ => None,
         }
     }
+
     let (pairs, rest) = text.as_bytes().as_chunks::<2>();
     if !rest.is_empty() {
         return None;

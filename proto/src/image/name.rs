@@ -58,7 +58,7 @@ impl RepositoryName {
 
     /// `library/<name>`: the name as an official image of Docker Hub. `None` if the name has more than one segment.
     pub fn official(&self) -> Option<Self> {
-        self.has_one_segment().then(|| format!("library/{self}").parse().ok())?
+        if self.has_one_segment() { format!("library/{self}").parse().ok() } else { None }
     }
 
     /// Returns the name `<prefix>/<self>`. Fails if that name is too long.
@@ -91,6 +91,7 @@ fn is_repository_name(text: &str) -> bool {
         Underscores,
         Dashes,
     }
+
     let mut previous = Previous::Start;
     for byte in text.bytes() {
         previous = match (byte, previous) {
@@ -140,7 +141,8 @@ impl Tag {
     /// other tag.
     pub fn subject(&self) -> Option<Digest> {
         let (hex, end) = self.0.strip_prefix("sha256-")?.split_at_checked(64)?;
-        format!("sha256:{hex}").parse().ok().filter(|_| end.is_empty() || end == REFERRERS || COSIGN.contains(&end))
+        let is_known_suffix = end.is_empty() || end == REFERRERS || COSIGN.contains(&end);
+        if is_known_suffix { format!("sha256:{hex}").parse().ok() } else { None }
     }
 
     pub fn is_referrers(&self) -> bool {

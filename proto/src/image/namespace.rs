@@ -60,7 +60,7 @@ impl Namespace {
     /// # Errors
     /// If the text is not a valid host.
     pub fn optional(text: &str) -> Result<Option<Self>, NamespaceError> {
-        (!text.is_empty()).then(|| text.parse()).transpose()
+        if text.is_empty() { Ok(None) } else { text.parse().map(Some) }
     }
 
     /// Whether `url` has this host. If this name includes a port, the URL must have that port too.

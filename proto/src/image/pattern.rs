@@ -102,6 +102,7 @@ impl Pattern {
         if self.is_exact() {
             return input.text == start;
         }
+
         // The matcher keeps one bit for each position in the text. Names and tags have at most 255 bytes, so four
         // `u64`s are enough. For those sizes it gets a fixed array, which fits into registers.
         input.text.starts_with(start)
@@ -127,6 +128,7 @@ impl Pattern {
         if !text.chars().all(|char| char == '*' || allowed(char)) {
             return Err(PatternError::Character);
         }
+
         let mut tokens = Vec::with_capacity(text.len());
         for byte in text.bytes() {
             match (byte, tokens.last_mut()) {
@@ -135,6 +137,7 @@ impl Pattern {
                 (byte, _) => tokens.push(PatternToken::Byte(byte)),
             }
         }
+
         let count = |kind: PatternToken| tokens.iter().filter(|token| **token == kind).count();
         let double_stars = count(PatternToken::DoubleStar);
         let stars = count(PatternToken::Star);
@@ -184,6 +187,7 @@ impl<'a> PatternInput<'a> {
         let reached = reached.as_mut();
         let words = reached.len();
         reached[from / 64] = 1 << (from % 64);
+
         for token in tokens {
             match token {
                 PatternToken::Byte(byte) => step(reached, self.positions(*byte, words)),
@@ -194,6 +198,7 @@ impl<'a> PatternInput<'a> {
                 return false;
             }
         }
+
         let end = self.text.len();
         reached[end / 64] >> (end % 64) & 1 == 1
     }

@@ -61,6 +61,7 @@ impl TagHistory {
     pub fn with(&self, current: SeenDigest) -> Self {
         let known = self.iter().find(|seen| seen.digest == current.digest);
         let first_seen_at = known.unwrap_or(&current).first_seen_at;
+
         let others = self.iter().filter(|seen| seen.digest != current.digest).copied();
         let mut digests: Vec<_> = [SeenDigest { first_seen_at, ..current }].into_iter().chain(others).collect();
         if digests.len() > HISTORY_MAX {
@@ -88,6 +89,7 @@ fn least_needed(digests: &[SeenDigest], now: Timestamp) -> usize {
     if now.since(digests[last - 1].first_seen_at) >= limits::COOLDOWN_MAX {
         return last;
     }
+
     let gap = |at: &usize| digests[at - 1].first_seen_at.distance(digests[at + 1].first_seen_at);
     (RECENT..last).min_by_key(gap).unwrap_or(last)
 }

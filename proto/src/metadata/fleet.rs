@@ -206,17 +206,21 @@ impl MergedSources {
             status.clone();
         let rate = rate.map(|rate| RateReading { age: rate.age.saturating_add(ago), ..rate });
         let rate = rate.filter(|rate| rate.age < rate.window);
+
         let key = (group, source.clone(), counted.clone());
         let empty = SourceStatus { counted, ..SourceStatus::new(group, source) };
         let merged = self.0.entry(key).or_insert(empty);
+
         if let Some(rate) = rate
             && merged.rate.as_ref().is_none_or(|merged| (rate.age, rate.remaining) < (merged.age, merged.remaining))
         {
             merged.rate = Some(rate);
         }
+
         for (latest, age) in [(&mut merged.signed_in, signed_in), (&mut merged.recovered, recovered)] {
             *latest = age.map(|age| age.saturating_add(ago)).into_iter().chain(*latest).min();
         }
+
         let failure = failure.map(|failure| SourceFailure { age: failure.age.saturating_add(ago), ..failure });
         merged.failure = SourceFailure::most_relevant(merged.failure.take().into_iter().chain(failure));
         merged.blobs = merged.blobs.max(blobs.and_then(|pause| pause.after(ago)));

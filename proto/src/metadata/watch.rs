@@ -62,6 +62,7 @@ impl ChangeFeed {
         {
             window.compacted = oldest.revision;
         }
+
         // The change is sent while the lock is held. So a watcher that subscribes at the same time cannot miss it: the
         // watcher gets it either from the stored history or from the channel.
         let _ = self.sender.send(Ok(WatchEvent::Changed(change)));
@@ -102,6 +103,7 @@ impl ChangeFeed {
         if after < window.compacted {
             return Err(MetaError::Compacted);
         }
+
         let backlog = window.changes.iter().filter(|change| change.revision > after).cloned();
         let backlog = backlog.map(WatchEvent::Changed).chain([WatchEvent::Progress(window.reached)]).collect();
         Ok(Watch(Source::Feed { backlog, receiver: self.sender.subscribe() }))

@@ -80,6 +80,7 @@ impl Counts {
         self.last_pulled_at = self.last_pulled_at.max(other.last_pulled_at);
         self.first_pulled_at =
             [self.first_pulled_at, other.first_pulled_at].into_iter().filter(|at| *at > 0).min().unwrap_or(0);
+
         for (sum, count) in self.sums().into_iter().zip(other.sums()) {
             *sum = sum.saturating_add(*count);
         }
@@ -118,12 +119,14 @@ impl HalfHourCounts {
         while let Some(index) = numbers.next() {
             let index = u8::try_from(index).ok().filter(|index| *index < HALF_HOURS_PER_DAY)?;
             let mask = numbers.next()?;
+
             let mut counts = Counts::default();
             for (_, count) in counts.sums().into_iter().enumerate().filter(|(bit, _)| (mask >> bit) & 1 == 1) {
                 *count = numbers.next()?;
             }
             half_hours.push((index, counts));
         }
+
         Some(half_hours)
     }
 }

@@ -35,6 +35,7 @@ impl Record for ReferencedObject {
         if last_uses.iter().all(|used| used.0 == 0) {
             last_uses.clear();
         }
+
         let reference = |m: pb::ObjectReference| {
             Ok((UpstreamId(m.upstream), RepositoryName::from_wire(m.repository, "ObjectReference", "repository")?))
         };

@@ -8,6 +8,7 @@ pub fn aws_from_environment() -> AmazonS3Builder {
     let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
     let is_ipv6 =
         variable("AWS_EC2_METADATA_SERVICE_ENDPOINT_MODE").is_some_and(|mode| mode.eq_ignore_ascii_case("ipv6"));
+
     let builder = AmazonS3Builder::from_env();
     match variable("AWS_EC2_METADATA_SERVICE_ENDPOINT") {
         Some(endpoint) => builder.with_metadata_endpoint(endpoint.trim_end_matches('/')),

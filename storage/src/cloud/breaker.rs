@@ -132,6 +132,7 @@ impl Breaker {
 /// Probes the bucket until it answers, or until the store is dropped.
 async fn close_when_answered(breaker: Weak<Breaker>, pause: Duration) {
     sleep(pause).await;
+
     let mut probes = JoinSet::new();
     let mut ticks = interval(BUCKET_PROBE_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -150,6 +151,7 @@ async fn close_when_answered(breaker: Weak<Breaker>, pause: Duration) {
             }
         }
     }
+
     if let Some(breaker) = breaker.upgrade() {
         breaker.answered();
         breaker.state.lock().opened_by = None;

@@ -101,6 +101,7 @@ pub(crate) async fn detect(client: &Client, http: &reqwest::Client) -> Result<Ca
     // folder. That can only affect the results of their capability tests.
     let _ = getrandom::fill(&mut nonce);
     let probes = CapabilityProbes { client, http, folder: paths::probes_folder(u64::from_be_bytes(nonce)) };
+
     let capabilities = probes.all().await;
     // The test object is removed even if a test has failed. If the removal fails too, the test's error is reported.
     let removed = probes.remove().await;
@@ -168,6 +169,7 @@ impl CapabilityProbes<'_> {
         let Some(tampered) = tampered(&url) else {
             return (self.returns_object(url).await.into(), CapabilityAnswer::Unknown);
         };
+
         let (is_valid, tampered) = futures::join!(self.returns_object(url), self.returns_object(tampered));
         (is_valid.into(), if is_valid { (!tampered).into() } else { CapabilityAnswer::Unknown })
     }
@@ -193,8 +195,10 @@ fn tampered(url: &Url) -> Option<Url> {
     let mut pairs: Vec<(String, String)> = url.query_pairs().into_owned().collect();
     let names = ["x-amz-signature", "x-goog-signature", "sig"];
     let (_, signature) = pairs.iter_mut().find(|(name, _)| names.contains(&name.to_ascii_lowercase().as_str()))?;
+
     let first = signature.chars().next()?;
     signature.replace_range(..first.len_utf8(), if first == '0' { "1" } else { "0" });
+
     let mut tampered = url.clone();
     tampered.query_pairs_mut().clear().extend_pairs(pairs);
     Some(tampered)

@@ -105,11 +105,13 @@ fn assemble<S: ObjectStore + MultipartStore + Signer>(
         let store = build(Connection { endpoint, connector, retry_window })?;
         Ok::<_, ClientError>(Arc::new(PrefixStore::new(store, cloud.prefix.as_str())))
     };
+
     let endpoint = cloud.endpoint.as_deref();
     // Multipart uploads bypass the circuit breaker, so that an upload that takes hours survives an outage of seconds.
     let direct = store(endpoint, None, UPLOAD_RETRY_WINDOW)?;
     let breaker = Breaker::new(cloud.to_string(), Arc::clone(&direct) as _);
     let objects = store(endpoint, Some(&breaker), STORE_RETRY_WINDOW)?;
+
     let signer = match cloud.public_endpoint.as_deref() {
         Some(public) => store(Some(public), Some(&breaker), STORE_RETRY_WINDOW)?,
         None => Arc::clone(&objects),
@@ -147,6 +149,7 @@ fn s3(settings: &S3, cloud: &Cloud, connection: Connection<'_>) -> Result<Amazon
     if let Some(region) = region {
         builder = builder.with_region(region);
     }
+
     // With a custom endpoint, the bucket is named in the URL's path by default, and not in the host name. The endpoint
     // may come from the settings or from an environment variable.
     let endpoint_keys = [AmazonS3ConfigKey::S3Endpoint, AmazonS3ConfigKey::Endpoint];
@@ -159,6 +162,7 @@ fn s3(settings: &S3, cloud: &Cloud, connection: Connection<'_>) -> Result<Amazon
         // endpoint from the environment.
         builder = builder.with_config(AmazonS3ConfigKey::S3Endpoint, endpoint);
     }
+
     builder.build().map_err(|error| ClientError::Settings(plain_cause(&error)))
 }
 
@@ -189,6 +193,7 @@ fn gcs(
     if let Some(endpoint) = connection.endpoint {
         builder = builder.with_base_url(endpoint.trim_end_matches('/'));
     }
+
     builder.build().map_err(|error| ClientError::Settings(plain_cause(&error)))
 }
 
@@ -211,6 +216,7 @@ fn azure(
     if let Some(endpoint) = connection.endpoint {
         builder = builder.with_endpoint(endpoint.trim_end_matches('/').to_owned());
     }
+
     builder.build().map_err(|error| ClientError::Settings(plain_cause(&error)))
 }
 

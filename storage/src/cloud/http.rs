@@ -12,6 +12,7 @@ use roadstead_https::{Certificates, HttpVersion, PemError, client_builder};
 pub(super) fn builder(pem: Option<&[u8]>, options: &ClientOptions) -> Result<reqwest::ClientBuilder, PemError> {
     let authorities = pem.map(Certificates::from_pem).transpose()?;
     let option = |key| options.get_config_value(&key).unwrap_or_default();
+
     // HTTP/1.1 is used because HTTP/2 would send all transfers through one connection.
     let builder = client_builder(&authorities, None, HttpVersion::Http1)
         .https_only(option(ClientConfigKey::AllowHttp) != "true")

@@ -42,6 +42,7 @@ fn time_limit(request: &HttpRequest) -> Duration {
     let method = request.method();
     let length = request.body().content_length() as u64;
     let query = request.uri().query().unwrap_or_default();
+
     if query.contains("comp=blocklist") || (method == Method::POST && query.contains("uploadId=")) {
         BACKGROUND_TIMEOUT + Duration::from_secs(length / PART_LIST_BYTES_PER_SECOND)
     } else if method == Method::PUT || method == Method::POST {
@@ -75,10 +76,12 @@ impl HttpService for Limited<HttpClient> {
             // errors of the kind `Unknown`.
             return Err(HttpError::new_boxed(HttpErrorKind::Unknown, refusal.into()));
         }
+
         let limit = time_limit(&request);
         let is_read = request.method().is_safe();
         let sent_at = Instant::now();
         let response = timeout(limit, self.inner.execute(request)).await.unwrap_or_else(|_| Err(silence(limit)));
+
         if let Some(breaker) = &self.breaker {
             match &response {
                 Ok(response) if is_outage(response.status()) => {
@@ -89,6 +92,7 @@ impl HttpService for Limited<HttpClient> {
                 Err(error) => breaker.failed(is_read, with_causes(error)),
             }
         }
+
         let breaker = self.breaker.clone();
         Ok(response?.map(|body| {
             HttpResponseBody::new(LimitedBody { body, limit, silence: None, received: 0, left: limit, breaker })
@@ -128,6 +132,7 @@ impl Body for LimitedBody {
                 self.left = silence.deadline().saturating_duration_since(Instant::now());
             }
             self.received += frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref()).map_or(0, Bytes::len);
+
             // The timeout restarts after enough bytes. It also restarts if it has run out but data was ready, because
             // the delay was then caused by a busy reader and not by the store.
             if self.received >= PROGRESS_MIN || self.left.is_zero() {
@@ -136,8 +141,10 @@ impl Body for LimitedBody {
             }
             return Poll::Ready(frame);
         }
+
         let left = self.left;
         ready!(self.silence.get_or_insert_with(|| Box::pin(sleep(left))).as_mut().poll(cx));
+
         let error = silence(self.limit);
         if let Some(breaker) = self.breaker.take() {
             breaker.stalled(error.to_string());

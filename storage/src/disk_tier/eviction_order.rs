@@ -83,6 +83,7 @@ impl Index {
         let mut entry = Entry { is_reused, position: self.last_position, ..self.take(&object).unwrap_or_default() };
         entry.chunks.extend(chunks);
         entry.bytes += bytes;
+
         let queue = if is_reused { &mut self.reused } else { &mut self.used_once };
         queue.objects.insert(entry.position, object);
         queue.bytes += entry.bytes;
@@ -120,10 +121,14 @@ impl Index {
     /// `growing` is never chosen.
     pub(super) fn victim(&self, growing: Option<&ObjectKey>, bytes: u64, limit: u64) -> Option<ObjectKey> {
         let is_full = self.bytes() + bytes > limit || self.entries.len() >= FILES_MAX;
+        if !is_full {
+            return None;
+        }
+
         let has_too_many_reused = self.reused.bytes > limit / 100 * REUSED_PERCENT
             || self.reused.objects.len() > FILES_MAX / 100 * REUSED_PERCENT as usize;
         let order = if has_too_many_reused { [&self.reused, &self.used_once] } else { [&self.used_once, &self.reused] };
         let mut objects = order.into_iter().flat_map(|queue| queue.objects.values());
-        objects.find(|object| Some(*object) != growing).filter(|_| is_full).copied()
+        objects.find(|object| Some(*object) != growing).copied()
     }
 }

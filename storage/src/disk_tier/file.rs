@@ -75,12 +75,14 @@ impl BlockTags {
         let end = size.min(self.start + blocks.len() as u64 * BLOCK_BYTES);
         let mut stored = vec![0; blocks.len() * TAG_BYTES as usize];
         file.read_exact_at(&mut stored, tag_offset(size, self.start))?;
+
         file.seek(SeekFrom::Start(self.start))?;
         for block in blocks {
             file.take(BLOCK_BYTES.min(end - self.end)).read_to_end(block)?;
             self.update(block);
         }
         self.finish_block();
+
         let is_intact = self.end == end && stored == self.tags;
         if is_intact { Ok(()) } else { Err(io::Error::other("its content does not match its checksums")) }
     }
@@ -91,6 +93,7 @@ impl BlockTags {
 pub(super) fn written_chunks(file: &File) -> io::Result<BTreeSet<u64>> {
     let length = file.metadata()?.len();
     let size = length.saturating_sub(length.div_ceil(BLOCK_BYTES + TAG_BYTES) * TAG_BYTES);
+
     let mut chunks = BTreeSet::new();
     for index in 0..size.div_ceil(CHUNK_BYTES) {
         let mut tag = [0; TAG_BYTES as usize];

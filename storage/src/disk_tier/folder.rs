@@ -106,6 +106,7 @@ impl Folder {
         // The buffers are allocated here and not on the blocking thread. Allocators keep freed memory in per-thread
         // caches, so allocating on many blocking threads would waste memory.
         let mut blocks: Vec<_> = offsets.clone().map(|at| pool.take(BLOCK_BYTES.min(size - at) as usize)).collect();
+
         move || {
             let file = open(&path, OFlags::RDONLY)?;
             let entry = verified.entry(object, size, path, &file);
@@ -122,6 +123,7 @@ impl Folder {
     /// Indexes the cached files that earlier runs have left on the disk, oldest first.
     pub(super) fn list_files(&self) -> io::Result<()> {
         self.update_limit()?;
+
         let mut found = Vec::new();
         for entry in fs::read_dir(&self.config.path)?.flatten() {
             let name = entry.file_name().to_string_lossy().replacen('-', "/", 1);
@@ -132,6 +134,7 @@ impl Folder {
                 found.push((metadata.modified()?, object, metadata.len()));
             }
         }
+
         found.sort_unstable();
         for (_, object, length) in found {
             match open(&self.path(&object), OFlags::RDONLY).and_then(|opened| file::written_chunks(&opened)) {
@@ -142,6 +145,7 @@ impl Folder {
                 _ => self.remove(&object)?,
             }
         }
+
         self.evict(None, 0, self.update_limit()?)
     }
 
@@ -149,6 +153,7 @@ impl Folder {
         if !self.make_room(&object, space(chunk.len() as u64))? {
             return Ok(());
         }
+
         let write = || {
             let opened = open(&self.path(&object), OFlags::WRONLY | OFlags::CREATE)?;
             self.floor.admit(&opened, chunk.len() as u64)?;
@@ -161,6 +166,7 @@ impl Folder {
             tags.write(&opened, size)
         };
         write().inspect_err(|_| drop(self.remove(&object)))?;
+
         self.index().add(object, [index], space(chunk.len() as u64));
         Ok(())
     }
@@ -191,6 +197,7 @@ impl Folder {
         if file.metadata()?.dev() != fs::metadata(&self.config.path)?.dev() {
             return Ok(false);
         }
+
         self.evict(None, 0, limit)?;
         self.metrics.set_usage(self.usage());
         Ok(true)
@@ -226,6 +233,7 @@ impl Folder {
             *self.index() = Index::new();
             fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.config.path)?;
         }
+
         let free = volume_of(&self.config.path)?.free;
         let percent = (free + self.index().bytes()).saturating_sub(self.floor.0) / 100;
         let limit = self.config.max_bytes.map_or(percent * DEFAULT_PERCENT, |most| most.min(percent * MOST_PERCENT));

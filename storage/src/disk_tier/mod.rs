@@ -70,6 +70,7 @@ impl DiskTier {
         let folder = Arc::new(Folder::new(config.clone(), floor, keys.current(), DiskMetrics::new(meter)));
         let (changes, queue) = mpsc::channel(QUEUED_CHANGES_MAX);
         tokio::spawn(apply_changes(Arc::clone(&folder), queue));
+
         let tier = Arc::new(Self {
             folder,
             changes,
@@ -78,6 +79,7 @@ impl DiskTier {
             reads: Arc::new(Semaphore::new(READS_MAX)),
             paused_until: Mutex::new(Instant::now()),
         });
+
         tier.queue(Folder::list_files);
         let _ = timeout(LISTING_TIMEOUT, tier.settled()).await;
         tier
@@ -148,10 +150,12 @@ impl DiskTier {
         {
             return Ok(range.step_by(BLOCK_BYTES as usize).map(|at| chunk.block(at % CHUNK_BYTES).0).collect());
         }
+
         if !self.serves(&key) {
             self.folder.metrics.count(DiskEvent::Miss);
             return from_bucket.await;
         }
+
         let mut from_disk = std::pin::pin!(self.read(object, size, range).fuse());
         match timeout(SLOW_READ, &mut from_disk).await {
             Ok(Some(blocks)) => Ok(blocks),
@@ -176,6 +180,7 @@ impl DiskTier {
         let slot = Arc::clone(&self.reads).acquire_owned().await.ok()?;
         let read = self.folder.reader(object, size, range);
         let blocks = offload(move || (read(), slot).0).await.ok()?;
+
         match blocks {
             Ok(blocks) => {
                 self.folder.metrics.count(DiskEvent::Hit);
@@ -200,6 +205,7 @@ impl DiskTier {
         if unwritten.contains_key(&key) || self.folder.index().contains(&key) {
             return;
         }
+
         let is_queued = self.unwritten_memory.try_take(chunk.len() as u64).is_some_and(|memory| {
             let tier = Arc::clone(self);
             let chunk = Arc::clone(chunk);

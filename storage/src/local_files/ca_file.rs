@@ -41,6 +41,7 @@ impl CaFile {
         if pem == self.pem() {
             return Ok(false);
         }
+
         Certificates::from_pem(&pem).map_err(|error| io::Error::other(format!("{}: {error}", self.path.display())))?;
         *self.pem.lock() = pem;
         Ok(true)

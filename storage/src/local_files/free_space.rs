@@ -20,11 +20,13 @@ impl FreeSpaceFloor {
         if self.0 == 0 {
             return Ok(());
         }
+
         let disk = rustix::fs::fstatvfs(file)?;
         let free = disk.f_bavail.saturating_mul(disk.f_frsize);
         if free >= self.0.saturating_add(bytes) {
             return Ok(());
         }
+
         let error = FreeSpaceError { free, floor: self.0 };
         Err(io::Error::new(ErrorKind::StorageFull, error))
     }

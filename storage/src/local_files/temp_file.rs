@@ -40,6 +40,7 @@ impl TempFileReader {
             if length <= skipped {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
+
             self.inner.read_exact_at(&mut block[..length], start)?;
             if !matches(&block[..length]) {
                 return Err(io::Error::other(format!("the block at byte {start} was changed in the store")));
@@ -81,6 +82,7 @@ impl TempFile {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
+
         let file = File::options().create_new(true).read(true).write(true).open(&path)?;
         let checksums = Mutex::new(checksum_builder.with_blocks_of(READ_BLOCK_BYTES as u64));
         Ok(Self {
@@ -124,6 +126,7 @@ impl TempFile {
         if self.write_limit.is_some_and(|limit| self.len() + bytes.len() as u64 > limit) {
             return Err(io::ErrorKind::StorageFull.into());
         }
+
         self.floor.admit(&self.file.inner, bytes.len() as u64)?;
         self.file.inner.write_all_at(bytes, self.len())?;
         self.file.checksums.lock().update(bytes);
@@ -147,6 +150,7 @@ impl TempFile {
         self.file.inner.sync_all()?;
         fs::rename(path, target)?;
         self.path = None;
+
         match target.parent() {
             Some(folder) => File::open(folder)?.sync_all(),
             None => Ok(()),

@@ -116,13 +116,16 @@ impl VerifiedFiles {
     /// blocks. `None` if a later change of the file might go undetected.
     pub(crate) fn entry(&self, object: ObjectKey, size: u64, path: PathBuf, file: &File) -> Option<Arc<VerifiedFile>> {
         let version = Version::of(file).filter(Version::is_reliable)?;
-        let known = self.get(&(object, size)).filter(|known| known.version == version);
-        Some(known.unwrap_or_else(|| {
-            let blocks = (0..size.div_ceil(BLOCK_BYTES)).map(|_| AtomicBool::new(false)).collect();
-            let new = Arc::new(VerifiedFile { path, version, since: Instant::now(), blocks });
-            self.files.insert((object, size), Arc::clone(&new));
-            new
-        }))
+        if let Some(known) = self.get(&(object, size))
+            && known.version == version
+        {
+            return Some(known);
+        }
+
+        let blocks = (0..size.div_ceil(BLOCK_BYTES)).map(|_| AtomicBool::new(false)).collect();
+        let new = Arc::new(VerifiedFile { path, version, since: Instant::now(), blocks });
+        self.files.insert((object, size), Arc::clone(&new));
+        Some(new)
     }
 
     /// Opens the file of an object of `size` bytes, if its block with byte `at` was verified.
@@ -130,6 +133,7 @@ impl VerifiedFiles {
         let key = (object, size);
         let verified = self.get(&key).filter(|file| file.has(at))?;
         let path = verified.path.clone();
+
         // `NOFOLLOW` and `NONBLOCK` guard against a file that was replaced by a symbolic link or a named pipe.
         let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
         let open = move || {
@@ -139,6 +143,7 @@ impl VerifiedFiles {
             self.files.remove(&key);
             return None;
         };
+
         Some(OpenFile { key, file: file.into(), has_disk: file_system.f_type as u32 != TMPFS_MAGIC, verified })
     }
 
@@ -154,6 +159,7 @@ impl VerifiedFiles {
         if end <= range.start {
             return None;
         }
+
         let mut buffer = self.pool.take_filled((end - range.start) as usize);
         let read = if *has_disk {
             read_cached(file, &mut buffer, range.start)
@@ -170,6 +176,7 @@ impl VerifiedFiles {
             self.files.remove(key);
             return None;
         }
+
         Some(self.pool.share(buffer))
     }
 }

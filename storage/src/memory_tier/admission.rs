@@ -43,6 +43,7 @@ pub(super) fn choose_holder(
     if loader.memory.contains(&blob.chunk_key(index)) {
         return ChunkState::Memory(Arc::downgrade(chunk));
     }
+
     // The shared cache has rejected the chunk, so the reader needs memory of its own to keep it. It has reserved none
     // (`held` is `None`) if the cache still had space when the load began.
     match held.or_else(|| loader.reader_chunks.try_take(CHUNK_BYTES)) {

@@ -106,6 +106,7 @@ impl Loader {
     ) -> Result<Bytes> {
         self.metrics.record_lookup(Lookup::Block);
         let range = blob.block(at);
+
         // A small object (up to 4 MiB) has no stored block checksums, and may have to be read whole to check its
         // digest. So memory is reserved for the whole object, and not just for the block.
         let read = if blob.size <= CHUNK_BYTES { blob.size } else { range.end - range.start };
@@ -125,6 +126,7 @@ impl Loader {
             }
             Ok(into_blocks(items))
         };
+
         match &self.disk {
             Some(disk) => disk.read_or(blob.key, blob.size, range.clone(), from_store).await,
             None => from_store.await,

@@ -73,6 +73,7 @@ impl RangeReader {
         if self.at >= self.end {
             return Ok(None);
         }
+
         let index = self.at / CHUNK_BYTES;
         let chunk = match self.current_chunk(index) {
             Some(chunk) => Some(chunk),
@@ -90,6 +91,7 @@ impl RangeReader {
                 (block, self.at - self.at % BLOCK_BYTES)
             }
         };
+
         let item = self.slice_block(&block, block_start);
         self.at += item.len() as u64;
         if self.at >= self.end || self.at / CHUNK_BYTES != index {
@@ -136,10 +138,12 @@ impl RangeReader {
                 return None;
             }
         }
+
         let open = match open {
             Some(open) => open,
             None => files.open(self.blob.key, self.blob.size, self.at).await?,
         };
+
         // A large read becomes one write to the client's socket, for which TCP takes a tenth less processor time.
         let step = if unsent_blocks.is_half_free() { ITEM_MAX_BYTES as u64 } else { BLOCK_BYTES };
         let wanted = (step - self.at % step).min(self.end - self.at);
@@ -153,12 +157,14 @@ impl RangeReader {
                 piece
             }
         };
+
         if is_next_chunk {
             metrics.record_lookup(Lookup::File);
             if let Some(disk) = disk {
                 disk.count_hit();
             }
         }
+
         self.index = index;
         self.chunk = ChunkState::None;
         self.file = Some(open);
@@ -172,6 +178,7 @@ impl RangeReader {
         self.index = index;
         self.chunk = ChunkState::None;
         let key = self.blob.chunk_key(index);
+
         if let Some((chunk, share)) = self.take_read_ahead(index).await? {
             // The result is not needed: the lookup counts as an access for the cache's admission policy.
             self.loader.memory.get(&key).await;
@@ -184,6 +191,7 @@ impl RangeReader {
             self.read_ahead(index);
             return Ok(Some(chunk));
         }
+
         // Counts one access per reader and chunk. Otherwise a single slow reader would make its blob look popular.
         let counts_access = self.by_block != Some(index) || self.loader.memory.contains(&key);
         if counts_access && let Some(chunk) = self.loader.memory.get(&key).await {
@@ -192,6 +200,7 @@ impl RangeReader {
             self.read_ahead(index);
             return Ok(Some(chunk));
         }
+
         // A whole chunk is loaded only if the memory cache, the reader or the disk cache can hold it. Otherwise it
         // would be loaded again for each of its blocks.
         let has_space = self.loader.memory.has_space();
@@ -204,14 +213,17 @@ impl RangeReader {
             self.by_block = Some(index);
             return Ok(None);
         }
+
         let began = Instant::now();
         let (chunk, held) = run(|begun| self.loader.clone().load_chunk(self.blob, index, held, begun)).await?;
+
         // `window` is the number of chunks that are loaded at once. At 1, nothing is read ahead, so there are no
         // measurements by which it could grow again. It is therefore reset once the reader spends most of its time
         // waiting for loads.
         let keeps_up = self.loaded_at.replace(Instant::now()).is_some_and(|last| began - last < began.elapsed());
         self.window.take_if(|window| keeps_up && window.size() == 1);
         self.window.get_or_insert_with(|| Window::new(speed(chunk.len() as u64, began)));
+
         self.chunk = choose_holder(&self.loader, self.blob, index, &chunk, held);
         if matches!(self.chunk, ChunkState::None) {
             self.by_block = Some(index);
@@ -229,6 +241,7 @@ impl RangeReader {
             sleep(SLOW_READER_AFTER).await;
             drop(expiring.upgrade().and_then(|chunk| chunk.lock().take()));
         });
+
         self.chunk = ChunkState::Borrowed(borrowed);
         self.by_block = Some(self.index);
     }
@@ -239,6 +252,7 @@ impl RangeReader {
         if self.ahead.first() != Some(self.blob.chunk(index)) {
             return Ok(None);
         }
+
         let waiting = self.ahead.next_item().await.transpose()?;
         let taken = waiting.and_then(|waiting| waiting.upgrade()?.lock().take());
         if let (Some(sample), Some(window)) = (self.ahead.pop(), &mut self.window) {
@@ -251,6 +265,7 @@ impl RangeReader {
     /// read-ahead memory.
     fn read_ahead(&mut self, index: u64) {
         let Some(window) = &self.window else { return };
+
         let blob = self.blob;
         let first = self.ahead.end().map_or(index + 1, |end| end.div_ceil(CHUNK_BYTES));
         for next in first..self.end.div_ceil(CHUNK_BYTES).min(index + window.size() as u64) {
@@ -310,6 +325,7 @@ where
     F: Future<Output = Result<T>> + Send + 'static,
 {
     struct Load<T>(JoinHandle<Result<T>>, Arc<AtomicBool>);
+
     impl<T> Drop for Load<T> {
         fn drop(&mut self) {
             if !self.1.load(Ordering::Relaxed) {
@@ -317,6 +333,7 @@ where
             }
         }
     }
+
     let begun = Arc::new(AtomicBool::new(false));
     let mut load = Load(tokio::spawn(trace::carried(load(Arc::clone(&begun)))), begun);
     (&mut load.0).await.unwrap_or_else(|_| Err(StorageError::unavailable(Operation::Get, TaskAborted)))

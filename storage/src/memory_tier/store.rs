@@ -59,6 +59,7 @@ impl TieredStore {
             [6, 3, 4, 4].map(|part| ReadBudget::new(memory.reader_bytes / part));
         let memory = ChunkMemory::new(memory.memory_bytes);
         let metrics = MemoryMetrics::new(meter, &memory, [&loads, &read_ahead, &reader_chunks, &unsent_blocks]);
+
         Self {
             loader: Arc::new(Loader {
                 slow,
@@ -91,10 +92,14 @@ impl BlobStore for TieredStore {
         if range.is_empty() {
             return self.loader.slow.get(key, size, range).await;
         }
+
         // Only a read from offset 0 counts as a use of the object, so that a pull in several ranges counts once.
-        if let Some(disk) = self.disk_tier().filter(|_| range.start == 0) {
+        if range.start == 0
+            && let Some(disk) = self.disk_tier()
+        {
             disk.note_use(key);
         }
+
         let mut reader = RangeReader::new(Arc::clone(&self.loader), LoadedObject { key: *key, size }, range);
         let first = reader.next().await?;
         let rest = futures::stream::try_unfold(reader, |mut reader| async move {
@@ -131,6 +136,7 @@ impl BlobStore for TieredStore {
             Err(StorageError::NotFound { .. }) => None,
             Err(error) => return Err(error),
         };
+
         self.loader.slow.delete(key).await?;
         if let Some(disk) = self.disk_tier() {
             disk.remove(*key);

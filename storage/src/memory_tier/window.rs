@@ -35,6 +35,7 @@ impl Window {
             // from an initial burst.
             self.speed_alone = speed;
         }
+
         let is_reader_slow = unread > took;
         let is_link_full = speed <= self.speed_alone / 2.0;
         if is_reader_slow || is_link_full {

@@ -63,10 +63,10 @@ impl Chunk {
 /// object store do, nothing is copied.
 pub(crate) fn into_blocks(items: Vec<Bytes>) -> Vec<Bytes> {
     let block = BLOCK_BYTES as usize;
-    if items
+    let is_aligned = items
         .split_last()
-        .is_some_and(|(last, others)| last.len() <= block && others.iter().all(|item| item.len() == block))
-    {
+        .is_some_and(|(last, others)| last.len() <= block && others.iter().all(|item| item.len() == block));
+    if is_aligned {
         return items;
     }
     items.concat().chunks(block).map(Bytes::copy_from_slice).collect()

@@ -75,6 +75,7 @@ impl Segments {
             }
             Err(error) => return Err(without_object(Operation::Get, error).into()),
         };
+
         if response.meta.size > limit {
             return Err(SegmentError::Large { name: name.clone(), size: response.meta.size, limit });
         }
@@ -89,6 +90,7 @@ impl Segments {
         });
         let segments: Result<Vec<Segment>, _> = segments.try_collect().await;
         let mut segments = segments.map_err(failed_to(Operation::List))?;
+
         if segments.is_empty() {
             check_present(&self.0.store, Operation::List).await?;
         }

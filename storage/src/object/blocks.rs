@@ -60,6 +60,7 @@ impl Blocks {
         {
             return Err(StorageError::wrong_size(key, size, 0));
         }
+
         let path = paths::object_path(key);
         let options = GetOptions { range: Some(GetRange::Bounded(span.clone())), ..GetOptions::default() };
         let response = match inner.store.get_opts(&path, options).await {
@@ -80,6 +81,7 @@ impl Blocks {
         if response.meta.size != size || response.range != span {
             return Err(StorageError::wrong_size(key, size, response.meta.size));
         }
+
         let (verified, source) = match response.payload {
             GetResultPayload::File(file, path) => {
                 (inner.verified_files.entry(*key, size, path, &file), ObjectSource::File(Arc::new(file)))
@@ -100,6 +102,7 @@ impl Blocks {
             if end <= range.start {
                 continue;
             }
+
             let from = range.start.saturating_sub(start) as usize;
             let to = (range.end.min(end) - start) as usize;
             return Ok(Some(block.slice(from..to)));
@@ -112,6 +115,7 @@ impl Blocks {
             self.read_more().await?;
         }
         let Some(block) = self.ready.pop_front() else { return Ok(None) };
+
         if let Some(checksums) = &self.checksums {
             if !checksums.matches(self.at, &block) {
                 return Err(StorageError::corrupt(&self.key, Damage::Block { at: self.at }));
@@ -120,6 +124,7 @@ impl Blocks {
                 verified.add(self.at);
             }
         }
+
         self.at += block.len() as u64;
         Ok(Some(block))
     }
@@ -139,6 +144,7 @@ impl Blocks {
             checksum_builder.update(&block);
             keep(block);
         }
+
         verifier.finish().map_err(|mismatch| StorageError::corrupt(&self.key, mismatch))?;
         Ok(checksum_builder.finish())
     }
@@ -148,6 +154,7 @@ impl Blocks {
         if remaining == 0 {
             return Ok(());
         }
+
         let requested = remaining.min(BLOCK_BYTES * BLOCKS_PER_CALL as u64);
         match &mut self.source {
             ObjectSource::File(file) => {
@@ -167,6 +174,7 @@ impl Blocks {
                 self.ready.push_back(block.map_err(|error| translate(Operation::Get, &self.key, error))?);
             }
         }
+
         let received: u64 = self.ready.iter().map(|block| block.len() as u64).sum();
         self.read += received;
         // The read ended early without an error. So the stored object is shorter than its recorded size, and is
@@ -211,6 +219,7 @@ async fn read_stream(
                 None => break,
             }
         }
+
         let take = buffered.len().min(requested - block.len());
         block.extend_from_slice(&buffered[..take]);
         buffered.advance(take);

@@ -71,8 +71,9 @@ impl ClusterObjects {
         let listed = self.0.store.list(Some(&paths::BACKUPS.into()));
         let parts = listed.try_filter_map(async |meta| Ok(paths::parse_backup_part(&meta.location))).try_collect();
         let mut parts: Vec<BackupPart> = parts.await.map_err(failed_to(Operation::List))?;
+
         parts.sort_unstable();
-        let backups = parts.chunk_by(|one, next| one.backup == next.backup).rev();
+        let backups = parts.chunk_by(|part, next| part.backup == next.backup).rev();
         Ok(backups.map(|parts| Backup { name: parts[0].backup, parts: parts.to_vec() }).collect())
     }
 

@@ -44,6 +44,7 @@ pub(crate) fn without_object(operation: Operation, error: object_store::Error) -
             )
         }),
     };
+
     let cause = plain_cause(&error);
     if is_refusal {
         StorageError::Rejected { operation, source: Rejection::Refused(cause) }

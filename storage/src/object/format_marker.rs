@@ -54,6 +54,7 @@ pub(super) async fn check_marker(store: &Arc<dyn ObjectStore>) -> Result<(), Bac
         }
         Err(error) => return Err(failed(error).into()),
     };
+
     // A real marker is one short line. A larger object is not read, and fails the check as an empty text.
     let mut text = Vec::new();
     if marker.meta.size <= 256 {

@@ -105,6 +105,7 @@ impl Inner {
             }
             Err(error) => return Err(translate(Operation::Delete, key, error)),
         }
+
         self.checksums.remove(key).await;
         let removed = self.store.delete(&paths::checksums_path(key)).await;
         ignore_missing(removed).map_err(|error| translate(Operation::Delete, key, error))

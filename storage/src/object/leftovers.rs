@@ -46,6 +46,7 @@ fn remove_from_directory(root: &Path, before: SystemTime) -> io::Result<()> {
     let dated = paths_in(&root.join(paths::SEGMENTS))?.chain(paths_in(&root.join(paths::BACKUPS))?);
     let days: Vec<PathBuf> = dated.filter(|path| path.is_dir()).collect();
     let objects = paths::ALGORITHMS.map(|algorithm| root.join(paths::folder(algorithm)));
+
     for folder in objects.iter().chain(&days) {
         for path in paths_in(folder)? {
             if path.to_str().and_then(paths::target_of_temp_file).is_some() && is_old(&path) {
@@ -53,6 +54,7 @@ fn remove_from_directory(root: &Path, before: SystemTime) -> io::Result<()> {
             }
         }
     }
+
     for day in days.iter().filter(|day| is_old(day)) {
         ignore(io::ErrorKind::DirectoryNotEmpty, fs::remove_dir(day))?;
     }

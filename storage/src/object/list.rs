@@ -30,6 +30,7 @@ pub(super) fn list(inner: Arc<Inner>, scope: ListingScope) -> ObjectListing {
             parse_all(stream::iter(folders).flatten().boxed())
         }
     };
+
     // An empty listing could also mean that the disk was unmounted or the bucket emptied. So in that case the store's
     // marker file is checked. The state keeps `inner` for this check, and drops it at the first object.
     let state = (objects, Some(inner));
@@ -65,6 +66,7 @@ fn of_digest(inner: &Inner, digest: Digest) -> ObjectListing {
     let offset = folder.clone().join(digest.hex());
     let metas = inner.store.list_with_offset(Some(&folder), &offset);
     let prefix = format!("{folder}/{}", paths::file_prefix(&digest));
+
     // A store that ignores the offset lists from the beginning, which is slower but finds the same objects.
     let up_to = metas.try_take_while({
         let prefix = prefix.clone();

@@ -131,6 +131,7 @@ impl LocalDirectory {
                 }
             }
         });
+
         if let Err(error) = cleared.await {
             tracing::warn!(
                 error = &error as &dyn std::error::Error,
@@ -160,6 +161,7 @@ fn create(root: &Path) -> io::Result<()> {
     for algorithm in paths::ALGORITHMS {
         fs::create_dir_all(root.join(paths::folder(algorithm)))?;
     }
+
     // The last ancestor of a relative path is empty and stands for the current directory.
     let changed =
         root.ancestors().take(missing + 1).map(|dir| if dir.as_os_str().is_empty() { Path::new(".") } else { dir });
@@ -180,10 +182,11 @@ fn remove_leftovers(root: &Path) -> io::Result<StartupCleanup> {
         fs::remove_file(root.join(name))?;
         removed.temp_files += 1;
     }
+
     for algorithm in paths::ALGORITHMS {
         let folder = root.join(paths::folder(algorithm));
         for name in files(root, algorithm)? {
-            if paths::target_of_temp_file(&name).is_some_and(|of| paths::parse_file(algorithm, of).is_some()) {
+            if paths::target_of_temp_file(&name).is_some_and(|target| paths::parse_file(algorithm, target).is_some()) {
                 fs::remove_file(folder.join(name))?;
                 removed.temp_files += 1;
             } else if let Some(object) = paths::checksums_of(&name)

@@ -46,12 +46,14 @@ const CONCURRENT_ABORTS_MAX: usize = 8;
 pub(super) async fn begin(inner: &Inner, key: &ObjectKey) -> Result<Box<dyn MultipartUpload>> {
     let path = paths::object_path(key);
     let Some(uploads) = &inner.uploads else { return inner.store.put_multipart(&path).await };
+
     let id = uploads.create_multipart(&path).await?;
     let record = paths::upload_path(key, &id);
     let written = inner.store.put(&record, format!("{RECORD_HEADING}{id}").into()).await;
     let store = Arc::clone(&inner.store);
     let uploads = Arc::clone(uploads);
     let mut upload = UploadById { store, uploads, path, id, record, next: 0, parts: Arc::default() };
+
     // A file in the bucket records the upload's id. If that file cannot be written, the upload is aborted: no gateway
     // could find and abort it after a crash.
     if let Err(record_error) = written {
@@ -78,6 +80,7 @@ pub(super) async fn abort_unfinished(inner: &Inner, begun_before: Timestamp) -> 
             false
         }))
     });
+
     let aborted = aborted.try_buffer_unordered(CONCURRENT_ABORTS_MAX);
     let count = aborted.try_fold(0, async |count, is_aborted| Ok(count + u64::from(is_aborted))).await;
     count.map_err(failed_to(Operation::List))
@@ -87,6 +90,7 @@ pub(super) async fn abort_unfinished(inner: &Inner, begun_before: Timestamp) -> 
 /// file is gone or is not valid.
 async fn abort_recorded(store: &dyn ObjectStore, uploads: &dyn MultipartStore, record: &ObjectMeta) -> Result<bool> {
     let Some(key) = paths::parse_upload(&record.location) else { return Ok(false) };
+
     let mut text = Vec::new();
     if record.size <= RECORD_MAX_BYTES {
         match store.get(&record.location).await {
@@ -96,11 +100,13 @@ async fn abort_recorded(store: &dyn ObjectStore, uploads: &dyn MultipartStore, r
             Err(error) => return Err(error),
         }
     }
+
     let text = String::from_utf8_lossy(&text);
     let Some(id) = text.strip_prefix(RECORD_HEADING) else {
         warn!(record = %record.location, "ignoring the record of an upload: it has the format of another release");
         return Ok(false);
     };
+
     abort(uploads, &paths::object_path(&key), &id.to_owned()).await?;
     remove_record(store, &record.location).await?;
     Ok(true)
@@ -156,6 +162,7 @@ impl MultipartUpload for UploadById {
         let index = self.next;
         let parts = Arc::clone(&self.parts);
         self.next += 1;
+
         async move {
             let part = uploads.put_part(&path, &id, index, data).await?;
             parts.lock().push((index, part));
@@ -168,6 +175,7 @@ impl MultipartUpload for UploadById {
         let mut parts = std::mem::take(&mut *self.parts.lock());
         parts.sort_unstable_by_key(|(index, _)| *index);
         let parts = parts.into_iter().map(|(_, part)| part).collect();
+
         let completed = self.uploads.complete_multipart(&self.path, &self.id, parts).await?;
         self.end();
         Ok(completed)

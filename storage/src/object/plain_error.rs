@@ -13,8 +13,10 @@ pub(crate) fn plain_cause(error: &object_store::Error) -> Cause {
     let (request, cause) = split_request(text).unzip();
     let without_store = || Some(text.strip_prefix("Generic ")?.split_once(" error: ")?.1);
     let cause = plain_error(cause.or_else(without_store).unwrap_or(text));
+
     let parts = [request, Some(cause.trim_end_matches([' ', ':', '\n', '\u{feff}'])), code, field(page, "Message")];
     let mut text = parts.into_iter().flatten().collect::<Vec<_>>().join(": ");
+
     // The text may contain the advice already, because the circuit breaker quotes an earlier error.
     if let Some(advice) = code.and_then(advice_for_code).or_else(|| advice_for_text(&original))
         && !text.contains(advice)

@@ -29,12 +29,14 @@ pub(super) async fn get(inner: &Arc<Inner>, key: &ObjectKey, size: u64, range: R
     if range.is_empty() {
         return read_nothing(inner, key, size).await;
     }
+
     let span = range.start - range.start % BLOCK_BYTES..range.end.next_multiple_of(BLOCK_BYTES).min(size);
     let mut blocks = if size <= CHUNK_BYTES {
         open_small(inner, key, size, span).await?
     } else {
         open_large(inner, key, size, span).await?
     };
+
     let Some(first) = blocks.next_within(&range).await? else { return Ok(stream::empty().boxed()) };
     let rest = stream::try_unfold((blocks, range), |(mut blocks, range)| async move {
         Ok(blocks.next_within(&range).await?.map(|item| (item, (blocks, range))))
@@ -60,12 +62,14 @@ async fn open_small(inner: &Arc<Inner>, key: &ObjectKey, size: u64, span: Range<
         blocks.checksums = Some(checksums);
         return Ok(blocks);
     }
+
     let mut blocks = Blocks::open(inner, key, size, 0..size).await?;
     let mut ready = VecDeque::new();
     let checksums = blocks.verify_object(&inner.checksum_keys, |block| ready.push_back(block)).await?;
     if in_parts {
         inner.checksums.insert(key, Arc::new(checksums)).await;
     }
+
     blocks.ready = ready;
     blocks.at = 0;
     Ok(blocks)
@@ -86,6 +90,7 @@ async fn open_large(inner: &Arc<Inner>, key: &ObjectKey, size: u64, span: Range<
         }
         (blocks, checksums) => (blocks, checksums?),
     };
+
     blocks.checksums = Some(checksums);
     Ok(blocks)
 }

@@ -30,10 +30,12 @@ async fn read(inner: &Inner, key: &ObjectKey, size: u64) -> Result<Arc<Checksums
             });
         }
     };
+
     // The size is checked before the body is read, so that stored data never determines how much memory is allocated.
     if response.meta.size != encoded_len(size) {
         return Err(unusable(ChecksumsError::Invalid));
     }
+
     let stored = response.bytes().await.map_err(|error| translate(Operation::Get, key, error))?;
     Checksums::decode(&stored, &inner.checksum_keys, &key.digest, size)
         .map(Arc::new)
@@ -63,9 +65,11 @@ pub(super) async fn recreate(
         if let Ok(checksums) = load(&inner, &key, size).await {
             return Ok(checksums);
         }
+
         tracing::info!(object = %key, %cause, "the checksums of an object cannot be used: verifying the whole object");
         let mut blocks = Blocks::open(&inner, &key, size, 0..size).await?;
         let checksums = Arc::new(blocks.verify_object(&inner.checksum_keys, drop).await?);
+
         if let Err(error) = store(&inner, &key, &checksums).await {
             let error = &error as &dyn std::error::Error;
             tracing::warn!(object = %key, error, "failed to store checksums: the next start verifies the whole object again");

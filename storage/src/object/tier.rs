@@ -60,6 +60,7 @@ impl ObjectTier {
         };
         let opened = offload(open).await;
         let (directory, store) = opened.map_err(|_| StorageError::unavailable(Operation::Probe, TaskAborted))??;
+
         let inner = Inner::new(Arc::new(store), None, None, Some(Arc::new(directory)), keys.clone(), options);
         check_marker(&inner.store).await?;
         Ok(Self { inner: Arc::new(inner) })
@@ -147,6 +148,7 @@ impl BlobStore for ObjectTier {
         if self.inner.local.is_some() {
             return Ok(None);
         }
+
         self.probe().await?;
         let probe = self.inner.store.head(&paths::PROBE.into()).await;
         let written_at = probe.map_err(failed_to(Operation::Probe))?.last_modified;
@@ -154,8 +156,11 @@ impl BlobStore for ObjectTier {
     }
 
     async fn presign(&self, key: &ObjectKey, ttl: Duration) -> Result<Option<SignedUrl>> {
-        let signer = self.inner.signer.as_ref().filter(|_| !self.inner.rejects_signed_urls.load(Ordering::Relaxed));
-        let Some(signer) = signer else { return Ok(None) };
+        let Some(signer) = &self.inner.signer else { return Ok(None) };
+        if self.inner.rejects_signed_urls.load(Ordering::Relaxed) {
+            return Ok(None);
+        }
+
         let signed = signer.signed_url(Method::GET, &paths::object_path(key), ttl).await;
         signed.map(|url| Some(SignedUrl::new(url))).map_err(failed_to(Operation::Presign))
     }

@@ -74,6 +74,7 @@ pub(super) async fn create_temp_file(inner: &Arc<Inner>, key: &ObjectKey) -> Res
     let key = *key;
     let guard = inner.writers.lock(key).await;
     let checksum_builder = ChecksumBuilder::new(&inner.checksum_keys);
+
     let temp_file = offload(move || local.create_temp_file(key, checksum_builder, Box::new(guard))).await;
     match temp_file {
         Ok(temp_file) => temp_file.map(Some).map_err(from_file_error),
@@ -136,7 +137,8 @@ impl UncommittedObject {
             part: UploadPart::default(),
             upload: None,
         };
-        Self { inner: Arc::clone(inner), work: Some(work), size: size.filter(|_| inner.local.is_none()) }
+        let size = if inner.local.is_some() { None } else { size };
+        Self { inner: Arc::clone(inner), work: Some(work), size }
     }
 
     async fn write(&mut self, mut piece: Bytes) -> Result<()> {
@@ -145,21 +147,25 @@ impl UncommittedObject {
         if work.checksum_builder.size() + piece.len() as u64 > limit {
             return Err(StorageError::Rejected { operation: Operation::Put, source: Rejection::TooLarge { limit } });
         }
+
         work.checksum_builder.update(&piece);
         while !piece.is_empty() {
             let at = work.checksum_builder.size() - piece.len() as u64;
             let part = part_at(inner.options.part_bytes as u64, *size, at);
+
             // A full part is sent only when the first byte of the next part arrives. So a body that exactly fills one
             // part is still written with a single request, without a multipart upload.
             if at == part.start && at > 0 {
                 work.send_part(inner).await?;
             }
+
             // Memory for the part is reserved only once it exceeds `UNCOUNTED_BYTES`. So a put that stalls after a few
             // bytes does not hold memory that other puts need.
             if work.part.permit.is_none() && work.part.len + piece.len() > UNCOUNTED_BYTES {
                 let permits = inner.options.permits_for((part.end - part.start) as usize);
                 work.part.permit = Arc::clone(&inner.upload_budget).acquire_many_owned(permits).await.ok();
             }
+
             let free = (part.end - at) as usize;
             work.part.push(piece.split_to(free.min(piece.len())));
         }
@@ -235,6 +241,7 @@ impl UploadWork {
             let handle = multipart_upload::begin(inner, &self.key).await.map_err(failed)?;
             self.upload = Some(Upload { handle, parts: JoinSet::new() });
         }
+
         if let Some(upload) = &mut self.upload {
             upload.wait_below(inner.options.parts_in_flight).await.map_err(failed)?;
             upload.send(&mut self.part);
@@ -310,6 +317,7 @@ impl Inner {
             stored.map_err(|error| translate(Operation::Put, key, error))
         };
         let Err(error) = committed.await else { return Ok(ObjectStat { size }) };
+
         if let Some(upload) = upload {
             upload.abort(key).await;
         }
@@ -325,6 +333,7 @@ impl Inner {
         let Some(local) = self.local.clone() else {
             return Err(StorageError::Rejected { operation: Operation::Put, source: Rejection::ForeignTempFile(*key) });
         };
+
         let checksum_builder = temp_file.take_checksum_builder();
         let target = local.object(key);
         let size = checksum_builder.size();
@@ -336,6 +345,7 @@ impl Inner {
             let renamed = renamed.map_err(|_| StorageError::unavailable(Operation::Put, TaskAborted))?;
             renamed.map_err(from_file_error)
         };
+
         match committed.await {
             Ok(()) => Ok(ObjectStat { size }),
             Err(error) => {
@@ -356,6 +366,7 @@ impl Inner {
                 warn!(%key, error, "failed to remove an unreferenced object; garbage collection removes it later");
             }
         }
+
         if let Some(local) = &self.local {
             local.clear_temp_files(*key).await;
         }
@@ -382,6 +393,7 @@ impl UploadPart {
             self.pieces.push(piece);
             return;
         }
+
         if self.tail.len() + piece.len() > 4 * SMALL_PIECE {
             self.close_tail();
         }

@@ -54,9 +54,11 @@ fn adoption_text(adoption: &Adoption, names: &Names, limit: usize) -> String {
     if adoption.total.pulls == 0 {
         return format!("Nothing was pulled in the last {}.\n", counted(adoption.weeks.len() as u64, "week"));
     }
+
     let mut text = summary(adoption);
     let weeks = adoption.weeks.iter().map(|week| shares(cell(&week.to), week.counts));
     let _ = write!(text, "\n{}", aligned(&["WEEK UNTIL", "PULLS", "HARDENED", "COULD BE"], weeks));
+
     let has_groups = adoption.teams.windows(2).any(|pair| pair[0].group_id != pair[1].group_id);
     let of_group = |name: String, group| if has_groups { format!("{name} ({})", names.group(group)) } else { name };
     let teams = adoption.teams.iter().map(|team| {
@@ -66,21 +68,22 @@ fn adoption_text(adoption: &Adoption, names: &Names, limit: usize) -> String {
         line
     });
     text.push_str(&table(&["TEAM", "PULLS", "HARDENED", "COULD BE", "% HARDENED BY WEEK"], teams, limit));
+
     let has_registries = adoption.images.windows(2).any(|pair| pair[0].registry_id != pair[1].registry_id);
     let in_registry = |name, id| if has_registries { format!("{name} in {}", names.registry(id)) } else { name };
-    let images = adoption.images.iter().map(|one| {
-        let mut teams: Vec<String> = one.teams.iter().take(3).map(cell).collect();
-        if one.teams.len() > 3 {
-            teams.push(format!("and {} more", one.teams.len() - 3));
+    let images = adoption.images.iter().map(|entry| {
+        let mut teams: Vec<String> = entry.teams.iter().take(3).map(cell).collect();
+        if entry.teams.len() > 3 {
+            teams.push(format!("and {} more", entry.teams.len() - 3));
         }
         vec![
-            in_registry(image(&one.name, one.tag.as_deref()), one.registry_id),
-            cell(one.counterpart.tagged()) + if one.counterpart.is_newer { " (newer)" } else { "" },
-            count(one.pulls),
-            count(one.refused),
-            time(&one.last_pulled_at),
+            in_registry(image(&entry.name, entry.tag.as_deref()), entry.registry_id),
+            cell(entry.counterpart.tagged()) + if entry.counterpart.is_newer { " (newer)" } else { "" },
+            count(entry.pulls),
+            count(entry.refused),
+            time(&entry.last_pulled_at),
             teams.join(", "),
-            rules(one),
+            rules(entry),
         ]
     });
     text + &table(&["IMAGE", "COUNTERPART", "PULLS", "REFUSED", "LAST", "TEAMS", "RULE"], images, limit)
@@ -90,13 +93,14 @@ fn adoption_text(adoption: &Adoption, names: &Names, limit: usize) -> String {
 /// can differ between teams. In that case, the cell lists each effect with its number of teams.
 fn rules(image: &ReplaceableImage) -> String {
     let mut teams = BTreeMap::<Option<String>, BTreeSet<&str>>::new();
-    for one in &image.principals {
-        let rule = one.rule.as_ref().map(|rule| match (rule.effect, &rule.from) {
+    for principal in &image.principals {
+        let rule = principal.rule.as_ref().map(|rule| match (rule.effect, &rule.from) {
             (Effect::Warn, _) | (_, None) => rule.effect.to_string(),
             (_, Some(from)) => format!("{} from {}", rule.effect, time(from).trim_end_matches(" 00:00:00")),
         });
-        teams.entry(rule).or_default().insert(&one.team);
+        teams.entry(rule).or_default().insert(&principal.team);
     }
+
     let described = |(rule, of_rule): (&Option<String>, &BTreeSet<&str>)| {
         let some = (teams.len() > 1).then(|| format!(" for {}", counted(of_rule.len() as u64, "team")));
         Some(format!("{}{}", rule.as_ref()?, some.unwrap_or_default()))
@@ -119,6 +123,7 @@ fn summary(adoption: &Adoption) -> String {
         );
     }
     text.push('\n');
+
     if adoption.unchecked_images > 0 {
         let images = counted(adoption.unchecked_images, "image");
         let _ = writeln!(

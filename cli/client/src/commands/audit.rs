@@ -62,6 +62,7 @@ fn what(row: &AuditRow) -> String {
         let by_digest = format!("{}@{}", pull.shown_name(), pull.reference);
         lines[0] = lines[0].replace(&by_digest, &short_image(pull.shown_name(), &pull.reference));
     }
+
     let details = row.details().into_iter().flat_map(|detail| wrapped(&cell(detail), DETAIL_WIDTH));
     lines.extend(details.map(|line| format!("  {line}")));
     if row.is_unverified() {
@@ -76,10 +77,12 @@ pub async fn run(api: &Api, flags: Flags) -> Result {
     // The `error` filter is a substring match, so an empty string selects all records that have an error.
     let error = failed.then(String::new);
     let query = AuditQuery { from, to, kind, registry_id, upstream_id, image, principal, group_id, error };
+
     let (found, unread_before) = read(api, query, limit.into()).await?;
     if let Some(time) = unread_before {
         progress(format_args!("These are the newest records. `--to {}` continues with older ones.", cell(time)));
     }
+
     let text = if found.is_empty() { "No record fits.\n".to_owned() } else { rows(&COLUMNS, &found) };
     let records: Vec<&Record> = found.iter().flat_map(|row| row.records().iter().rev()).collect();
     Ok(CommandOutput::new(text, json!(records)))
@@ -91,10 +94,12 @@ async fn read(api: &Api, mut query: AuditQuery, limit: usize) -> Result<(Vec<Aud
     // Returns the `to` time with which a query includes `record`. `to` is exclusive, so this is the record's time plus
     // 1 ms.
     let including = |record: &Record| Some(Time::from(record.time()?.after(Duration::from_millis(1))).to_string());
+
     let mut records = Vec::new();
     for number in 1..=AUDIT_RECORDS_MAX / PER_PAGE_MAX {
         let mut page = api.page(number, "read the audit log", v1::LIST_AUDIT_RECORDS.fields(&query)).await?;
         records.append(&mut page.entries);
+
         let mut found = AuditRow::all(&records);
         if let Some(next) = found.get(limit) {
             let time = next.records().last().and_then(including);
@@ -104,6 +109,7 @@ async fn read(api: &Api, mut query: AuditQuery, limit: usize) -> Result<(Vec<Aud
         if page.next().is_none() {
             return Ok((found, page.looked_back_to().map(str::to_owned)));
         }
+
         // Later pages are requested with a fixed end time, so that records that arrive meanwhile do not shift the
         // pages.
         query.to = query.to.or_else(|| including(records.first()?));

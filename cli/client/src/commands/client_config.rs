@@ -81,12 +81,13 @@ impl ConfiguredClient {
             Self::K3s => Some("start it with --disable-default-registry-endpoint".to_owned()),
             Self::Containerd | Self::Podman | Self::Kaniko => None,
         };
-        advice.extend(without_fallback.map(|remedy| {
-            format!(
+        if let Some(remedy) = without_fallback {
+            advice.push(format!(
                 "Warning: if Roadstead fails or refuses a pull, also for a missing token, this client pulls from Docker Hub without a \
                  message. To prevent that, {remedy}"
-            )
-        }));
+            ));
+        }
+
         if self == Self::Docker {
             advice.push(format!("Before version 25, Docker needs the address without the path: {url}"));
             advice.push(
@@ -97,6 +98,7 @@ impl ConfiguredClient {
         if self == Self::Containerd {
             advice.push("If pulls need a token, add [host.\"…\".header] with authorization = \"Basic \" and the base64 of ci:TOKEN".to_owned());
         }
+
         if has_private_authority {
             advice.push(match self {
                 Self::Docker => format!("Copy the certificate authority to /etc/docker/certs.d/{host}/ca.crt"),
@@ -124,6 +126,7 @@ pub async fn run(api: &Api, flags: Flags) -> Result {
         Ok(number) if !api.has_token() => Address::of(api.address(), number),
         _ => Address::of_registry(api.address(), &*find::registry(api, flags.registry.as_deref()).await?),
     };
+
     let snippet = flags.client.configuration(&address);
     for line in flags.client.advice(&address, api.has_private_authority()) {
         progress(format_args!("{line}"));

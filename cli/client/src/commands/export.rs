@@ -39,6 +39,7 @@ pub async fn run(api: &Api, flags: &Flags) -> Result {
             Some(actual.group(name).filter(exists).ok_or_else(absent)?)
         }
     };
+
     let file = match flags.format {
         FileFormat::Toml => render::file(&actual, group)?,
         FileFormat::Terraform => roadstead_terraform::export::code(api, group).await?,

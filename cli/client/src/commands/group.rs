@@ -71,6 +71,7 @@ async fn create(api: &Api, path: &str, registry: Option<String>) -> Result {
     let id = api.call(&action, v4::CREATE_REGISTRY.id(path.into()).fields(&fields)).await?.id;
     let registry = api.call(&action, v1::SHOW_REGISTRY.id(id)).await?;
     let group = find(api, &action, path).await?.ok_or_else(|| refused("the server does not list it"))?;
+
     let next = format!(
         "\nIts first registry is `{}`, with the pull prefix {}\n\nNext: roadstead upstream add NAME URL --registry {}\n      \
          roadstead token create NAME --group {}\n",

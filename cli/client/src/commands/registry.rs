@@ -117,6 +117,7 @@ pub async fn run(api: &Api, command: Command) -> Result {
             };
             let fields = RegistryFields { name: Some(name), description: settings.description.clone() };
             let created = api.call("create the registry", v4::CREATE_REGISTRY.id(group).fields(&fields)).await?;
+
             let registry = identify::<FullRegistry>(api, &created.id.to_string()).await?;
             let created = with_settings(api, &registry, &settings).await;
             if created.is_err() {
@@ -125,6 +126,7 @@ pub async fn run(api: &Api, command: Command) -> Result {
                 drop(api.call("delete the new registry", v4::DELETE_REGISTRY.id(registry.id)).await);
             }
             let created = created?;
+
             let mut next =
                 format!("\nNext: roadstead upstream add NAME URL --registry {}\n", shell_word(&registry.name));
             if created.prefix.is_none() && created.pull_prefix != created.common.name {
@@ -146,9 +148,10 @@ pub async fn run(api: &Api, command: Command) -> Result {
             if settings.anonymous_pull == Some(true) {
                 let before: Received<FullRegistry> = find(api, &registry).await?;
                 let mut unconfirmed = names::all::<FullUpstream>(api).await?.into_value();
-                unconfirmed.retain(|one| !settings.open_shared_upstreams || one.group() == before.group());
+                unconfirmed.retain(|upstream| !settings.open_shared_upstreams || upstream.group() == before.group());
                 consent.ask(before.published_by_opening(&unconfirmed))?;
             }
+
             let registry = identify::<FullRegistry>(api, &registry).await?;
             let fields = RegistryFields { name, description: settings.description.clone() };
             // The name and the description are sent first, in a request of their own. If the server refuses the new
@@ -158,6 +161,7 @@ pub async fn run(api: &Api, command: Command) -> Result {
                 api.call(format!("change registry {registry}"), v4::UPDATE_REGISTRY.id(registry.id).fields(&fields))
                     .await?;
             }
+
             let changed = with_settings(api, &registry, &settings).await.inspect_err(|_| {
                 if is_renamed {
                     progress(format_args!("The name and the description are saved, but not the other settings."));
@@ -192,10 +196,10 @@ pub async fn run(api: &Api, command: Command) -> Result {
 async fn unshared_upstreams(api: &Api, registry: &Identified) -> Result<Vec<String>> {
     let group = api.call(format!("show registry {registry}"), v1::SHOW_REGISTRY.id(registry.id)).await?.group();
     let mut all = names::all::<FullUpstream>(api).await?.into_value();
-    all.retain(|one| {
-        one.group() == group && one.registry_upstreams.iter().map(|link| link.registry_id).eq([registry.id])
+    all.retain(|upstream| {
+        upstream.group() == group && upstream.registry_upstreams.iter().map(|link| link.registry_id).eq([registry.id])
     });
-    Ok(all.into_iter().map(|one| one.common.name).collect())
+    Ok(all.into_iter().map(|upstream| upstream.common.name).collect())
 }
 
 /// Sends the registry settings that exist only in Roadstead's own API (`/api/v1`), not in the GitLab-compatible one

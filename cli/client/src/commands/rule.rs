@@ -140,7 +140,8 @@ impl<'a> Group<'a> {
 
     /// Tries a rule, and returns it with full names.
     async fn try_rule(&self, rule: domain::Rule, days: u32) -> Result<(domain::Rule, Received<RuleTrial>)> {
-        if let Some((own, flag)) = rule.registry.as_ref().zip(self.registry.as_ref())
+        if let Some(own) = &rule.registry
+            && let Some(flag) = &self.registry
             && own != flag
         {
             bail!(InputError::Invalid(format!(
@@ -149,6 +150,7 @@ impl<'a> Group<'a> {
                 cell(flag)
             )));
         }
+
         let rule = domain::Rule { registry: rule.registry.or(self.registry.clone()), ..rule };
         let query = RuleTrialQuery { rule: rule.to_string(), days: Some(days.into()) };
         let trial = self.api.call("check the rule", v1::TRY_GROUP_RULE.id(self.name.clone()).fields(&query)).await?;
@@ -173,13 +175,16 @@ impl<'a> Group<'a> {
     async fn add(&self, rule: domain::Rule, edited: Option<&domain::Rule>, consent: Consent) -> Result {
         let (rule, trial) = self.try_rule(rule, TRIAL_DAYS).await?;
         consent.ask(trial.doubts.clone())?;
+
         let remove = Vec::from_iter(edited.map(ToString::to_string));
         let displaced = Rule::displaced(&self.rules, &rule).map(ToString::to_string);
         let former: BTreeSet<_> = remove.iter().chain(&displaced).map(cell).collect();
         let former = Vec::from_iter(former).join("` and `");
         let former = if former.is_empty() { former } else { format!(" in place of `{former}`") };
+
         let add = vec![Rule::from(&rule)];
         let rules = change(self.api, self.name.clone(), RuleChange { add, remove, ..RuleChange::default() }).await?;
+
         let scope = if rule.registry.is_none() { " It holds in all registries of the group." } else { "" };
         let text = format!("{}\nThe rule was added{former}.{scope}\n{}", list(&rules, None), summary(&trial, &rule));
         Ok(CommandOutput::new(text, rules.into_json()))
@@ -202,6 +207,7 @@ pub async fn run(api: &Api, command: Command) -> Result {
             let mut rule = new.clone().unwrap_or_else(|| old.clone());
             rule.instead = new.and_then(|new| new.instead).or(instead);
             rule.reason = reason;
+
             // The messages stay only with the same image.
             if old.image.as_str().ends_with(rule.image.as_str()) {
                 rule.reason = rule.reason.or(old.reason.clone());
@@ -254,10 +260,16 @@ fn list(rules: &[Rule], registry: Option<&str>) -> String {
     if rules.is_empty() {
         return "The group has no rules. `roadstead rule add --help` shows how to add one.\n".to_owned();
     }
-    let holds = |(_, rule): &(usize, &Rule)| registry.zip(rule.registry.as_ref()).is_none_or(|(one, only)| one == only);
+
+    let holds = |(_, rule): &(usize, &Rule)| match (registry, &rule.registry) {
+        (Some(selected), Some(only)) => selected == only,
+        _ => true,
+    };
     let line = |(index, rule): (usize, &Rule)| {
-        let instead =
-            rule.instead.as_ref().filter(|_| rule.effect != Effect::Replace).map(|image| format!("use {image}"));
+        let instead = match &rule.instead {
+            Some(image) if rule.effect != Effect::Replace => Some(format!("use {image}")),
+            _ => None,
+        };
         let message: Vec<_> = rule.reason.clone().into_iter().chain(instead).collect();
         vec![cell(index + 1), cell(rule), cell(message.join("; "))]
     };
@@ -281,9 +293,9 @@ fn summary(trial: &RuleTrial, rule: &domain::Rule) -> String {
 }
 
 fn accounts(trial: &RuleTrial, limit: usize) -> String {
-    let lines = trial.refused.iter().map(|one| {
-        let name = image(&one.image, one.tag.as_deref());
-        vec![cell(&one.by.principal), name, count(one.by.pulls), time(&one.by.last_pulled_at)]
+    let lines = trial.refused.iter().map(|refused| {
+        let name = image(&refused.image, refused.tag.as_deref());
+        vec![cell(&refused.by.principal), name, count(refused.by.pulls), time(&refused.by.last_pulled_at)]
     });
     table(&["ACCOUNT", "IMAGE", "PULLS", "LAST"], lines, limit)
 }

@@ -114,20 +114,24 @@ async fn list(api: &Api) -> Result {
     let providers = api.call("list the identity providers", v1::LIST_IDENTITY_PROVIDERS).await?;
     let rules = api.call("list the claim rules", v1::LIST_CLAIM_RULES).await?;
     let (gitlab, names) = (gitlab(api).await?, Names::of_groups(api).await?);
+
     let group = |group: &GroupName| group.to_string().parse().map_or_else(|_| cell(group), |id| names.group(id));
     let mut lines = Vec::new();
     for (id, rule) in rules.iter().map(|rule| (rule.id, &rule.settings)) {
-        let provider = providers.iter().find(|one| one.id == rule.provider_id).map(|one| &one.settings);
-        let token = provider.map(|one| format!("ID token of {} for {}", one.issuer, one.audience)).unwrap_or_default();
+        let provider = providers.iter().find(|provider| provider.id == rule.provider_id);
+        let token = provider
+            .map(|provider| format!("ID token of {} for {}", provider.settings.issuer, provider.settings.audience))
+            .unwrap_or_default();
         let claims = joined(rule.claims.iter().map(|(name, pattern)| format!("{name}={pattern}")));
         lines.push(vec![cell(id), cell(token), claims, group(&rule.group_id), cell(rule.role)]);
     }
-    for GitLabSpec { url, rules } in gitlab.iter().map(|one| &one.settings) {
+    for GitLabSpec { url, rules } in gitlab.iter().map(|instance| &instance.settings) {
         lines.extend(rules.iter().map(|ProjectRule { project, group_id, role }| {
             let [token, claims] = [format!("job token of {url}"), format!("project={project}")].map(cell);
             vec![cell(project), token, claims, group(group_id), cell(role)]
         }));
     }
+
     let text = if lines.is_empty() {
         "Only tokens of Roadstead are accepted; see `roadstead sign-in add --help`.\n".to_owned()
     } else {
@@ -141,12 +145,14 @@ async fn add(api: &Api, flags: Flags) -> Result<()> {
     let Flags { kind, claims, issuer, audience, name, jwks_url, group: group_id, role, consent } = flags;
     let issuer = issuer.or_else(|| (kind == Kind::Github).then(|| GITHUB_ISSUER.to_owned()));
     let issuer = issuer.ok_or_else(|| InputError::Invalid("name the URL of the provider with --issuer".to_owned()))?;
+
     let number = claims.len();
     let claims = BTreeMap::from_iter(claims);
     ensure!(
         claims.len() == number,
         InputError::Invalid("a claim is named twice; add one rule for each value".to_owned())
     );
+
     let is_job_token = kind == Kind::GitlabJob;
     let kind = match kind {
         Kind::Gitlab | Kind::GitlabJob => IdentityProviderKind::GitLab,
@@ -155,25 +161,31 @@ async fn add(api: &Api, flags: Flags) -> Result<()> {
         Kind::Oidc => IdentityProviderKind::Generic,
     };
     consent.ask(unexpected_access(kind, &claims, &group_id, role))?;
+
     if is_job_token {
-        let Some(project) = claims.get("project").filter(|_| number == 1).cloned() else {
-            bail!(InputError::Invalid("a job token has one claim, as in project=shop/**".to_owned()))
+        let project = match claims.get("project") {
+            Some(project) if number == 1 => project.clone(),
+            _ => bail!(InputError::Invalid("a job token has one claim, as in project=shop/**".to_owned())),
         };
         return add_project(api, issuer, ProjectRule { project, group_id, role }).await;
     }
+
     let audience = audience.unwrap_or_else(|| api.url().to_owned());
     let providers = api.call("list the identity providers", v1::LIST_IDENTITY_PROVIDERS).await?;
-    let stored = providers.iter().find(|one| (&one.settings.issuer, &one.settings.audience) == (&issuer, &audience));
+    let stored = providers
+        .iter()
+        .find(|provider| (&provider.settings.issuer, &provider.settings.audience) == (&issuer, &audience));
     let provider_id = match stored {
         Some(stored) => stored.id,
         None => {
-            let is_known = providers.iter().any(|one| one.settings.issuer == issuer);
+            let is_known = providers.iter().any(|provider| provider.settings.issuer == issuer);
             let name =
                 name.unwrap_or_else(|| if is_known { format!("{issuer} for {audience}") } else { issuer.clone() });
             let fields = IdentityProviderSpec { name, kind, issuer, audience, jwks_url };
             api.call("add the identity provider", v1::CREATE_IDENTITY_PROVIDER.fields(&fields)).await?.id
         }
     };
+
     let fields = ClaimRuleSpec { provider_id, claims, group_id, role };
     let created = api.call("add the rule", v1::CREATE_CLAIM_RULE.fields(&fields)).await;
     if created.is_err() && stored.is_none() {
@@ -192,6 +204,7 @@ async fn add_project(api: &Api, url: String, rule: ProjectRule) -> Result<()> {
         );
         (rules, if_updated_at) = (settings.rules, Some(updated_at));
     }
+
     rules.retain(|other| other.project != rule.project);
     rules.push(rule);
     let change = GitLabChange { settings: GitLabSpec { url, rules }, if_updated_at };
@@ -202,10 +215,13 @@ async fn remove(api: &Api, rule: &str) -> Result<()> {
     if let Ok(id) = rule.parse() {
         return Ok(api.call(format!("remove rule {id}"), v1::DELETE_CLAIM_RULE.id(id)).await.map(drop)?);
     }
-    let stored = gitlab(api).await?.filter(|one| one.settings.rules.iter().any(|one| one.project == rule));
+
+    let stored =
+        gitlab(api).await?.filter(|instance| instance.settings.rules.iter().any(|other| other.project == rule));
     let GitLab { mut settings, updated_at } =
         stored.with_context(|| format!("there is no rule `{}`; see `roadstead sign-in list`", cell(rule)))?;
-    settings.rules.retain(|one| one.project != rule);
+
+    settings.rules.retain(|other| other.project != rule);
     let change = GitLabChange { settings, if_updated_at: Some(updated_at) };
     Ok(api.call("remove the rule", v1::REPLACE_GITLAB.fields(&change)).await.map(drop)?)
 }

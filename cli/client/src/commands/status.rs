@@ -38,6 +38,7 @@ pub async fn run(api: &Api) -> Result {
         text += &format!("\n{}", rows(&names.columns(registry::LIST_COLUMNS), &registries));
     }
     text += &upstream::failures(api, &failing).await?;
+
     let json = json!({
         "url": api.url(),
         "readiness": state,

@@ -72,6 +72,7 @@ pub async fn run(api: &Api, command: Command) -> Result {
         let query = ExplanationQuery { registry_id: registry.id(), image: name.to_owned(), team: image.team.clone() };
         api.call(format!("look up {name}"), v1::EXPLAIN.fields(&query)).await
     };
+
     let is_known = |explained: &Explanation| !explained.by_rules.history.is_empty() || explained.pin().is_some();
     let mut looked_up = names[0].clone();
     let mut explained = explain(&looked_up).await?;
@@ -82,6 +83,7 @@ pub async fn run(api: &Api, command: Command) -> Result {
     {
         (looked_up, explained) = (at_hub, found);
     }
+
     let group = GroupName::Id(registry.group());
     let mut digest = None;
     if let Command::Release { digest, reason, consent, .. } = &command {
@@ -104,6 +106,7 @@ pub async fn run(api: &Api, command: Command) -> Result {
         digest = change.add.first().and_then(|rule| rule.digest.clone());
         rule::change(api, group, change).await?;
     }
+
     let explained = explain(&looked_up).await?;
     let done = match command {
         Command::Pin { .. } if explained.digest != digest => bail!(
@@ -130,13 +133,14 @@ fn named<'a>(explained: &'a Explanation, start: &str) -> Result<&'a TagDigest> {
     let mut found = explained.by_rules.history.iter().filter(|seen| {
         seen.digest.starts_with(start) || seen.digest.split_once(':').is_some_and(|(_, hex)| hex.starts_with(start))
     });
-    found.next().filter(|_| found.next().is_none()).ok_or_else(|| {
-        anyhow!(
+    match (found.next(), found.next()) {
+        (Some(seen), None) => Ok(seen),
+        _ => bail!(
             "`{}` is not the beginning of exactly one digest of {}; see `roadstead tag history`",
             cell(start),
             name(explained)
-        )
-    })
+        ),
+    }
 }
 
 /// The digest to release: the one that begins with `start`, else the newest.
@@ -154,6 +158,7 @@ fn held_digest<'a>(explained: &'a Explanation, start: Option<&String>) -> Result
                 || (history.len() == 1 && explained.by_rules.selected_by.is_some())
         }
     };
+
     seen.filter(is_held).map(|seen| &seen.digest).or(by_digest).ok_or_else(|| {
         anyhow!(
             "no cooldown or check holds this digest of {}; `roadstead image warm` looks for a new one, and --team selects \
@@ -177,6 +182,7 @@ fn skipped_checks(explained: &Explanation, digest: &str) -> Option<String> {
 fn change(command: &Command, explained: &Explanation) -> Result<Option<RuleChange>> {
     let Command::Pin { digest, reason, until, .. } = command else { return Ok(None) };
     let (reason, until) = (reason.as_str(), until.as_deref().unwrap_or_default());
+
     let history = &explained.by_rules.history;
     let served = history.iter().position(|seen| Some(&seen.digest) == explained.digest.as_ref()).unwrap_or(0);
     let before = history
@@ -194,9 +200,11 @@ fn change(command: &Command, explained: &Explanation) -> Result<Option<RuleChang
             name(explained)
         ),
     };
+
     if history.iter().any(|seen| seen.digest == *digest && seen.is_blocked()) {
         bail!("{} is recalled or withdrawn, which no pin overrules; see `roadstead image recall`", cell(digest));
     }
+
     let fields = RuleFields {
         image: &explained.name,
         tag: &explained.reference,
@@ -211,11 +219,16 @@ fn change(command: &Command, explained: &Explanation) -> Result<Option<RuleChang
 
 fn output(explained: Received<Explanation>, done: &str) -> CommandOutput {
     let mut text = format!("{done}{}", name(&explained));
-    text.extend(explained.by_rules.replaces.as_ref().map(|requested| format!(", which replaces {}", cell(requested))));
-    text.extend(
-        explained.by_rules.selected_by.as_ref().map(|one| format!("\nRule {}: {}", one.index, cell(&one.rule))),
-    );
-    text.extend(explained.refused.as_ref().map(|reason| format!("\nRefused: {}", cell(reason))));
+    if let Some(requested) = &explained.by_rules.replaces {
+        text.push_str(&format!(", which replaces {}", cell(requested)));
+    }
+    if let Some(selected) = &explained.by_rules.selected_by {
+        text.push_str(&format!("\nRule {}: {}", selected.index, cell(&selected.rule)));
+    }
+    if let Some(reason) = &explained.refused {
+        text.push_str(&format!("\nRefused: {}", cell(reason)));
+    }
+
     text.push_str("\n\n");
     text.push_str(&if explained.by_rules.history.is_empty() {
         "No history: it begins with the first pull of a tag.\n".to_owned()

@@ -42,6 +42,7 @@ pub async fn run(api: &Api, Flags { name, members, group, .. }: Flags) -> Result
         }
         None => api.call("list the teams", v1::LIST_TEAMS.id(group)).await?,
     };
+
     let text = if all.teams.is_empty() {
         "The group has no named teams. `roadstead team --help` shows how to add one.\n".to_owned()
     } else {

@@ -109,6 +109,7 @@ pub async fn run(api: &Api, command: Command) -> Result {
         Command::Create { name, group, role, check, expires_in, consent } => {
             let is_default = ["default", "1"].contains(&&*group.to_string());
             consent.ask((role == Role::Admin && !is_default).then(|| admin_of_all(&group)))?;
+
             let fields = TokenSpec {
                 token: None,
                 name,
@@ -122,10 +123,12 @@ pub async fn run(api: &Api, command: Command) -> Result {
                 },
                 never_expires: Some(matches!(expires_in, Some(Lifetime::Unlimited))),
             };
+
             // The group names are fetched before the token is created. The server returns the token only once, so no
             // request may fail between its creation and its output.
             let names = Names::of_groups(api).await?;
             let created = api.call("create the token", v1::CREATE_TOKEN.fields(&fields)).await?;
+
             let usage = match &created.common.check {
                 Some(check) => format!(
                     "Give it to the worker as ROADSTEAD_TOKEN:\n\n  roadstead check run {} -- PROGRAM …",
@@ -164,9 +167,12 @@ async fn rotate(api: &Api, out: Option<&Path>) -> Result {
         file.with_context(|| format!("cannot open {} for the new token; the admin token is unchanged", path.display()))
     };
     let file = out.map(open).transpose()?;
+
     let names = Names::of_groups(api).await?;
     let created = api.call("replace the admin token", v1::ROTATE_ADMIN_TOKEN).await?;
-    if let Some((path, file)) = out.zip(file) {
+    if let Some(path) = out
+        && let Some(file) = file
+    {
         match overwrite(file, &created.token) {
             Ok(()) => {
                 let text = format!("Replaced the admin token. The new one is in {}.\n", path.display());
@@ -178,6 +184,7 @@ async fn rotate(api: &Api, out: Option<&Path>) -> Result {
             Err(error) => progress(format_args!("cannot write {}: {error}; store the token yourself", path.display())),
         }
     }
+
     let text = format!("\nThe new admin token, which is not shown again:\n\n{}\n", cell(&created.token));
     Ok(CommandOutput::new(properties(&names.columns(&COLUMNS), &created.common), created.into_json()).and(&text))
 }

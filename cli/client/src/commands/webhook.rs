@@ -47,13 +47,13 @@ pub enum Command {
 }
 
 const COLUMNS: [Column<Webhook>; 7] = [
-    ("NAME", |one| cell(&one.name)),
-    ("HOST", |one| cell(&one.host)),
-    ("TEAMS", |one| if one.teams.is_empty() { "all".to_owned() } else { joined(&one.teams) }),
-    ("MOVES", |one| yes_or_no(one.reports_moves)),
-    ("WAITING", |one| count(one.pending)),
-    ("DELIVERED", |one| time_or(one.delivered_at.as_ref(), "never")),
-    ("ERROR", |one| optional(one.error.as_ref())),
+    ("NAME", |webhook| cell(&webhook.name)),
+    ("HOST", |webhook| cell(&webhook.host)),
+    ("TEAMS", |webhook| if webhook.teams.is_empty() { "all".to_owned() } else { joined(&webhook.teams) }),
+    ("MOVES", |webhook| yes_or_no(webhook.reports_moves)),
+    ("WAITING", |webhook| count(webhook.pending)),
+    ("DELIVERED", |webhook| time_or(webhook.delivered_at.as_ref(), "never")),
+    ("ERROR", |webhook| optional(webhook.error.as_ref())),
 ];
 
 fn read_address() -> io::Result<String> {

@@ -52,6 +52,7 @@ fn search_terms(text: &[String]) -> Result<SearchTerms, InputError> {
         input.take(INPUT_MAX).read_to_end(&mut bytes).map_err(InputError::Stdin)?;
         text = String::from_utf8_lossy(&bytes).into_owned();
     }
+
     let terms = SearchTerms::of(&text);
     if has_text && terms.is_empty() {
         return Err(InputError::Invalid(
@@ -67,6 +68,7 @@ pub async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result
     let terms = search_terms(&flags.text)?;
     let query = WhyQuery { text: Some(terms.to_string()), cause: flags.cause, limit: Some(flags.limit.into()) };
     let why = api.call("find the cause", v1::WHY.fields(&query)).await?;
+
     let is_list = terms.is_empty();
     let is_found = is_list || why.cause.is_some();
     let mut text = if is_list { list(&why) } else { answer(&why, &terms) };
@@ -74,6 +76,7 @@ pub async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result
         text.push_str("\nThe metadata has no quorum, so the newest requests at other gateways are missing.\n");
     }
     say(CommandOutput::new(text, why.into_json()));
+
     ensure!(is_found, "no cause was found; `roadstead image explain IMAGE` shows what a pull would do now");
     Ok(())
 }
@@ -99,6 +102,7 @@ fn list(why: &Why) -> String {
     if why.stories.is_empty() {
         return "No request that this token may see has failed or was slow in the last 7 days.\n".to_owned();
     }
+
     let counts: Vec<_> = why.last_hour.iter().map(|count| format!("{} {}", count.requests, count.cause)).collect();
     let counts = if counts.is_empty() { "none".to_owned() } else { counts.join(", ") };
     let table = rows(&COLUMNS, &why.stories);
@@ -111,6 +115,7 @@ fn answer(why: &Why, terms: &SearchTerms) -> String {
     let Some((story, others)) = why.stories.split_first() else {
         return paragraph(0, &why.summary) + &paragraph(0, &why.advice);
     };
+
     let outcome = match story.failed {
         true if terms.has_no_error() => "The log has no known error of a pull. Some pull of its image failed.",
         true => "The pull failed.",
@@ -120,6 +125,7 @@ fn answer(why: &Why, terms: &SearchTerms) -> String {
     if !why.is_certain && !terms.has_no_error() {
         text.push_str("This is the newest request that fits the text. It may be of another pull.\n");
     }
+
     let by = story.principal.as_ref().map(|name| format!(" from {}", cell(name))).unwrap_or_default();
     let from = story.client.as_ref().map(|address| format!(" ({})", cell(address))).unwrap_or_default();
     let _ = write!(
@@ -132,6 +138,7 @@ fn answer(why: &Why, terms: &SearchTerms) -> String {
     if let Some(trace) = &story.trace_id {
         let _ = writeln!(text, "Its trace is {}.", cell(trace));
     }
+
     if let Some(count) = why.last_hour.iter().find(|count| count.cause == story.cause && count.requests > 1) {
         let _ = writeln!(
             text,
@@ -140,6 +147,7 @@ fn answer(why: &Why, terms: &SearchTerms) -> String {
             time(&count.first_at)
         );
     }
+
     // Several failed requests may match the user's query. The newest was printed above. An earlier one is listed only
     // if it had a different cause, because requests with the same cause are usually retries of the same pull.
     let others: Vec<Story> = others.iter().filter(|other| other.cause != story.cause).cloned().collect();

@@ -14,7 +14,9 @@ pub(super) fn files(machine: &Machine) -> io::Result<Vec<(String, toml::Table)>>
     let mut files = Vec::new();
     for folder in entries(&machine.etc.join(FOLDER))? {
         let name = folder.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        files.extend(read_toml(&folder.join("hosts.toml"))?.map(|file| (name, file)));
+        if let Some(file) = read_toml(&folder.join("hosts.toml"))? {
+            files.push((name, file));
+        }
     }
     Ok(files)
 }
@@ -29,6 +31,7 @@ pub(super) fn leads(files: &[(String, toml::Table)], address: &Address) -> Mirro
     if names.is_empty() {
         return MirrorState::Elsewhere(format!("no hosts.toml under /etc/containerd/certs.d has {}", address.url));
     }
+
     let path = if paths.contains(&MirrorPath::Root) { MirrorPath::Root } else { MirrorPath::Prefix };
     MirrorState::Here { names, by: "hosts.toml", path }
 }

@@ -37,11 +37,13 @@ pub(super) fn leads(settings: Option<&Value>, address: &Address) -> MirrorState 
     let Some(settings) = settings else {
         return MirrorState::Elsewhere(format!("it has no {}", settings_path(address)));
     };
+
     let listed =
         |name: &str| settings[name].as_array().into_iter().flatten().filter_map(Value::as_str).collect::<Vec<_>>();
     if let Some(path) = listed("registry-mirrors").iter().find_map(|mirror| address.mirror_path(mirror)) {
         return MirrorState::Here { names: vec![HUB.to_owned()], by: "registry-mirrors", path };
     }
+
     let trusted = address.loopback || !address.plain || listed("insecure-registries").contains(&&*address.host);
     MirrorState::Elsewhere(if trusted {
         format!("its `registry-mirrors` does not have {}", address.url)

@@ -149,9 +149,13 @@ impl Address {
     fn mirror_path(&self, mirror: &str) -> Option<MirrorPath> {
         let mirror = mirror.trim_end_matches('/');
         let by_number = format!("{}/{BY_NUMBER}{}", self.url, self.registry);
-        (mirror == self.url)
-            .then_some(MirrorPath::Root)
-            .or_else(|| (mirror == self.mirror() || mirror == by_number).then_some(MirrorPath::Prefix))
+        if mirror == self.url {
+            Some(MirrorPath::Root)
+        } else if mirror == self.mirror() || mirror == by_number {
+            Some(MirrorPath::Prefix)
+        } else {
+            None
+        }
     }
 }
 

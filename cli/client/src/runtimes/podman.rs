@@ -38,6 +38,7 @@ pub(super) fn files(machine: &Machine) -> io::Result<Vec<toml::Table>> {
         Some(own) => Some(own),
         None => read_toml(&machine.etc.join("containers/registries.conf"))?,
     };
+
     let mut files: Vec<toml::Table> = first.into_iter().collect();
     for path in entries(&machine.etc.join("containers/registries.conf.d"))? {
         if path.extension().is_some_and(|extension| extension == "conf") {
@@ -51,6 +52,7 @@ pub(super) fn leads(files: &[toml::Table], address: &Address) -> MirrorState {
     let here = |location: &str| {
         location.strip_prefix(&address.host).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     };
+
     let mut names = Vec::new();
     for file in files {
         // A `registries.conf` that does not match the expected version of the format is treated as empty.
@@ -63,6 +65,7 @@ pub(super) fn leads(files: &[toml::Table], address: &Address) -> MirrorState {
             }
         }
     }
+
     if names.is_empty() {
         return MirrorState::Elsewhere(format!("no registry of its registries.conf has a mirror at {}", address.host));
     }
@@ -75,6 +78,7 @@ pub(super) fn paste(address: &Address) -> ConfigurationSnippet {
     let insecure = if address.plain { "insecure = true\n" } else { "" };
     let itself =
         if address.plain { format!("[[registry]]\nlocation = \"{host}\"\n{insecure}\n") } else { String::new() };
+
     // The snippet redirects `docker.io` with `location`, so that every pull goes through Roadstead. With a
     // `[[registry.mirror]]` table, podman, buildah and skopeo would silently fall back to Docker Hub after a failure.
     // They send no `ns`, so the location ends with the host. Otherwise any upstream could answer for Docker Hub.

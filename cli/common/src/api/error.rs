@@ -100,11 +100,13 @@ impl ApiError {
         // The innermost cause is reported, because the outer errors of reqwest only say that the request failed.
         let cause =
             if error.is_timeout() { "timeout".to_owned() } else { causes().last().unwrap_or(error).to_string() };
-        let mut io_errors = causes().filter_map(|cause| cause.downcast_ref::<io::Error>());
+
         let reason = roadstead_https::plain_error(&cause);
         if !error.is_connect() {
             return Self::ConnectionLost { action, url, reason };
         }
+
+        let mut io_errors = causes().filter_map(|cause| cause.downcast_ref::<io::Error>());
         let advice = if cause.contains("UnknownIssuer") {
             "set --ca or ROADSTEAD_CA to the certificate authority of the server".to_owned()
         } else if let Some(advice) = roadstead_https::advice(&cause) {

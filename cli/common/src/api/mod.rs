@@ -64,6 +64,7 @@ impl Api {
         } else {
             Proxies::from_environment(|name| std::env::var_os(name))?;
         }
+
         let has_private_authority = connection.authorities.is_some();
         let client = builder.build().map_err(ApiError::Client)?;
         let Connection { url, token, origin, .. } = connection;
@@ -143,18 +144,19 @@ impl Api {
         self.client.page(request.page(number, PER_PAGE_MAX)).await.map_err(failed)
     }
 
-    /// Starts a long operation whose response is a stream of JSON lines with its progress. Calls `each` for every line.
+    /// Starts a long operation whose response is a stream of JSON lines with its progress. Calls `on_line` for every
+    /// line.
     pub async fn lines<T: DeserializeOwned>(
         &self,
         action: impl Display,
         request: Request<Lines<T>>,
-        mut each: impl FnMut(T),
+        mut on_line: impl FnMut(T),
     ) -> Result<(), ApiError> {
         let failed = self.failure(action.to_string(), &request);
         let read = async {
             let mut lines = self.client.lines(request).await?;
             while let Some(line) = lines.next().await? {
-                each(line);
+                on_line(line);
             }
             Ok(())
         };
@@ -166,12 +168,17 @@ impl Api {
         let failed = |error| ApiError::of_transport(action.to_string(), self.url().to_owned(), &error);
         let mut response =
             self.client.transport.client.get(format!("{}/readyz", self.url())).send().await.map_err(failed)?;
+
         let tls = response.extensions().get::<TlsInfo>().and_then(TlsInfo::peer_certificate);
         let certificate_expires_at = tls.and_then(|certificate| expiry(&certificate.into()));
+
         let mut text = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(failed)?.filter(|_| text.len() < READINESS_MAX) {
+        while let Some(chunk) = response.chunk().await.map_err(failed)?
+            && text.len() < READINESS_MAX
+        {
             text.extend_from_slice(&chunk);
         }
+
         Ok(Readiness { status: response.status(), text: String::from_utf8_lossy(&text).into(), certificate_expires_at })
     }
 
@@ -180,6 +187,7 @@ impl Api {
         // The message for a 404, which names the objects that the request refers to.
         let missing = not_found::describe(request.operation.path, &request.arguments);
         let url = self.url().to_owned();
+
         move |error| match error {
             HttpError::Connection(error) => ApiError::of_transport(action, url, &error),
             HttpError::RevealsToken => {

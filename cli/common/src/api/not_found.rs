@@ -36,15 +36,18 @@ pub(super) fn describe(path: &str, arguments: &Arguments) -> String {
         let (_, id) = arguments.fields.iter().find(|(name, _)| Some(name.as_str()) == kind.parameter)?;
         Some(id.as_str().map_or_else(|| id.to_string(), str::to_owned))
     };
+
     let (objects, lists): (Vec<String>, Vec<String>) = KINDS
         .iter()
         .filter_map(|kind| {
             Some((format!("{} `{}`", kind.name, shown(&id(kind)?)), format!("`roadstead {}`", kind.list)))
         })
         .unzip();
+
     if objects.is_empty() {
         return format!("the server has nothing at {}; check that it has the version of this program", shown(path));
     }
+
     format!("{} does not exist, or the token has no access to it; see {}", objects.join(" or "), lists.join(" and "))
 }
 

@@ -53,11 +53,13 @@ impl Transport for Http {
             if has_secret(&String::from_utf8_lossy(&body), token.expose()) {
                 return Err(HttpError::RevealsToken);
             }
+
             // Sensitive header values are omitted from debug output.
             let mut value = HeaderValue::from_str(token.expose()).expect("a token has been checked");
             value.set_sensitive(true);
             head.headers.insert("private-token", value);
         }
+
         let is_long_work = head.headers.get(ACCEPT).is_some_and(|accepted| accepted == JSON_LINES);
         let url = format!("{}{}", self.url.as_str().trim_end_matches('/'), head.uri);
         let request = self.client.request(head.method, url).headers(head.headers).body(body);

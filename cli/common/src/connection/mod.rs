@@ -104,11 +104,13 @@ impl Connection {
     ) -> Result<Self, ServerAccessError> {
         let set = |name| variable(name).filter(|value| !value.is_empty());
         let url = server_url(access.url.as_deref(), &variable)?;
+
         let login = Logins::of_user(&variable).and_then(|logins| logins.get(&host_of(&url)).ok().flatten());
         // A saved login is used only if the scheme matches too, so that a token saved for HTTPS is never sent over
         // plain HTTP.
         let login = login.filter(|login| login.url.origin() == url.origin());
         let ca = access.ca.or_else(|| set(CA_VARIABLE).map(PathBuf::from));
+
         let (token, origin) = match (access.token_file, set(TOKEN_VARIABLE)) {
             (Some(path), _) => (Some(read_existing(&path)?), TokenSource::File(path)),
             (None, Some(text)) => (Some(Secret::new(text.to_string_lossy().trim())), TokenSource::Variable),
@@ -127,6 +129,7 @@ impl Connection {
             }
             (None, None) => (None, TokenSource::None),
         };
+
         Self::new(url, token, origin, ca.as_deref())
     }
 
@@ -149,6 +152,7 @@ impl Connection {
                 TokenSource::Variable | TokenSource::None => TOKEN_VARIABLE.to_owned(),
             }));
         }
+
         let authorities = ca.map(read_authorities).transpose()?;
         Ok(Self { url, token, origin, authorities })
     }
@@ -189,13 +193,14 @@ fn server(text: &str) -> Option<Url> {
     let text = text.trim().trim_end_matches('/');
     let text = text.strip_suffix("/api/v4").or_else(|| text.strip_suffix("/api/v1")).unwrap_or(text);
     let url = Url::parse(text.trim_end_matches('/')).ok()?;
-    let plain = matches!(url.scheme(), "http" | "https")
+
+    let is_plain = matches!(url.scheme(), "http" | "https")
         && url.has_host()
         && url.username().is_empty()
         && url.password().is_none()
         && url.query().is_none()
         && url.fragment().is_none();
-    plain.then_some(url)
+    is_plain.then_some(url)
 }
 
 /// Whether the address is on this machine.

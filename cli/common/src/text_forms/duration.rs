@@ -16,9 +16,13 @@ impl FromStr for DurationText {
     fn from_str(text: &str) -> Result<Self, String> {
         let error = || format!("`{text}` is not a duration; write a number and a unit, such as 30s, 5m, 24h or 7d");
         let duration = humantime::parse_duration(text).map_err(|_| error())?;
+
         // Fractions of a millisecond are rejected. Durations are stored in milliseconds, so a tiny value would become
         // zero, which settings read as "for ever" or "never".
-        duration.subsec_nanos().is_multiple_of(1_000_000).then_some(Self(duration)).ok_or_else(error)
+        if !duration.subsec_nanos().is_multiple_of(1_000_000) {
+            return Err(error());
+        }
+        Ok(Self(duration))
     }
 }
 
@@ -32,6 +36,7 @@ impl fmt::Display for DurationText {
                 return write!(f, "{}{name}", millis / unit);
             }
         }
+
         if millis == 0 { f.write_str("0") } else { write!(f, "{millis}ms") }
     }
 }

@@ -43,9 +43,14 @@ impl FromStr for HostPort {
                 "`{text:.NAME_MAX$}` is not HOST:PORT; write it as node-a.example:7000, 10.0.0.1:7000 or [fd00::1]:7000"
             )
         };
+
         let (host, port) = text.rsplit_once(':').ok_or_else(error)?;
-        let digits = (1..=5).contains(&port.len()) && port.bytes().all(|byte| byte.is_ascii_digit());
-        let port = port.parse().ok().filter(|port| digits && *port > 0).ok_or_else(error)?;
+        let is_decimal = (1..=5).contains(&port.len()) && port.bytes().all(|byte| byte.is_ascii_digit());
+        let port = match port.parse::<u16>() {
+            Ok(port) if is_decimal && port > 0 => port,
+            _ => return Err(error()),
+        };
+
         let bracketed = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
         let valid = match bracketed {
             Some(address) => address.parse::<Ipv6Addr>().is_ok(),
@@ -63,6 +68,7 @@ fn is_name(host: &str) -> bool {
             && !label.starts_with('-')
             && !label.ends_with('-')
     };
+
     // A final dot makes a name absolute.
     let labels = host.strip_suffix('.').unwrap_or(host);
     let numeric = labels.rsplit('.').next().is_some_and(|last| last.bytes().all(|byte| byte.is_ascii_digit()));

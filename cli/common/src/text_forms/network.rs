@@ -14,8 +14,8 @@ impl std::str::FromStr for Network {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let one = || text.parse::<IpAddr>().map(IpNet::from).ok();
-        let network = text.parse().ok().or_else(one);
+        let single_address = || text.parse::<IpAddr>().map(IpNet::from).ok();
+        let network = text.parse().ok().or_else(single_address);
         network.map(|network: IpNet| Self(network.trunc())).ok_or_else(|| {
             format!("`{text}` is not a network; write CIDR notation, such as 10.0.0.0/8, or a single address")
         })

@@ -31,12 +31,14 @@ impl FromStr for SizeText {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let error = || format!("`{text}` is not a size; write a number and a unit, such as 512MiB, 4GiB or 2TB");
+
         let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
         let (number, unit) = text.split_at(digits);
         let factor = match unit.trim_start() {
             "" => 1,
             unit => UNITS.iter().find(|(name, _)| *name == unit).ok_or_else(error)?.1,
         };
+
         number.parse::<u64>().ok().and_then(|number| number.checked_mul(factor)).map(Self).ok_or_else(error)
     }
 }

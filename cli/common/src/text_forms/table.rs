@@ -22,6 +22,7 @@ pub fn aligned(head: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String
     let head = head.iter().map(|cell| (*cell).to_owned()).collect();
     let rows: Vec<Vec<String>> = std::iter::once(head).chain(rows).collect();
     let widths = widths(&rows);
+
     let mut text = String::new();
     for row in &rows {
         let cells: Vec<Vec<String>> = row.iter().zip(&widths).map(|(cell, width)| lines(cell, *width)).collect();
@@ -55,18 +56,23 @@ fn widths(rows: &[Vec<String>]) -> Vec<usize> {
     let count = rows.iter().map(Vec::len).max().unwrap_or(0);
     let longest_parts = |separators: &[char]| -> Vec<usize> {
         let cells = |column: usize| rows.iter().filter_map(move |row| row.get(column));
-        (0..count).map(|at| cells(at).flat_map(|cell| cell.split(separators)).map(columns).max().unwrap_or(0)).collect()
+        (0..count)
+            .map(|index| cells(index).flat_map(|cell| cell.split(separators)).map(columns).max().unwrap_or(0))
+            .collect()
     };
+
     let mut widths = longest_parts(&['\n']);
     let words = longest_parts(&['\n', ' ']);
     // The width that each column needs if long names may also be wrapped after `/` or `-`: its longest unbreakable
     // part, plus one character for the separator.
     let parts = longest_parts(&[&['\n', ' '][..], &NAME_SEPARATORS].concat()).iter().map(|width| width + 1).collect();
+
     let [time, date] = LEAST_WIDTHS;
     for (least, unbroken) in [(time, &words), (date, &words), (time, &parts)] {
         while widths.iter().sum::<usize>() + GAP.len() * count.saturating_sub(1) > LINE_WIDTH
-            && let Some(widest) =
-                (0..count).filter(|at| widths[*at] > unbroken[*at].max(least)).max_by_key(|at| widths[*at])
+            && let Some(widest) = (0..count)
+                .filter(|column| widths[*column] > unbroken[*column].max(least))
+                .max_by_key(|column| widths[*column])
         {
             widths[widest] -= 1;
         }

@@ -5,8 +5,11 @@ pub fn toml_error(text: &str, error: &toml::de::Error) -> (usize, String) {
     let span = error.span().unwrap_or_default();
     let line = text.get(..span.start).unwrap_or_default().matches('\n').count() + 1;
     let message = error.message().trim().replace('\n', "; ");
-    match text.get(span).filter(|_| message == "duplicate key") {
-        Some(key) => (line, format!("the key `{key}` is already set; change it there, and remove it here")),
-        None => (line, message),
+
+    if message == "duplicate key"
+        && let Some(key) = text.get(span)
+    {
+        return (line, format!("the key `{key}` is already set; change it there, and remove it here"));
     }
+    (line, message)
 }

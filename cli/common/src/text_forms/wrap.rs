@@ -22,6 +22,7 @@ pub fn wrapped(text: &str, width: usize) -> Vec<String> {
             let fitting = || spaces().take_while(|at| columns(&rest[..*at]) <= width);
             let outside_command = fitting().filter(|at| rest[..*at].matches('`').count().is_multiple_of(2)).last();
             let Some(end) = outside_command.or_else(|| fitting().last()).or_else(|| spaces().next()) else { break };
+
             lines.push(rest[..end].to_owned());
             rest = &rest[end + 1..];
         }
@@ -35,6 +36,7 @@ pub fn wrapped(text: &str, width: usize) -> Vec<String> {
 pub fn wrapped_help(help: &str) -> String {
     let is_prose = |line: &str| !line.is_empty() && !line.starts_with(' ');
     let lines: Vec<&str> = help.lines().collect();
+
     let mut text = String::new();
     for paragraph in lines.chunk_by(|line, next| is_prose(line) && is_prose(next) && columns(line) >= FULL_LINE) {
         let line = paragraph.join(" ");

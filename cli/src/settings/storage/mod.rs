@@ -38,11 +38,12 @@ pub(crate) struct StorageSettings {
 pub(crate) fn resolve(options: &StorageOptions, variable: Variable<'_>) -> Result<StorageSettings> {
     let StorageOptions { s3, gcs, azure, redirect, regions } = options;
     let is_redirected = redirect.mode == RedirectMode::Auto;
-    let public_endpoint = redirect.endpoint.clone().filter(|_| is_redirected);
+    let public_endpoint = if is_redirected { redirect.endpoint.clone() } else { None };
     let bucket = bucket(s3, gcs, azure, variable)?.map(|bucket| Cloud { public_endpoint, ..bucket });
     if let Some(bucket) = &bucket {
         validate(bucket)?;
     }
+
     let redirects = is_redirected.then(|| redirects(redirect, bucket.is_some())).transpose()?;
     let regions = regions.iter().map(|(name, table)| region(name, table, variable)).collect::<Result<_, _>>()?;
     Ok(StorageSettings { bucket, redirects, regions })
@@ -55,6 +56,7 @@ fn region(name: &str, table: &RegionBucket, variable: Variable<'_>) -> Result<(R
         bucket.iter().try_for_each(validate)?;
         Ok(bucket)
     });
+
     match bucket {
         Ok(Some(bucket)) => Ok((region, bucket)),
         Ok(None) => {
@@ -77,6 +79,7 @@ fn bucket(s3: &S3Options, gcs: &GcsOptions, azure: &AzureOptions, variable: Vari
              remove one of them"
         )
     };
+
     match (!is_default(s3), !is_default(gcs), !is_default(azure)) {
         (true, true, _) => Err(several("s3", "gcs")),
         (true, _, true) => Err(several("s3", "azure")),
@@ -106,6 +109,7 @@ fn redirects(redirect: &RedirectOptions, has_bucket: bool) -> Result<Redirects> 
             DurationText(REDIRECT_EXPIRY_MAX)
         );
     }
+
     Ok(Redirects {
         min_size: redirect.min_size.0,
         networks: redirect.networks.iter().map(|network| network.0).collect(),
@@ -129,6 +133,7 @@ fn s3_bucket(s3: S3Options, variable: Variable<'_>) -> Result<Cloud> {
         (None, Some(_)) => bail!("[storage.s3] has a secret access key but no `access_key_id`; add it"),
         (Some(access_key_id), Some(secret_access_key)) => Some(S3Credentials { access_key_id, secret_access_key }),
     };
+
     let service = Service::S3(S3 {
         bucket: s3.bucket.unwrap_or_default(),
         region: s3.region,
@@ -172,6 +177,7 @@ fn cloud(
                 .with_context(|| format!("cannot read the certificates of `ca` in [storage] from {}", path.display()))
         })
         .transpose()?;
+
     Ok(Cloud {
         service,
         prefix: prefix.unwrap_or_default(),

@@ -25,7 +25,7 @@ impl Resource for CleanupPolicy {
         let settings = spec::CLEANUP_POLICY
             .iter()
             .map(Attribute::from)
-            .map(|one| if one.name == "enabled" { one.default(true) } else { one });
+            .map(|attribute| if attribute.name == "enabled" { attribute.default(true) } else { attribute });
         Schema {
             name: "cleanup_policy",
             description: "Evicts the cached images of a group that were not used for some days, except for pinned, held and protected ones. A group has at most one policy.",

@@ -37,6 +37,7 @@ async fn added_by_admin(
     if added.is_empty() || server.caller().await?.role == Role::Admin {
         return Ok(Vec::new());
     }
+
     let mut own = server.list(v1::LIST_UPSTREAMS.unfiltered()).await?;
     own.retain(|upstream| field(upstream, "group_id") == field(registry, "group_id"));
     added.retain(|(_, id)| own.iter().all(|upstream| field(upstream, "id") != id));
@@ -124,12 +125,14 @@ impl Resource for Registry {
                 .await
                 .map(with_upstream_ids)?;
         }
+
         let access = json!({ "anonymous_pull": settings["anonymous_pull"], "open_shared_upstreams": settings["open_shared_upstreams"] });
         let access = v1::UPDATE_REGISTRY.id(id).unchecked_fields(access);
         let access_changes = *field(&registry, "anonymous_pull") != settings["anonymous_pull"];
         if access_changes && settings["anonymous_pull"] == false {
             registry = server.send(access.clone()).await.map(with_upstream_ids)?;
         }
+
         let mut ids = upstream_ids(settings);
         for (index, id) in added_by_admin(server, &registry, &ids).await? {
             ids.insert(index.min(ids.len()), id);
@@ -139,6 +142,7 @@ impl Resource for Registry {
             let replaced = server.send(v1::REPLACE_REGISTRY_UPSTREAMS.id(id).unchecked_fields(order)).await;
             registry = replaced.map_err(|failure| failure.about("upstream_ids"))?;
         }
+
         if access_changes && settings["anonymous_pull"] == true {
             registry = server.send(access.clone()).await?;
         }

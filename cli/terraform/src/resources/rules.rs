@@ -41,7 +41,9 @@ impl Resource for Rules {
     async fn list(&self, server: &Server<'_>) -> Result<Vec<Object>, Failure> {
         let mut all = Vec::new();
         for group in server.list(v1::LIST_GROUPS).await? {
-            all.extend(self.read(server, id(&group, "id")).await?.filter(|one| *field(one, "rules") != json!([])));
+            all.extend(
+                self.read(server, id(&group, "id")).await?.filter(|object| *field(object, "rules") != json!([])),
+            );
         }
         Ok(all)
     }
@@ -69,6 +71,7 @@ impl Resource for Rules {
         let [current, before, declared] = [&current, prior, settings].map(|object| rules(field(object, "rules")));
         let dropped = current.iter().filter(|rule| rule.is_manual_beside(&declared) && !rule.is_manual_beside(&before));
         let remove = dropped.map(Rule::to_string).collect();
+
         let change = RuleChange { declared: RulesSpec { rules: Some(declared) }, add: Vec::new(), remove };
         server.call(v1::CHANGE_GROUP_RULES.id(GroupName::Id(id)).fields(&change)).await?;
         existing(self, server, id).await

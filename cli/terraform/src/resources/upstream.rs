@@ -65,6 +65,7 @@ fn fields(prior: Option<&Object>, settings: &Object) -> Object {
     for setting in spec::upstream_settings() {
         fields.insert(setting.name.clone(), setting.requested(field(settings, &setting.name)));
     }
+
     if sends_password(prior, settings) {
         fields.insert("password".to_owned(), password);
     } else if has_username(settings) {
@@ -100,6 +101,7 @@ impl Resource for Upstream {
             let reason = "must be set for a public registry; with false, it is also asked for names without its host";
             return Err(Failure::invalid("host_only", reason));
         }
+
         // The password is not validated while the URL or a credential attribute is still unknown. Terraform plans again
         // once the values are known.
         if BOUND_TO_PASSWORD.iter().any(|name| planned.unknown.contains_key(*name)) {
@@ -112,17 +114,18 @@ impl Resource for Upstream {
             let reason = "is missing: it is sent for a new upstream, and when url, token_host, auth, auth_as, username or password_wo_version changes";
             return Err(Failure::invalid("password_wo", reason));
         }
-        let is_ignored = |one: &Attribute| {
-            ["url", "token_host"].contains(&one.name)
-                && !one.is_same(field(&planned.known, one.name), field(&config.known, one.name))
+
+        let is_ignored = |attribute: &Attribute| {
+            ["url", "token_host"].contains(&attribute.name)
+                && !attribute.is_same(field(&planned.known, attribute.name), field(&config.known, attribute.name))
         };
-        match attributes().into_iter().find(is_ignored).filter(|_| sends_password(prior, &planned.known)) {
-            Some(address) => {
-                let reason = "is another one at the server, and the password is sent only to the one in the code; remove it from ignore_changes";
-                Err(Failure::invalid(address.name, reason))
-            }
-            None => Ok(()),
+        if sends_password(prior, &planned.known)
+            && let Some(address) = attributes().into_iter().find(is_ignored)
+        {
+            let reason = "is another one at the server, and the password is sent only to the one in the code; remove it from ignore_changes";
+            return Err(Failure::invalid(address.name, reason));
         }
+        Ok(())
     }
 
     async fn list(&self, server: &Server<'_>) -> Result<Vec<Object>, Failure> {
@@ -158,6 +161,7 @@ impl Resource for Upstream {
             };
             return Err(Failure::new(format!("cannot {}: registry {number} {reason}", server.action)));
         }
+
         server.delete(v4::DELETE_UPSTREAM.id(id)).await
     }
 }

@@ -28,6 +28,7 @@ impl PublicUrl {
         if let Some(url) = &self.0 {
             return url.as_str().trim_end_matches('/').to_owned();
         }
+
         // The host is written into a quoted string, so only characters of host names are accepted.
         let is_valid = |host: &&str| host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_:[]".contains(&byte));
         let requested = || {

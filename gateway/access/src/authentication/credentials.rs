@@ -22,6 +22,7 @@ impl Presented {
         if !scheme.eq_ignore_ascii_case("basic") {
             return None;
         }
+
         let pair = Secret::new(String::from_utf8(STANDARD.decode(credentials.trim()).ok()?).ok()?);
         let (_, password) = pair.expose().split_once(':')?;
         Some(Self::Basic(Secret::new(password)))

@@ -21,6 +21,7 @@ const RETRY_MIN: Duration = Duration::from_millis(200);
 async fn add_signing_key(meta: &dyn MetaStore, snapshots: &Snapshots, keyring: &Keyring) -> Result<(), String> {
     let key = jwt_crypto::make().map_err(|error| error.to_string())?;
     let sealed = keyring.seal(Purpose::SigningKey, &key.private).map_err(|error| error.to_string())?;
+
     let newest = snapshots.current().signing.newest();
     match meta.propose(Command::AddSigningKey { sealed, public: key.public, newest }).await {
         Ok(_) => info!("a signing key for tokens was added"),

@@ -127,6 +127,7 @@ pub(super) fn sign(
     now: Timestamp,
 ) -> Result<Secret, NoSigningKey> {
     let (key, encoding) = signing.current().ok_or(NoSigningKey)?;
+
     let issued_at = now.0 / 1000;
     let access = |address: &RepositoryAddress| JwtAccess {
         kind: "repository".to_owned(),
@@ -146,6 +147,7 @@ pub(super) fn sign(
         roadstead: grant.subject.clone(),
         admission: grant.admission,
     };
+
     let header = Header { kid: Some(key.to_string()), ..Header::new(Algorithm::EdDSA) };
     jsonwebtoken::encode(&header, &claims, encoding).map(Secret::new).map_err(|_| NoSigningKey)
 }
@@ -166,6 +168,7 @@ pub fn verify(signing: &SigningKeys, token: &Secret, now: Timestamp) -> Option<V
 pub(super) fn verify_for(audience: &str, signing: &SigningKeys, token: &Secret, now: Timestamp) -> Option<VerifiedJwt> {
     let header = jsonwebtoken::decode_header(token.expose()).ok()?;
     let key: SigningKeyId = header.kid?.parse().ok()?;
+
     let mut validation = Validation::new(Algorithm::EdDSA);
     // The library's time checks are turned off, because they use the system clock. Roadstead checks the times with its
     // own `Clock`.
@@ -175,6 +178,7 @@ pub(super) fn verify_for(audience: &str, signing: &SigningKeys, token: &Secret, 
     validation.set_audience(&[audience]);
     validation.set_issuer(&[ISSUER]);
     let claims: JwtClaims = jsonwebtoken::decode(token.expose(), signing.of(key, now)?, &validation).ok()?.claims;
+
     let scopes = claims.access.map(|scopes| {
         let pulls = scopes.iter().filter(|access| access.actions.iter().any(|action| action == "pull"));
         pulls.filter_map(|access| RepositoryAddress::parse(&access.name)).collect()

@@ -70,6 +70,7 @@ impl Authenticator {
         if let Some(jwt) = self.verified_jwts.get(value) {
             return of_jwt(jwt, snapshot, now);
         }
+
         let credentials = value.to_str().ok().and_then(Presented::parse).ok_or(AuthError::Malformed)?;
         let secret = credentials.secret();
         if CredentialKind::of(secret.expose()) == CredentialKind::Jwt
@@ -83,6 +84,7 @@ impl Authenticator {
             }
             return of_jwt(jwt, snapshot, now);
         }
+
         Ok(Principal::Authenticated(self.sign_in(secret, snapshot, client, now).await?))
     }
 
@@ -102,6 +104,7 @@ impl Authenticator {
         {
             return Ok(principal);
         }
+
         self.sign_in(password, snapshot, client, now).await
     }
 
@@ -119,6 +122,7 @@ impl Authenticator {
         {
             return AuthenticatedPrincipal::of_grant(&jwt, snapshot).ok_or(AuthError::NoRule(jwt.grant.name));
         }
+
         self.sign_in(token, snapshot, client, now).await
     }
 
@@ -157,6 +161,7 @@ fn of_jwt(jwt: Arc<VerifiedJwt>, snapshot: &Snapshot, now: Timestamp) -> Result<
     if now >= jwt.expires_at || is_from_the_future || snapshot.signing.of(jwt.key, now).is_none() {
         return Err(AuthError::Unknown);
     }
+
     let principal = match &jwt.grant.subject {
         Subject::Anonymous => return Ok(Principal::Anonymous),
         Subject::Token(id) => {

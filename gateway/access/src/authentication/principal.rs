@@ -126,9 +126,13 @@ impl AuthenticatedPrincipal {
             }
             Subject::Token(_) | Subject::Anonymous => return None,
         };
+
         let current = Admission(revision.0);
-        let source = PrincipalSource::External(identity, current);
-        admission.is_none_or(|earlier| earlier == current).then_some(Self { group, role, source, jwt: None })
+        if admission.is_some_and(|earlier| earlier != current) {
+            return None;
+        }
+
+        Some(Self { group, role, source: PrincipalSource::External(identity, current), jwt: None })
     }
 
     /// Returns the CI job or person that a JWT was issued to. `None` if its sign-in rule was deleted or changed since.

@@ -21,19 +21,22 @@ pub fn split_prefix(
 ) -> Option<RepositoryAddress> {
     let (prefix, rest) = name.as_str().split_once('/')?;
     let id = *snapshot.prefixes.get(prefix)?;
+
     if let Some(mirror) = mirror.filter(|mirror| *mirror != id).and_then(|mirror| snapshot.registries.get(&mirror)) {
         let registry = snapshot.registries.get(&id).map(|view| &view.registry);
+
         // Any maintainer can derive a prefix by naming a registry. That must not take names that an upstream owns.
-        let is_chosen =
-            registry.is_some_and(|one| one.chosen_prefix.as_ref().is_some_and(|own| own.as_str() == prefix));
+        let is_chosen = registry
+            .is_some_and(|registry| registry.chosen_prefix.as_ref().is_some_and(|chosen| chosen.as_str() == prefix));
         if !is_chosen
             && mirror.upstreams.iter().any(|view| view.other_group.is_none() && view.policy.owns_literally(name))
         {
             return None;
         }
+
         // With `ns`, the whole name may be a repository at that host. It cannot be if it has three segments at Docker
         // Hub, or repeats the host. Accounts at public registries rarely look like a prefix without a hyphen.
-        let is_of_mirrors_group = registry.is_some_and(|one| one.group == mirror.registry.group);
+        let is_of_mirrors_group = registry.is_some_and(|registry| registry.group == mirror.registry.group);
         let is_prefix_at = |host: &Namespace| {
             let is_impossible = |(next, _)| host.is_docker_hub() || next == host.without_port();
             rest.split_once('/').is_some_and(is_impossible)
@@ -43,6 +46,7 @@ pub fn split_prefix(
             return None;
         }
     }
+
     Some(RepositoryAddress { registry: Some(id), repository: name.without_first_segment()? })
 }
 
@@ -65,7 +69,7 @@ pub fn split_host(
         None => {
             let hosts = registry.hosts.keys().filter_map(|host| host.split('/').next()?.parse::<Namespace>().ok());
             let mut ports = hosts.filter(|host| host.without_port() == first);
-            ports.next().filter(|one| ports.all(|other| other == *one)).unwrap_or(written)
+            ports.next().filter(|candidate| ports.all(|other| other == *candidate)).unwrap_or(written)
         }
     };
     Some((host, path.parse().ok()?))
@@ -83,12 +87,15 @@ pub fn request_for(
         Some(host) => format!("{host}/{}", image.repository).parse().ok(),
         None => Some(image.repository.clone()),
     };
+
     let may_be_own = image.namespace.as_ref().is_some_and(|host| {
-        let is_served = |any: &RegistryView| any.hosts.keys().any(|served| served.starts_with(host.as_str()));
-        !is_public_or_cloud(host) && !snapshot.registries.values().any(|any| is_served(any))
+        let is_served = |view: &RegistryView| view.hosts.keys().any(|served| served.starts_with(host.as_str()));
+        !is_public_or_cloud(host) && !snapshot.registries.values().any(|view| is_served(view))
     });
-    let image =
-        image.with_prefix(|prefix| snapshot.prefixes.get(prefix).copied().filter(|_| may_be_own)).unwrap_or(image);
+    let image = image
+        .with_prefix(|prefix| if may_be_own { snapshot.prefixes.get(prefix).copied() } else { None })
+        .unwrap_or(image);
+
     let reference = Some(image.reference_or_latest());
     let (host, repository) = match with_host(&image) {
         Some(name) => split_host(registry, &name, None).map_or((None, name), |(host, path)| (Some(host), path)),

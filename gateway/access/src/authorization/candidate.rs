@@ -126,14 +126,17 @@ impl Candidate {
     /// image was replaced, else `chosen`, the warning of the rule that selected the digest.
     pub fn notice<'a>(&'a self, upstream: UpstreamId, chosen: Option<&'a Notice>) -> Option<&'a Notice> {
         let warning = self.rules_at(upstream)?.warning(self.tag()).map(|(_, notice)| notice);
-        let replaced = self.replaced.as_ref().filter(|_| self.tag().is_some());
+        let replaced = if self.tag().is_some() { self.replaced.as_ref() } else { None };
         warning.or(replaced.map(|replaced| &replaced.notice)).or(chosen)
     }
 
     /// Describes the candidate in sentences, for the story of a pull.
     pub fn steps(&self) -> Vec<Step> {
         let names = self.permit.registry().upstreams.iter().map(|view| view.upstream.settings.name.as_str());
-        let replaced = self.replaced.iter().map(|by| steps::replaced(&by.original, &self.full_name(), by.rule));
+        let replaced = self
+            .replaced
+            .iter()
+            .map(|replaced_by| steps::replaced(&replaced_by.original, &self.full_name(), replaced_by.rule));
         replaced.chain([steps::allowed(names)]).collect()
     }
 }
@@ -150,9 +153,13 @@ impl Candidates {
 
     /// The candidate with this repository, reduced to `upstream`. `None` if the name cannot mean that image.
     pub fn at(&self, upstream: UpstreamId, repository: &RepositoryName) -> Option<Candidate> {
-        self.list.iter().filter(|one| one.permit.repository() == repository).find_map(|one| {
-            let permit = one.permit.at(one.permit.registry().upstream(upstream)?);
-            Some(Candidate { permit, rules: one.rules_at(upstream).into_iter().cloned().collect(), ..one.clone() })
+        self.list.iter().filter(|candidate| candidate.permit.repository() == repository).find_map(|candidate| {
+            let permit = candidate.permit.at(candidate.permit.registry().upstream(upstream)?);
+            Some(Candidate {
+                permit,
+                rules: candidate.rules_at(upstream).into_iter().cloned().collect(),
+                ..candidate.clone()
+            })
         })
     }
 
@@ -169,16 +176,20 @@ impl Candidates {
     /// Calls [`Permit::for_client`] for each candidate.
     #[must_use]
     pub fn for_client(self, client: &ClientKey, held: Option<&RequestSlots>) -> Self {
-        let of_client =
-            |one: Candidate| Candidate { permit: one.permit.for_client(client.clone(), held.cloned()), ..one };
+        let of_client = |candidate: Candidate| Candidate {
+            permit: candidate.permit.for_client(client.clone(), held.cloned()),
+            ..candidate
+        };
         Self { list: self.list.into_iter().map(of_client).collect(), ..self }
     }
 
     /// Describes the list in sentences, beginning at the candidate `first`.
     pub fn steps(&self, first: usize) -> Vec<Step> {
-        let later = self.list[first + 1..].iter().filter(|_| self.request.digest().is_none());
         let mut all = self.list[first].steps();
-        all.extend(self.denial.iter().map(steps::excluded).chain(later.map(|one| steps::else_means(&one.full_name()))));
+        all.extend(self.denial.iter().map(steps::excluded));
+        if self.request.digest().is_none() {
+            all.extend(self.list[first + 1..].iter().map(|later| steps::else_means(&later.full_name())));
+        }
         all
     }
 }

@@ -58,7 +58,7 @@ impl Denial {
     /// one.
     pub(super) fn of_upstream(view: &UpstreamView, rule: Option<usize>) -> Self {
         let settings = &view.upstream.settings;
-        let rule = rule.and_then(|at| Some((at + 1, settings.rules.as_slice().get(at)?.clone())));
+        let rule = rule.and_then(|index| Some((index + 1, settings.rules.as_slice().get(index)?.clone())));
         let upstream = Some(settings.name.clone());
         Self { upstream, source: Some(view.upstream.id), rule, ..Self::default() }
     }
@@ -132,6 +132,7 @@ impl fmt::Display for Denial {
         if let Some(verdict) = &self.verdict {
             return verdict.fmt(f);
         }
+
         let owner = self.upstream.as_ref().map_or_else(|| "the group".to_owned(), |name| format!("upstream `{name}`"));
         let Some((position, rule)) = &self.rule else { return write!(f, "no rule of {owner} allows it") };
         let named = format!("rule {position} of {owner} ({rule})");
@@ -152,6 +153,7 @@ impl fmt::Display for Denial {
             }
             None => write!(f, "{named} forbids it")?,
         }
+
         if let Some(reason) = &rule.reason {
             write!(f, ": {reason}")?;
         }

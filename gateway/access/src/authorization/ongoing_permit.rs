@@ -56,14 +56,17 @@ impl OngoingPermit {
             let principal = self.principal.renewed(&snapshot);
             let access = registry_access(&snapshot, &principal, self.permit.registry_id(), self.anonymous_pull).ok()?;
             let renewed = candidates(&access, self.request.clone(), self.requested_at).ok()?.list.into_iter();
-            let permits = renewed.map(|one| one.permit).filter(|new| new.repository() == self.permit.repository());
+            let permits =
+                renewed.map(|candidate| candidate.permit).filter(|new| new.repository() == self.permit.repository());
             let lost = |new: &Permit| {
                 self.permit.registry().upstreams.iter().filter(|old| !new.allows(old.upstream.id)).count()
             };
+
             let requester = self.permit.requester();
             self.permit = permits.min_by_key(lost)?.for_client(requester.client, requester.slots);
             self.revision = snapshot.revision;
         }
+
         Some(&self.permit)
     }
 }

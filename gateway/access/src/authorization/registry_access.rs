@@ -61,7 +61,7 @@ impl<'a> RegistryAccess<'a> {
     /// The check of a worker. Outside of its group, it is a client like any other.
     pub(super) fn check(&self) -> Option<&CheckName> {
         let Principal::Authenticated(signed) = self.principal else { return None };
-        signed.check().filter(|_| signed.group == self.registry.registry.group)
+        if signed.group == self.registry.registry.group { signed.check() } else { None }
     }
 
     /// The account that rules for teams are matched against. Account names are not unique across groups. A principal

@@ -57,6 +57,7 @@ pub fn candidates(
             .with_verdicts(registry.verdicts.clone())
             .for_worker(check, Some(&registry.registry.name)),
     };
+
     let mut list = ListBuilder::new(registry, request.digest().is_some());
     let candidate = |(view, repository)| Candidate {
         permit: Permit::new(view, repository),
@@ -71,6 +72,7 @@ pub fn candidates(
         let _ = list.add(candidate(official), &rules);
     }
     list.add_replacements_for_digest(&rules);
+
     let ListBuilder { mut candidates, has_allowed, denied, excluded, .. } = list;
     if !has_allowed {
         if let Some(denial) = denied.or(excluded.clone()) {
@@ -78,6 +80,7 @@ pub fn candidates(
         }
         candidates.push(candidate((registry.narrowed(Vec::new()), request.repository.clone())));
     }
+
     let (revision, is_for_worker) = (access.revision, access.check().is_some());
     Ok(Candidates {
         request,
@@ -122,6 +125,7 @@ fn repositories(
     if let Some(host) = &request.host {
         return Ok((at(host.as_str()).ok_or_else(|| NoCandidate::UnknownHost(host.clone()))?, None));
     }
+
     let search = registry.search(name);
     let is_owned = |name| search.upstreams.iter().any(|view| !view.is_hub() && view.policy.owns(name));
     if request.is_to_mirror
@@ -133,8 +137,10 @@ fn repositories(
         let asked = search.upstreams.iter().filter(|view| view.is_hub() || view.policy.owns(name));
         return Ok(((search.narrowed(asked.cloned().collect()), name.clone()), None));
     }
+
     let may_be_official = registry.registry.official_images && name.has_one_segment() && !is_owned(name);
-    let official = may_be_official.then(|| at(HUB)).flatten().filter(|(hub, official)| {
+    let official = if may_be_official { at(HUB) } else { None };
+    let official = official.filter(|(hub, official)| {
         let is_searched = hub.upstreams.iter().any(|view| !view.upstream.settings.needs_host());
         is_searched && !search.upstreams.iter().any(|view| view.policy.owns(official))
     });
@@ -169,11 +175,13 @@ impl<'a> ListBuilder<'a> {
         let with_name =
             |denial: Denial| Arc::new(denial.of_replacement(whole.replaced.as_ref().map(|_| whole.full_name())));
         self.excluded = self.excluded.take().or(excluded.map(with_name));
+
         if let Some(rules) = rules.of_any_images(view.upstreams.len()) {
             self.has_allowed |= !view.upstreams.is_empty();
             self.push(&whole, view, rules);
             return ControlFlow::Continue(());
         }
+
         let mut asked: Vec<(Arc<UpstreamView>, ImageRules)> = Vec::new();
         for upstream in &view.upstreams {
             let name = upstream.full_name(repository);
@@ -182,14 +190,19 @@ impl<'a> ListBuilder<'a> {
                 self.denied.get_or_insert_with(|| Arc::new(Denial::of_worker()));
                 continue;
             }
-            for rule in of_image.replacing().filter(|_| self.is_by_digest) {
-                let target = rule.replacement(&name).filter(|_| self.replacements.len() < limits::REPLACEMENTS_MAX);
-                if let Some(target) = target.filter(|target| self.replacements.iter().all(|(known, _)| known != target))
-                {
-                    self.replacements.push((target, replacement(self.registry, &whole, &name, rule, &of_image)));
+
+            if self.is_by_digest {
+                for rule in of_image.replacing() {
+                    if self.replacements.len() < limits::REPLACEMENTS_MAX
+                        && let Some(target) = rule.replacement(&name)
+                        && self.replacements.iter().all(|(known, _)| *known != target)
+                    {
+                        self.replacements.push((target, replacement(self.registry, &whole, &name, rule, &of_image)));
+                    }
                 }
             }
-            let of_list = whole.reference.is_none().then(|| of_image.replacing_all_tags()).flatten();
+
+            let of_list = if whole.reference.is_none() { of_image.replacing_all_tags() } else { None };
             match of_list.or_else(|| of_image.denying_or_replacing(tag)) {
                 Some(rule) if rule.rule.replacement_name().is_some() => {
                     self.push_some(&whole, &view, asked);
@@ -203,7 +216,9 @@ impl<'a> ListBuilder<'a> {
                 Some(rule) => {
                     let denial = with_name(Denial::of_group(rule, Some(upstream.upstream.id)));
                     // Of several denials, that of Docker Hub is most likely about the image that the client means.
-                    self.denied = self.denied.take().filter(|_| !upstream.is_hub()).or(Some(denial));
+                    if self.denied.is_none() || upstream.is_hub() {
+                        self.denied = Some(denial);
+                    }
                     if self.is_by_digest {
                         self.excluded.clone_from(&self.denied);
                         continue;
@@ -212,7 +227,7 @@ impl<'a> ListBuilder<'a> {
                 None if tag.is_some_and(|tag| of_image.pin(tag).is_some()) => {
                     self.push_some(&whole, &view, asked);
                     let of_host: Vec<_> =
-                        view.upstreams.iter().filter(|one| one.host == upstream.host).cloned().collect();
+                        view.upstreams.iter().filter(|other| other.host == upstream.host).cloned().collect();
                     let rules = vec![of_image; of_host.len()];
                     self.push(&whole, view.narrowed(of_host), rules);
                     self.has_allowed = true;
@@ -222,6 +237,7 @@ impl<'a> ListBuilder<'a> {
             }
             asked.push((Arc::clone(upstream), of_image));
         }
+
         self.push_some(&whole, &view, asked);
         ControlFlow::Continue(())
     }
@@ -268,6 +284,7 @@ fn replacement(
     let target = rule.replacement(name)?;
     let (host, path) = target.split_once('/')?;
     let (view, repository) = registry.for_host(host, &path.parse().ok()?)?;
+
     let image_tag = original.tag().filter(|tag| tag.subject().is_none());
     let other_tag = image_tag.and(rule.replacement_tag()).cloned().map(Reference::Tag);
     let notice = rules.warning(image_tag).map_or(&rule.notice, |(_, notice)| notice).clone();

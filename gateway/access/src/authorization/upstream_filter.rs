@@ -24,11 +24,13 @@ pub(super) fn apply(
     if !view.has_rules {
         return (Arc::clone(view), None);
     }
+
     // An upstream can reserve ("own") repository names, so that other upstreams are not asked for them. Another group
     // must not be able to take over this registry's images that way. A reservation by another group's upstream
     // therefore excludes only later upstreams, and is ignored if the registry's own group has reserved the name.
-    let owners: Vec<_> = view.upstreams.iter().map(|one| (one, one.policy.owns(repository))).collect();
-    let is_owned_in_group = owners.iter().any(|(one, owns)| *owns && one.other_group.is_none());
+    let owners: Vec<_> = view.upstreams.iter().map(|upstream| (upstream, upstream.policy.owns(repository))).collect();
+    let is_owned_in_group = owners.iter().any(|(upstream, owns)| *owns && upstream.other_group.is_none());
+
     let mut is_owned = is_owned_in_group;
     let mut denials = Vec::new();
     let mut allowed = Vec::new();
@@ -43,6 +45,7 @@ pub(super) fn apply(
             RuleVerdict { rule, .. } => denials.push(Denial::of_upstream(upstream, rule)),
         }
     }
+
     let has_replacement = |denial: &Denial| denial.rule.as_ref().is_some_and(|(_, rule)| rule.instead.is_some());
     let reported = denials.iter().position(has_replacement).unwrap_or(0);
     (view.reduced(allowed), denials.into_iter().nth(reported))

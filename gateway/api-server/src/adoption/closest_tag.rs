@@ -24,10 +24,12 @@ pub(super) fn closest_tag<'a>(pulled: &Tag, listed: &'a [Tag], is_allowed: impl 
     if let Some(same) = find(pulled.as_str()).filter(|tag| is_allowed(tag)) {
         return Some(same);
     }
+
     let version = pulled.as_str().split('-').next()?;
     if !version.trim_start_matches('v').starts_with(|first: char| first.is_ascii_digit()) {
         return None;
     }
+
     let prefix = format!("{version}-");
     let from_prefix = &listed[listed.partition_point(|tag| tag.as_str() < prefix.as_str())..];
     let variants = from_prefix.iter().take_while(|tag| tag.as_str().starts_with(&prefix)).take(VARIANTS_MAX);
@@ -44,11 +46,13 @@ pub(super) fn newer_tag<'a>(pulled: &Tag, listed: &'a [Tag], is_allowed: impl Fn
     let own = version_numbers(pulled_version)?;
     let mut versions: Vec<&str> = listed.iter().map(|tag| split_version(tag).0).collect();
     versions.dedup();
+
     let if_newer = |version: &'a str| {
         let numbers = version_numbers(version)?;
         (numbers[..] > *own.get(..numbers.len())?).then(|| (own.len() - numbers.len(), numbers, version))
     };
     let newer: BTreeSet<_> = versions.into_iter().filter_map(if_newer).collect();
+
     let closest = |version: &str| closest_tag(&format!("{version}{variant}").parse().ok()?, listed, &is_allowed);
     newer.into_iter().take(VERSIONS_MAX).find_map(|(.., version)| closest(version))
 }
@@ -82,6 +86,7 @@ fn similarity(pulled: &Tag, candidate: &Tag) -> Similarity {
     let shared_words = other_words().filter(|word| has_word(pulled, word)).count();
     let base = words(candidate).find_map(distribution);
     let numbers = candidate.as_str().split(|char: char| !char.is_ascii_digit());
+
     Similarity {
         shared_words,
         has_same_distribution: base.is_some() && base == words(pulled).find_map(distribution),

@@ -75,6 +75,7 @@ impl GroupUpstreams {
     /// image came from.
     pub(super) fn candidates(&mut self, image: &PulledImage, source: &UpstreamSettings) -> Vec<Candidate> {
         let may_be_private = Self::may_be_private(&image.repository, source);
+
         if self.exceptions.len() > SOURCES_KEPT_MAX {
             self.exceptions.clear();
         }
@@ -86,6 +87,7 @@ impl GroupUpstreams {
                 .map(|view| (Arc::clone(view), view.upstream.settings.counterparts.qualified(&namespaces)))
                 .collect()
         });
+
         let exception = qualified
             .iter()
             // A private repository name must not leak to another group. That group could learn the name letter by
@@ -100,9 +102,12 @@ impl GroupUpstreams {
             None if may_be_private => Vec::new(),
             None => self.by_name(&image.repository),
         };
+
         // The tag of a hardened replacement is normally chosen by its similarity to the pulled tag. A pull by digest
         // has no tag, so a candidate is kept only if the configuration names its tag.
-        candidates.retain(|one| (one.tag.is_some() || image.tag.is_some()) && one.allows(one.tag.as_ref()));
+        candidates.retain(|candidate| {
+            (candidate.tag.is_some() || image.tag.is_some()) && candidate.allows(candidate.tag.as_ref())
+        });
         candidates
     }
 
@@ -122,6 +127,7 @@ impl GroupUpstreams {
         let owners: Vec<UpstreamId> = owners.map(|view| view.upstream.id).collect();
         let short = repository.as_str().strip_prefix("library/").and_then(|name| name.parse().ok());
         let names: Vec<RepositoryName> = short.into_iter().chain([repository.clone()]).collect();
+
         let mut candidates = Vec::new();
         for view in
             self.hardened().take(SEARCHED_MAX).filter(|view| owners.iter().all(|owner| *owner == view.upstream.id))

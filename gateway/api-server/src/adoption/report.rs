@@ -96,6 +96,7 @@ impl<'a> AdoptionReport<'a> {
             counts.pulls = counts.pulls.max(counts.tag_lookups);
         }
         self.look_up(&week.pulls).await;
+
         let counts = AdoptionCounts::default();
         self.weeks.push(AdoptionWeek { from: week.from.to_string(), to: week.to.to_string(), counts });
         self.count(self.weeks.len() - 1, week);
@@ -107,11 +108,11 @@ impl<'a> AdoptionReport<'a> {
         // Looking up a hardened replacement sends the image's name to an upstream. A refused image may have a private
         // name, and the rule may exist precisely to keep that name secret. So only harmless names are kept: Docker
         // Hub's official images, and names that were already looked up.
-        week.pulls.retain(|one| {
-            one.image.repository.as_str().starts_with("library/") || self.lookups.contains_key(&one.image)
+        week.pulls.retain(|pulled| {
+            pulled.image.repository.as_str().starts_with("library/") || self.lookups.contains_key(&pulled.image)
         });
         self.look_up(&week.pulls).await;
-        week.pulls.retain(|one| matches!(self.lookups.get(&one.image), Some(Lookup::Found(_))));
+        week.pulls.retain(|pulled| matches!(self.lookups.get(&pulled.image), Some(Lookup::Found(_))));
         self.count(position, week);
     }
 
@@ -126,8 +127,10 @@ impl<'a> AdoptionReport<'a> {
                 hardened_pulls: if is_hardened { counts.pulls } else { 0 },
                 replaceable_pulls: if is_replaceable { requests(counts) } else { 0 },
             };
+
             self.weeks[position].counts = sum(self.weeks[position].counts, pulls);
             self.add_to_team(image.group, &self.configuration.team(image.group, &account), position, pulls);
+
             if is_replaceable {
                 let key = (image, registry, account);
                 if self.replaceable.len() < PRINCIPALS_MAX || self.replaceable.contains_key(&key) {
@@ -153,6 +156,7 @@ impl<'a> AdoptionReport<'a> {
             if self.lookups.contains_key(image) {
                 continue;
             }
+
             if self.lookups.len() >= IMAGES_MAX {
                 self.is_complete = false;
                 break;
@@ -164,8 +168,10 @@ impl<'a> AdoptionReport<'a> {
             self.lookups.insert(image.clone(), Lookup::Unchecked);
             searches.push((image, candidates));
         }
+
         let candidates: Vec<&Candidate> = searches.iter().flat_map(|(_, candidates)| candidates).collect();
         self.lists.load(candidates, self.wait_until).await;
+
         for (image, candidates) in &searches {
             let lookup = self.work.run(|| first_counterpart(self.lists, image, candidates)).await;
             self.is_complete &= lookup.is_some();
@@ -179,6 +185,7 @@ impl<'a> AdoptionReport<'a> {
             self.is_complete = false;
             return;
         }
+
         let weeks = self.teams.entry(key).or_default();
         weeks.resize(self.weeks.len(), AdoptionCounts::default());
         weeks[week] = sum(weeks[week], pulls);
@@ -219,6 +226,7 @@ fn first_counterpart(lists: &TagLists, image: &PulledImage, candidates: &[Candid
                     None
                 }
             });
+
             if let Some(tag) = tag {
                 let upstream_id = candidate.view.upstream.id.0;
                 let image = candidate.repository.to_string();
@@ -226,6 +234,7 @@ fn first_counterpart(lists: &TagLists, image: &PulledImage, candidates: &[Candid
                 return Lookup::Found(Counterpart { upstream_id, image, name, tag: tag.to_string(), is_newer });
             }
         }
+
         // The second pass, which accepts a newer version, is skipped if a tag list was unavailable. That list might
         // contain the exact version that was pulled.
         if !matches!(lookup, Lookup::Absent) {
@@ -235,11 +244,11 @@ fn first_counterpart(lists: &TagLists, image: &PulledImage, candidates: &[Candid
     lookup
 }
 
-fn sum(one: AdoptionCounts, other: AdoptionCounts) -> AdoptionCounts {
+fn sum(a: AdoptionCounts, b: AdoptionCounts) -> AdoptionCounts {
     AdoptionCounts {
-        pulls: one.pulls.saturating_add(other.pulls),
-        hardened_pulls: one.hardened_pulls.saturating_add(other.hardened_pulls),
-        replaceable_pulls: one.replaceable_pulls.saturating_add(other.replaceable_pulls),
+        pulls: a.pulls.saturating_add(b.pulls),
+        hardened_pulls: a.hardened_pulls.saturating_add(b.hardened_pulls),
+        replaceable_pulls: a.replaceable_pulls.saturating_add(b.replaceable_pulls),
     }
 }
 
@@ -251,6 +260,7 @@ fn teams(by_team: HashMap<(GroupId, String), Vec<AdoptionCounts>>, week_count: u
         let total = weeks.iter().copied().fold(AdoptionCounts::default(), sum);
         teams.push(TeamAdoption { group_id: group.0, name, total, weeks });
     }
+
     teams.sort_by_cached_key(|TeamAdoption { group_id, name, total, .. }| {
         let per_mille = total.replaceable_pulls.saturating_mul(1000) / total.pulls.max(1);
         (Reverse((per_mille, total.pulls)), *group_id, name.clone())
@@ -267,14 +277,16 @@ fn images(
     for ((image, registry, account), counts) in replaceable {
         by_image.entry((image, registry)).or_default().push((account, counts));
     }
+
     let mut images = Vec::new();
     for ((image, registry), mut accounts) in by_image {
         let Some(Lookup::Found(counterpart)) = lookups.get(&image) else { continue };
-        accounts.sort_by(|one, other| (requests(other.1), &one.0).cmp(&(requests(one.1), &other.0)));
+        accounts.sort_by(|a, b| (requests(b.1), &a.0).cmp(&(requests(a.1), &b.0)));
         let mut total = Counts::default();
         for (_, counts) in &accounts {
             total.add(*counts);
         }
+
         let team = |account: &str| configuration.team(image.group, account);
         let teams: BTreeSet<_> = accounts.iter().map(|(account, _)| team(account)).collect();
         images.push(ReplaceableImage {
@@ -296,6 +308,7 @@ fn images(
                 .collect(),
         });
     }
+
     images.sort_by_key(|image| Reverse(image.pulls.saturating_add(image.refused)));
     images
 }

@@ -16,13 +16,15 @@ pub async fn add(adoption: &mut Adoption, snapshot: &Snapshot, now: Timestamp) {
         let Some(view) = snapshot.registries.get(&RegistryId(image.registry_id)) else { continue };
         image.replacement =
             view.upstream(UpstreamId(image.counterpart.upstream_id)).map(|_| image.counterpart.tagged());
+
         let Some(upstream) = view.upstream(UpstreamId(image.upstream_id)) else { continue };
         image.name = format!("{}/{}", upstream.host, image.image);
+
         let tag = image.tag.as_ref().and_then(|tag| tag.parse().ok());
-        for one in &mut image.principals {
+        for puller in &mut image.principals {
             let find_rule = || {
-                let rules = view.rules_for(|| one.principal.clone(), now);
-                one.rule = applied(&rules.of_image(&image.name), &image.name, tag.as_ref());
+                let rules = view.rules_for(|| puller.principal.clone(), now);
+                puller.rule = applied(&rules.of_image(&image.name), &image.name, tag.as_ref());
             };
             adoption.is_complete &= work.run(find_rule).await.is_some();
         }

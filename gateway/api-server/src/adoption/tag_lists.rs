@@ -104,6 +104,7 @@ impl TagLists {
                 missing.insert(key(candidate), candidate);
             }
         }
+
         let mut fetches = Vec::new();
         for candidate in missing.into_values() {
             fetches.push(self.fetch(candidate));
@@ -121,14 +122,17 @@ impl TagLists {
         let started = self.started.clone();
         let running = self.running.clone();
         let list_key = key(candidate);
+
         let work = move |requesters: Requesters| async move {
             let Some(_started) = started.try_take(&group) else { return };
             let _running = running.take(&group).await;
+
             // Skip an upstream that has just failed, or whose rate limit is nearly used up: the remaining requests are
             // reserved for pulls.
             if failing.get(&view.upstream.id).is_some() || client.is_rate_budget_low(&view) {
                 return cached.insert(list_key, TagList::Failed, limits::REFETCH_PAUSE);
             }
+
             let deadline = Deadline::of(&requesters, limits::LIST_TIMEOUT);
             let mut tags = match list_requests::tags(&client, &view, &repository, &deadline).await {
                 Ok(UpstreamAnswer::Here(tags)) => tags,
@@ -141,9 +145,11 @@ impl TagLists {
                     return cached.insert(list_key, TagList::Failed, limits::REFETCH_PAUSE);
                 }
             };
+
             tags.sort_unstable();
             cached.insert(list_key, TagList::Listed(tags.into()), HARDENED_TAGS_TTL);
         };
+
         // The error is ignored. If the fetch task is aborted, no tag list is cached, and the report shows the affected
         // images as not checked.
         let _ = self.flights.run_for(Requester::background(group), key(candidate), work).await;

@@ -56,6 +56,7 @@ impl WeekOfPulls {
         let StatisticsPage { mut rows, has_next, is_cut } = page;
         rows.retain(|row| requests(row.counts()) > 0 || row.counts().tag_lookups > 0);
         let is_complete = !has_next && !is_cut && rows.iter().all(|row| !row.repository.is_empty());
+
         let parse = |row: StatisticsRow| {
             let image = PulledImage {
                 group: GroupId(row.group?),
@@ -70,7 +71,7 @@ impl WeekOfPulls {
                 account: row.account,
             })
         };
-        let (pulls, lookups) = rows.into_iter().filter_map(parse).partition(|one| requests(one.counts) > 0);
+        let (pulls, lookups) = rows.into_iter().filter_map(parse).partition(|pulled| requests(pulled.counts) > 0);
         Self { from, to, pulls, lookups, is_complete }
     }
 }

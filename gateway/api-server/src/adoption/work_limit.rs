@@ -23,9 +23,11 @@ impl WorkLimit {
         if before.is_zero() {
             return None;
         }
+
         let began = Instant::now();
         let result = step();
         self.0 = before.saturating_sub(began.elapsed());
+
         if self.0.as_millis() != before.as_millis() {
             tokio::task::yield_now().await;
         }

@@ -43,6 +43,7 @@ impl Call {
             None if self.is_admin() => return Ok(None),
             None => self.caller.group,
         };
+
         // This check is needed even for the caller's own group, because it also checks the caller's role. For example,
         // the audit log requires the maintainer role.
         self.authorise(group)?;

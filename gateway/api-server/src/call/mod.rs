@@ -179,6 +179,7 @@ impl Call {
                 return Err(ApiError::field("base", NO_ROOM_FOR_RECORDS));
             }
         }
+
         // The change runs in its own task, so that it is recorded even if the client disconnects.
         let call = self.clone();
         let task = tokio::spawn(async move {
@@ -201,12 +202,14 @@ impl Call {
     ) -> Result<(Outcome, Configuration), ApiError> {
         let principal = self.caller.name();
         let snapshot = self.snapshot();
+
         // Reads the configuration before the change, for the audit record. A read without the raft leader is recent
         // enough: it cannot return an older state than the one that the handler has just read.
         let before = match command {
             Command::PurgeEntry(_) | Command::ChangeVerdicts { .. } => None,
             _ => self.common.meta.configuration(Consistency::Local).await.ok(),
         };
+
         let total = limits::CONFIGURATION_MAX;
         let per_group = if self.is_admin() { total } else { self.common.limits.configuration_per_group };
         let checked = Command::Within {
@@ -219,11 +222,13 @@ impl Call {
         if may_be_applied {
             self.common.changes.fetch_add(1, Ordering::Relaxed);
         }
+
         let outcome = applied.as_ref().map_or_else(MetaError::without_addresses, |_| "ok".to_owned());
         let changes_access = may_be_applied && may_change_access(&command);
         let mut change =
             AuditedChange { rules, changes_access, ..described(&command, applied.as_ref().ok(), &snapshot) };
         info!(request = ?self.request, principal.kind = principal.kind.label(), principal.name, path = self.uri.path(), ok = applied.is_ok(), "change");
+
         let result = match applied {
             Ok(outcome) => self.common.after_a_change().await.map(|after| (outcome, after)),
             Err(error) => Err(error),
@@ -231,6 +236,7 @@ impl Call {
         if let Some(before) = &before {
             audited_values::complete(&mut change, &command, before, result.as_ref().ok().map(|(_, after)| after));
         }
+
         self.record(change, outcome).await;
         result.map_err(|error| with_names(error, &snapshot))
     }
@@ -265,6 +271,7 @@ impl Call {
         for text in rules.iter_mut().flat_map(|rules| rules.added.iter_mut().chain(&mut rules.removed)) {
             *text = cut(text);
         }
+
         let was_compared = values.is_some();
         let mut changes = values.unwrap_or_default();
         changes.retain(|change| change.field != "rules" || rules.is_none());
@@ -277,6 +284,7 @@ impl Call {
         } else {
             self.fields.iter().filter(|name| *name != "if_updated_at").cloned().collect()
         };
+
         let outcome = cut(&outcome);
         let record = ChangeRecord {
             at: self.now(),
@@ -285,6 +293,7 @@ impl Call {
             group: group.or_else(|| self.about.get().copied()),
             change: ChangeLine { action: action.to_owned(), object, related, fields, changes, rules, outcome },
         };
+
         if changes_access {
             self.common.audit.access_change(record, self.limited_group()).await;
         } else {

@@ -44,7 +44,8 @@ impl RuleCheck<'_> {
     pub(crate) async fn complete(&self, mut rule: Rule) -> Result<Rule, ApiError> {
         rule.image =
             self.full_name("image", rule.image.as_str()).await?.parse().map_err(|_| ApiError::invalid("image"))?;
-        if let Some((short, instead)) = rule.replacement_name().zip(rule.instead.as_ref()) {
+
+        if let (Some(short), Some(instead)) = (rule.replacement_name(), &rule.instead) {
             let full = self.full_name("instead", short).await? + &instead.as_str()[short.len()..];
             rule.instead = Some(full.parse().map_err(|_| ApiError::invalid("instead"))?);
         }
@@ -56,11 +57,16 @@ impl RuleCheck<'_> {
         if self.registries.iter().any(|registry| registry.hosts.contains_key(pattern)) {
             return Ok(format!("{pattern}/**"));
         }
+
         let pattern = self.without_prefix(field, pattern)?;
         let host = split_host(pattern);
         let example = pattern.replace('*', "a").parse::<ImageReference>().ok();
         let is_any_host = pattern.starts_with("**") || host.is_some_and(|(host, _)| host.contains('*'));
-        let Some(example) = example.filter(|_| !is_any_host) else { return Ok(pattern.to_owned()) };
+        let Some(example) = example else { return Ok(pattern.to_owned()) };
+        if is_any_host {
+            return Ok(pattern.to_owned());
+        }
+
         let mut names = BTreeSet::new();
         let mut work = WorkLimit::default();
         for registry in &self.registries {
@@ -68,6 +74,7 @@ impl RuleCheck<'_> {
             if selected.is_some() && pattern.contains('*') {
                 return Err(ApiError::field(field, HAS_PREFIX));
             }
+
             // The path is what remains of the pattern without Roadstead's address, a prefix and a host.
             let is_completed = request.repository.as_str().starts_with("library/") && !pattern.contains("library/");
             let segments = request.repository.as_str().split('/').count() - usize::from(is_completed);
@@ -81,6 +88,7 @@ impl RuleCheck<'_> {
                 });
             }
         }
+
         let mut names = Vec::from_iter(names);
         match names.len() {
             1 => Ok(names.remove(0)),
@@ -99,12 +107,13 @@ impl RuleCheck<'_> {
         let id = self.snapshot.prefixes.get(first);
         let example = pattern.replace('*', "a").parse();
         let is_owner = |view: &Arc<UpstreamView>| example.as_ref().is_ok_and(|name| view.policy.owns(name));
-        let is_owned = self.registries.iter().flat_map(|one| &one.upstreams).any(is_owner);
-        match self.registries.iter().find(|one| Some(&one.registry.id) == id).filter(|_| !is_owned) {
-            Some(_) if rest.contains('*') => Err(ApiError::field(field, HAS_PREFIX)),
-            Some(_) => Ok(rest),
-            None => Ok(pattern),
+        let is_owned = self.registries.iter().flat_map(|view| &view.upstreams).any(is_owner);
+        let is_prefix = self.registries.iter().any(|view| Some(&view.registry.id) == id);
+        if is_owned || !is_prefix {
+            return Ok(pattern);
         }
+
+        if rest.contains('*') { Err(ApiError::field(field, HAS_PREFIX)) } else { Ok(rest) }
     }
 
     /// Questions a host without an upstream, and a replacement or a pinned digest that cannot be pulled. A replacement
@@ -113,17 +122,22 @@ impl RuleCheck<'_> {
         let serves = |registry: &RegistryView, name: &ImagePattern| {
             registry.upstreams.iter().any(|view| name.may_be_at(&view.host))
         };
-        let affected: Vec<_> = self.registries.iter().filter(|one| serves(one, &rule.image)).collect();
+
+        let affected: Vec<_> = self.registries.iter().filter(|registry| serves(registry, &rule.image)).collect();
         if affected.is_empty() {
             return vec![format!(
                 "No upstream stands for the host of {}, so the rule matches no pull.",
                 rule.image.as_str()
             )];
         }
-        if let Some(digest) = rule.digest.filter(|_| rule.effect == Effect::Pin) {
+
+        if let Some(digest) = rule.digest
+            && rule.effect == Effect::Pin
+        {
             let reason = self.why_missing(affected[0], rule.image.as_str(), Some(Reference::Digest(digest))).await;
             return Vec::from_iter(reason.map(|reason| format!("The digest {digest} {reason}.")));
         }
+
         let Some(target) = rule.replacement_name() else { return Vec::new() };
         if let Some(lacking) =
             affected.iter().find(|registry| target.parse().is_ok_and(|target| !serves(registry, &target)))
@@ -134,16 +148,23 @@ impl RuleCheck<'_> {
                  the rule to another registry."
             )];
         }
+
         let new_tag = rule.instead.as_ref().and_then(|instead| split_tag(instead.as_str()).1);
-        let of_pulled =
-            |one: &DeniedImage| Some((rule.replacement_of(&one.image)?, new_tag.or(one.tag.as_deref())?.parse().ok()));
+        let of_pulled = |denied: &DeniedImage| {
+            Some((rule.replacement_of(&denied.image)?, new_tag.or(denied.tag.as_deref())?.parse().ok()))
+        };
         let mut seen = BTreeSet::new();
-        let mut targets: Vec<(String, Option<Tag>)> =
-            pulled.iter().filter_map(of_pulled).filter(|one| seen.insert(one.clone())).take(TRIED_MAX).collect();
+        let mut targets: Vec<(String, Option<Tag>)> = pulled
+            .iter()
+            .filter_map(of_pulled)
+            .filter(|replacement| seen.insert(replacement.clone()))
+            .take(TRIED_MAX)
+            .collect();
         if targets.is_empty() {
             let tag = new_tag.or(rule.tag.as_ref().map(|tag| tag.as_str()));
             targets.push((target.to_owned(), tag.and_then(|tag| tag.parse().ok())));
         }
+
         let registry = affected[0];
         let doubts = targets.into_iter().map(|(target, tag)| async move {
             let reason = self.why_missing(registry, &target, tag.clone().map(Reference::Tag)).await?;
@@ -164,9 +185,11 @@ impl RuleCheck<'_> {
             Err(NoCandidate::Denied(denial)) => return Some(format!("is denied: {denial}")),
             Err(NoCandidate::UnknownHost(_)) => return None,
         };
+
         let (candidate, client) = (&candidates.all()[0], &self.call.services.client);
         let (repository, deadline) =
             (candidate.permit.repository(), Deadline::of_one(candidate.permit.requester(), limits::LIST_TIMEOUT));
+
         let mut reason = "does not exist".to_owned();
         for view in &candidate.permit.registry().upstreams {
             let answer = match &candidate.reference {

@@ -51,6 +51,7 @@ impl<'a> RuleTrialReport<'a> {
         let mut proposed = upstream.settings.clone();
         proposed.rules = Rules::new([proposed.rules.as_slice(), std::slice::from_ref(rule)].concat())?;
         let [current, proposed] = [&upstream.settings, &proposed].map(|settings| settings.policy());
+
         let applies = move |AccountPulls { image, .. }: &AccountPulls| {
             let allows = |policy: &UpstreamPolicy| policy.decide(&image.repository, image.tag.as_ref()).allowed;
             // A pull counts as an effect of the new rule only if the current rules allow it.
@@ -73,6 +74,7 @@ impl<'a> RuleTrialReport<'a> {
         // The new rule is put first, so that a validation error refers to it as "rule 1". The endpoint that really adds
         // a rule reports the same number.
         let rules = GroupRules::new([vec![rule.clone()], others.to_vec()].concat())?;
+
         let teams = group.teams.clone();
         let applies = move |AccountPulls { image, registry, account, .. }: &AccountPulls| {
             let registry = configuration.registry(*registry).map_or("", |registry| &registry.name);
@@ -84,7 +86,10 @@ impl<'a> RuleTrialReport<'a> {
                 _ if rules.denying_or_replacing(tag).is_some() => None,
                 Effect::Pin => tag.and_then(|tag| rules.pin(tag)).map(|pin| pin.rule),
                 Effect::Require if !unchecked.contains(&(name, tag.map(ToString::to_string))) => None,
-                Effect::Require => rules.required(tag, at).map(|(one, _)| one).find(|one| one.rule == *rule),
+                Effect::Require => rules
+                    .required(tag, at)
+                    .map(|(required_rule, _)| required_rule)
+                    .find(|required_rule| required_rule.rule == *rule),
                 effect => rules.deciding(effect, tag, at),
             };
             deciding.is_some_and(|deciding| deciding.rule == *rule)
@@ -115,12 +120,14 @@ impl<'a> RuleTrialReport<'a> {
     /// Adds a week, or notes that it could not be read. An urgent rule must not depend on the statistics.
     pub async fn add(&mut self, week: Option<WeekOfPulls>) {
         self.is_complete &= week.as_ref().is_some_and(|week| week.is_complete);
+
         // Tag lookups count as well as pulls. A client that already has the image only looks up its tag, but the rule
         // applies to that request too.
         for pulls in week.into_iter().flat_map(|week| week.pulls.into_iter().chain(week.lookups)) {
             if self.upstream.is_some_and(|upstream| upstream != pulls.image.upstream) {
                 continue;
             }
+
             let examine = || {
                 self.unseen.retain(|team| {
                     !team.selects(&pulls.account, &self.configuration.team(pulls.image.group, &pulls.account))
@@ -131,11 +138,13 @@ impl<'a> RuleTrialReport<'a> {
                 self.is_complete = false;
                 return;
             };
+
             let AccountPulls { image, account, counts, .. } = pulls;
             self.upstream_pulls = self.upstream_pulls.saturating_add(counts.pulls);
             if !applies {
                 continue;
             }
+
             self.total.add(counts);
             let key = (image, account);
             if self.refused.len() < REFUSED_MAX || self.refused.contains_key(&key) {
@@ -152,6 +161,7 @@ impl<'a> RuleTrialReport<'a> {
         let teams: HashSet<_> =
             keys().map(|(image, account)| (image.group, self.configuration.team(image.group, account))).collect();
         let images: HashSet<_> = keys().map(|(image, _)| (&image.repository, &image.tag)).collect();
+
         let refused = self.refused.iter().map(|((image, account), counts)| DeniedImage {
             group_id: image.group.0,
             image: full_name(self.configuration, image),
@@ -159,11 +169,13 @@ impl<'a> RuleTrialReport<'a> {
             by: principal_pulls(self.configuration.team(image.group, account), account, *counts),
         });
         let mut refused: Vec<DeniedImage> = refused.collect();
-        refused.sort_by_key(|one| Reverse(one.by.pulls));
-        let unseen = self.unseen.iter().filter(|_| self.is_complete);
+        refused.sort_by_key(|denied| Reverse(denied.by.pulls));
+
+        let unseen: &[TeamPattern] = if self.is_complete { &self.unseen } else { &[] };
         RuleTrial {
             rule: self.rule.clone(),
             doubts: unseen
+                .iter()
                 .map(|team| format!("No team `{}` has pulled in the last {days} days.", team.as_str()))
                 .collect(),
             days: days.into(),

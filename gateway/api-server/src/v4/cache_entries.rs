@@ -28,6 +28,7 @@ async fn list(call: SettingsCall, CacheEntryQuery { search, reserved }: CacheEnt
         page: page.page,
         per_page,
     };
+
     let found = newest_available(|read| call.common.meta.entries(&query, read)).await?;
     let extent = ListExtent { has_next: found.has_next, total: found.total };
     let entries: Vec<_> = found.entries.iter().map(|entry| CacheEntry::new(upstream.group, entry)).collect();

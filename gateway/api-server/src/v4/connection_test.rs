@@ -56,6 +56,7 @@ fn test_result<T>(tested: &Result<T, TestFailure>) -> ConnectionTest {
     let Err(TestFailure { fault, at }) = tested else {
         return ConnectionTest { success: true, result: None, details: None };
     };
+
     let cause = described(fault);
     failed(&match at {
         FailedHost::Layers(host) => {
@@ -111,10 +112,12 @@ async fn test_new(call: SettingsCall, fields: ConnectionTestFields) -> Result<Re
     let url = fields.connection.parsed_url()?.ok_or_else(|| ApiError::missing("url"))?;
     let pair = credentials(&call, &fields.connection)?.pair()?;
     permitted_address(&call, &url).await?;
+
     let mut settings = UpstreamSettings::new("", url);
     fields.apply(&mut settings)?;
     settings.credentials = pair.map(|pair| pair.seal(&call.services.keyring)).transpose()?;
     check_auth(None, &settings, call.caller.role)?;
+
     run(call, Target { group: group.id, stored: None, settings, with_details: fields.details == Some(true) }).await
 }
 
@@ -122,12 +125,14 @@ async fn test_stored(call: SettingsCall, fields: ConnectionTestFields) -> Result
     let upstream = call.upstream_in_path().await?;
     let stored = &upstream.settings;
     let keyring = &call.services.keyring;
+
     let other = fields.connection.parsed_url()?.filter(|url| !stored.url.is_same_address(url));
     let url = other.clone().unwrap_or_else(|| stored.url.clone());
     let mut settings =
         UpstreamSettings { ca: stored.ca.clone(), auth: stored.auth.clone(), ..UpstreamSettings::new("", url) };
     settings.token_host.clone_from(&stored.token_host);
     fields.apply(&mut settings)?;
+
     let entered = credentials(&call, &fields.connection)?;
     let has_moved = has_moved(stored, &settings, call.caller.role);
     settings.credentials = match entered.amend(stored.credentials.as_ref(), has_moved, keyring) {
@@ -137,10 +142,12 @@ async fn test_stored(call: SettingsCall, fields: ConnectionTestFields) -> Result
         Ok(CredentialChange::Kept) | Err(ApiError::Sealed(_)) => stored.credentials.clone(),
         Err(error) => return Err(error),
     };
+
     check_auth(Some(stored), &settings, call.caller.role)?;
     if let Some(url) = &other {
         permitted_address(&call, url).await?;
     }
+
     run(
         call,
         Target {
@@ -187,25 +194,30 @@ async fn test(call: &SettingsCall, target: Target) -> ConnectionTest {
         created_at: Timestamp(0),
         updated_at: Timestamp(0),
     };
+
     // The test shares its sign-in state with all upstreams that have this address and these credentials. If their
     // requests are paused after a refused sign-in, a successful test therefore resumes them.
     let sign_in = UpstreamCredentials::of(upstream.settings.credentials.as_ref(), &call.services.keyring);
     let label = Arc::new(Label { name: upstream.settings.url.origin().as_str().to_owned(), ..Label::default() });
     let mut view = UpstreamView::new(upstream, label, sign_in);
+
     let saved = stored.and_then(|id| call.snapshot().upstream(id));
-    if let Some(saved) = saved.as_ref().filter(|saved| {
-        saved.source == view.source && saved.upstream.settings.token_host == view.upstream.settings.token_host
-    }) {
+    if let Some(saved) = &saved
+        && saved.source == view.source
+        && saved.upstream.settings.token_host == view.upstream.settings.token_host
+    {
         view.upstream.id = saved.upstream.id;
         view.upstream.settings.name.clone_from(&saved.upstream.settings.name);
         view.label = Arc::clone(&saved.label);
     }
+
     let key = (call.caller.group, call.caller.role == Role::Reader);
     let turn = call.services.connection_tests.take(&key);
     let (result, audience) = match tokio::time::timeout(CONNECTION_TEST_WAIT, turn).await {
         Ok(_turn) => connect(call, &view, with_details).await,
         Err(_) => (failed("not tested: too many connection tests are running; try again in a moment"), Audience::Group),
     };
+
     // A cause that only admins may see is not recorded, because the group's maintainers can read the audit log.
     let recorded = match audience {
         Audience::Admins => failed(NO_REGISTRY).result,
@@ -214,6 +226,7 @@ async fn test(call: &SettingsCall, target: Target) -> ConnectionTest {
     let outcome = recorded.unwrap_or_else(|| "ok".to_owned());
     let stored = stored.map(|id| (id, &*saved.as_deref().unwrap_or(&view).upstream.settings.name));
     call.record(tried(group, stored, &view.upstream.settings.url.origin()), outcome).await;
+
     result
 }
 
@@ -223,6 +236,7 @@ async fn known_layer(call: &SettingsCall, upstream: UpstreamId) -> Option<(Repos
     let search = Some("/manifests/sha256:".to_owned());
     let query =
         EntryQuery { upstream, repository: None, search, reserved: false, page: 1, per_page: MANIFESTS_FOR_A_LAYER };
+
     for cached in newest_available(|read| call.common.meta.entries(&query, read)).await.ok()?.entries {
         let repository = cached.entry.repository;
         let Some(stored) = call.services.resolver.stored_manifest(&view, &repository, &cached.digest).await else {
@@ -248,25 +262,29 @@ async fn connect(call: &SettingsCall, view: &UpstreamView, with_details: bool) -
     let layer = known_layer(call, view.upstream.id).await;
     let deadline = connection_test::deadline(client, call.caller.group);
     let reach = if hides_ports || call.is_admin() { NetworkReach::Opened } else { NetworkReach::public() };
+
     // The allowed networks are enforced during the test, because a name that was public a moment ago may now resolve to
     // an internal address.
     let mut tested = reach.clone().limit(connection_test::run(client, view, layer.as_ref(), &deadline)).await;
     if hides_ports && let Ok(Some(host)) | Err(TestFailure { at: FailedHost::Layers(host), .. }) = &mut tested {
         *host = "an internal host".to_owned();
     }
+
     let mut result = test_result(&tested);
     if with_details && matches!(tested, Ok(_) | Err(TestFailure { fault: UpstreamFault::CredentialsRefused(_), .. })) {
         let probe = reach.limit(connection_test::probe(client, view, &deadline)).await;
         result.details = probe.map(|probe| ConnectionDetails {
-            address: probe.address.filter(|_| !hides_ports).map(|address| address.to_string()),
+            address: if hides_ports { None } else { probe.address.map(|address| address.to_string()) },
             response_ms: millis(probe.response_time),
             certificate_expires_at: probe.certificate_expires_at.map(Into::into),
             layer_host: tested.as_ref().ok().cloned().flatten(),
         });
     }
+
     let Err(TestFailure { fault, .. }) = &tested else { return (result, Audience::Group) };
     // The exact cause is logged for the operator, because the response may hide it from the caller.
     info!(request = ?call.request, at = view.source.base.as_str(), fault = fault.detail(), "a connection test failed");
+
     if is_answer(fault) {
         return (result, Audience::Group);
     }
@@ -277,6 +295,7 @@ async fn connect(call: &SettingsCall, view: &UpstreamView, with_details: bool) -
         // A registry has answered. This text names the setting, but not the host.
         return (failed(&fault.to_string()), Audience::Group);
     }
+
     tokio::time::sleep(deadline.remaining()).await;
     (failed(NO_REGISTRY), Audience::Group)
 }

@@ -72,6 +72,7 @@ impl CredentialParams {
             (Some(username), None) => (username, open(stored.ok_or_else(|| blank("password"))?, keyring)?),
             (None, Some(password)) => (stored.ok_or_else(|| blank("username"))?.username.clone(), password),
         };
+
         let pair = Self { username: Some(username), password: Some(password) }.pair()?;
         Ok(pair.map_or(CredentialChange::Cleared, CredentialChange::Set))
     }

@@ -50,6 +50,7 @@ async fn link_upstream(
     let configuration = call.configuration().await?;
     let registry = call.registry(&configuration, fields.registry_id)?;
     let upstream = call.upstream(&configuration, fields.upstream_id)?;
+
     let at_most = call.common.limits.upstreams_per_registry;
     let command = Command::Link { registry: registry.id, upstream: upstream.id, at_most, across_groups };
     let (outcome, _) = call.change_with(command, options).await?;
@@ -59,6 +60,7 @@ async fn link_upstream(
 
 async fn shift(call: Call, LinkPosition { position }: LinkPosition) -> Result<Reply, ApiError> {
     let link = link(&call, &call.configuration().await?)?;
+
     // A position past the end means the last one. A position below 1 becomes 0, which is refused.
     let position = u32::try_from(position.max(0)).unwrap_or(u32::MAX);
     let (outcome, _) = call.change(Command::MoveLink { id: link.id, position }).await?;

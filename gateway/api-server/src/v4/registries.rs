@@ -35,6 +35,7 @@ async fn create(call: Call, fields: RegistryFields) -> Result<Reply, ApiError> {
         Err(_) if call.is_admin() => {}
         Err(error) => return Err(error),
     }
+
     let command = Command::CreateRegistry(CreateRegistry {
         group: group.reference().ok_or_else(|| ApiError::invalid("id"))?,
         create_group: call.is_admin(),
@@ -42,6 +43,7 @@ async fn create(call: Call, fields: RegistryFields) -> Result<Reply, ApiError> {
         description: fields.description.as_deref().map(description).transpose()?.flatten(),
         at_most: call.common.limits.registries_per_group,
     });
+
     let (id, configuration) = call.save(command).await?;
     Reply::json(&Registry::from(&call.registry(&configuration, id)?))
 }
@@ -60,6 +62,7 @@ async fn update(call: Call, fields: RegistryFields) -> Result<Reply, ApiError> {
         description: fields.description.as_deref().map(description).transpose()?,
         ..UpdateRegistry::of(registry.id)
     });
+
     let (_, configuration) = call.change(command).await?;
     Reply::json(&Registry::from(&call.registry(&configuration, registry.id.0)?))
 }

@@ -39,6 +39,7 @@ pub(super) fn routes() -> Vec<Route> {
 async fn list(call: SettingsCall, query: UpstreamQuery) -> Result<Reply, ApiError> {
     let configuration = call.configuration().await?;
     let group = call.group(&configuration)?;
+
     let words = query.upstream_name.unwrap_or_default().to_lowercase();
     let matches = |upstream: &&Upstream| {
         let name = upstream.settings.name.to_lowercase();
@@ -50,6 +51,7 @@ async fn list(call: SettingsCall, query: UpstreamQuery) -> Result<Reply, ApiErro
 async fn list_of_registry(call: SettingsCall) -> Result<Reply, ApiError> {
     let configuration = call.configuration().await?;
     let registry = call.registry(&configuration, call.id())?;
+
     let upstreams = configuration.links_of(registry.id).filter_map(|link| {
         let upstream = configuration.upstream(link.upstream)?;
         Some(UpstreamOfRegistry { common: call.shown_upstream(upstream), registry_upstream: link.into() })
@@ -62,6 +64,7 @@ async fn create(call: SettingsCall, fields: UpstreamFields) -> Result<Reply, Api
     let registry = call.registry_in_path().await?;
     let settings = new_settings(&call, fields).await?;
     let (upstream, configuration) = create_upstream(&call, registry.id, settings).await?;
+
     let positions = UpstreamPosition::list(&configuration, upstream.id);
     let position = positions.into_iter().find(|position| position.registry_id == call.id());
     let registry_upstream = position.ok_or(ApiError::NotFound)?;
@@ -84,8 +87,10 @@ pub(crate) async fn new_settings(call: &SettingsCall, spec: UpstreamSpec) -> Res
     let url = spec.common.connection.parsed_url()?.ok_or_else(|| ApiError::missing("url"))?;
     let mut settings = UpstreamSettings::new("", url);
     spec.apply(&mut settings, call.caller.role)?;
+
     let credentials = credentials(call, &spec.common.connection)?.pair()?;
     settings.credentials = credentials.map(|pair| pair.seal(&call.services.keyring)).transpose()?;
+
     api::check_auth(None, &settings, call.caller.role)?;
     permitted(call, &settings.url).await?;
     Ok(settings)
@@ -98,6 +103,7 @@ pub(super) fn credentials(call: &SettingsCall, fields: &ConnectionFields) -> Res
     // `CredentialParams::new` validates the lengths. It runs first, because the lengths bound the cost of searching the
     // password for this server's own secrets.
     let params = CredentialParams::new(fields.clone())?;
+
     let snapshot = call.snapshot();
     let has_own = |password| has_own_secret(password, &snapshot, &call.services.keyring, &call.services.own_secrets);
     if fields.password.as_ref().is_some_and(|password| has_own(password.expose())) {
@@ -105,6 +111,7 @@ pub(super) fn credentials(call: &SettingsCall, fields: &ConnectionFields) -> Res
         warn!(request = ?call.request, name = call.caller.name().name, "a secret of Roadstead was given as the password of an upstream: replace it unless this caller may know it");
         return Err(ApiError::field("password", "is a token or key of Roadstead itself, and is not sent to upstreams"));
     }
+
     Ok(params)
 }
 
@@ -115,6 +122,7 @@ pub(super) fn credentials(call: &SettingsCall, fields: &ConnectionFields) -> Res
 pub(crate) async fn permitted(call: &SettingsCall, url: &UpstreamUrl) -> Result<(), ApiError> {
     let checked = on_behalf_of(Some(call.caller.group), call.services.client.check_address(url));
     let Err(error) = checked.await else { return Ok(()) };
+
     match url.api("").host() {
         Some(Host::Domain(host)) if !call.is_admin() => {
             info!(request = ?call.request, host, %error, "nothing can be pulled from an upstream: its host name resolves to a closed address");
@@ -145,11 +153,15 @@ pub(crate) async fn update_upstream(
     let configuration = call.configuration().await?;
     let upstream = call.upstream(&configuration, call.id())?;
     let url = fields.common.connection.parsed_url()?;
+
     // The network policy is checked only if the address changes. The policy may forbid the existing address by now, and
     // that must not block changes of other fields.
-    if let Some(url) = url.as_ref().filter(|url| !upstream.settings.url.is_same_address(url)) {
+    if let Some(url) = &url
+        && !upstream.settings.url.is_same_address(url)
+    {
         permitted(call, url).await?;
     }
+
     let may_claim_names = call.is_admin() || !configuration.is_shared(&upstream);
     let settings = |upstream: &Upstream| {
         let settings = changed(call, &fields, upstream)?;
@@ -166,6 +178,7 @@ pub(crate) async fn update_upstream(
         }
         Ok(settings)
     };
+
     amend(call, upstream, settings).await
 }
 
@@ -174,6 +187,7 @@ fn changed(call: &SettingsCall, fields: &UpstreamSpec, upstream: &Upstream) -> R
     let keyring = &call.services.keyring;
     let mut settings = upstream.settings.clone();
     fields.apply(&mut settings, call.caller.role)?;
+
     let has_moved = has_moved(&upstream.settings, &settings, call.caller.role);
     let credentials = credentials(call, &fields.common.connection)?;
     match credentials.amend(settings.credentials.as_ref(), has_moved, keyring)? {
@@ -195,6 +209,7 @@ fn changed(call: &SettingsCall, fields: &UpstreamSpec, upstream: &Upstream) -> R
             "and password are needed again for this change; empty ones remove the stored keys",
         ));
     }
+
     api::check_auth(Some(&upstream.settings), &settings, call.caller.role)?;
     check_host_in_rules(call, upstream, &settings)?;
     if has_moved && !call.is_admin() {
@@ -208,11 +223,18 @@ fn changed(call: &SettingsCall, fields: &UpstreamSpec, upstream: &Upstream) -> R
 /// matching.
 fn check_host_in_rules(call: &Call, upstream: &Upstream, new: &UpstreamSettings) -> Result<(), ApiError> {
     let (old, new, snapshot) = (upstream.settings.host(), new.host(), call.snapshot());
-    let of_group = snapshot.registries.values().filter(|view| view.registry.group == upstream.group && old != new);
+    if old == new {
+        return Ok(());
+    }
+
+    let of_group = snapshot.registries.values().filter(|view| view.registry.group == upstream.group);
     let mut losing = of_group.filter(|view| {
-        view.hosts.get(&*old).is_some_and(|at| at.upstreams.iter().all(|one| one.upstream.id == upstream.id))
+        view.hosts
+            .get(&*old)
+            .is_some_and(|host| host.upstreams.iter().all(|candidate| candidate.upstream.id == upstream.id))
     });
     let rules = losing.next().map(|view| view.rules.to_vec()).unwrap_or_default();
+
     match rules.iter().find(|rule| rule.image.as_str().starts_with(&format!("{old}/"))) {
         Some(rule) => Err(ApiError::field(
             "stands_for",

@@ -48,6 +48,7 @@ impl TrustedProxies {
     fn client_behind(&self, peer: IpAddr, headers: &HeaderMap) -> IpAddr {
         let lines = headers.get_all(FORWARDED_FOR).iter().rev();
         let mut entries = lines.flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b',')).map(address);
+
         let mut client = peer;
         while self.is_trusted(client)
             && let Some(Some(previous)) = entries.next()

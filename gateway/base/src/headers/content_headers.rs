@@ -36,6 +36,7 @@ impl ContentHeaders {
         };
         let etag = value(format!("\"{digest}\""));
         let media_type = HeaderValue::from_str(media_type).unwrap_or(HeaderValue::from_static(OCTET_STREAM));
+
         let mut headers = HeaderMap::with_capacity(HEADERS);
         headers.insert(API_VERSION.0, API_VERSION.1);
         headers.insert(DOCKER_CONTENT_DIGEST, value(digest.to_string()));
@@ -45,6 +46,7 @@ impl ContentHeaders {
         if let Some(size) = size {
             headers.insert(CONTENT_LENGTH, size.into());
         }
+
         Self(Arc::new(HeaderValues { etag, media_type, headers }))
     }
 

@@ -51,18 +51,21 @@ impl ClusterNames {
         if !headers.contains_key(&CDN_LOOP) {
             return Ok(None);
         }
+
         let lines = headers.get_all(&CDN_LOOP).iter().filter_map(|line| line.to_str().ok());
         let entries = lines.flat_map(|line| line.split(',')).map(|entry| entry.split(';').next().unwrap_or_default());
         // Only the names of Roadstead clusters are forwarded in `CDN-Loop`. Otherwise a client could add the name of
         // the upstream's CDN, and that CDN would refuse the request as a loop. All clients waiting for the same
         // upstream request would then fail.
         let clusters: Vec<&str> = entries.map(str::trim).filter(|name| is_cluster_name(name)).collect();
+
         let is_own = |name: &&&str| self.0.iter().any(|own| own == **name);
         let returns = clusters.iter().filter(is_own).count();
         let returned_directly = clusters.last().as_ref().is_some_and(is_own);
         if clusters.len() > CLUSTERS_MAX || returns > 1 || (returns == 1 && !returned_directly) {
             return Err(LoopDetected);
         }
+
         let names = HeaderValue::from_str(&clusters.join(", ")).ok().filter(|names| !names.is_empty());
         Ok(names.map(|names| PassedClusters { names, has_returned: returns > 0 }))
     }

@@ -64,6 +64,7 @@ impl RequestedHost {
             _ => authority,
         };
         let address = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+
         match address.parse::<IpAddr>() {
             Ok(address) if address.to_canonical().is_loopback() => Self::ThisMachine,
             Ok(_) => Self::OtherAddress,

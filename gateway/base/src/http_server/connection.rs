@@ -174,6 +174,7 @@ impl ClientConnection {
         let connection = Arc::clone(&self);
         let service = service_fn(move |request| Arc::clone(&connection).handle(request, client, is_tls));
         let mut http = pin!(PROTOCOL.serve_connection(TokioIo::new(stream), service));
+
         let mut is_shutting_down = false;
         let served = poll_fn(|context| {
             self.task.register(context.waker());
@@ -181,12 +182,14 @@ impl ClientConnection {
             if close_mode == CloseMode::AtOnce as u8 {
                 return Poll::Ready(Ok(()));
             }
+
             if close_mode == CloseMode::Gracefully as u8 && !is_shutting_down {
                 is_shutting_down = true;
                 http.as_mut().graceful_shutdown();
             }
             http.as_mut().poll(context)
         });
+
         if let Err(error) = served.await {
             debug!(%error, "a connection failed");
         }
@@ -203,6 +206,7 @@ impl ClientConnection {
         // The response to a HEAD request has no body. hyper drops the body itself over HTTP/1, so only HTTP/2 needs
         // this.
         let omits_body = request.method() == Method::HEAD && request.version() == Version::HTTP_2;
+
         let (mut head, body) = request.into_parts();
         let body = match head.method {
             // GET and HEAD requests have no meaningful body (RFC 9110 §9.3.1). If a client sends one, it is discarded
@@ -216,6 +220,7 @@ impl ClientConnection {
         if is_tls {
             head.extensions.insert(OverTls);
         }
+
         let id = request_id(&head.headers);
         let authorized = self.authorized.for_next_request();
         let mut response = if head.headers.len() > HEADERS_MAX {
@@ -224,14 +229,17 @@ impl ClientConnection {
             let received = IncomingRequest { head, body, id: id.clone(), client, authorized: authorized.clone() };
             self.handler.answer(received).await
         };
+
         if response.headers().values().map(HeaderValue::len).sum::<usize>() > RESPONSE_HEADERS_MAX_BYTES {
             let message = "the answer would repeat an address that is too long: shorten the query or the host name\n";
             response = (StatusCode::URI_TOO_LONG, message).into_response();
         }
+
         let headers = response.headers_mut();
         headers.insert(REQUEST_ID, id);
         headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
         headers.entry(CONTENT_SECURITY_POLICY).or_insert(NO_ACTIVE_CONTENT);
+
         let is_framed = !is_http_1_0 || response.headers().contains_key(CONTENT_LENGTH);
         let slots = response.extensions_mut().remove();
         if omits_body {
@@ -241,6 +249,7 @@ impl ClientConnection {
                 response.headers_mut().entry(CONTENT_LENGTH).or_insert(length.into());
             }
         }
+
         let counted_for = response.extensions().get::<HasOwnBudget>().is_none().then_some(authorized);
         Ok(response.map(|body| RunningBody {
             body,
@@ -311,6 +320,7 @@ impl RunningBody {
                 }
             }
         };
+
         let piece = unread.poll_piece(cx).map_ok(Frame::data).map_err(axum::Error::new);
         self.unread = (!unread.is_sent()).then_some(unread);
         piece.map(Some)
@@ -331,6 +341,7 @@ impl http_body::Body for RunningBody {
             }
             self.has_begun = true;
         }
+
         if matches!(frame, Poll::Ready(Some(Err(_)))) && !self.is_framed {
             self.running.connection.body_failed.store(true, Ordering::Relaxed);
         }

@@ -68,6 +68,7 @@ pub fn serve(
         let mut failures = 0_u64;
         let mut checks = interval(limits::CONNECTION_CHECK_INTERVAL);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         loop {
             let accepted = tokio::select! {
                 () = stop.cancelled() => break,
@@ -96,6 +97,7 @@ pub fn serve(
                 }
             }
         }
+
         drop(listener);
         connections.close(CloseMode::Gracefully);
         tasks.close();

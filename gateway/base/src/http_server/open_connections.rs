@@ -69,6 +69,7 @@ impl OpenConnections {
             self.all.iter().filter(|open| Arc::strong_count(&open.connection) > 1 && !open.connection.is_closing());
         let mut found: Vec<_> =
             open.filter(is_unidentified).map(|open| (open.client, Arc::clone(&open.connection))).collect();
+
         let surplus = unidentified_connections::remove_surplus(&mut found, most - most / 4, |(client, _)| *client);
         for (_, connection) in &surplus {
             connection.close(CloseMode::AtOnce);
@@ -85,6 +86,7 @@ impl OpenConnections {
     pub(super) fn close_idle(&mut self, now: Instant) {
         // Removes the connections that have ended. This list holds the only remaining reference to those.
         self.all.retain(|open| Arc::strong_count(&open.connection) > 1);
+
         for open in &mut self.all {
             let quiet = now.duration_since(open.check_progress(now));
             let is_idle = open.connection.is_idle();
@@ -117,6 +119,7 @@ impl OpenConnections {
                 quiet.push((since, Arc::clone(&open.connection)));
             }
         }
+
         quiet.sort_by_key(|(since, _)| *since);
         quiet.truncate(quiet.len().div_ceil(CLOSED_PART));
         for (_, connection) in &quiet {

@@ -24,11 +24,13 @@ pub enum BodyError {
 pub async fn read(body: Body, buffer: Buffer) -> Result<Bytes, BodyError> {
     let (pending, owner) = buffer.pending();
     let mut reading = pin!(read_all(body, buffer));
+
     // Most bodies arrive together with their headers. These do not count against the limit on requests that wait for a
     // body.
     if let Some(read) = poll_immediate(&mut reading).await {
         return read;
     }
+
     let _slot = pending.try_take(&owner).ok_or(BodyError::Busy)?;
     tokio::time::timeout(limits::REQUEST_BODY_TIMEOUT, reading).await.unwrap_or(Err(BodyError::Broken))
 }

@@ -97,6 +97,7 @@ impl ListenerTransport {
     pub(super) async fn establish(&self, mut stream: Box<dyn Connection>, peer: IpAddr) -> io::Result<Established> {
         let is_proxy = self.proxies.as_ref().is_some_and(|proxies| proxies.is_trusted(peer));
         let client = if is_proxy { proxied_client(&mut stream).await?.unwrap_or(peer) } else { peer };
+
         let Some(certificate) = &self.certificate else { return Ok(Established { stream, client, is_tls: false }) };
         let config = Arc::clone(&certificate.0.load().config);
         let stream = Box::new(TlsAcceptor::from(config).accept(stream).await?);
@@ -112,11 +113,13 @@ async fn proxied_client(stream: &mut Box<dyn Connection>) -> io::Result<Option<I
     if tcp.peek(&mut first).await? == 0 || first[0] != v2::PROTOCOL_PREFIX[0] {
         return Ok(None);
     }
+
     let mut header = vec![0; PROXY_HEADER_MIN];
     stream.read_exact(&mut header).await?;
     let rest = u16::from_be_bytes([header[PROXY_HEADER_MIN - 2], header[PROXY_HEADER_MIN - 1]]);
     header.resize(PROXY_HEADER_MIN + usize::from(rest), 0);
     stream.read_exact(&mut header[PROXY_HEADER_MIN..]).await?;
+
     let header = v2::Header::try_from(&header[..]).map_err(io::Error::other)?;
     Ok(match header.addresses {
         v2::Addresses::IPv4(addresses) => Some(addresses.source_address.into()),

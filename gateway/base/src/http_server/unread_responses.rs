@@ -75,6 +75,7 @@ impl UnreadAnswers {
         if bytes.len() <= piece_bytes {
             return Err(bytes);
         }
+
         let range = (bytes.as_ptr() as usize, bytes.len());
         let id = self.0.lock().add(range, bytes);
         Ok(UnreadFrame { answers: self.clone(), range, id, piece_bytes, sent: 0, last_piece: None })
@@ -90,6 +91,7 @@ impl HeldContents {
             held.read_at = now;
             return held.id;
         }
+
         self.last_id += 1;
         self.total_bytes += bytes.len();
         self.contents.insert(range, HeldContent { id: self.last_id, bytes, readers: 1, read_at: now });
@@ -105,6 +107,7 @@ impl HeldContents {
             let others = self.contents.iter().filter(|(range, _)| **range != new);
             let cost = |held: &HeldContent| held.bytes.len() as u128 * now.duration_since(held.read_at).as_nanos();
             let Some(range) = others.max_by_key(|(_, held)| cost(held)).map(|(range, _)| *range) else { return };
+
             self.remove(range);
             if LOGGED.allows() {
                 warn!("clients do not read their answers: some were ended, because the memory for them is used up");
@@ -159,11 +162,13 @@ impl UnreadFrame {
         }
         let (_dropped, last_piece) = oneshot::channel();
         self.last_piece = Some(last_piece);
+
         let bytes = self.answers.0.lock().get(self.range, self.id).map(|held| {
             held.read_at = Instant::now();
             held.bytes.clone()
         });
         let unsent = bytes.ok_or(EndedUnread)?.slice(self.sent..);
+
         // A copy, because a slice would keep the whole content in memory until the client has read it.
         let bytes = unsent[..unsent.len().min(self.piece_bytes)].to_vec();
         self.sent += bytes.len();

@@ -73,18 +73,19 @@ impl BufferBudget {
         let mut used = self.used.lock();
         let total = used.values().sum::<usize>();
         let of_owner = used.get(&owner).copied().unwrap_or_default();
-        let of_its_kind = || {
-            let same_kind = used.iter().filter(|(other, _)| discriminant(*other) == discriminant(&owner));
-            same_kind.map(|(_, bytes)| bytes).sum::<usize>()
-        };
+
         let free = match owner {
             BufferOwner::Group(_) => usize::MAX,
-            BufferOwner::Sender(_) => BUFFERS_OF_BODIES_MAX.saturating_sub(of_its_kind()),
+            BufferOwner::Sender(_) => {
+                let same_kind = used.iter().filter(|(other, _)| discriminant(*other) == discriminant(&owner));
+                BUFFERS_OF_BODIES_MAX.saturating_sub(same_kind.map(|(_, bytes)| bytes).sum::<usize>())
+            }
         };
         let free = free.min(BUFFERS_MAX.saturating_sub(total));
         if of_owner + bytes > BUFFERS_OF_AN_OWNER_MAX.min(free) {
             return Err(BuffersFull);
         }
+
         used.insert(owner, of_owner + bytes);
         Ok(())
     }
@@ -136,6 +137,7 @@ impl Buffer {
             self.buffers.take(self.owner, grown - capacity)?;
             self.bytes.reserve_exact(grown - self.bytes.len());
         }
+
         self.bytes.extend_from_slice(chunk);
         Ok(())
     }

@@ -108,6 +108,7 @@ impl Requesters {
             let new = requesters.borrow_and_update()[queued..].to_vec();
             queued += new.len();
             slots.extend(new.into_iter().map(&take));
+
             tokio::select! {
                 Some(slot) = slots.next() => return slot,
                 Ok(()) = requesters.changed() => {}
@@ -196,6 +197,7 @@ impl<K: Clone + Eq + Hash> Limits<K> {
                 self.running.remove(key);
             }
         }
+
         while self.grant_next() {}
     }
 
@@ -209,6 +211,7 @@ impl<K: Clone + Eq + Hash> Limits<K> {
                 // A waiter that was dropped takes no slot.
                 is_granted = next.send(()).is_ok();
             }
+
             if is_granted {
                 self.take(&key);
             }
@@ -258,6 +261,7 @@ impl<K: Clone + Eq + Hash + Send + Sync + 'static> ConcurrencyLimits<K> {
         if !limits.is_free_for(key) {
             return None;
         }
+
         limits.take(key);
         drop(limits);
         Some(self.held(key))
@@ -279,6 +283,7 @@ impl<K: Clone + Eq + Hash + Send + Sync + 'static> ConcurrencyLimits<K> {
                 Some(granted)
             }
         };
+
         if let Some(granted) = granted {
             let mut queued = Queued { limits: self.clone(), key: key.clone(), granted };
             // The sender stays in the queue until it grants the slot, so this cannot fail.
@@ -343,6 +348,7 @@ impl SourceLimits {
             }
             clients.entry(key).or_insert_with(|| ConcurrencyLimits::new(self.of_a_source(), self.of_a_client)).clone()
         };
+
         let shares = {
             let new = || GroupShares {
                 clients: ConcurrencyLimits::new(usize::MAX, (self.per_group * 2 / 3).max(1)),
@@ -350,6 +356,7 @@ impl SourceLimits {
             };
             self.shares.lock().entry(group).or_insert_with(new).clone()
         };
+
         // The limits are acquired from the narrowest to the widest. Requests that queue for a stalled upstream
         // therefore do not use up the limit of the whole group.
         let of_client = clients.take(&client).await;

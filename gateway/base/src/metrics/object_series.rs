@@ -100,6 +100,7 @@ impl SeriesByObject {
         let is_gauge = |name: &str| {
             self.families.iter().any(|family| family.name == name && family.instrument == Instrument::Gauge)
         };
+
         let mut all = self.objects.lock();
         let mut before = std::mem::take(&mut *all);
         for (id, label, source) in objects {
@@ -158,6 +159,7 @@ impl SeriesByObject {
                 exported.mut_metric().push(metric(family.instrument, labels.map(label_pair).collect(), series));
             }
         }
+
         exported.set_name(family.name.to_owned());
         exported.set_help(family.help.to_owned());
         exported.set_field_type(match family.instrument {

@@ -76,9 +76,11 @@ pub fn remote_blobs(bytes: &[u8]) -> Vec<Descriptor> {
     struct Source {
         urls: Option<Vec<IgnoredAny>>,
     }
+
     let is_remote = |child: &RawValue| {
         serde_json::from_str::<Source>(child.get()).is_ok_and(|Source { urls }| urls.is_none_or(|urls| urls.is_empty()))
     };
+
     let outline = ManifestOutline::of(bytes);
     let lists = [outline.layers, outline.blobs].into_iter().flatten();
     let blobs = outline.config.into_iter().chain(lists.flat_map(|list| list.0));
@@ -108,13 +110,17 @@ pub fn index_entries(bytes: &[u8]) -> Vec<IndexEntry> {
         digest: String,
         platform: Option<EntryPlatform>,
     }
+
     let outline = ManifestOutline::of(bytes);
-    let entry = |entry: &RawValue| {
-        let Entry { digest, platform } = serde_json::from_str(entry.get()).ok()?;
-        let platform = platform.filter(|platform| *platform != EntryPlatform::default());
-        Some(IndexEntry { digest: digest.parse().ok()?, platform })
-    };
-    outline.manifests.unwrap_or_default().0.into_iter().filter_map(entry).collect()
+    let entries = outline.manifests.unwrap_or_default().0;
+    entries
+        .into_iter()
+        .filter_map(|entry| {
+            let Entry { digest, platform } = serde_json::from_str(entry.get()).ok()?;
+            let platform = platform.filter(|platform| *platform != EntryPlatform::default());
+            Some(IndexEntry { digest: digest.parse().ok()?, platform })
+        })
+        .collect()
 }
 
 /// Prefixes of the media types of layers that describe another image: signatures, attestations and bills of materials.
@@ -201,7 +207,10 @@ struct Shape<'a> {
 impl<'a> Shape<'a> {
     fn of(bytes: &'a [u8]) -> Option<Self> {
         // The check for `{` is needed because serde would also deserialise the struct from a JSON array.
-        serde_json::from_slice(bytes).ok().filter(|_| bytes.trim_ascii_start().starts_with(b"{"))
+        if !bytes.trim_ascii_start().starts_with(b"{") {
+            return None;
+        }
+        serde_json::from_slice(bytes).ok()
     }
 
     fn version(&self) -> Option<u64> {
@@ -236,13 +245,16 @@ pub fn is_signed_schema_1(bytes: &[u8]) -> bool {
 pub fn media_type(bytes: &[u8]) -> MediaType {
     let outline = ManifestOutline::of(bytes);
     let stated = outline.media_type.and_then(|text| text.parse().ok());
+
     let by_shape = if outline.manifests.is_some_and(|list| !list.0.is_empty()) {
         media_type::OCI_INDEX
     } else {
         media_type::OCI_MANIFEST
     };
     let is_known = outline.config.is_some() || by_shape == media_type::OCI_INDEX;
-    stated.or_else(|| is_known.then(|| by_shape.parse().ok()).flatten()).unwrap_or_else(MediaType::octet_stream)
+    let derived = if is_known { by_shape.parse().ok() } else { None };
+
+    stated.or(derived).unwrap_or_else(MediaType::octet_stream)
 }
 
 #[cfg(test)]

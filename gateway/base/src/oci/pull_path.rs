@@ -64,8 +64,10 @@ pub fn split(path: &str) -> Result<(Option<RegistryId>, &str), NoRegistryId> {
 
 /// Parses a registry ID. A sign or a leading zero is refused, so that each ID has only one spelling.
 fn registry_id(text: &str) -> Result<RegistryId, NoRegistryId> {
-    let digits = !text.starts_with('0') && text.bytes().all(|byte| byte.is_ascii_digit());
-    text.parse().ok().filter(|_| digits).ok_or(NoRegistryId)
+    if text.starts_with('0') || !text.bytes().all(|byte| byte.is_ascii_digit()) {
+        return Err(NoRegistryId);
+    }
+    text.parse().map_err(|_| NoRegistryId)
 }
 
 impl RepositoryAddress {

@@ -100,6 +100,7 @@ impl SealingKey {
         let fingerprint = digest::digest(&digest::SHA256, &bytes);
         let mut id = [0; 8];
         id.copy_from_slice(&fingerprint.as_ref()[..8]);
+
         Ok(Self {
             bytes,
             cipher: LessSafeKey::new(key),
@@ -200,6 +201,7 @@ impl Keyring {
 
     fn open_bytes(&self, purpose: &[u8], sealed: SealedSecret) -> Result<Zeroizing<Vec<u8>>, SealError> {
         let key = self.keys().find(|key| key.id.0 == sealed.key_id).ok_or(SealError::OtherKey)?;
+
         let mut bytes = Zeroizing::new(sealed.ciphertext);
         let nonce = Nonce::assume_unique_for_key(sealed.nonce);
         let length =
@@ -232,6 +234,7 @@ impl SealingKey {
         context.update(&(username.len() as u64).to_be_bytes());
         context.update(username.as_bytes());
         context.update(password.expose().as_bytes());
+
         let mut id = [0; 16];
         id.copy_from_slice(&context.sign().as_ref()[..16]);
         CredentialId(id)

@@ -41,6 +41,7 @@ pub fn make() -> Result<NewSigningKey, NoRandomness> {
     let mut seed = Zeroizing::new([0; 32]);
     // Uses `getrandom` and not ring's generator, so that the simulation tests control all randomness.
     getrandom::fill(&mut *seed).map_err(|_| NoRandomness)?;
+
     let pair = Ed25519KeyPair::from_seed_unchecked(&*seed).map_err(|_| NoRandomness)?;
     let public = pair.public_key().as_ref().try_into().map_err(|_| NoRandomness)?;
     Ok(NewSigningKey { private: Secret::new(encode_hex(&*seed)), public })
@@ -130,6 +131,7 @@ fn verifier_factory(algorithm: &Algorithm, key: &DecodingKey) -> Result<Box<dyn 
         // HMAC is refused, and so is any algorithm that a later version of the library adds.
         _ => return Err(ErrorKind::InvalidAlgorithm.into()),
     };
+
     // A key must never be used with the algorithm of another family.
     if key.family() != algorithm.family() {
         return Err(ErrorKind::InvalidAlgorithm.into());

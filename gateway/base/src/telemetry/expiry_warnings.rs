@@ -104,6 +104,7 @@ impl Expiries {
     pub fn update(&self, source: &str, expiries: &[(Expiring, Timestamp)], now: Timestamp) {
         let after: Watched = expiries.iter().map(|(what, at)| (what.clone(), *at, now.days_until(*at))).collect();
         let before = self.by_source.lock().insert(source.to_owned(), after.clone()).unwrap_or_default();
+
         for (expiring, ..) in before.difference(&after) {
             if expiries.iter().all(|(other, _)| other != expiring) {
                 let (gauge, labels) = self.series(expiring);
@@ -111,6 +112,7 @@ impl Expiries {
                 let _ = gauge.remove_label_values(&labels);
             }
         }
+
         for (expiring, _, days_left) in after.difference(&before) {
             let (gauge, labels) = self.series(expiring);
             gauge.with_label_values(&labels).set(*days_left);

@@ -46,6 +46,7 @@ pub fn init_tracing(format: LogFormat) {
         eprintln!("RUST_LOG={value} is ignored: {error}");
         default_filter()
     });
+
     let lines = fmt::layer().with_writer(|| OneLine(io::stderr())).with_ansi(io::stderr().is_terminal());
     let lines = match format {
         LogFormat::Text => lines.boxed(),
@@ -77,6 +78,7 @@ fn one_line(event: &[u8]) -> Cow<'_, str> {
     if !line.contains(is_escaped) {
         return text;
     }
+
     let mut escaped = String::with_capacity(event.len() + 16);
     for c in line.chars() {
         if is_escaped(c) {
@@ -137,6 +139,7 @@ impl Telemetry {
             .with_reader(exporter)
             .with_resource(Resource::builder_empty().with_service_name("roadstead").build())
             .build();
+
         let expiries = Expiries::new(&registry).map_err(not_exported)?;
         Ok(Self { registry, provider, expiries, token: None })
     }
@@ -178,6 +181,7 @@ impl Telemetry {
         let is_admitted = |token: &Secret| {
             presented.is_some_and(|text| Digest::sha256(text) == Digest::sha256(token.expose().as_bytes()))
         };
+
         // The token is checked first, so that refused requests do not cause the expensive rendering.
         let (status, body) = if !self.token.as_ref().is_none_or(is_admitted) {
             (StatusCode::UNAUTHORIZED, b"the metrics require the token of --metrics-token-file\n".to_vec())
@@ -191,6 +195,7 @@ impl Telemetry {
                 Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n").into_bytes()),
             }
         };
+
         let mut response = (status, [(CONTENT_TYPE, "text/plain; charset=utf-8")], body).into_response();
         if status == StatusCode::UNAUTHORIZED {
             response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));

@@ -61,8 +61,10 @@ fn is_enabled() -> bool {
 fn otlp_exporter() -> Result<opentelemetry_otlp::SpanExporter, TraceExportError> {
     // The gRPC and the HTTP exporter both use the default crypto provider of the process.
     let _ = rustls::crypto::ring::default_provider().install_default();
+
     let read = |path: String| std::fs::read(&path).map_err(|error| invalid(format!("cannot read {path}: {error}")));
     let authority = setting("CERTIFICATE").map(read).transpose()?;
+
     let builder = opentelemetry_otlp::SpanExporter::builder();
     match setting("PROTOCOL").map(|name| name.to_ascii_lowercase()).as_deref() {
         Some("grpc") if setting("ENDPOINT").is_none_or(|url| url.starts_with("http://")) => {
@@ -98,6 +100,7 @@ fn resource(role: &'static str) -> Resource {
         KeyValue::new("service.version", env!("CARGO_PKG_VERSION")),
         KeyValue::new("roadstead.role", role),
     ]);
+
     let name = Resource::builder().build().get(&Key::new("service.name"));
     if name.is_none_or(|name| name.as_str().starts_with("unknown_service")) {
         resource = resource.with_service_name(format!("roadstead-{role}"));
@@ -114,11 +117,13 @@ impl TraceExport {
         if !is_enabled() {
             return Ok(None);
         }
+
         let exporter = OnRuntime { exporter: otlp_exporter()?, runtime: Handle::current() };
         let mut processor = BatchSpanProcessor::builder(exporter).build();
         processor.set_resource(&resource(role));
         let sampler = Config::default().sampler;
         info!(?sampler, "traces are exported over OTLP");
+
         let scope = InstrumentationScope::builder("roadstead").with_version(env!("CARGO_PKG_VERSION")).build();
         let export = Arc::new(Self { processor, sampler, ids: RandomIdGenerator::default(), scope });
         trace::export_to(Arc::clone(&export) as _);
@@ -171,6 +176,7 @@ impl Exporter for TraceExport {
         let mut events = SpanEvents::default();
         events.events = span.steps.into_iter().map(|step| event(step, start_time)).collect();
         let error = span.error.map(|kind| KeyValue::new("error.type", kind));
+
         self.processor.on_end(SpanData {
             // Every exported span is marked as sampled. This includes the spans of failed requests, which are exported
             // whatever the sampling decision was.

@@ -70,6 +70,7 @@ impl ClockCheck {
         let mut upstreams: Vec<_> = snapshot.registries.values().flat_map(|registry| &registry.upstreams).collect();
         upstreams.sort_by_key(|view| view.upstream.id);
         upstreams.dedup_by_key(|view| view.upstream.id);
+
         let asked = upstreams.into_iter().take(ASKED_UPSTREAMS_MAX);
         let requests: Vec<_> = asked.map(|view| connection_test::ask_for_time(&self.client, view)).collect();
         futures::future::join_all(requests).await;
@@ -96,6 +97,7 @@ impl ClockCheck {
             if wrong.is_empty() && !reported.is_empty() {
                 info!("all clocks agree again");
             }
+
             self.metrics.wrong_clocks.set(wrong.len() as u64);
             reported = wrong;
             tokio::time::sleep(limits::FAST_CHECK_EVERY).await;

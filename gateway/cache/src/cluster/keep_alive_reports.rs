@@ -67,12 +67,14 @@ impl FleetReporter {
         let (released, read_objects) = self.objects.released();
         let (disk_bytes, disk_limit_bytes) = self.disk.as_ref().map(|disk| disk.usage()).unzip();
         let configuration = self.snapshots.current().revision;
+
         // After a recall, its author wants to know at once who has got the digest.
         if self.reported.swap(configuration.0, Ordering::Relaxed) != configuration.0
             && self.statistics.unsent_since().is_some()
         {
             self.statistics.send_soon();
         }
+
         let mut report = Report {
             configuration: self.snapshots.applied_revision().max(configuration),
             unsent_since: self.statistics.unsent_since(),
@@ -97,10 +99,12 @@ impl FleetReporter {
     pub(crate) fn apply_response(&self, fleet: &Fleet, reported_at: Monotonic) {
         self.client.apply_source_statuses(&fleet.circuits, reported_at);
         self.failures.apply(fleet, reported_at);
+
         let reports = fleet.gateways.iter().filter_map(|member| member.report.as_ref());
         for content in reports.flat_map(|report| &report.deleted_content) {
             self.metadata.failures.image_deleted(content);
         }
+
         self.metrics.fleet_gateways.set(fleet.gateways.len() as u64);
         self.metrics.fleet_present.set(1);
     }

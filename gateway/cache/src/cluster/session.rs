@@ -124,6 +124,7 @@ impl Session {
                 None => self.open(&mut current).await?,
             }
         };
+
         let (report, at) = reporter.report();
         match self.leases.keep_alive(session, &report).await {
             Ok(fleet) => {
@@ -293,11 +294,13 @@ impl Session {
                     self.record_answer(Err(&error));
                     reporter.record_no_response();
                 }
+
                 // Retries sooner while the metadata is unavailable.
                 let pause = if self.is_unavailable() { KEEP_ALIVE_EVERY / 4 } else { KEEP_ALIVE_EVERY };
                 tokio::time::sleep(pause).await;
             }
         };
+
         stop.run_until_cancelled(exchanges).await;
         if let Some(session) = self.current.lock().await.take()
             && let Err(error) = self.leases.close_session(session).await
@@ -336,6 +339,7 @@ impl HeldLease {
         let key = self.key.clone();
         let token = self.token;
         drop(self);
+
         async move {
             if let Some(key) = key {
                 drop(leases.await_release(&key, token, SESSION_TTL).await);
@@ -351,6 +355,7 @@ impl HeldLease {
     ) -> Result<CompletionResult, MetaError> {
         let Some(key) = self.key.take() else { return Err(MetaError::Refused(Refusal::LeaseLost)) };
         let completion = build(key.clone(), self.token);
+
         let mut attempt = 0;
         loop {
             match self.session.leases.complete(completion.clone()).await {
@@ -375,6 +380,7 @@ impl HeldLease {
 impl Drop for HeldLease {
     fn drop(&mut self) {
         let Some(key) = self.key.take() else { return };
+
         let session = Arc::clone(&self.session);
         let token = self.token;
         // Without a tokio runtime the process is exiting. The lease need not be released then, because it expires when

@@ -116,7 +116,7 @@ impl BlobSource {
         timeouts: Timeouts,
     ) -> Result<UpstreamAnswer<Self>, FetchError> {
         let upstream = target.view.upstream.id;
-        let timeout = target.size.map_or(timeouts.answer, |_| timeouts.headers);
+        let timeout = if target.size.is_some() { timeouts.headers } else { timeouts.answer };
         let state = tokio::time::timeout(timeout, download.answered()).await;
         let size = match (state, target.size) {
             (Err(_), Some(promised)) => Some(promised),
@@ -134,6 +134,7 @@ impl BlobSource {
             (Ok(DownloadState::Failed(failure)), _) => return Err(failure),
             (Ok(DownloadState::Pending), _) => return Err(FetchError::Abandoned),
         };
+
         // The cache status is determined after the download has begun, because only then is it known whether the bytes
         // come from the upstream or from another region's bucket.
         let status = download.cache_status(is_first || !download.target.is_of(upstream, &target.repository));

@@ -80,12 +80,14 @@ impl ClientBody {
             }
             _ => {}
         }
+
         let digest = source.digest();
         let upstream = source.upstream;
         let ranges = VecDeque::from(ranges);
         let blobs = Arc::clone(blobs);
         let releasable = Arc::new(ReleasableSource::new());
         let mut body = Self { blobs, permit, digest, ranges, source: releasable, upstream, unreadable: Vec::new() };
+
         let source = body.continue_from(Some(source), None).await?;
         body.blobs.objects.add_client(Arc::downgrade(&body.source) as _);
         Ok((source, unfold(body, |mut body| async move { body.next().await.map(|item| (item, body)) }).boxed()))
@@ -96,8 +98,10 @@ impl ClientBody {
             while self.ranges.front()?.is_empty() {
                 self.ranges.pop_front();
             }
+
             let range = self.ranges.front()?;
             let item = poll_fn(|context| self.source.poll_next(range, context)).await;
+
             let Some(permit) = self.permit.current() else { return Some(Err(BodyFailure::AccessEnded)) };
             let item = if permit.allows(self.upstream) {
                 item
@@ -105,6 +109,7 @@ impl ClientBody {
                 self.source.take();
                 SourceItem::Elsewhere
             };
+
             let failure = match item {
                 SourceItem::Bytes(Some(Ok(piece))) => {
                     self.ranges.front_mut()?.start += piece.len() as u64;
@@ -142,6 +147,7 @@ impl ClientBody {
             trace::step(|| steps::unreadable(failure));
             unreadable = Some(object);
         }
+
         let opened = self.continue_from(source, unreadable).await;
         opened.map(drop).map_err(|_| failure.unwrap_or(BodyFailure::Download(FetchError::Abandoned)))
     }
@@ -158,6 +164,7 @@ impl ClientBody {
             if self.unreadable.len() >= UNREADABLE_MAX {
                 return Err(FetchError::Abandoned);
             }
+
             let found = match source.take() {
                 Some(source) => source,
                 None => {
@@ -202,6 +209,7 @@ impl OpenSource {
         if !(self.at..self.end).contains(&range.start) {
             return Poll::Ready(SourceItem::Elsewhere);
         }
+
         loop {
             let gap = (range.start - self.at).min(self.piece.len() as u64);
             self.piece.advance(gap as usize);
@@ -211,6 +219,7 @@ impl OpenSource {
                 self.at += length;
                 return Poll::Ready(SourceItem::Bytes(Some(Ok(self.piece.split_to(length as usize)))));
             }
+
             match ready!(self.bytes.poll_next_unpin(context)) {
                 Some(Ok(piece)) => self.piece = piece,
                 end => return Poll::Ready(SourceItem::Bytes(end)),
@@ -268,6 +277,7 @@ impl ReleasableSource {
         if let Poll::Ready(SourceItem::Bytes(Some(Ok(piece)))) = &polled {
             current.read_bytes += piece.len() as u64;
         }
+
         current.read_at = Instant::now();
         current.is_awaited = polled.is_pending();
         polled
@@ -298,8 +308,8 @@ impl ClientRead for ReleasableSource {
                 (read as f64) < duration.as_secs_f64() * bytes_per_second as f64
             }
         };
-        let is_released = is_slow && !current.is_awaited;
-        let released = current.source.take_if(|_| is_released);
+
+        let released = if is_slow && !current.is_awaited { current.source.take() } else { None };
         // The source is dropped after the lock is released, because dropping it can take other locks.
         drop(current);
         drop(released);

@@ -118,11 +118,13 @@ impl ContentAccessChecker {
             // compared with the one that this repository's upstream has confirmed.
             drop(tokio::time::timeout(self.answer_timeout, download.answered()).await);
         }
+
         // If the download's size differs from the size that this repository's upstream has confirmed, its bytes must
         // not be shared. The check is skipped for a download that has failed or found no blob.
         if !download.has_no_bytes() && download.size().is_some_and(|size| size != confirmed) {
             return Admission::MustDownload;
         }
+
         let reader = AdmittedReader { target: target.clone(), began: looked_up.revision };
         if download.admit(reader.clone()) {
             self.record(&reader).await;
@@ -139,6 +141,7 @@ impl ContentAccessChecker {
             download.spool.keep(self.objects.hold(location.key));
             download.set_storage_result(StorageResult::Stored(location));
         }
+
         let BlobTarget { view, repository, digest, .. } = &download.target;
         self.metadata.insert_if_current(download.generation, view, repository, digest, content);
         self.record_readers(download).await;
@@ -159,6 +162,7 @@ impl ContentAccessChecker {
         if self.objects.is_full_for(target.requester.group) {
             return None;
         }
+
         let command = Command::RecordAccess(AccessByHead {
             entry: target.entry(),
             upstream_epoch: view.upstream.epoch,
@@ -172,6 +176,7 @@ impl ContentAccessChecker {
             debug!(%error, %digest, "content access could not be recorded: the upstream is asked again next time");
             return None;
         }
+
         // Reads the record back from the metadata store, so that this gateway caches exactly what was stored.
         self.metadata.look_up_at(view, repository, digest, Consistency::Linearizable).await.ok().flatten()
     }

@@ -77,6 +77,7 @@ impl Drop for DownloadGuard {
             let target = &self.download.target;
             self.downloads.metadata.failures.download_damaged(&target.view, target.entry(), cause);
         }
+
         self.downloads.remove(&self.download);
         // Fails the download if its task ended without a result. A download that has a result keeps it.
         self.download.abandon();
@@ -153,6 +154,7 @@ impl RunningDownloads {
         if self.running.lock().contains_key(&key(target, SharedBy::Region)) {
             return None;
         }
+
         // `joined` includes a reader of the downloaded bytes, which a prefetch does not need. The reader is dropped on
         // return, so that the download never waits for it.
         let joined =
@@ -191,12 +193,14 @@ impl RunningDownloads {
                 if download.target.is_of(view.upstream.id, &target.repository) {
                     trace::step(|| steps::joined_download(&view.upstream.settings.name));
                 }
+
                 // A request gets a reader only if its repository may read this download. Otherwise it could slow the
                 // download down, which may have to wait for its slowest reader.
                 let has_access = download.admits(view.upstream.id, &target.repository);
-                let reader = has_access.then(|| download.spool.attach()).flatten();
+                let reader = if has_access { download.spool.attach() } else { None };
                 return Ok(JoinedDownload { download: Arc::clone(download), reader, is_first: false });
             }
+
             if !has_copy && let Some(fault) = self.client.open_fault(view, Circuit::Blobs, &target.requester) {
                 return Err(upstream_fault(view, fault));
             }
@@ -204,6 +208,7 @@ impl RunningDownloads {
                 trace::step(|| fault.step(&view.upstream.settings.name));
                 return Err(upstream_fault(view, fault));
             }
+
             // Only one download of a blob can hold the lease (the exclusive right to download and store the blob). So
             // the new download does not ask for it if another one is running here (`current`). That happens when this
             // request could not join the other download, for example because its first bytes were already discarded.
@@ -221,6 +226,7 @@ impl RunningDownloads {
             running.insert(key, Arc::clone(&download));
             (JoinedDownload { download, reader: Some(reader), is_first: true }, state)
         };
+
         let download = Arc::clone(&joined.download);
         let draining = self.coordinator.draining().clone();
         let abandoned_prefetch = async move {
@@ -229,6 +235,7 @@ impl RunningDownloads {
                 std::future::pending::<()>().await;
             }
         };
+
         // The guard is created outside the task, so that it also cleans up if the task is dropped before it first runs.
         let guard = DownloadGuard { downloads: Arc::clone(self), download: Arc::clone(&joined.download) };
         self.tasks.spawn(trace::carried(loop_detection::carried(async move {
@@ -241,6 +248,7 @@ impl RunningDownloads {
                 () = guard.downloads.aborted.cancelled() => {}
             }
             span.end(guard.download.failure());
+
             if shared_by == SharedBy::Repository {
                 // A download that was aborted at shutdown has proven nothing, so it has to count as failed.
                 guard.download.abandon();
@@ -263,7 +271,11 @@ impl RunningDownloads {
     /// Records in the metadata that the repository of `download` may use a blob that was stored for another repository.
     /// The finished download proves that this repository contains the blob too. The bytes are not stored a second time.
     async fn record_access(&self, download: &Download) {
-        let Some(began) = download.began().filter(|_| !download.has_no_bytes()) else { return };
+        let Some(began) = download.began() else { return };
+        if download.has_no_bytes() {
+            return;
+        }
+
         let reader = AdmittedReader { target: download.target.clone(), began };
         // Another download may still be storing the blob. If so, this repository's right to use the blob is recorded
         // when that download ends. Otherwise it is recorded now.

@@ -52,6 +52,7 @@ where
             Err(error) => return Err(error),
         }
     }
+
     Err(skipped.unwrap_or(FetchError::NotFound))
 }
 
@@ -73,6 +74,7 @@ pub(crate) async fn unless_fetched_before<T>(
     was_fetched: impl Future<Output = Result<bool, MetaError>>,
 ) -> Result<UpstreamAnswer<T>, FetchError> {
     let [view, _, ..] = &upstreams[position..] else { return Ok(UpstreamAnswer::NotHere(miss)) };
+
     let upstream = view.upstream.settings.name.clone();
     match was_fetched.await {
         Ok(false) => Ok(UpstreamAnswer::NotHere(miss)),

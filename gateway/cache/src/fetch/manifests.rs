@@ -94,6 +94,7 @@ impl Manifests {
             Some(content) => Some(content),
             None => metadata.look_up_at(view, repository, digest, Consistency::Local).await.ok()?,
         };
+
         match content {
             Some(content) => self.load(view, repository, digest, &content).await,
             None => self.copy(permit, view, digest).await,
@@ -115,6 +116,7 @@ impl Manifests {
         if known.access.kind != ContentKind::Manifest {
             return None;
         }
+
         let bytes = self.load_stored(digest, known).await?;
         self.metadata.insert_children(view, repository, &manifest::children(&bytes));
         Some(self.keep(*digest, &known.access, bytes))
@@ -126,9 +128,11 @@ impl Manifests {
         if known.access.kind != ContentKind::Manifest {
             return None;
         }
+
         let mut manifest = self.memory.0.get(digest)?;
         manifest.created_at = known.access.created_at;
         let media_type = known.access.media_type.as_str();
+
         // The manifest in memory may have come from another upstream, with a different media type. Use the media type
         // that is recorded for this repository.
         if manifest.content_headers.media_type() != media_type {
@@ -150,11 +154,13 @@ impl Manifests {
         if self.metadata.failures.is_silent(&location.key) {
             return None;
         }
+
         let began = Instant::now();
         let read = async {
             let whole = self.store.get(&location.key, location.size, 0..location.size).await?;
             whole.try_collect::<BytesMut>().await
         };
+
         let error = match read.await {
             Ok(bytes) if Digest::of(digest.algorithm(), &bytes) == *digest => return Some(bytes.freeze()),
             Ok(_) => "the digest does not match".to_owned(),
@@ -167,6 +173,7 @@ impl Manifests {
             }
             Err(error) => error.to_string(),
         };
+
         warn!(object = %location.key, error, "a recorded manifest is missing or damaged");
         self.metadata.mark_unreadable(location.key);
         None
@@ -181,6 +188,7 @@ impl Manifests {
         if self.regions.is_empty() {
             return None;
         }
+
         let generation = metadata.generation();
         let views = std::slice::from_ref(view);
         let looked_up = metadata.look_up_among(views, repository, digest, Consistency::Local).await.ok()?;
@@ -188,16 +196,19 @@ impl Manifests {
         if access.kind != ContentKind::Manifest || access.size > limits::MANIFEST_MAX_BYTES {
             return None;
         }
+
         let bytes = self.regions.read(&looked_up.elsewhere.copies).await?;
         if Digest::of(digest.algorithm(), &bytes) != *digest {
             warn!(%digest, "another region's copy of a manifest is damaged");
             return None;
         }
+
         let children = manifest::children(&bytes);
         metadata.insert_children(view, repository, &children);
         let content = AccessibleContent { access: access.clone(), location: None };
         metadata.insert_if_current(generation, view, repository, digest, content);
         let manifest = self.keep(*digest, &access, bytes.clone());
+
         // `Revision(0)` and `FencingToken(0)` are placeholders. `store_copy` replaces both with values from the lease
         // that it acquires.
         let entry = permit.entry(view.upstream.id, Reference::Digest(*digest));
@@ -210,6 +221,7 @@ impl Manifests {
             ..self.recorder.fetched(ObjectKey { digest: *digest, token: FencingToken(0) }, access.size, permit.group())
         };
         self.recorder.store_copy((Arc::clone(view), generation), target, content, bytes);
+
         Some(manifest)
     }
 
@@ -228,12 +240,14 @@ impl Manifests {
         if let Some(fault) = self.client.open_fault(view, Circuit::Manifests, &deadline.initiator()) {
             return Err(upstream_fault(view, fault));
         }
+
         let entry = permit.entry(view.upstream.id, reference);
         let key = LeaseKey::Manifest(entry.clone());
         let mut lease = None;
         let mut stored = None;
         let mut unreadable = None;
         let until = Instant::now() + self.takeover;
+
         while lease.is_none() && stored.is_none() && !self.session.is_unavailable() {
             match self.session.acquire(key.clone(), entry.clone(), view.upstream.epoch, unreadable).await {
                 Ok(LeaseResponse::Held(held)) => lease = Some(held),
@@ -244,6 +258,7 @@ impl Manifests {
                     if !self.metadata.is_unreadable(&object) {
                         stored = self.load(view, &entry.repository, &object.digest, &content).await;
                     }
+
                     // The manifest is recorded as stored, but loading it may have failed. In that case the next
                     // iteration reports the object as unreadable, and asks for a lease to download it again. This is
                     // tried only once.
@@ -267,6 +282,7 @@ impl Manifests {
                 }
             }
         }
+
         Ok(ManifestRequest {
             manifests: self,
             group: permit.group(),
@@ -318,6 +334,7 @@ impl ManifestRequest<'_> {
         if entry.reference.tag().is_some_and(Tag::is_referrers) {
             return Ok(self.fetch(true).await?.map(|list| ManifestHead { digest: Some(list.digest), etag: None }));
         }
+
         let answer = manifest_requests::head(&manifests.client, view, &entry.repository, &entry.reference, deadline);
         answer.await.map_err(|fault| upstream_fault(view, fault))
     }
@@ -361,6 +378,7 @@ impl ManifestRequest<'_> {
         if let Some(stored) = self.stored.take() {
             return Ok(UpstreamAnswer::Here(stored));
         }
+
         let Self { manifests, group, view, ref entry, .. } = *self;
         let Manifests { metadata, recorder, clock, .. } = manifests;
         let generation = metadata.generation();
@@ -368,6 +386,7 @@ impl ManifestRequest<'_> {
             UpstreamAnswer::Here(fetched) => fetched,
             UpstreamAnswer::NotHere(not_here) => return Ok(UpstreamAnswer::NotHere(not_here)),
         };
+
         // The time of the upstream's answer is noted now, because the tag may be written to the metadata much later.
         let tag = verdict(&fetched).map(|verdict| (verdict, clock.monotonic()));
         let target = self.target();
@@ -379,11 +398,13 @@ impl ManifestRequest<'_> {
             unreadable: metadata.recorded_object(view, &entry.repository, &fetched.digest).map(|object| object.token),
             ..recorder.fetched(ObjectKey { digest: fetched.digest, token }, fetched.bytes.len() as u64, group)
         };
+
         let repository = &entry.repository;
         let accessible = AccessibleContent { access: recorder.access(&target, &content), location: None };
         let manifest = manifests.keep(fetched.digest, &accessible.access, fetched.bytes.clone());
         metadata.insert_children(view, repository, &content.children);
         metadata.insert_if_current(generation, view, repository, &fetched.digest, accessible);
+
         recorder.store_manifest(
             (Arc::clone(view), generation),
             self.lease.take(),

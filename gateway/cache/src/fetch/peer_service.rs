@@ -45,6 +45,7 @@ impl PeerService {
                 "this is the gateway that asks: its peer address is not another's",
             ));
         }
+
         let key = request.key.clone().map(LeaseKey::from_message);
         let Some(Ok(LeaseKey::Blob { region, source, digest })) = key else {
             return Err(Status::invalid_argument("the key is not that of a download"));
@@ -52,6 +53,7 @@ impl PeerService {
         if region != *self.session.region() {
             return Err(Status::failed_precondition("this gateway belongs to another region"));
         }
+
         // A prefetch is promoted to a client download, because the other gateway calls only when one of its clients
         // waits for the blob.
         Ok(self.downloads.find(&source, &digest).inspect(|download| download.priority.promote()))
@@ -64,12 +66,14 @@ impl Peer for PeerService {
 
     async fn follow(&self, request: Request<pb::FollowRequest>) -> Result<Response<FollowEvents>, Status> {
         self.guard.admit(&request, CallKind::Download)?;
+
         let trace = trace_of(request.metadata());
         let request = request.into_inner();
         let find = || self.find(&request);
         let Some(download) = trace.as_ref().map_or_else(find, |trace| trace.call(find))? else {
             return Ok(Response::new(futures::stream::iter([Ok(message(Pb::Gone(pb::Gone {})))]).boxed()));
         };
+
         debug!(digest = %download.digest(), gateway = request.gateway, offset = request.offset, "followed by another gateway");
         let follower = download.follow();
         let (sender, receiver) = mpsc::channel(AHEAD);
@@ -83,6 +87,7 @@ impl Peer for PeerService {
             }
             Ok(())
         }));
+
         let events = futures::stream::unfold(receiver, |mut events| async {
             let event = events.recv().await?;
             Some((Ok(event), events))
@@ -105,10 +110,12 @@ async fn send_events(
 ) -> Option<Pb> {
     let target = &download.target;
     let send = |event: Pb| events.send(message(event));
+
     if !download.decided_to_be_followed().await {
         return None;
     }
     let reader = download.spool.attach()?;
+
     let state = tokio::select! {
         state = download.answered() => state,
         () = follower.dismissed() => return None,
@@ -128,6 +135,7 @@ async fn send_events(
         // metadata store for the right to download the blob, and is told where the blob is stored.
         DownloadState::AlreadyStored(_) | DownloadState::Pending => return None,
     }
+
     let mut bytes = download.stream(reader, offset..u64::MAX, ReadLimit::Received);
     loop {
         let next = tokio::select! {
@@ -143,6 +151,7 @@ async fn send_events(
             None => break,
         }
     }
+
     let size = download.size()?;
     send(Pb::Verified(pb::Verified { size })).await.ok()?;
     let location = match download.storage_result().await {

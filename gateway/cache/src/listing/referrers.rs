@@ -50,6 +50,7 @@ impl Lister {
         let (views, is_source_known) = self.subject_first(permit, subject).await;
         let requests = views.iter().map(|view| self.of_upstream(permit, view, subject));
         let answers = futures::future::join_all(requests).await;
+
         let mut parts = Vec::new();
         let mut status = CacheStatus::Hit;
         let mut failed = None;
@@ -71,6 +72,7 @@ impl Lister {
                 }
             }
         }
+
         let partial = failed.is_some();
         if !has_answer && let Some(error) = failed {
             return Err(error);
@@ -78,6 +80,7 @@ impl Lister {
         if let ([whole], None) = (&parts[..], artifact_type) {
             return Ok(ReferrersList { index: whole.clone(), status, partial });
         }
+
         // Merging the lists can parse megabytes of JSON, so it runs on a blocking thread, and only a few merges run at
         // once.
         let _slot = self.unions.take(&permit.requester().key()).await;
@@ -99,6 +102,7 @@ impl Lister {
                 looked_up.access(view).is_some() || self.metadata.cached(view, repository, subject).is_some();
             (!was_fetched, !was_fetched && self.metadata.descriptor(view, repository, subject).is_none())
         };
+
         let mut upstreams = permit.registry().upstreams.clone();
         upstreams.sort_by_cached_key(rank);
         let is_source_known = upstreams.first().is_some_and(|view| rank(view) != (true, true));
@@ -124,6 +128,7 @@ impl Lister {
                 UpstreamAnswer::NotHere(_) => Ok((None, CacheStatus::Miss)),
             };
         };
+
         let key = RequestKey::of_tag(permit.entry(view.upstream.id, tag.clone()));
         let has_just_missed = || matches!(self.metadata.failures.get(view, &key), Some(Ok(_)));
         let was_known = has_just_missed();

@@ -26,18 +26,21 @@ impl Lister {
             return Err(denial.into());
         }
         let Some(rules) = candidate.rules_at(list.upstream) else { return Ok(list) };
+
         let checked = COMPARISONS_MAX.checked_div(rules.tag_filters()).unwrap_or(0);
         let mut refused: HashSet<_> =
             list.tags.iter().take(checked).filter(|tag| rules.denial(Some(tag)).is_some()).collect();
+
         let newest = if rules.is_strict() || rules.has_verdicts() {
             self.newest(list.upstream, candidate.permit.repository()).await
         } else {
             None
         };
-        for digests in newest.iter().flat_map(|newest| newest.tags.chunk_by(|one, other| one.tag == other.tag)) {
-            let history: Vec<_> = digests.iter().map(|one| one.seen).collect();
+        for digests in newest.iter().flat_map(|newest| newest.tags.chunk_by(|left, right| left.tag == right.tag)) {
+            let history: Vec<_> = digests.iter().map(|record| record.seen).collect();
             refused.extend(digests[0].tag.as_ref().filter(|tag| rules.choose(tag, &history, &[]).is_err()));
         }
+
         let tags = list.tags.iter().filter(|tag| !refused.contains(tag)).cloned().collect();
         Ok(TagsList { tags, upstream: list.upstream, status: list.status })
     }

@@ -92,6 +92,7 @@ impl ListCache {
             let content: usize = tags.iter().map(|tag| tag.as_str().len() + 32).sum();
             u32::try_from(content + OVERHEAD).unwrap_or(u32::MAX)
         };
+
         let cached = Remembered::weighed(LISTING_MEMORY, Arc::clone(&clock), weigh);
         let failures = Remembered::new(limits::TOKENS_IN_MEMORY, Arc::clone(&clock));
         Self { cached, failures, clock, flights: SingleFlight::default() }
@@ -123,12 +124,14 @@ impl ListCache {
         if let Some((answer, _)) = self.cached.get(&list).filter(|cached| cached.1 == credential) {
             return Ok((answer, CacheStatus::Hit));
         }
+
         // An expired tag list may be served if the upstream fails. An expired "not found" is never served.
         let stale = || {
             let cached = self.cached.last(&list).filter(|cached| matches!(cached.answer.0, UpstreamAnswer::Here(_)))?;
             let by = self.clock.monotonic().since(cached.until());
             (by < view.upstream.settings.stale_if_error).then_some((cached.answer.0, by))
         };
+
         let fetch = |requesters| {
             let deadline = Deadline::of(&requesters, limits::LIST_TIMEOUT);
             let client = Arc::clone(client);
@@ -153,6 +156,7 @@ impl ListCache {
                 answer
             }
         };
+
         let error = match self.failures.get(&key) {
             Some(error) => error,
             // A request that can fall back to a stale list waits only until `UPSTREAM_STALE_DEADLINE`. The fetch
@@ -172,6 +176,7 @@ impl ListCache {
                 }
             },
         };
+
         stale().map(|(answer, by)| (answer, CacheStatus::Stale { reason: error.reason(), by })).ok_or(error)
     }
 }

@@ -163,6 +163,7 @@ impl MetadataCache {
         content: AccessibleContent,
     ) {
         self.insert(view, repository, digest, content);
+
         // Insert first, and then remove the row if it is outdated. With the check first, the cache could be cleared
         // between the two steps, and the outdated row would stay.
         let key = content_key(view, repository, digest);
@@ -233,15 +234,19 @@ impl MetadataCache {
         };
         let generation = self.generation();
         let response = self.meta.content(&query, consistency).await?;
+
         let unreadable = response.location.filter(|location| self.unreadable.contains_key(&location.key));
         let unreadable = unreadable.map(|location| location.key.token);
         let stored_size = response.location.map(|location| location.size);
         let mut lookup =
             DigestLookup { revision: response.revision, unreadable, stored_size, ..DigestLookup::default() };
+
         for row in response.upstreams {
             let Some(view) = views.iter().find(|view| view.upstream.id == row.upstream) else { continue };
             let access = row.access.filter(|access| access.upstream_epoch == view.upstream.epoch);
-            if let (Some(access), false) = (&access, response.elsewhere.is_empty()) {
+            if let Some(access) = &access
+                && !response.elsewhere.is_empty()
+            {
                 lookup.elsewhere.with_access.push((Arc::clone(view), access.clone()));
             }
             if let (Some(access), Some(location)) = (access, response.location) {
@@ -257,6 +262,7 @@ impl MetadataCache {
             }
             self.insert_children(view, repository, row.descriptor.as_slice());
         }
+
         lookup.elsewhere.copies = response.elsewhere;
         Ok(lookup)
     }
@@ -309,6 +315,7 @@ impl MetadataCache {
         if row.gone_since.is_none() {
             self.failures.forget_tag(&entry);
         }
+
         let EntryRef { upstream, repository, reference } = entry;
         if let Some(cached) = reference.tag().and_then(|tag| self.tags.get(&(upstream, repository, tag.clone()))) {
             cached.merge_entry(row, true, self.clock.now());
@@ -348,10 +355,13 @@ impl MetadataCache {
         let (registry, repository) = (permit.registry(), permit.repository());
         let tags: Vec<_> =
             registry.upstreams.iter().map(|view| (Arc::clone(view), self.tag(view, repository, tag))).collect();
-        let entries =
-            futures::future::join_all(tags.iter().map(|one| self.read_tag(one, repository, tag, Consistency::Local)));
+        let entries = futures::future::join_all(
+            tags.iter().map(|upstream| self.read_tag(upstream, repository, tag, Consistency::Local)),
+        );
         let (entries, route) = tokio::join!(entries, self.route(permit, tag, Consistency::Local));
-        let (Some(route), id) = (route, registry.registry.id) else { return tags };
+        let Some(route) = route else { return tags };
+        let id = registry.registry.id;
+
         // `route` records which upstream last served the tag, and which upstreams did not have it. That may be
         // outdated, because an upstream may have gained the tag since. So `route` is applied only to the upstreams
         // whose current entry for the tag could be read.

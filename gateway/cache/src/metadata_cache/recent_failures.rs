@@ -180,8 +180,9 @@ impl RecentFailures {
             self.image_deleted(&key.entry);
             self.report_deletion(&key.entry);
         }
-        let time = if failure.is_ok() { limits::NOT_HERE_TTL } else { limits::FAULT_TTL };
-        self.entries.insert(key, (account(view), failure), time);
+
+        let validity = if failure.is_ok() { limits::NOT_HERE_TTL } else { limits::FAULT_TTL };
+        self.entries.insert(key, (account(view), failure), validity);
     }
 
     /// The remembered "not found" or failure for a request, unless the upstream's address or credentials have changed

@@ -104,10 +104,12 @@ impl CachedTag {
         if is_announced {
             entry.checked_at = checked_at(&entry).unwrap_or(now);
         }
+
         let recorded = entry.history.clone();
         self.replace_entry(entry, |new, known| {
             (new.upstream_epoch, checked_at(new), is_announced) > (known.upstream_epoch, checked_at(known), false)
         });
+
         // Merge the two lists of digests that the tag has pointed to. The list in memory may lack older digests, if the
         // upstream answered while the metadata was unavailable.
         let mut shared = self.0.write();
@@ -122,6 +124,7 @@ impl CachedTag {
     fn replace_entry(&self, mut entry: TagEntry, is_later: impl FnOnce(&TagEntry, &TagEntry) -> bool) {
         // The ETag is dropped, because each pull clones the entry and no pull needs the ETag.
         entry.upstream_etag = None;
+
         let mut answers = self.0.write();
         if entry.is_missing() {
             answers.missing = Some(entry.upstream_epoch);

@@ -58,16 +58,18 @@ impl CandidateLoop {
     ) -> (&'a Candidate, Result<T, ServeError>) {
         let digest = candidates.request.digest();
         let order = self.order(candidates).await;
+
         let mut first_failure = None;
         let mut passed = Vec::new();
         for (position, &candidate) in order.iter().enumerate() {
-            let next = order.get(position + 1).filter(|_| digest.is_none());
+            let next = if digest.is_none() { order.get(position + 1) } else { None };
             let answers = match next {
                 Some(next) if recheck == Recheck::WhenDue || next.pin().is_some() => {
                     self.read_answers(candidate, next).await
                 }
                 _ => LastAnswers::MayExist,
             };
+
             let attempt = Box::pin(attempt(candidate));
             let result = match answers {
                 LastAnswers::Absent => continue,
@@ -81,6 +83,7 @@ impl CandidateLoop {
                     }
                 },
             };
+
             match &result {
                 Err(ServeError::Fetch(_)) if digest.is_some() => {
                     first_failure.get_or_insert((candidate, result));
@@ -99,6 +102,7 @@ impl CandidateLoop {
                 }
             }
         }
+
         first_failure.expect("the last candidate of a tag returns, and that of a digest fails")
     }
 
@@ -107,7 +111,9 @@ impl CandidateLoop {
         let all = candidates.all();
         match candidates.request.digest() {
             _ if all.len() == 1 => 0,
-            Some(digest) => all.iter().position(|one| self.copies.metadata.knows(&one.permit, &digest)).unwrap_or(0),
+            Some(digest) => {
+                all.iter().position(|candidate| self.copies.metadata.knows(&candidate.permit, &digest)).unwrap_or(0)
+            }
             None => all.windows(2).take_while(|pair| self.answers(&pair[0], &pair[1]) == LastAnswers::Absent).count(),
         }
     }
@@ -119,6 +125,7 @@ impl CandidateLoop {
             self.read_digest(all, &digest).await;
             return self.first_in_memory(candidates);
         }
+
         for (position, pair) in all.windows(2).enumerate() {
             if self.read_answers(&pair[0], &pair[1]).await == LastAnswers::MayExist {
                 return position;
@@ -131,27 +138,32 @@ impl CandidateLoop {
     /// has their manifest, because the others would answer that there are none.
     async fn order<'a>(&self, candidates: &'a Candidates) -> Vec<&'a Candidate> {
         let mut order: Vec<_> = candidates.all().iter().collect();
-        let Some(digest) = candidates.request.digest().filter(|_| order.len() > 1) else { return order };
+        let Some(digest) = candidates.request.digest() else { return order };
+        if order.len() <= 1 {
+            return order;
+        }
+
         self.read_digest(candidates.all(), &digest).await;
-        let is_known = |one: &Candidate| self.copies.metadata.knows(&one.permit, &digest);
+        let is_known = |candidate: &Candidate| self.copies.metadata.knows(&candidate.permit, &digest);
         if order[0].tag().is_some() {
             for candidate in candidates.all() {
-                if !order.iter().any(|one| is_known(one)) {
+                if !order.iter().any(|other| is_known(other)) {
                     self.digests.probe(&candidate.permit, &digest, self.stale_timeout).await;
                 }
             }
-            if let Some(source) = order.iter().find(|one| is_known(one)) {
+            if let Some(source) = order.iter().find(|candidate| is_known(candidate)) {
                 return vec![source];
             }
         }
-        order.sort_by_cached_key(|one| !is_known(one));
+
+        order.sort_by_cached_key(|candidate| !is_known(candidate));
         order
     }
 
     /// Asks the metadata which candidate has a digest. Another gateway may have served the client's request for the tag.
     async fn read_digest(&self, all: &[Candidate], digest: &Digest) {
         for Candidate { permit, .. } in all {
-            if !all.iter().any(|one| self.copies.metadata.knows(&one.permit, digest)) {
+            if !all.iter().any(|candidate| self.copies.metadata.knows(&candidate.permit, digest)) {
                 drop(self.copies.metadata.look_up(permit, digest).await);
             }
         }
@@ -168,6 +180,7 @@ impl CandidateLoop {
             if has_tag || answers.absence.is_none() {
                 return LastAnswers::MayExist;
             }
+
             let is_recent = absence(permit, view, &answers).is_some_and(|absence| {
                 let age = self.copies.clock.now().age_of(absence.asked_at);
                 age.is_some_and(|age| age < absence.pause(view.upstream.settings.validity))
@@ -180,7 +193,9 @@ impl CandidateLoop {
     }
 
     async fn read_answers(&self, candidate: &Candidate, next: &Candidate) -> LastAnswers {
-        if let Some(tag) = candidate.tag().filter(|_| self.answers(candidate, next) != LastAnswers::Absent) {
+        if let Some(tag) = candidate.tag()
+            && self.answers(candidate, next) != LastAnswers::Absent
+        {
             self.copies.metadata.read_tags(&candidate.permit, tag).await;
         }
         self.answers(candidate, next)
@@ -190,7 +205,8 @@ impl CandidateLoop {
     /// that for the other upstreams.
     async fn never_served(&self, candidate: &Candidate) -> bool {
         let (permit, metadata) = (&candidate.permit, &self.copies.metadata);
-        let Some((tag, view)) = candidate.tag().zip(permit.registry().upstreams.last()) else { return true };
+        let (Some(tag), Some(view)) = (candidate.tag(), permit.registry().upstreams.last()) else { return true };
+
         let last = (Arc::clone(view), metadata.tag(view, permit.repository(), tag));
         let is_read = metadata.read_tag(&last, permit.repository(), tag, Consistency::Local).await.is_ok();
         let answers = last.1.get(permit.registry_id());
@@ -201,7 +217,11 @@ impl CandidateLoop {
     fn record_route(&self, passed: &Candidate, found: &Candidate) {
         let not_here = self.note_absence(passed, |times| times.saturating_add(1));
         let (registry, metadata) = (passed.permit.registry(), &self.copies.metadata);
-        let Some((tag, served_tag)) = passed.tag().zip(found.tag()).filter(|_| !registry.is_narrowed) else { return };
+        let (Some(tag), Some(served_tag)) = (passed.tag(), found.tag()) else { return };
+        if registry.is_narrowed {
+            return;
+        }
+
         let has_tag =
             |view: &&Arc<UpstreamView>| metadata.tag(view, found.permit.repository(), served_tag).entry().is_some();
         let upstreams = &found.permit.registry().upstreams;
@@ -215,6 +235,7 @@ impl CandidateLoop {
     fn note_absence(&self, candidate: &Candidate, count: fn(u32) -> u32) -> Vec<Absence> {
         let (permit, Some(tag)) = (&candidate.permit, candidate.tag()) else { return Vec::new() };
         let registry = &permit.registry().registry;
+
         let mut absences = Vec::new();
         for view in &permit.registry().upstreams {
             let cached = self.copies.metadata.tag(view, permit.repository(), tag);

@@ -55,6 +55,7 @@ impl DigestResolver {
                 return Ok(resolved);
             }
         }
+
         let key = LookupKey::new(permit, Reference::Digest(*digest), self.metadata.last_purge());
         let digests = Arc::clone(self);
         let requester = permit.requester();
@@ -99,6 +100,7 @@ impl DigestResolver {
                     DigestLookup::default()
                 }
             };
+
             for (view, content) in &lookup.known {
                 if let Some(resolved) = self.load_cached(permit, view, digest, content).await {
                     return Ok(resolved);
@@ -109,6 +111,7 @@ impl DigestResolver {
                     return Ok(Resolved::of_digest(manifest, view.upstream.id, CacheStatus::Copied));
                 }
             }
+
             trace::step(steps::not_cached);
             let candidates = self.metadata.likely_first(permit, digest, &lookup);
             ask_in_order(NamedBy::Digest, &candidates, |_, view| self.ask(permit, view, digest, requesters, purpose))
@@ -132,6 +135,7 @@ impl DigestResolver {
         if let Some(Ok(miss)) = metadata.failures.get(view, &key) {
             return Ok(UpstreamAnswer::NotHere(miss));
         }
+
         let deadline = Deadline::of(requesters, self.timeout);
         let mut request = self.manifests.request(permit, view, reference, &deadline).await?;
         request.purpose = purpose;

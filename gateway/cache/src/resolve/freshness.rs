@@ -51,7 +51,7 @@ impl CachedCopy {
     /// Converts this cached tag into the result that a pull gets.
     pub(super) fn resolved(self, status: CacheStatus, now: Timestamp) -> Resolved {
         let is_new = matches!(status, CacheStatus::Miss | CacheStatus::Collapsed);
-        let age = shown_age(&self.view, self.age(now)).filter(|_| !is_new);
+        let age = if is_new { None } else { shown_age(&self.view, self.age(now)) };
         Resolved {
             manifest: self.manifest,
             upstream: self.view.upstream.id,
@@ -147,6 +147,7 @@ impl CachedCopies {
     /// each preferred upstream lacks the tag or may be skipped on errors. Cosign signatures are exempt from this check.
     pub(super) async fn fallback_copy(&self, permit: &Permit, state: &TagState) -> Option<CachedCopy> {
         let copy = self.usable_copy(permit, state).await?;
+
         let was_served = state.upstreams.iter().any(|(_, cached)| cached.get(permit.registry_id()).served.is_some());
         let may_be_passed = |(view, cached): &(Arc<UpstreamView>, CachedTag)| {
             may_be_skipped(view)
@@ -154,6 +155,7 @@ impl CachedCopies {
                 || self.has_just_missed(permit, view, &state.tag)
         };
         let mut higher = state.upstreams.iter().take_while(|(view, _)| view.upstream.id != copy.view.upstream.id);
+
         // A cosign signature is safe from any upstream: its tag names the image by digest, and the client verifies it.
         (was_served || state.tag.is_of_cosign() || higher.all(may_be_passed)).then_some(copy)
     }
@@ -218,6 +220,7 @@ impl CachedCopies {
                 is_recheck_due |= age >= absence.pause(validity);
                 continue;
             }
+
             let entry = answers.entry?;
             let status = self.fresh_status(view, permit.repository(), tag, &entry, now)?;
             // A fresh entry is not enough: the earlier upstreams in the lookup order must also have answered "not
@@ -252,6 +255,7 @@ impl CachedCopies {
         if entry.upstream_epoch != view.upstream.epoch || has_new_password {
             return None;
         }
+
         // If the upstream has deleted an image of this repository since the tag was checked, the tag may have moved. It
         // is then checked before its validity ends.
         let deleted_at = self.metadata.failures.image_deleted_at(view, repository);
@@ -261,11 +265,13 @@ impl CachedCopies {
         {
             return None;
         }
+
         // A tag that has disappeared upstream is never fresh, so every pull checks it again. The upstream's "not found"
         // is cached separately for a few seconds.
         if entry.gone_since.is_some() {
             return None;
         }
+
         let (validity, stale_if_error) = view.upstream.settings.lifetime(tag);
         match entry.freshness(now, validity, stale_if_error) {
             Freshness::Fresh => Some(CacheStatus::Hit),

@@ -45,11 +45,13 @@ impl HigherUpstreams {
             if !self.is_due(view, &absence, now) {
                 continue;
             }
+
             // If too many background requests are running, give up. A later pull tries again.
             let Some(running) = self.slots.try_take(&permit.group()) else { return };
             // Noting the attempt now keeps other pulls from asking the same upstream.
             let times = absence.times.saturating_add(1);
             cached.set_absence(permit.registry_id(), Absence { asked_at: now, times, ..absence }, permit.routing());
+
             let higher_upstreams = Arc::clone(self);
             let permit = permit.clone();
             let tag = tag.clone();
@@ -77,11 +79,13 @@ impl HigherUpstreams {
         let registry = permit.registry();
         let repository = permit.repository();
         let view = &registry.upstreams[position];
+
         let deadline = Deadline::of_one(permit.requester(), self.timeout);
         let mut request = copies.manifests.request(permit, view, Reference::Tag(tag.clone()), &deadline).await?;
         if !request.is_coordinated() {
             return Ok(());
         }
+
         let route = copies.metadata.route(permit, tag, Consistency::Linearizable).await;
         let recorded =
             route.filter(|route| route.routing == permit.routing()).map(|route| route.not_here).unwrap_or_default();
@@ -92,6 +96,7 @@ impl HigherUpstreams {
             state.upstreams[position].1.set_absence(permit.registry_id(), *absence, permit.routing());
             return Ok(());
         }
+
         let tag_request = TagRequest { copies, permit, state, position, newer_than: None };
         if tag_request.fresh_copy().await.is_some() {
             return Ok(());

@@ -69,11 +69,13 @@ impl Resolver {
         let session = Arc::clone(session);
         let clock = Arc::clone(clock);
         let timeout = timeouts.answer;
+
         let digests = Arc::new(DigestResolver::new(Arc::clone(&metadata), Arc::clone(&manifests), timeout));
         let slow_lookups = Remembered::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock));
         let copies = Arc::new(CachedCopies { client: Arc::clone(&client), metadata, manifests, clock });
         let lookups =
             Arc::new(UpstreamLookups { copies: Arc::clone(&copies), timeout, running: SingleFlight::default() });
+
         let slots = ConcurrencyLimits::new(BACKGROUND_REQUESTS_MAX, BACKGROUND_REQUESTS_MAX);
         let refresh_ahead = Arc::new(RefreshAhead {
             client,
@@ -86,6 +88,7 @@ impl Resolver {
         });
         let higher_upstreams =
             Arc::new(HigherUpstreams { copies: Arc::clone(&copies), timeout, tasks: tasks.clone(), slots });
+
         let candidates = CandidateLoop {
             copies: Arc::clone(&copies),
             digests: Arc::clone(&digests),
@@ -102,6 +105,7 @@ impl Resolver {
             stale_wait: StaleWait { timeout: timeouts.stale, slow_lookups },
             tasks,
         };
+
         Self { candidates, tags, digests }
     }
 
@@ -109,7 +113,9 @@ impl Resolver {
     pub async fn manifest(&self, permit: &Permit, reference: &Reference) -> ResolveResult {
         match reference {
             Reference::Tag(tag) => {
-                if let Some(subject) = tag.subject().filter(|_| !tag.is_referrers()) {
+                if !tag.is_referrers()
+                    && let Some(subject) = tag.subject()
+                {
                     self.cache_subject(permit, &subject).await;
                 }
                 self.tags.resolve(permit, tag).await

@@ -82,6 +82,7 @@ impl RefreshAhead {
         if configured.is_zero() || age < due_from(configured, 0) || age >= configured {
             return;
         }
+
         let validity = self.client.validity(view, tag, entry.checked_at, now);
         let gateway = &self.session.gateway().0;
         let name = &permit.entry(view.upstream.id, Reference::Tag(tag.clone()));
@@ -92,9 +93,11 @@ impl RefreshAhead {
         {
             return;
         }
+
         // If too many background requests are running, give up. A later pull tries again.
         let Some(running) = self.slots.try_take(&permit.group()) else { return };
         self.refreshed.insert(name.clone(), entry.checked_at);
+
         let refresh_ahead = Arc::clone(self);
         let permit = permit.clone();
         let tag = tag.clone();
@@ -119,6 +122,7 @@ impl RefreshAhead {
             Ok(CacheStatus::Stale { .. }) | Err(_) => "failed",
             Ok(_) => "elsewhere",
         };
+
         debug!(repository = %permit.repository(), %tag, outcome, "tag refreshed ahead");
         self.metrics.refreshes.add(outcome, 1);
     }

@@ -20,12 +20,14 @@ pub(super) async fn with_own_copy(request: TagRequest<'_>, answer: TagResult) ->
         Err(error) if is_outage(&error) => Err(error),
         answer => return answer,
     };
+
     if cached.entry().is_some()
         && let Some(copy) = copies.usable_copy(permit, state).await
         && copy.view.upstream.id == view.upstream.id
     {
         return Ok(UpstreamAnswer::Here(serve_stale(request, copy, failure.as_ref().err())));
     }
+
     let was_fetched = async {
         if cached.entry().is_none() {
             copies.metadata.read_tag(upstream, permit.repository(), &state.tag, Consistency::Local).await?;

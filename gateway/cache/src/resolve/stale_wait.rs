@@ -30,6 +30,7 @@ impl StaleWait {
     ) -> &'static str {
         if self.slow_lookups.get(&key).is_none() {
             tokio::time::sleep(self.timeout).await;
+
             // If requests to the upstream are queued inside this gateway, the delay may not be the upstream's fault.
             // The request then waits for one more `timeout`.
             let has_queue = || client.has_queue(permit.group(), view);
@@ -39,6 +40,7 @@ impl StaleWait {
             if has_queue() {
                 return UpstreamFault::QueueFull.reason();
             }
+
             self.slow_lookups.insert(key, (), limits::FAULT_TTL);
         }
         UpstreamFault::timeout(self.timeout).reason()

@@ -68,10 +68,11 @@ impl TagResolver {
             .iter()
             .map(|view| metadata.tag(view, repository, tag).get(permit.registry_id()));
         let now = clock.now();
-        let fresh = self
-            .copies
-            .fresh_entry(permit, tag, answers, now)
-            .filter(|fresh| fresh.has_route || permit.registry().is_narrowed)?;
+        let fresh = self.copies.fresh_entry(permit, tag, answers, now)?;
+        if !fresh.has_route && !permit.registry().is_narrowed {
+            return None;
+        }
+
         let digest = &choose(fresh.view.upstream.id, &fresh.entry)?;
         let manifest = manifests.in_memory(digest, &metadata.cached(fresh.view, repository, digest)?)?;
         Some(self.serve_fresh(permit, tag, fresh, manifest, now))
@@ -90,6 +91,7 @@ impl TagResolver {
         if is_recheck_due {
             self.higher_upstreams.recheck(permit, tag, now);
         }
+
         let age = shown_age(view, now.since(entry.checked_at));
         Resolved { manifest, upstream: view.upstream.id, status, age, history: Some(entry.history) }
     }
@@ -110,10 +112,12 @@ impl TagResolver {
         let name = tag.clone();
         let read = self.running_reads.run(key.clone(), move || async move { copies.read(&reader, &name).await });
         let (state, _) = read.await.map_err(|_| FetchError::Abandoned)?;
+
         if let Some((fresh, manifest)) = self.fresh(permit, &state).await {
             self.record_route(permit, &state, fresh.view.upstream.id);
             return Ok(self.serve_fresh(permit, tag, fresh, manifest, self.copies.clock.now()));
         }
+
         trace::step(if state.copy.is_some() { steps::unconfirmed } else { steps::not_cached });
         let stale = async {
             let view = state.copy.as_ref().map(|copy| &copy.view).or_else(|| state.lacks_signature())?;
@@ -130,6 +134,7 @@ impl TagResolver {
             Some(stale) = stale => stale?,
             found = self.lookups.join(permit, &state, None) => found?,
         };
+
         if let CacheStatus::Stale { reason, .. } = resolved.status {
             self.metrics.stale_answers.add(reason, 1);
         }
@@ -169,10 +174,12 @@ impl TagResolver {
         let copies = &self.copies;
         let repository = permit.repository();
         let state = copies.read(permit, tag).await;
+
         let mut forecast = PullForecast::default();
         if self.fresh(permit, &state).await.is_none() {
             forecast.asks = self.lookups.first_request(permit, &state).await;
         }
+
         let mut fetched = None;
         for (view, cached) in &state.upstreams {
             let answers = cached.get(permit.registry_id());
@@ -181,6 +188,7 @@ impl TagResolver {
             }
             fetched = fetched.or(answers.entry.map(|entry| (view, entry)));
         }
+
         forecast.copy = match state.copy.clone() {
             Some(CachedCopy { view, entry, .. }) => {
                 match copies.fresh_status(&view, repository, tag, &entry, copies.clock.now()) {

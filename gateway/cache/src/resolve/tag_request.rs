@@ -47,6 +47,7 @@ impl TagRequest<'_> {
         if let Some(resolved) = self.fresh_copy().await {
             return Some(Ok(UpstreamAnswer::Here(resolved)));
         }
+
         let (view, _) = &self.state.upstreams[self.position];
         match self.copies.metadata.failures.get(view, &self.key())? {
             Ok(miss) => Some(Ok(UpstreamAnswer::NotHere(miss))),
@@ -63,12 +64,14 @@ impl TagRequest<'_> {
         let (view, cached) = &self.state.upstreams[self.position];
         let now = self.copies.clock.now();
         let entry = cached.entry().filter(|entry| Some(entry.checked_at) > self.newer_than)?;
+
         // Do not use this upstream's copy if a higher-priority upstream, which is failing now, has confirmed the tag
         // more recently. The image of that upstream may be newer.
         let mut higher = self.state.upstreams[..self.position].iter().filter_map(|(_, higher)| higher.entry());
         if higher.any(|higher| higher.checked_at > entry.checked_at) {
             return None;
         }
+
         let status = self.copies.fresh_status(view, self.permit.repository(), &self.state.tag, &entry, now)?;
         Some(self.copies.load(self.permit, self.state, view, entry).await?.resolved(status, now))
     }
@@ -78,9 +81,11 @@ impl TagRequest<'_> {
         if let Some(answer) = self.cached_answer().await {
             return answer;
         }
+
         // The HTTP requests to the upstream enforce `deadline` themselves. This slightly longer timeout also covers
         // waiting for another gateway, the metadata or the store.
         let answer = deadline.with_margin().limit(self.send(deadline)).await.unwrap_or(Err(FetchError::Elsewhere));
+
         let failures = &self.copies.metadata.failures;
         let (view, _) = &self.state.upstreams[self.position];
         match &answer {
@@ -97,6 +102,7 @@ impl TagRequest<'_> {
         let Self { copies: CachedCopies { metadata, manifests, .. }, permit, state, position, .. } = *self;
         let upstream @ (view, cached) = &state.upstreams[position];
         let mut request = manifests.request(permit, view, Reference::Tag(state.tag.clone()), deadline).await?;
+
         // Read the tag from the metadata again before asking the upstream, because another gateway may just have
         // refreshed it.
         if request.is_coordinated()
@@ -105,6 +111,7 @@ impl TagRequest<'_> {
         {
             return Ok(UpstreamAnswer::Here(Resolved { status: CacheStatus::Collapsed, age: None, ..resolved }));
         }
+
         // Registries count GETs of manifests against their rate limits, so a HEAD is sent first if it may avoid the
         // GET. It may do so if the tag has a cached copy, or if the tag could point to another cached manifest of the
         // repository.
@@ -114,6 +121,7 @@ impl TagRequest<'_> {
         } else {
             self.get(&mut request).await
         };
+
         match &answer {
             Ok(UpstreamAnswer::NotHere(_)) if self.is_first_missing_signature().await && request.may_add_entry() => {
                 cached.set_entry(TagEntry::missing(view.upstream.epoch));
@@ -138,6 +146,7 @@ impl TagRequest<'_> {
             }
             Err(error) => return Err(error),
         };
+
         if let Some(digest) = head.digest
             && let Some(copy) = self.copies.load(self.permit, self.state, view, self.entry(digest)).await
         {
@@ -148,6 +157,7 @@ impl TagRequest<'_> {
             let status = if is_same { CacheStatus::Revalidated } else { CacheStatus::KnownDigest };
             return Ok(UpstreamAnswer::Here(self.keep(copy, status)));
         }
+
         self.get(request).await
     }
 
@@ -172,11 +182,13 @@ impl TagRequest<'_> {
     fn keep(&self, copy: CachedCopy, status: CacheStatus) -> Resolved {
         let (_, cached) = &self.state.upstreams[self.position];
         cached.set_entry(copy.entry.clone());
+
         // Notes in memory that the registry serves the tag from this upstream. The metadata learns this when the
         // upstream's answer is written to it.
         if !self.permit.registry().is_narrowed {
             cached.set_served(&self.permit.registry().registry);
         }
+
         self.copies.metadata.failures.forget_tag(&self.key().entry);
         copy.resolved(status, self.copies.clock.now())
     }
@@ -224,6 +236,7 @@ impl TagRequest<'_> {
         else {
             return;
         };
+
         // If the upstream denies access, the tag is marked as gone since time zero, so that its cached copy is never
         // served as stale.
         entry.gone_since =
@@ -234,6 +247,7 @@ impl TagRequest<'_> {
                 "the upstream no longer delivers a tag; its cached copy is no longer served"
             );
         }
+
         cached.set_entry(entry);
         request.record(TagVerdict::NotHere { forbidden, registry: None });
     }

@@ -62,6 +62,7 @@ impl UpstreamLookups {
             let entry = permit.entry(view.upstream.id, Reference::Tag(state.tag.clone()));
             self.copies.metadata.failures.forget_tag(&entry);
         }
+
         // The largest timestamp makes the lookup ignore every cached confirmation, even one by a gateway whose clock is
         // ahead.
         let first =
@@ -90,6 +91,7 @@ fn look_up<'a>(first: TagRequest<'a>, deadline: &'a Deadline) -> BoxFuture<'a, R
         let TagRequest { copies, permit, state, .. } = first;
         let upstreams = &permit.registry().upstreams;
         let asked_at = copies.clock.now();
+
         let found = ask_in_order(NamedBy::Tag, upstreams, |position, view| async move {
             let request = TagRequest { position, ..first };
             // If the next upstream is asked when this one fails (`on_error = "next"`), this one gets only half of the
@@ -109,6 +111,7 @@ fn look_up<'a>(first: TagRequest<'a>, deadline: &'a Deadline) -> BoxFuture<'a, R
             }
             with_own_copy(request, answer).await
         });
+
         match found.await {
             Err(error) if is_outage(&error) => match copies.fallback_copy(permit, state).await {
                 Some(copy) => Ok(serve_stale(first, copy, Some(&error))),

@@ -187,6 +187,7 @@ impl StoredObjects {
         if self.metadata.is_unreadable(&object) {
             return None;
         }
+
         *reads.running.entry(object).or_default() += 1;
         Some(StoredRead { objects: Arc::clone(self), object })
     }
@@ -241,6 +242,7 @@ impl StoredObjects {
             let reads = self.lock();
             (reads.clients.clone(), reads.closing.clone())
         };
+
         let mut room = if self.is_full() { 0 } else { self.limit.load(Ordering::Relaxed) / 100 * RETIRED_READ_MAX };
         let mut retired: Vec<_> = closing.iter().collect();
         // Slow clients may keep reading objects that await deletion, as long as those objects fit in `room`. The most
@@ -249,11 +251,12 @@ impl StoredObjects {
         let mut patience = HashMap::new();
         for (object, (_, size)) in retired {
             let has_room = *size <= room;
-            let of_object =
+            let allowed =
                 if has_room { Patience::Pause(RETIRED_UNREAD_MAX) } else { Patience::Speed(RETIRED_SPEED_MIN) };
-            patience.insert(*object, of_object);
+            patience.insert(*object, allowed);
             room = room.saturating_sub(*size);
         }
+
         for client in clients.iter().filter_map(Weak::upgrade) {
             let patience = client.object().and_then(|object| patience.get(&object));
             client.release_beyond(*patience.unwrap_or(&Patience::Pause(UNREAD_MAX)));
@@ -265,6 +268,7 @@ impl StoredObjects {
     /// still being read.
     pub fn released(&self) -> (Revision, Vec<ObjectKey>) {
         self.release_unread();
+
         let mut reads = self.lock();
         let now = Instant::now();
         reads.redirected.retain(|_, until| now < *until);
@@ -272,6 +276,7 @@ impl StoredObjects {
         closing.retain(|object, _| reads.is_read(object, now));
         let mut read: Vec<(Revision, ObjectKey)> = closing.iter().map(|(object, (at, _))| (*at, *object)).collect();
         reads.closing = closing;
+
         read.sort_unstable();
         let released = match read.get(READ_OBJECTS_MAX) {
             Some((revision, _)) => Revision(revision.0.saturating_sub(1)),

@@ -38,7 +38,10 @@ impl StoredObjects {
     pub fn reserve(self: &Arc<Self>, group: GroupId, size: Option<u64>, store_as: StoreAs) -> Option<StoreReservation> {
         let is_replacement = store_as == StoreAs::Replacement;
         let mut reservation = StoreReservation { objects: Arc::clone(self), group, bytes: 0, is_replacement };
-        ((is_replacement || !self.is_full_for(group)) && reservation.request(size)).then_some(reservation)
+        if !is_replacement && self.is_full_for(group) {
+            return None;
+        }
+        reservation.request(size).then_some(reservation)
     }
 
     /// Whether the store is too full for more layers. Manifests and config blobs are still stored then: they are small,
@@ -150,6 +153,7 @@ impl StoreReservation {
         if objects.is_closed() || objects.is_too_large(bytes) || is_full {
             return false;
         }
+
         self.set(bytes);
         true
     }
@@ -170,6 +174,7 @@ impl StoreReservation {
         let objects = &self.objects;
         let bytes = self.bytes;
         objects.used.fetch_add(bytes, Ordering::Relaxed);
+
         let unchecked = objects.unchecked.fetch_add(bytes, Ordering::Relaxed) + bytes;
         if unchecked >= objects.limit.load(Ordering::Relaxed) / 100 * UNCHECKED_MAX {
             objects.check_due.notify_one();

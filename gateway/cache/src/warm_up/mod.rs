@@ -131,10 +131,12 @@ impl WarmUp {
         let Resolved { manifest, upstream, status, history, .. } = served.resolved;
         let is_stale = matches!(status, CacheStatus::Stale { .. });
         let newest = history.and_then(|history| Some(history.first()?.digest)).unwrap_or(manifest.digest);
+
         // Record a use of the image. Otherwise it could be evicted as unused before the first client pulls it.
         for used in reference.into_iter().chain([Reference::Digest(manifest.digest)]) {
             self.record_use(&permit, upstream, used);
         }
+
         // The layers and other parts of the image are fetched only from the upstream that served its manifest. The
         // image then stays complete if the cache of another upstream is cleared.
         let whole = permit;
@@ -161,6 +163,7 @@ impl WarmUp {
         if is_stale {
             return Err(WarmUpError::Unconfirmed);
         }
+
         for view in &whole.registry().upstreams {
             let is_source = view.upstream.id == upstream;
             match self.signatures(&whole.at(view), &manifests).await {
@@ -176,6 +179,7 @@ impl WarmUp {
                 Ok(()) => {}
             }
         }
+
         Ok(WarmImage { progress: progress(bytes), permit, first_blob: blobs.first().map(|blob| blob.digest) })
     }
 
@@ -190,6 +194,7 @@ impl WarmUp {
         let reference = Reference::Digest(digest);
         let Resolved { manifest, upstream, .. } = self.resolver.manifest(permit, &reference).await?;
         self.record_use(permit, upstream, reference);
+
         for blob in self.content(permit, &manifest, platforms).await?.blobs {
             self.blob(permit, &blob.digest, blob.size, StoreAs::New, |_| ()).await?;
         }
@@ -206,10 +211,12 @@ impl WarmUp {
         let access =
             authorization::registry_access(&snapshot, request.principal, request.registry, request.anonymous_pull)
                 .map_err(|_| WarmUpError::NoRegistry)?;
+
         let (registry, image) = authorization::request_for(&snapshot, access.registry, name.parse()?);
         if let Some(other) = registry.filter(|other| *other != request.registry) {
             return Err(WarmUpError::OtherRegistry(other));
         }
+
         authorization::candidates(&access, image, self.clock.now()).map_err(|error| match error {
             NoCandidate::Denied(denial) => WarmUpError::Denied(denial),
             NoCandidate::UnknownHost(host) => WarmUpError::NoUpstream(host, request.registry),
@@ -223,7 +230,8 @@ impl WarmUp {
             self.pins_and_cooldowns.select(candidates, candidate, current).await
         };
         let (candidate, result) = self.resolver.candidates.run(candidates, Recheck::Now, attempt).await;
-        let official = candidate.permit.repository().official().filter(|_| candidates.request.host.is_none());
+
+        let official = if candidates.request.host.is_none() { candidate.permit.repository().official() } else { None };
         result.map(|served| (candidate, served)).map_err(|error| match error {
             ServeError::Refused(denial) => WarmUpError::Denied(denial),
             ServeError::Fetch(FetchError::NotFound) if let Some(denial) = &candidates.denial => {
@@ -245,10 +253,10 @@ impl WarmUp {
             }
         };
         let behind_stale_copy = |resolved: &Resolved| {
-            let view = permit
-                .registry()
-                .upstream(resolved.upstream)
-                .filter(|_| matches!(resolved.status, CacheStatus::Stale { .. }))?;
+            let view = permit.registry().upstream(resolved.upstream)?;
+            if !matches!(resolved.status, CacheStatus::Stale { .. }) {
+                return None;
+            }
             Some(upstream_fault(view, self.client.open_fault(view, Circuit::Manifests, &permit.requester())?))
         };
         within_rate_limit(request, behind_stale_copy).await
@@ -275,6 +283,7 @@ impl WarmUp {
                     }
                     manifests.insert(digest, self.manifest(permit, &Reference::Digest(digest)).await?.manifest);
                 }
+
                 let bytes = &manifests[&digest].bytes;
                 let entries = manifest::index_entries(bytes);
                 if !entries.is_empty() {
@@ -293,6 +302,7 @@ impl WarmUp {
                 content.missing.get_or_insert(platform);
             }
         }
+
         Ok(ImageContent { manifests: manifests.into_keys().collect(), ..content })
     }
 
@@ -326,6 +336,7 @@ impl WarmUp {
                 found => blobs.extend(manifest::remote_blobs(&found?.manifest.bytes)),
             }
         }
+
         for blob in blobs.iter().filter(|blob| blob.size <= SIGNATURE_MAX_BYTES) {
             self.blob(permit, &blob.digest, blob.size, StoreAs::New, |_| ()).await?;
         }
@@ -367,6 +378,7 @@ impl WarmUp {
         if self.objects.has_other_owner() {
             return Err(WarmUpError::OtherOwner);
         }
+
         for _ in 0..ATTEMPTS {
             let _ = tokio::time::timeout(QUIET_WAIT, self.blobs.downloads.quiet()).await;
             let stored = self.metadata.look_up(permit, digest).await;
@@ -374,6 +386,7 @@ impl WarmUp {
             if !is_stored && store_as == StoreAs::New && !self.objects.until_room(size, ROOM_WAIT).await {
                 break;
             }
+
             let source = within_rate_limit(|| self.blobs.find(permit, digest, &[]), |_| None).await?;
             let upstream = source.upstream;
             if source.until_stored(&received).await {
@@ -391,11 +404,13 @@ impl WarmUp {
     pub async fn repair(&self, object: &ReferencedObject) -> bool {
         self.metadata.mark_unreadable(object.object);
         let digest = &object.object.digest;
+
         for (upstream, repository) in &object.references {
             let Some(permit) = self.permit_at(*upstream, repository, digest) else { continue };
             if permit.registry().upstream(*upstream).is_some_and(|view| self.client.is_rate_budget_low(view)) {
                 continue;
             }
+
             let repaired = match object.stored.kind {
                 ContentKind::Manifest => {
                     self.resolver.fetch_digest(&permit, digest).await.map(drop).map_err(Into::into)

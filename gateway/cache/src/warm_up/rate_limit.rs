@@ -25,6 +25,7 @@ pub(super) async fn within_rate_limit<T, F: Future<Output = Result<T, FetchError
         let result = request().await;
         let error = result.as_ref().map_or_else(|error| Some(error.clone()), &hidden);
         let Some(limit) = error.filter(|error| error.code() == ErrorCode::ResourceExhausted) else { return result };
+
         let wait = limit.retry_after().unwrap_or(limits::RETRY_AFTER_DEFAULT).max(Duration::from_secs(1));
         let Some(rest) = left.checked_sub(wait) else { return result };
         left = rest;

@@ -73,10 +73,9 @@ where
     F: Future<Output = Result<A, Status>>,
 {
     // While all members are unreachable, only one caller at a time tries them, once each. Other callers fail at once.
-    let probe = match members.are_unreachable() {
-        true => Some(members.try_probe().ok_or_else(NoAnswer::unreachable)?),
-        false => None,
-    };
+    let probe =
+        if members.are_unreachable() { Some(members.try_probe().ok_or_else(NoAnswer::unreachable)?) } else { None };
+
     let mut pause = limits::META_RETRY_PAUSE;
     loop {
         let no_answer = match round(members, deadline, min_timeout, &send).await {
@@ -91,6 +90,7 @@ where
             members.record_unreachable();
             return Err(no_answer);
         }
+
         sleep(pause).await;
         pause = (pause * 2).min(limits::META_RETRY_PAUSE_MAX);
         // DNS is asked again, because the addresses of the members may have changed.
@@ -119,6 +119,7 @@ where
         let answer = call_member(members, &address, until, send).await;
         (address, answer)
     };
+
     let nearest = members.nearest();
     // If the fastest member is not known, call all members at once. That needs a semaphore permit, which is held until
     // a member answers.
@@ -130,6 +131,7 @@ where
         Some(first) => running.push(start(first)),
         None => running.extend(rest.drain(..).map(start)),
     }
+
     let mut failures = NoAnswer::unreachable();
     let mut hedge_at = now + limits::META_HEDGE_AFTER;
     loop {
@@ -204,6 +206,7 @@ where
                 Err(failure) => failures.add(failure),
             }
         }
+
         if Instant::now() + pause >= deadline {
             return Err(failures.into());
         }

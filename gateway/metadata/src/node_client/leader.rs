@@ -40,6 +40,7 @@ where
             members.record_leaderless();
             return Err(last);
         }
+
         sleep(pause).await;
         pause = (pause * 2).min(limits::META_RETRY_PAUSE_MAX);
         if matches!(last, MetaError::Unavailable(_)) {
@@ -65,12 +66,14 @@ where
     // fail if a hanging member were always tried first.
     addresses.sort_by_key(|address| members.has_timed_out(address));
     queue.extend(addresses);
+
     let mut called: Vec<String> = Vec::new();
     let mut last = CallFailure::NotExecuted(MetaError::NotLeader { leader: None });
     while let Some(address) = queue.pop_front() {
         if called.contains(&address) {
             continue;
         }
+
         let failure = match try_member(members, &address, deadline, effects, send).await {
             Ok(answer) => {
                 members.set_leader(&address);
@@ -78,16 +81,19 @@ where
             }
             Err(failure) => failure,
         };
+
         if matches!(failure, CallFailure::Final(_)) {
             // A `Final` failure is a refusal of the request, which only the leader issues. So this member is the
             // leader.
             members.set_leader(&address);
             return Err(failure);
         }
+
         members.clear_leader(&address);
         if !failure.may_try_another(effects) || Instant::now() >= deadline {
             return Err(failure);
         }
+
         if let CallFailure::NotExecuted(MetaError::NotLeader { leader: Some(leader) }) = &failure
             && !members.has_timed_out(leader)
         {
@@ -120,6 +126,7 @@ where
         SideEffects::Once => deadline,
         SideEffects::None | SideEffects::Repeatable => deadline.min(began + attempt),
     };
+
     let answer = call_member(members, address, until, send).await;
     // The member is marked as timed out whenever it is unknown whether the call was executed. This also happens if the
     // member replies that it could not reach the other raft nodes.

@@ -87,6 +87,7 @@ impl Members {
         if self.state.lock().looked_up_at != before {
             return Ok(self.state.lock().addresses.clone());
         }
+
         let lookups = futures::future::join_all(self.names.iter().map(|name| self.resolve(name))).await;
         let mut addresses = Vec::new();
         let mut failed = None;
@@ -96,6 +97,7 @@ impl Members {
                 Err(error) => failed = Some(error),
             }
         }
+
         let mut state = self.state.lock();
         state.looked_up_at = Some(Instant::now());
         if failed.is_some() {
@@ -104,6 +106,7 @@ impl Members {
         let mut unique = HashSet::new();
         addresses.retain(|address| unique.insert(address.clone()));
         state.addresses = addresses;
+
         if state.addresses.is_empty() {
             state.looked_up_at = None;
             let reason = failed.unwrap_or_else(|| "no nodes are configured".to_owned());

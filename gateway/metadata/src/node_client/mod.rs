@@ -100,8 +100,10 @@ impl GrpcMeta {
             let request = bounded(message.clone(), timeout, span.context());
             async move { meta_client(channel).propose(request).await }
         };
+
         let answer = leader::call(&self.members, deadline, effects, send).await?;
         span.end(None);
+
         self.highest_revision.raise(revision_of(answer.metadata()));
         let outcome = Result::<Outcome, Refusal>::from_message(answer.into_inner());
         Ok(outcome.map_err(undecodable)??)
@@ -144,6 +146,7 @@ impl MetaStore for GrpcMeta {
                 async move { meta_client(channel).read(request).await }
             }
         };
+
         let answer = match consistency {
             Consistency::Linearizable => {
                 let deadline = Instant::now() + limits::META_LEADER_TIMEOUT;
@@ -161,6 +164,7 @@ impl MetaStore for GrpcMeta {
                 }
             }
         };
+
         span.end(None);
         self.highest_revision.raise(revision_of(answer.metadata()));
         QueryResponse::from_message(answer.into_inner()).map_err(undecodable)
@@ -195,6 +199,7 @@ impl Leases for GrpcMeta {
             let request = bounded(message.clone(), timeout, None);
             async move { leases_client(channel).keep_alive(request).await }
         };
+
         let answer = leader::call(&self.members, deadline, SideEffects::None, send).await?;
         Fleet::from_message(answer.into_inner()).map_err(undecodable)
     }
@@ -227,6 +232,7 @@ impl Leases for GrpcMeta {
             let request = bounded(message, remaining + limits::META_LOCAL_TIMEOUT, None);
             async move { leases_client(channel).await_release(request).await }
         };
+
         let answer = hedging::wait(&self.members, until + limits::META_LOCAL_TIMEOUT, send).await?;
         Ok(answer.into_inner().released)
     }

@@ -55,6 +55,7 @@ pub(super) async fn all(members: &Members, query: &Query) -> NodeProbes {
             }
         }
     }
+
     let answers = join_all(names.keys().map(|address| probe(members, address, query))).await;
     let answering = names.keys().zip(&answers).filter_map(|(address, answer)| Some((address, *answer.as_ref().ok()?)));
     let best_informed = answering.max_by_key(|(_, probe)| (probe.is_leader, probe.revision.0));
@@ -62,6 +63,7 @@ pub(super) async fn all(members: &Members, query: &Query) -> NodeProbes {
         Some((address, _)) => group_status(members, address, deadline).await.unwrap_or_default(),
         None => Vec::new(),
     };
+
     probes.extend(names.into_values().zip(answers));
     NodeProbes { configured: probes, group }
 }
@@ -92,6 +94,7 @@ async fn read(
     let began = Instant::now();
     let mut client = meta_client(members.channel(address).map_err(|error| error.to_string())?);
     let request = bounded(ReadRequest { query: query.clone(), consistency }.to_message(), PROBE_TIMEOUT, None);
+
     match timeout(PROBE_TIMEOUT, client.read(request)).await {
         Ok(Ok(answer)) => Ok((revision_of(answer.metadata()), began.elapsed())),
         Ok(Err(status)) => match from_status(&status) {

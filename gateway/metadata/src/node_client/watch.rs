@@ -33,6 +33,7 @@ pub(super) async fn open(
     let send =
         |channel, _| async move { meta_client(channel).watch(Request::new(pb::WatchRequest { after: after.0 })).await };
     let events = hedging::call(members, deadline, Duration::ZERO, send).await?.into_inner();
+
     let (sender, receiver) = mpsc::channel(WATCH_QUEUE);
     tokio::spawn(relay(events, sender, Arc::clone(highest_revision)));
     Ok(Watch::relay(receiver))
@@ -57,11 +58,13 @@ async fn relay(
                 Err(MetaError::Unavailable(format!("the watch received nothing for {:?}", limits::WATCH_SILENCE_MAX)))
             }
         };
+
         match &event {
             Ok(WatchEvent::Changed(change)) => highest_revision.raise(change.revision),
             Ok(WatchEvent::Progress(revision)) => highest_revision.raise(*revision),
             Err(_) => {}
         }
+
         let has_ended = event.is_err();
         if sender.send(event).await.is_err() || has_ended {
             return;

@@ -57,11 +57,13 @@ impl AuditedBody {
 
     fn sent(&mut self, bytes: usize) {
         self.sent += bytes as u64;
+
         // At the end of the body no interim record is written, because the final record of the pull follows
         // immediately.
         if http_body::Body::is_end_stream(&self.body) {
             return;
         }
+
         let now = self.log.monotonic();
         if now.since(self.recorded_at) >= AUDIT_PROGRESS_EVERY
             && let Some((pull, outcome)) = &self.pull

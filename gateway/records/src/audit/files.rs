@@ -96,12 +96,14 @@ impl AuditFiles {
         if to <= from {
             return Ok(Vec::new());
         }
+
         let mut days = self.segments.days().await?;
         days.extend(self.spooled().await?.iter().map(|file| file.name.day()));
+
         let first = Day::of(from);
         let last = Day::of(Timestamp(to.0 - 1));
         days.retain(|day| (first..=last).contains(day));
-        days.sort_unstable_by(|one, other| other.cmp(one));
+        days.sort_unstable_by(|a, b| b.cmp(a));
         days.dedup();
         Ok(days)
     }
@@ -122,19 +124,23 @@ impl AuditFiles {
         // lists, and is never missed.
         let mut sources: BTreeMap<SegmentName, SegmentSource> = BTreeMap::new();
         for file in self.spooled().await? {
-            if let Some(first) = spool::first_record_at(&file.name).filter(|_| file.name.day() == day) {
+            if let Some(first) = spool::first_record_at(&file.name)
+                && file.name.day() == day
+            {
                 let source = SegmentSource { first, path: Some(file.path), name: file.name.clone(), size: file.size };
                 sources.insert(file.name, source);
             }
         }
+
         for segment in self.segments.of_day(day).await? {
             let Some(first) = spool::first_record_at(&segment.name) else { continue };
             let source = SegmentSource { first, path: None, name: segment.name.clone(), size: segment.size };
             sources.entry(segment.name).or_insert(source);
         }
+
         let mut sources: Vec<SegmentSource> = sources.into_values().collect();
         sources.retain(|source| source.start() < to && source.end() > from);
-        sources.sort_unstable_by(|one, other| (other.first, &other.name).cmp(&(one.first, &one.name)));
+        sources.sort_unstable_by(|a, b| (b.first, &b.name).cmp(&(a.first, &a.name)));
         Ok(sources)
     }
 
@@ -179,6 +185,7 @@ impl AuditFiles {
             tails.insert(key, Arc::new(read.shortened(kept_bytes)));
             Arc::new(read)
         };
+
         if let Some(path) = source.path.clone() {
             let keep = keep.clone();
             match offload(move || read_on(&path, known).map(keep)).await? {
@@ -187,6 +194,7 @@ impl AuditFiles {
                 Err(error) => return Err(AuditError::Spool(error)),
             }
         }
+
         let file = match self.segments.get(&source.name, SEGMENT_READ_MAX).await {
             Ok(file) => file,
             Err(SegmentError::Missing(name)) => {
@@ -199,6 +207,7 @@ impl AuditFiles {
             }
             Err(SegmentError::Store(error)) => return Err(error.into()),
         };
+
         let format = self.format.clone();
         let metrics = self.metrics.clone();
         let name = source.name.clone();

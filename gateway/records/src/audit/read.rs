@@ -110,10 +110,12 @@ impl AuditFilter {
         let (kind, registry, upstream) = match &record.body {
             RecordBody::Pull(pull) => (RecordKind::Pull, Some(pull.registry_id), pull.upstream_id),
             RecordBody::Change(change) => {
-                let of = |kind: &str| change.related.iter().chain([&change.object]).find(|one| one.kind == kind)?.id;
-                (RecordKind::Change, of("registry"), of("upstream"))
+                let id_of =
+                    |kind: &str| change.related.iter().chain([&change.object]).find(|object| object.kind == kind)?.id;
+                (RecordKind::Change, id_of("registry"), id_of("upstream"))
             }
         };
+
         let matches = |expected: Option<u64>, actual: Option<u64>| expected.is_none() || expected == actual;
         self.kind.is_none_or(|expected| expected == kind)
             && matches(self.group, record.group_id)
@@ -130,8 +132,10 @@ impl AuditFilter {
             return record.principal.subject.as_deref() == Some(text)
                 || name.to_lowercase().contains(&text.to_lowercase());
         };
+
         // The name of a CI job is its account, a space and the job's number.
-        let account = name.split(' ').next().filter(|_| record.principal.kind == "job").unwrap_or(&name);
+        let account: &str =
+            if record.principal.kind == "job" { name.split(' ').next().unwrap_or(&name) } else { &name };
         record.group_id.and_then(|group| self.teams.get(&group)).unwrap_or(&Teams::default()).of(account) == wanted
     }
 }
@@ -149,18 +153,24 @@ fn matches_image(image: &ImageFilter, record: &Record) -> bool {
     if pull.image == SEVERAL {
         return true;
     }
+
     let separator = if pull.reference.contains(':') { '@' } else { ':' };
     let requested = pull.requested.as_deref().and_then(|name| {
         let path = name.find('/')?;
         name.split_at_checked(path + name[path..].find([':', '@'])?)
     });
+
     let suffix = format!("{separator}{}", pull.reference);
     let is_image = |suffix: &str| match &pull.name {
         Some(name) => image.matches_full_name(name, suffix),
         None => image.matches(&pull.image, suffix),
     };
-    let answered =
-        pull.digest.as_ref().filter(|_| image.as_str().contains("sha256:") || image.as_str().contains("sha512:"));
+
+    let answered = if image.as_str().contains("sha256:") || image.as_str().contains("sha512:") {
+        pull.digest.as_ref()
+    } else {
+        None
+    };
     is_image(&suffix)
         || answered.is_some_and(|digest| is_image(&format!("@{digest}")))
         || requested.is_some_and(|(name, suffix)| image.matches_full_name(name, suffix))
@@ -177,6 +187,7 @@ async fn scan_lines(
     if tail.lines.is_empty() {
         return Ok(());
     }
+
     let AuditSearch { from, to, filter, .. } = query.clone();
     let max_records = found.max_records;
     let floor = found.floor();
@@ -187,6 +198,7 @@ async fn scan_lines(
             if Some(at) <= floor.max(newest.floor()) || (filter.kind == Some(RecordKind::Change) && is_pull(line)) {
                 continue;
             }
+
             // A line that does not parse is skipped. It is the incomplete last line of a file whose process was killed.
             let Ok(mut record) = serde_json::from_slice::<Record>(line) else { continue };
             record.is_unverified = !tail.is_verified;
@@ -196,6 +208,7 @@ async fn scan_lines(
         }
         newest
     });
+
     found.merge(scan.await?);
     Ok(())
 }
@@ -219,7 +232,10 @@ impl NewestRecords {
     /// The time of the oldest collected record, once `max_records` are collected. From then on, only newer records can
     /// make the result.
     fn floor(&self) -> Option<Timestamp> {
-        self.records.keys().next().map(|(oldest, _, _)| *oldest).filter(|_| self.records.len() == self.max_records)
+        if self.records.len() != self.max_records {
+            return None;
+        }
+        self.records.keys().next().map(|(oldest, _, _)| *oldest)
     }
 
     /// Whether records older than `at` can no longer make the result, because enough newer ones are collected.
@@ -257,6 +273,7 @@ impl AuditReader {
     pub async fn read(&self, group: GroupId, query: &AuditSearch) -> Result<AuditPage, AuditError> {
         let slot = timeout(limits::SCAN_TIMEOUT, self.slots.take(&group));
         let _slot = slot.await.map_err(|_| AuditError::Busy)?;
+
         // One record more than the page needs is collected, to find out whether another page follows.
         let max_records = query.skip.saturating_add(query.take).saturating_add(1).min(limits::AUDIT_RECORDS_MAX + 1);
         let mut state =
@@ -265,12 +282,14 @@ impl AuditReader {
             Ok(scanned) => scanned?,
             Err(_) => false,
         };
+
         let ScanState { newest: NewestRecords { mut records, .. }, back_to } = state;
         if !is_complete {
             // The query stopped early. Records older than `back_to` are dropped, because files that were not read may
             // hold more records of that period.
             records.retain(|(at, _, _), _| *at >= back_to);
         }
+
         let has_next = records.len() > query.skip.saturating_add(query.take);
         let records = records.into_values().rev().skip(query.skip).take(query.take).collect();
         Ok(AuditPage { records, has_next, looked_back_to: (!is_complete).then_some(back_to) })
@@ -293,6 +312,7 @@ impl AuditReader {
                 if files >= AUDIT_READ_FILES_MAX || bytes >= AUDIT_READ_BYTES_MAX {
                     return Ok(false);
                 }
+
                 let Some(read) = reads.next().await else { break };
                 if let Some(tail) = read? {
                     bytes += self.scan_segment(source, files, tail, query, &mut state.newest).await?;
@@ -335,6 +355,7 @@ impl AuditReader {
         let mut bytes = tail.lines.len();
         let earlier = query.newest_before(&tail);
         scan_lines(tail, number, query, found).await?;
+
         if earlier.is_some_and(|at| !found.excludes_before(at))
             && let Some(whole) = self.files.read_whole(source, kept_bytes(number)).await?
         {

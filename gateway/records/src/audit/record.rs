@@ -151,6 +151,7 @@ impl PullRecord {
     pub fn line(&self, gateway: &str, names: ResolvedNames<'_>) -> Vec<u8> {
         let Self { pull, outcome, at, bytes, duration, is_partial } = self;
         let principal = pull.principal.name();
+
         let line = JsonLine(Vec::with_capacity(640));
         let line = line.text(r#"{"at":""#).text(&iso8601::format(*at));
         let line = line.text(r#"","gateway":"#).value(gateway);
@@ -160,6 +161,7 @@ impl PullRecord {
         let line = line.text(r#","name":"#).value(principal.name);
         let line = line.optional(r#","subject":"#, principal.subject());
         let line = line.text(r#"},"group_id":"#).value(names.group.map(|group| group.0));
+
         let line = line.text(r#","kind":"pull","registry_id":"#).value(pull.registry.0);
         let line = line.text(r#","operation":""#).text(pull.operation);
         let line = line.text(r#"","method":""#).text(pull.method.as_str());
@@ -170,12 +172,14 @@ impl PullRecord {
             Reference::Tag(tag) => line.text(tag.as_str()),
             Reference::Digest(digest) => line.text(&digest.to_string()),
         };
+
         let line = match &outcome.digest {
             Some(digest) => line.text(r#"","digest":""#).text(text(digest)).text("\""),
             None => line.text(r#"","digest":null"#),
         };
         let line = line.optional(r#","requested":"#, pull.requested.as_ref());
         let line = line.optional(r#","warning":"#, outcome.warning.as_ref().map(Notice::text));
+
         let line = line.text(r#","upstream_id":"#).value(outcome.upstream.map(|id| id.0));
         let line = line.text(r#","upstream":"#).value(names.upstream);
         let line = line.text(r#","cache":""#).text(outcome.cache);

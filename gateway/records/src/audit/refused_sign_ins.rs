@@ -52,6 +52,7 @@ impl RefusedSignIns {
             }
             is_due.then_some(refused)
         };
+
         if let Some(times) = summed_up {
             warn!(%client, times, ?request, "sign-ins with wrong credentials were refused");
             let outcome = format!("wrong credentials were refused, {times} since the last record");

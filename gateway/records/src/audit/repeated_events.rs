@@ -122,6 +122,7 @@ impl EventMerger {
         if matches!(event, AuditEvent::AccessChange(_)) {
             return Some(SpoolLine { at, bytes: encode(&event) });
         }
+
         if Day::of(at) != self.day {
             self.day = Day::of(at);
             self.bytes = Default::default();
@@ -129,6 +130,7 @@ impl EventMerger {
         if self.events.is_empty() {
             self.began = at;
         }
+
         let client = client_hash(&event);
         let detail = self.bytes_of(&event).detail(client, daily_max);
         let equal = self.events.entry(event_hash(&event, client, detail)).or_default();
@@ -140,6 +142,7 @@ impl EventMerger {
             }
             return None;
         }
+
         equal.recorded += 1;
         let bytes = match detail {
             Detail::Full => encode(&event),
@@ -165,6 +168,7 @@ impl EventMerger {
             self.bytes_of(&merged.last).add(merged.client, bytes.len());
             lines.push(SpoolLine { at: merged.last.at(), bytes });
         }
+
         lines.sort_unstable_by_key(|line| line.at);
         lines
     }
@@ -192,6 +196,7 @@ impl MergedEvents {
         let Ok(mut record) = serde_json::from_slice::<Record>(&line) else { return line };
         record.count = Some(self.count);
         record.first_at = Some(iso8601::format(self.first_at));
+
         let several = || SEVERAL.to_owned();
         match &mut record.body {
             RecordBody::Pull(pull) => {
@@ -222,6 +227,7 @@ impl MergedEvents {
                 }
             }
         }
+
         record.encode()
     }
 }
@@ -256,6 +262,7 @@ fn event_hash(event: &AuditEvent, client: u64, detail: Detail) -> u64 {
     // At the lowest level of detail, the events of all anonymous clients are merged together. Otherwise a client could
     // add records by changing its address.
     let client = (detail != Detail::Client || event.is_signed_in()).then_some(client);
+
     match event {
         AuditEvent::Pull(record) => {
             let pull = &record.pull;

@@ -50,12 +50,14 @@ impl AuditRetention {
         let limit = self.space.limit();
         self.measure(today, days).await?;
         let mut stored: u64 = days.0.values().sum();
+
         let oldest = Day::of(self.clock.confirmed().unwrap_or_default()).before(AUDIT_KEPT_DAYS);
         // Records dated in the future, by a clock that was ahead, would outlast all others. So if space is short, they
         // are deleted right after the expired days.
         let is_future = |day: Day| self.clock.confirmed().is_some() && day > today.after(1);
         let mut in_order: Vec<_> = days.0.iter_mut().collect();
         in_order.sort_by_cached_key(|(day, _)| (**day >= oldest, !is_future(**day)));
+
         for (&day, bytes) in in_order {
             let is_expired = day < oldest;
             if !is_expired && stored <= limit {
@@ -65,6 +67,7 @@ impl AuditRetention {
             if *bytes == 0 {
                 continue;
             }
+
             let mut segments = self.segments.of_day(day).await?;
             if day >= today {
                 segments.sort_unstable_by_key(|segment| first_record_at(&segment.name));
@@ -76,6 +79,7 @@ impl AuditRetention {
                 };
                 segments = segments.into_iter().take_while(is_excess).collect();
             }
+
             let deleted = size(&segments);
             self.delete(segments).await?;
             *bytes = bytes.saturating_sub(deleted);
@@ -84,6 +88,7 @@ impl AuditRetention {
                 self.record_deletion(day, limit).await;
             }
         }
+
         self.space.set_stored(stored);
         Ok(())
     }

@@ -50,6 +50,7 @@ impl SegmentFormat {
         let mut lines = Vec::new();
         let mut decoder = GzDecoder::new(file);
         let is_whole = decoder.by_ref().take(SEGMENT_READ_MAX).read_to_end(&mut lines).is_ok();
+
         let comment = decoder.header().and_then(|header| header.comment()).unwrap_or_default();
         let tag = std::str::from_utf8(comment).ok().and_then(|text| decode_hex(text.strip_prefix(SCHEME)?));
         // Bytes after the end of the gzip stream fail the verification: the HMAC does not cover them, but `zcat` would
@@ -59,6 +60,7 @@ impl SegmentFormat {
             && tag.is_some_and(|tag| {
                 self.keys.iter().any(|key| hmac::verify(&file_key(key, name), &lines, &tag).is_ok())
             });
+
         SegmentTail { lines, is_verified, ..SegmentTail::default() }
     }
 }

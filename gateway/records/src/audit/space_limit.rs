@@ -90,6 +90,7 @@ impl AuditSpace {
             by_group.clear();
         }
         *by_group.entry(group).or_default() += bytes;
+
         let free = self.daily_max().saturating_sub(by_group.values().sum());
         (by_group[&group], free.min(ACCESS_CHANGES_MAX_BYTES))
     }

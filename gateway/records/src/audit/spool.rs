@@ -101,6 +101,7 @@ impl AuditSpool {
             None => self.create(lines[0].at)?,
         };
         let open = self.open.insert(open);
+
         let mut batch = Vec::new();
         let mut count = 0;
         for line in lines {
@@ -112,6 +113,7 @@ impl AuditSpool {
             batch.extend_from_slice(&line.bytes);
             count += 1;
         }
+
         open.is_synced = false;
         self.floor.admit(&open.file, batch.len() as u64)?;
         open.file.write_all(&batch)?;
@@ -124,10 +126,12 @@ impl AuditSpool {
         let name = SegmentName::new(day, format!("{}-{:015}-{number:016x}.jsonl{COMPRESSED}", self.gateway, first.0));
         let name = name.ok_or_else(|| io::Error::other("the name of a segment is invalid"))?;
         let path = path_of(&self.dir, &name);
+
         // The name is marked as being written before the file is created, so that the upload task never mistakes it
         // for a finished file.
         self.active.set(Some(name));
         let file = File::create_new(path).inspect_err(|_| self.active.set(None))?;
+
         // The number is used up only after the file was created. The files of a process thus have no gaps in their
         // numbers, and a deleted file can be noticed.
         self.sequence = number;
@@ -222,11 +226,13 @@ pub(super) fn files(dir: &Path) -> io::Result<Vec<SpoolFile>> {
             SegmentName::new(day.parse().ok()?, format!("{file}{COMPRESSED}"))
                 .filter(|name| first_record_at(name).is_some())
         });
+
         // If the metadata of a file cannot be read, the file was just uploaded and removed, so it is skipped.
         if let (Some(name), Ok(meta)) = (parsed, entry.metadata()) {
             spool_files.push(SpoolFile { name, path: entry.path(), size: meta.len() });
         }
     }
+
     spool_files.sort_unstable_by_key(|file| (first_record_at(&file.name), file.name.clone()));
     Ok(spool_files)
 }
@@ -249,6 +255,7 @@ pub(super) fn limit_size(files: &[SpoolFile], max_bytes: u64) -> u64 {
         if total <= max_bytes {
             break;
         }
+
         let lines = fs::read(&file.path).map_or(0, |bytes| bytes.iter().filter(|byte| **byte == b'\n').count());
         if fs::remove_file(&file.path).is_ok() {
             lost += lines as u64;

@@ -37,6 +37,7 @@ impl SegmentTail {
     pub(super) fn shortened(&self, bytes: usize) -> Self {
         let excess = &self.lines[..self.lines.len().saturating_sub(bytes)];
         let (earlier, kept) = self.lines.split_at(excess.iter().rposition(is_line_break).map_or(0, |at| at + 1));
+
         let mut tail = Self { lines: kept.to_vec(), offset: self.offset + earlier.len(), ..*self };
         for line in earlier.split(is_line_break) {
             let at = time_of(line);

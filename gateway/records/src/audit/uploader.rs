@@ -43,6 +43,7 @@ impl Uploader {
     /// the oldest are deleted and their records are lost.
     pub(super) async fn upload_closed_files(&self) -> Result<(), AuditError> {
         let result = self.ship_all().await;
+
         let dir = self.dir.clone();
         let active = self.active.clone();
         let space = self.space.limit();
@@ -57,6 +58,7 @@ impl Uploader {
             warn!(lost, "audit records were dropped: the object store is unavailable, and the spool is full");
             self.metrics.audit_dropped.add("spool_full", lost);
         }
+
         result
     }
 
@@ -64,6 +66,7 @@ impl Uploader {
         let dir = self.dir.clone();
         let active = self.active.clone();
         let files = offload(move || spool::closed_files(&dir, &active)).await??;
+
         for file in files {
             let path = file.path.clone();
             let name = file.name.clone();
@@ -71,9 +74,11 @@ impl Uploader {
             let encoded = offload(move || format.encode(&name, &std::fs::read(path)?));
             let bytes = Bytes::from(encoded.await??);
             let size = stored_size(bytes.len() as u64);
+
             let put = self.segments.put(&file.name, bytes).await;
             self.metrics.audit_segments.add(if put.is_ok() { "shipped" } else { "failed" }, 1);
             put?;
+
             self.space.add_stored(size);
             offload(move || std::fs::remove_file(file.path)).await??;
         }
@@ -97,6 +102,7 @@ impl Uploader {
                     wait
                 }
             };
+
             tokio::select! {
                 () = stop.cancelled() => break,
                 // A newly finished file wakes the loop only if the last upload succeeded. Otherwise each new file would
@@ -105,6 +111,7 @@ impl Uploader {
                 () = tokio::time::sleep(wait), if wait != Duration::MAX => {}
             }
         }
+
         match tokio::time::timeout(limits::LAST_EXPORT_TIMEOUT, self.upload_closed_files()).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {

@@ -103,6 +103,7 @@ pub fn open(
     let AuditStorage { dir, gateway, segments, format, space, sequence, floor } = storage;
     let spool = AuditSpool::open(dir.clone(), &gateway, sequence, floor)?;
     let (log, events) = AuditLog::new(Arc::clone(&space), Arc::clone(&clock), metrics.clone());
+
     let segment_closed = Arc::new(Notify::new());
     let reader = AuditReader::new(dir.clone(), segments.clone(), format.clone(), metrics.clone());
     let uploader = Uploader {
@@ -114,6 +115,7 @@ pub fn open(
         metrics: metrics.clone(),
         segment_closed: Arc::clone(&segment_closed),
     };
+
     let spool = Some(spool);
     let merger = EventMerger::default();
     let has_dropped = Arc::clone(&log.has_dropped);
@@ -140,6 +142,7 @@ impl AuditWriter {
         let mut ticks = tokio::time::interval(AUDIT_SYNC_EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut batch = Vec::with_capacity(BATCH);
+
         loop {
             tokio::select! {
                 biased;
@@ -162,6 +165,7 @@ impl AuditWriter {
                 }
             }
         }
+
         events.close();
         while events.recv_many(&mut batch, BATCH).await > 0 {
             self.write(std::mem::take(&mut batch)).await;
@@ -179,6 +183,7 @@ impl AuditWriter {
         if self.has_dropped.swap(false, Ordering::Relaxed) {
             self.observer.observe_loss(&snapshot);
         }
+
         let daily_max = self.space.daily_max();
         let encode = |event: &AuditEvent| encode(event, &self.gateway, &snapshot);
         let mut lines: Vec<SpoolLine> =
@@ -186,6 +191,7 @@ impl AuditWriter {
         if self.merger.is_due(self.clock.now()) {
             lines.extend(self.merger.take(encode));
         }
+
         self.append(lines).await;
     }
 
@@ -201,9 +207,11 @@ impl AuditWriter {
         if lines.is_empty() {
             return;
         }
+
         let count = lines.len() as u64;
         let written = self.with_spool(move |spool| spool.append(&lines)).await;
         let (written, error) = written.unwrap_or_default();
+
         if let Some(error) = error
             && UNWRITTEN.allows()
         {
@@ -220,10 +228,12 @@ impl AuditWriter {
         if self.merger.is_due(now) {
             self.write_merged().await;
         }
+
         // Returns early if there is nothing to do. Otherwise an idle gateway would start a blocking task every second.
         if self.spool.as_ref().is_some_and(|spool| spool.is_idle(now)) {
             return;
         }
+
         let tick = self.with_spool(move |spool| {
             let synced = spool.sync();
             if spool.is_due(now) {
@@ -257,6 +267,7 @@ impl AuditWriter {
             let result = operation(&mut spool);
             (spool, result)
         });
+
         // The task fails only if the runtime is shutting down.
         let (spool, result) = task.await.ok()?;
         self.spool = Some(spool);
@@ -276,9 +287,10 @@ fn names<'a>(snapshot: &'a Snapshot, record: &PullRecord) -> ResolvedNames<'a> {
     let Some(view) = snapshot.registries.get(&record.pull.registry) else { return ResolvedNames::default() };
     let upstream = record.outcome.upstream.and_then(|id| view.upstream(id));
     let refused_at = record.outcome.refusal.as_ref().and_then(|refusal| view.upstream(refusal.upstream?));
+
     ResolvedNames {
         group: Some(view.registry.group).filter(|group| record.pull.is_visible_to(*group)),
-        upstream: upstream.map(|one| one.upstream.settings.name.as_str()),
-        host: refused_at.or(upstream).map(|one| &*one.host),
+        upstream: upstream.map(|view| view.upstream.settings.name.as_str()),
+        host: refused_at.or(upstream).map(|view| &*view.host),
     }
 }

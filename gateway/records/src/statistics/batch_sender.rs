@@ -108,6 +108,7 @@ impl<B: Buffer> BatchSender<B> {
             self.with_buffer(|buffer| self.unconfirmed.lock().extend(buffer.take_commands()));
             self.propose_unconfirmed().await
         };
+
         let log = |error: &MetaError| debug!(%error, "{} could not be sent to the metadata: they are sent again later", B::CONTENT);
         *has_failed = sent.await.inspect_err(log).is_err();
         !*has_failed
@@ -131,6 +132,7 @@ impl<B: Buffer> BatchSender<B> {
                 let _ = timeout(B::INTERVAL, self.due.notified()).await;
             }
         };
+
         let mut has_succeeded = true;
         while stop.run_until_cancelled(wait(has_succeeded)).await.is_some() {
             has_succeeded = self.send().await;

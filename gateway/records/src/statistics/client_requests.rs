@@ -75,10 +75,11 @@ impl ClientRequestCounter {
         for PullRecord { pull, outcome, at, is_partial, .. } in records {
             let tag = pull.reference.tag();
             let is_answer = pull.operation == "manifest" && outcome.status < 400 && !is_partial;
-            let Some(digest) = outcome.digest.as_ref().filter(|_| is_answer && tag.and_then(Tag::subject).is_none())
-            else {
+            let Some(digest) = outcome.digest.as_ref() else { continue };
+            if !is_answer || tag.and_then(Tag::subject).is_some() {
                 continue;
-            };
+            }
+
             let principal = pull.principal.name();
             let address = matches!(pull.principal, Principal::Anonymous).then_some(pull.client);
             let key = (
@@ -91,10 +92,12 @@ impl ClientRequestCounter {
                 principal.account,
                 address,
             );
+
             let is_head = pull.method == Method::HEAD;
             let times = Counts { first_pulled_at: at.0, last_pulled_at: at.0, ..Counts::default() };
             sums.entry(key).or_default().add(Counts { pulls: (!is_head).into(), tag_lookups: is_head.into(), ..times });
         }
+
         for ((registry, upstream, repository, digest, tag, kind, account, address), counts) in sums {
             self.statistics.add(StatisticsRow {
                 upstream: upstream.map(|id| id.0),
@@ -119,11 +122,13 @@ impl ClientRequestCounter {
             counts: Some(counts),
             ..StatisticsRow::default()
         };
+
         let totals = Counts { tag_lookups: 0, last_pulled_at: 0, ..counts };
         self.statistics.add(row(Series::Totals, totals));
         if let Some(rule) = labels.rule {
             self.statistics.add(StatisticsRow { rule: rule.to_owned(), ..row(Series::Rules, totals) });
         }
+
         if labels.upstream.is_some() {
             let series = if labels.rule.is_some() { Series::RefusedImages } else { Series::Images };
             self.statistics.add(StatisticsRow {
@@ -145,11 +150,13 @@ impl RequestObserver for ClientRequestCounter {
             snapshot.registries.contains_key(&record.pull.registry) && !record.pull.principal.is_worker()
         });
         let requests: Vec<_> = records.map(|record| self.lookups.count(record)).collect();
+
         let mut sums: HashMap<RequestLabels<'_>, Counts, SeededHasher> = HashMap::default();
         for request in &requests {
             let counts = Counts { last_pulled_at: request.record.at.0, ..request.counts };
             sums.entry(RequestLabels::of(request)).or_default().add(counts);
         }
+
         for (labels, counts) in sums {
             self.metrics.served(labels.registry, counts.pulls, counts.hits, counts.served_bytes);
             self.add_rows(&labels, counts);

@@ -49,11 +49,12 @@ impl OpenLookups {
     pub(super) fn count<'a>(&mut self, record: &'a PullRecord) -> CountedRequest<'a> {
         let PullRecord { pull, outcome, .. } = record;
         let is_signature = pull.reference.tag().is_some_and(|tag| tag.subject().is_some());
-        let tag = pull.reference.tag().filter(|_| !is_signature).cloned();
+        let tag = if is_signature { None } else { pull.reference.tag().cloned() };
         let mut request = CountedRequest { record, counts: Counts::default(), tag };
         if outcome.status < 400 {
             request.counts.served_bytes = record.bytes.saturating_add(outcome.redirected_bytes);
         }
+
         // Interim records of a long download and requests for signatures count only as bytes. A 404 for a signature is
         // not a failed pull.
         if record.is_partial || (is_signature && (outcome.status == 404 || !has_failed(record))) {
@@ -82,6 +83,7 @@ impl OpenLookups {
                 }
                 None => request.counts.tag_lookups = request.tag.is_some().into(),
             }
+
             request.counts.pulls = is_pull.into();
             request.counts.hits = (is_pull && is_hit(cache)).into();
             if !is_pull {
@@ -100,6 +102,7 @@ impl OpenLookups {
         if pull.method != Method::GET {
             return None;
         }
+
         let follows_any_tag = pull.reference.digest().is_some() && !has_failed(record);
         let is_continued = |lookup: &PullRecord| {
             let earlier = &lookup.pull;
@@ -109,6 +112,7 @@ impl OpenLookups {
                 && has_failed(lookup) == has_failed(record)
                 && earlier.principal.name().account == pull.principal.name().account
         };
+
         while self.0.pop_front_if(|lookup| at.distance(lookup.at) > limits::SAME_PULL).is_some() {}
         self.0.remove(self.0.iter().rposition(is_continued)?)
     }

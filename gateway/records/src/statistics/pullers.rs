@@ -17,15 +17,21 @@ pub fn sum(rows: Vec<StatisticsRow>, configuration: &Configuration) -> Vec<Pulle
     for row in rows {
         let (group, upstream, counts) = (GroupId(row.group()), UpstreamId(row.upstream()), row.counts());
         let name: &String = names.entry((group, upstream, row.repository)).or_insert_with_key(|(_, _, repository)| {
-            configuration.upstream(upstream).map_or_else(|| repository.clone(), |one| one.full_name(group, repository))
+            configuration
+                .upstream(upstream)
+                .map_or_else(|| repository.clone(), |found| found.full_name(group, repository))
         });
         let (tags, sum) = sums.entry((group, row.account, name.clone(), row.digest)).or_default();
-        tags.extend(Some(row.tag).filter(|tag| !tag.is_empty()));
+        if !row.tag.is_empty() {
+            tags.insert(row.tag);
+        }
         sum.add(counts);
     }
-    let recalls = configuration.verdicts.iter().filter(|one| one.kind == VerdictKind::Recalled);
-    let recalls: HashSet<_> = recalls.map(|one| (one.digest, one.group)).collect();
+
+    let recalls = configuration.verdicts.iter().filter(|verdict| verdict.kind == VerdictKind::Recalled);
+    let recalls: HashSet<_> = recalls.map(|recall| (recall.digest, recall.group)).collect();
     let is_recalled = |digest, group| [None, Some(group)].iter().any(|scope| recalls.contains(&(digest, *scope)));
+
     let mut pullers: Vec<Puller> = Vec::new();
     for ((group, principal, name, digest), (tags, counts)) in sums {
         let same_client = pullers.last().filter(|last| (last.group_id, &last.principal) == (group.0, &principal));
@@ -43,7 +49,8 @@ pub fn sum(rows: Vec<StatisticsRow>, configuration: &Configuration) -> Vec<Pulle
             pulls: counts.pulls.max(counts.tag_lookups),
         });
     }
-    pullers.sort_by(|one, other| (one.group_id, &one.team).cmp(&(other.group_id, &other.team)));
+
+    pullers.sort_by(|a, b| (a.group_id, &a.team).cmp(&(b.group_id, &b.team)));
     pullers
 }
 

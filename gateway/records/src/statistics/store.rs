@@ -73,6 +73,7 @@ impl Statistics {
                 }
                 row = StatisticsRow { series: row.series, registry: row.registry, ..StatisticsRow::default() };
             }
+
             *since = since.or((counts.first_pulled_at > 0).then_some(Timestamp(counts.first_pulled_at)));
             rows.entry(row).or_default().add(counts);
         });
@@ -80,7 +81,10 @@ impl Statistics {
 
     /// The time of the oldest pull that the metadata does not have yet.
     pub fn unsent_since(&self) -> Option<Timestamp> {
-        self.sender.with_buffer(|unsent| unsent.batch_since.filter(|_| self.sender.has_unconfirmed()).or(unsent.since))
+        self.sender.with_buffer(|unsent| match unsent.batch_since {
+            Some(since) if self.sender.has_unconfirmed() => Some(since),
+            _ => unsent.since,
+        })
     }
 
     pub fn send_soon(&self) {
@@ -99,6 +103,7 @@ impl Statistics {
         let slot = self.queries.take(&caller).await;
         let meta = Arc::clone(&self.meta);
         let query = query.clone();
+
         // The query runs in its own task, so that it counts towards the concurrency limit until the metadata node has
         // answered. The node keeps working on it even if the client disconnects.
         let read = tokio::spawn(async move {

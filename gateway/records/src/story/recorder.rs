@@ -78,6 +78,7 @@ impl RunningStory {
             let scheme = if head.extensions.get::<OverTls>().is_some() { "https" } else { "http" };
             (scheme, path.get(..PATH_MAX).unwrap_or(path).to_owned())
         });
+
         Box::new(Self {
             log: Arc::clone(log),
             trace,
@@ -118,12 +119,14 @@ impl RunningStory {
         explain: fn(&axum::Error) -> Step,
     ) -> Response {
         self.response = Some((response.status(), cache, self.trace.elapsed()));
+
         let length = response.headers().get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
         let has_body = self.method == Method::GET && length != Some(0) && !response.body().is_end_stream();
         if !has_body || !response.status().is_success() {
             self.is_complete = true;
             return response;
         }
+
         response.map(|body| Body::new(StoryBody { body, story: self, length, explain }))
     }
 
@@ -146,12 +149,14 @@ impl RunningStory {
             let text = "The gateway stops, and its drain timeout ends before the response is complete.";
             return at_end(Cause::GatewayStopped, text.to_owned());
         }
+
         if self.failure.is_some() {
             return self.failure.clone();
         }
         if !self.is_complete && !self.is_slow(after) {
             return None;
         }
+
         // The first error is reported as the cause, but errors of the object store come last. Such an error is rarely
         // the cause, because the pull continues without the store.
         let faults = steps.iter().filter(|step| step.cause.is_some());
@@ -182,8 +187,10 @@ impl RunningStory {
             let stale = if cache == "stale" { " with the cached copy" } else { "" };
             all.push(Step { after, ..Step::new(format!("The client gets {status}{stale}.")) });
         }
+
         all.extend(explanation.filter(|step| all.iter().all(|other| other.text != step.text)).cloned());
         all.sort_by_key(|step| step.after);
+
         let last = match self.response {
             Some((status, ..)) if !status.is_success() => Some(format!("The client gets {status}.")),
             Some(_) if !self.is_complete => Some(format!("The body breaks off after {} bytes.", self.sent)),
@@ -212,9 +219,11 @@ impl RunningStory {
         let name = self.principal.as_ref().map(Principal::name);
         let (group, image) = (self.group(), self.request.image.as_ref());
         let snapshot = self.log.snapshots.current();
+
         // The full name would reveal the upstreams of another group's registry.
         let registry = self.request.registry.and_then(|id| snapshot.registries.get(&id));
         let registry = registry.filter(|view| Some(view.registry.group) == group && self.principal.is_some());
+
         Story {
             at: self.log.clock.now(),
             request_id: self.request.id.to_str().unwrap_or("-").to_owned(),
@@ -257,6 +266,7 @@ impl RunningStory {
         span.text("client.address", self.request.client);
         span.text("roadstead.request_id", self.request.id.to_str().unwrap_or("-"));
         span.text("roadstead.gateway", &self.log.gateway);
+
         if let Some((status, cache, _)) = self.response {
             span.number("http.response.status_code", status.as_u16());
             span.number("http.response.body.size", self.sent);
@@ -266,9 +276,10 @@ impl RunningStory {
             span.text("roadstead.cause", cause.name());
         }
         span.steps(steps);
+
         // In OpenTelemetry's semantic conventions, a status below 500 is not an error of a server span.
         let is_error = !self.is_complete || self.response.is_some_and(|(status, ..)| status.is_server_error());
-        span.end(cause.filter(|_| is_error).map(Cause::name));
+        span.end(if is_error { cause.map(Cause::name) } else { None });
     }
 }
 
@@ -277,11 +288,13 @@ impl Drop for RunningStory {
         let duration = self.trace.elapsed();
         let traced = self.trace.take_steps();
         let explanation = self.explanation(&traced, duration);
+
         let export = if explanation.is_some() { ExportWhen::Always } else { ExportWhen::Sampled };
         let span = self.trace.end(export, || format!("{} {}", self.method, self.route()));
         if explanation.is_none() && span.context().is_none() {
             return;
         }
+
         let steps = self.all_steps(traced, explanation.as_ref(), duration);
         self.describe(span, &steps, explanation.as_ref().and_then(|step| step.cause));
         if let Some(explanation) = explanation {

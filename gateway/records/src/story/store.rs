@@ -68,13 +68,16 @@ impl UnsentStories {
             self.counts.clear();
             self.counted_since = Some(now);
         }
+
         let count = self.counts.entry((story.client.into(), story.has_token(), story.group, story.cause)).or_default();
         if *count == STORIES_OF_A_CLIENT_MAX {
             return;
         }
         *count += 1;
+
         self.last_number += 1;
         self.stories.insert((!story.has_token(), self.last_number), story);
+
         let oldest = self.stories.range((true, 0)..).chain(&self.stories).next().map(|(key, _)| *key);
         if let Some(key) = oldest
             && self.stories.len() > UNSENT_MAX
@@ -144,12 +147,14 @@ impl StoryLog {
                 unsent.extend(stories);
             }
         }
+
         let current = self.meta.stories(query, Consistency::Linearizable).await;
         let is_complete = current.is_ok();
         let mut found = match current {
             Ok(found) => found,
             Err(_) => self.meta.stories(query, Consistency::Local).await.unwrap_or_default(),
         };
+
         let causes = found.causes.clone();
         found.search(query, unsent);
         // The merge above has added this gateway's `unsent` records to the counts per cause. If the metadata's answer
@@ -172,6 +177,7 @@ impl StoryLog {
             ended.cancel();
             tokio::time::sleep(FLUSH_TIMEOUT).await;
         };
+
         tokio::select! {
             () = last_requests => {}
             () = self.sender.run(&ended) => {}

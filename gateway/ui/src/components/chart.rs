@@ -60,6 +60,7 @@ impl Chart {
     fn curve(&self, series: &Series) -> String {
         let largest = self.largest();
         let last = series.values.len().saturating_sub(1).max(1) as f64;
+
         let mut path = String::new();
         for (index, value) in series.values.iter().enumerate() {
             let command = if index == 0 { 'M' } else { 'L' };
@@ -73,6 +74,7 @@ impl Chart {
     fn time_labels(&self) -> Vec<(f64, &str)> {
         let last = self.times.len().saturating_sub(1).max(1) as f64;
         let begins = |index: &usize| *index == 0 || self.times[*index].0 != self.times[index - 1].0;
+
         let mut labels: Vec<(f64, &str)> = Vec::new();
         for index in (0..self.times.len()).filter(begins) {
             let position = index as f64 / last * 100.0;

@@ -32,6 +32,7 @@ impl Pager {
         let last = total.div_ceil(Self::ROWS).max(1);
         let number = query.parsed(name).unwrap_or(1).clamp(1, last);
         let range = (number - 1) * Self::ROWS..total.min(number * Self::ROWS);
+
         let mut links = Vec::new();
         if number > 1 {
             links.push((format!("Previous {}", Self::ROWS), link(path, query, name, number - 1)));
@@ -39,6 +40,7 @@ impl Pager {
         if number < last {
             links.push((format!("Next {}", Self::ROWS.min(total - range.end)), link(path, query, name, number + 1)));
         }
+
         let [first, end, total] = [range.start + 1, range.end, total].map(|number| count(number as u64));
         Self { range, position: format!("{first} to {end} of {total}"), links }
     }
@@ -50,6 +52,7 @@ impl Pager {
         if query.has(name) || total <= rows {
             return Self::page(path, query, name, total);
         }
+
         let label = format!("All {}", counted(total as u64, name.trim_end_matches('s')));
         Self { range: 0..rows, position: String::new(), links: vec![(label, link(path, query, name, 1))] }
     }

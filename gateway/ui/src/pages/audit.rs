@@ -46,6 +46,7 @@ async fn show(visit: Visit) -> Result {
         let message = "The audit log takes the role maintainer. “Why did my pull fail?” at the end of this page shows your own failed pulls.";
         return Err(PageError::new(StatusCode::FORBIDDEN, message));
     }
+
     let query = &visit.query;
     let kept =
         ["image", "principal", "days"].iter().fold(Fields::default(), |kept, name| kept.with(name, query.text(name)));
@@ -59,6 +60,7 @@ async fn show(visit: Visit) -> Result {
         Err(error) if error.status == StatusCode::BAD_REQUEST => (Form::refused(&shown, error)?, Ok(Vec::new())),
         records => (Form::new(shown.with("days", days(query))), records.map(|page| AuditRow::all(&page.entries))),
     };
+
     let filters = [
         ("Everything", kept.link("/ui/audit"), !query.has("kind") && !query.has("failed")),
         ("Changes", kept.clone().with("kind", "change").link("/ui/audit"), query.text("kind") == "change"),
@@ -69,6 +71,7 @@ async fn show(visit: Visit) -> Result {
         Ok(rows) if is_filtered => summary(query, rows, older.is_none() && !query.has("to")),
         _ => today(&visit).await,
     };
+
     visit.page("Audit log", &AuditPage { visit: &visit, headline, form, filters, rows, older, csv })
 }
 
@@ -97,6 +100,7 @@ fn search(visit: &Visit, to: Option<String>) -> Request<Vec<Record>> {
 
 async fn download(visit: Visit) -> Result {
     let records = visit.api.list(search(&visit, Some(end(&visit))), LIST_MAX).await?;
+
     let mut text = "time,who,what,details,result,digests,request_id,verified\r\n".to_owned();
     for row in AuditRow::all(&records.entries) {
         let mut digests: Vec<&str> = row.pulls().filter_map(|pull| pull.digest.as_deref()).collect();
@@ -115,6 +119,7 @@ async fn download(visit: Visit) -> Result {
     if records.next().is_some() || records.looked_back_to().is_some() {
         text += ",,Older records are left out. `roadstead audit` reads them.,,,,,\r\n";
     }
+
     let headers = [(CONTENT_TYPE, csv::MEDIA_TYPE), (CONTENT_DISPOSITION, "attachment; filename=\"audit.csv\"")];
     Ok((headers, text).into_response())
 }
@@ -137,12 +142,14 @@ fn summary(query: &Fields, rows: &[AuditRow], is_all: bool) -> String {
         (number > 0).then(|| counted(number, wanted))
     };
     let counts: Vec<String> = ["pull", "failed pull", "change", "other event"].into_iter().filter_map(count).collect();
+
     let found = match (&counts[..], query.text("kind")) {
         ([], _) if query.has("failed") => "No failed pull".to_owned(),
         ([], kind @ ("change" | "pull")) => format!("No {kind}"),
         ([], _) => "No record".to_owned(),
         _ => format::list(&counts),
     };
+
     let [image, who] = [("of", "image"), ("by", "principal")].map(|(word, name)| {
         query
             .optional(name)
@@ -156,11 +163,9 @@ fn summary(query: &Fields, rows: &[AuditRow], is_all: bool) -> String {
 async fn today(visit: &Visit) -> String {
     let since_midnight = TrafficFilter::since(visit.clock.midnight(visit.clock.now).into());
     let today = visit.api.call(v1::SHOW_TRAFFIC.fields(&TrafficQuery::new(since_midnight, TrafficStep::Total))).await;
-    match today
-        .ok()
-        .and_then(|mut traffic| traffic.periods.pop())
-        .map(|sum| (sum.pulls, sum.failed_pulls + sum.refused_pulls))
-    {
+    let total = today.ok().and_then(|mut traffic| traffic.periods.pop());
+
+    match total.map(|sum| (sum.pulls, sum.failed_pulls + sum.refused_pulls)) {
         None | Some((0, 0)) => "Every pull and every change is recorded.".to_owned(),
         Some((pulls, 0)) => format!("Today: {}, and none failed.", counted(pulls, "pull")),
         Some((pulls, failed)) => {

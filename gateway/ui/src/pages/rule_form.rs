@@ -43,6 +43,7 @@ pub fn address(registry: u64, values: &Fields) -> String {
 pub fn edit_address(registry: u64, rule: &Rule, effect: Effect) -> String {
     let image = rule.tag.as_ref().map_or_else(|| rule.image.clone(), |tag| format!("{}:{tag}", rule.image));
     let values = Fields::of("effect", effect).with("image", image).with("edited", rule);
+
     let (teams, strict) = (rule.teams.as_ref().map(|teams| teams.join(", ")), rule.strict.map(|_| "on".to_owned()));
     let Rule { instead, reason, registry: only, from, until, digest, delay, check, .. } = rule;
     let texts = [instead, reason, only, from, until, digest, delay, check, &teams, &strict];
@@ -71,6 +72,7 @@ fn parse(values: &Fields) -> Result<domain::Rule> {
     let names = ["instead", "reason", "registry", "from", "until", "digest", "delay"];
     let [instead, reason, registry, from, until, digest, delay] = names.map(|name| values.text(name));
     let teams = values.text("teams").split(',').filter(|team| !team.trim().is_empty()).collect();
+
     let fields = RuleFields {
         image,
         tag,
@@ -130,6 +132,7 @@ async fn page(
         Ok(tried) => (Form::new(values.clone()), tried),
         Err(error) => (Form::refused(values, error)?, None),
     };
+
     let mut notes = Vec::new();
     if let Some((rule, trial)) = &tried {
         notes.extend(trial.doubts.iter().map(|doubt| State::new(Sign::Bad, doubt)));
@@ -143,9 +146,11 @@ async fn page(
             notes.push(State::new(Sign::Warn, MIRRORS_GO_PAST));
         }
     }
-    let all = visit.registries().await?.into_iter().filter(|one| one.common.group_id == registry.common.group_id);
-    let narrowed = all.map(|one| (one.common.name.clone(), format!("Only “{}”", one.common.name)));
+
+    let all = visit.registries().await?.into_iter().filter(|other| other.common.group_id == registry.common.group_id);
+    let narrowed = all.map(|other| (other.common.name.clone(), format!("Only “{}”", other.common.name)));
     let registries = [(String::new(), "All registries of the group".to_owned())].into_iter().chain(narrowed).collect();
+
     let (effect, trial) = (values.text("effect"), tried.map(|(_, trial)| trial));
     visit.page("Rule", &RulePage { visit, registry, effect, form, registries, trial, notes })
 }
@@ -157,10 +162,12 @@ async fn add(visit: Visit, Path(id): Path<u64>) -> Result {
         Ok((rule, trial)) if form.has("add") && (trial.doubts.is_empty() || form.text("add") == trial.rule) => rule,
         tried => return page(&visit, &registry, form, Some(tried)).await,
     };
+
     let remove = Vec::from_iter(form.optional("edited"));
     let rules = visit.api.call(v1::LIST_GROUP_RULES.id(group(&registry))).await?;
     let former = Rule::displaced(&rules, &rule).map(|former| format!(" in place of “{}”", short(&former.to_string())));
     let added = format!("The rule “{}” was added{}.", short(&rule.to_string()), former.unwrap_or_default());
+
     let change = RuleChange { add: vec![Rule::from(&rule)], remove, ..RuleChange::default() };
     match visit.api.call(v1::CHANGE_GROUP_RULES.id(group(&registry)).fields(&change)).await {
         Ok(_) => visit.done(&next(&visit, id), added),
@@ -176,6 +183,7 @@ async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
         "From the next pull on, the other rules decide about these images.",
         next(&visit, id),
     );
+
     let change = RuleChange { remove: vec![rule.to_owned()], ..RuleChange::default() };
     let request = v1::CHANGE_GROUP_RULES.id(group(&registry)).fields(&change);
     visit.ask_and_call(question, request, &next(&visit, id), &format!("The rule “{}” was deleted.", short(rule))).await

@@ -79,6 +79,7 @@ async fn show(visit: Visit) -> Result {
     let pasted = if visit.form.has("q") { visit.form.text("q") } else { visit.query.text("q") };
     let text = why::end_of(pasted);
     let hits = search(&visit, text).await;
+
     if visit.is_partial() {
         // The search dialog inserts this response into the current page, where a full error page would not fit. So a
         // failure is rendered as a search result.
@@ -86,6 +87,7 @@ async fn show(visit: Visit) -> Result {
         let failed = |_| Hits { found: Vec::new(), offers: vec![Hit::new(retry, "The search failed", "see why")] };
         return Ok(Html(hits.unwrap_or_else(failed).render()?).into_response());
     }
+
     let hits = hits?;
     match &hits.found[..] {
         [only] if visit.form.has("q") && only.link.starts_with("/ui/why?") => why::explain(&visit, pasted).await,
@@ -106,24 +108,28 @@ async fn search(visit: &Visit, text: &str) -> Result<Hits> {
             cached.images.iter().map(|image| Hit::cached(image, image.digest.as_deref())).collect()
         }
     };
+
     if found.is_empty() && (text.contains(char::is_whitespace) || !text.contains(':')) {
         found.push(Hit::why(
             text,
             if is_request_id(text.as_bytes()) { "Explain this request" } else { "Explain this error" },
         ));
     }
+
     Ok(Hits { found, offers: Vec::new() })
 }
 
 async fn by_word(visit: &Visit, word: &str) -> Result<Hits> {
     let query = ImageQuery { search: Some(word.to_owned()), ..ImageQuery::default() };
     let cached = visit.api.call(v1::LIST_IMAGES.fields(&query).page(1, HITS_MAX)).await?;
+
     let mut found = by_name(visit, word).await?;
     found.extend(cached.images.iter().map(|image| Hit::cached(image, None)));
     if cached.matching.all > cached.images.len() as u64 {
         let label = format!("All {} images with “{word}”", count(cached.matching.all));
         found.push(Hit::new(Fields::of("q", word).link("/ui/images"), label, "list"));
     }
+
     let shared = SharedImages::read(visit, word).await?;
     found.extend(
         shared
@@ -132,6 +138,7 @@ async fn by_word(visit: &Visit, word: &str) -> Result<Hits> {
             .take(HITS_MAX)
             .map(|row| Hit::image(&row.name, row.usage.registry_id, &format!("from {}", row.upstream))),
     );
+
     let mut offers: Vec<Hit> = cached.similar.iter().map(|name| Hit::image(name, None, "did you mean this?")).collect();
     if let Ok(image) = word.parse::<ImageReference>() {
         let named = by_reference(visit, &image).await?;
@@ -142,6 +149,7 @@ async fn by_word(visit: &Visit, word: &str) -> Result<Hits> {
     if found.is_empty() && is_request_id(word.as_bytes()) {
         offers.push(Hit::why(word, "Look for a request with this ID"));
     }
+
     Ok(Hits { found, offers })
 }
 
@@ -157,15 +165,19 @@ fn pages(visit: &Visit, lower: &str) -> Vec<Hit> {
 async fn by_name(visit: &Visit, text: &str) -> Result<Vec<Hit>> {
     let registries = visit.registries().await?;
     let upstreams = visit.upstreams().await?;
+
     let lower = text.to_lowercase();
     let matches = |hit: &Hit| hit.label.to_lowercase().contains(&lower);
-    let registry =
-        |one: &FullRegistry| Hit::new(format!("/ui/registries/{}", one.common.id), &one.common.name, "registry");
-    let upstream =
-        |one: &FullUpstream| Hit::new(format!("/ui/upstreams/{}", one.common.id), &one.common.name, "upstream");
+    let registry_hit = |registry: &FullRegistry| {
+        Hit::new(format!("/ui/registries/{}", registry.common.id), &registry.common.name, "registry")
+    };
+    let upstream_hit = |upstream: &FullUpstream| {
+        Hit::new(format!("/ui/upstreams/{}", upstream.common.id), &upstream.common.name, "upstream")
+    };
+
     let mut hits = pages(visit, &lower);
-    hits.extend(registries.iter().map(registry).filter(matches).take(HITS_MAX));
-    hits.extend(upstreams.iter().map(upstream).filter(matches).take(HITS_MAX));
+    hits.extend(registries.iter().map(registry_hit).filter(matches).take(HITS_MAX));
+    hits.extend(upstreams.iter().map(upstream_hit).filter(matches).take(HITS_MAX));
     Ok(hits)
 }
 
@@ -174,16 +186,20 @@ async fn by_name(visit: &Visit, text: &str) -> Result<Vec<Hit>> {
 async fn by_reference(visit: &Visit, image: &ImageReference) -> Result<Hit> {
     let registries = visit.registries().await?;
     let host = image.namespace.as_ref().map(ToString::to_string).unwrap_or_default();
-    let mirror = registries.iter().find(|one| one.mirrors.contains(&host)).map(|one| one.common.id);
-    let prefixed =
-        image.with_prefix(|prefix| FullRegistry::with_prefix(&registries, prefix).filter(|_| mirror.is_none()));
+    let mirror = registries.iter().find(|registry| registry.mirrors.contains(&host)).map(|registry| registry.common.id);
+    let prefixed = image
+        .with_prefix(|prefix| if mirror.is_none() { FullRegistry::with_prefix(&registries, prefix) } else { None });
     let image = prefixed.as_ref().unwrap_or(image);
+
     let reference = image.reference.as_ref().map(ToString::to_string);
     let name = if host == visit.host() { image.repository.to_string() } else { image.name() };
     let mut cached = images::named(visit, &name, 2).await?.images;
-    if let Some(official) = image.repository.official().filter(|_| image.namespace.is_none()) {
+    if image.namespace.is_none()
+        && let Some(official) = image.repository.official()
+    {
         cached.extend(images::named(visit, official.as_str(), 2).await?.images);
     }
+
     if let ([only], None) = (&cached[..], image.registry) {
         return Ok(Hit::cached(only, reference.as_deref()));
     }

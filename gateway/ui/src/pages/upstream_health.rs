@@ -40,9 +40,12 @@ impl UpstreamHealth {
         let mark = |period: &&TrafficPeriod| {
             let index = (timestamp(&period.start).0 / HALF_HOUR_MS + 47).checked_sub(half_hour)?;
             let is_outage = period.paused_requests > 0 || period.upstream_faults * 2 > period.upstream_requests;
-            (is_outage || period.upstream_faults > 0)
-                .then_some((index.min(47), if is_outage { "f-bad" } else { "f-warn" }))
+            if !is_outage && period.upstream_faults == 0 {
+                return None;
+            }
+            Some((index.min(47), if is_outage { "f-bad" } else { "f-warn" }))
         };
+
         let requests: u64 = own.iter().map(|period| period.upstream_requests).sum();
         let faults: u64 = own.iter().map(|period| period.upstream_faults).sum();
         let waited =
@@ -58,6 +61,7 @@ impl UpstreamHealth {
             _ if faults >= requests => State::new(Sign::Waiting, "failed earlier"),
             _ => State::new(Sign::Well, "answers"),
         };
+
         Self {
             state,
             strip: Strip { faults: own.iter().filter_map(mark).collect() },

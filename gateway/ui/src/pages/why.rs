@@ -67,13 +67,22 @@ pub async fn explain(visit: &Visit, text: &str) -> Result {
         Err(error) if error.status.is_server_error() => return Err(error),
         Err(error) => (None, Form::refused(&query, error)?),
     };
+
     // After a POST, the browser is redirected to a URL that the visitor can share. That URL contains only the request
     // ID or the search terms, and not the pasted text.
     let is_posted = visit.form.iter().next().is_some();
-    if let (Some(why), Some(terms)) = (why.as_ref().filter(|why| is_posted && why.cause.is_some()), &terms) {
-        let shared = why.stories.first().filter(|_| why.is_certain).map_or(terms, |story| &story.request_id);
+    if is_posted
+        && let Some(why) = &why
+        && why.cause.is_some()
+        && let Some(terms) = &terms
+    {
+        let shared = match why.stories.first() {
+            Some(story) if why.is_certain => &story.request_id,
+            _ => terms,
+        };
         return Ok(Redirect::to(&Fields::of("q", shared.trim()).link("/ui/why")).into_response());
     }
+
     let mut page = WhyPage {
         visit,
         headline: "Why did my pull fail?".to_owned(),
@@ -86,7 +95,9 @@ pub async fn explain(visit: &Visit, text: &str) -> Result {
         doubt: None,
         form,
     };
-    if let Some(why) = why.as_ref().filter(|_| query.has("text") || query.has("cause")) {
+    if let Some(why) = &why
+        && (query.has("text") || query.has("cause"))
+    {
         page.answer(why).await?;
     }
     visit.page("Why did my pull fail?", &page)
@@ -99,12 +110,14 @@ impl<'a> WhyPage<'a> {
             self.advice.clone_from(&why.advice);
             return Ok(());
         };
+
         self.story = why.stories.first();
         self.others = why.stories.get(1..).unwrap_or_default();
         self.alike = why.last_hour.iter().find(|count| count.cause == cause && count.requests > 1);
         if let (Some(story), Some(_)) = (self.story, self.alike) {
             self.chart = failures_over_time(self.visit, story).await;
         }
+
         self.doubt = match (why.is_complete, why.is_certain || !self.form.values.has("text")) {
             (false, _) => Some("The metadata nodes do not answer, so the newest pulls of other gateways are missing."),
             (_, false) => Some(
@@ -113,6 +126,7 @@ impl<'a> WhyPage<'a> {
             _ => None,
         };
         self.form = Form::default();
+
         // The record of a failed pull has no upstream ID, so the upstream is recognised by its name in the summary.
         let upstreams = self.visit.upstreams().await?;
         let registry = self.story.and_then(|story| story.registry_id);
@@ -122,6 +136,7 @@ impl<'a> WhyPage<'a> {
             .map(|upstream| &upstream.common);
         let upstream = upstreams.find(|upstream| why.summary.contains(&format!("`{}`", upstream.name)));
         let name = upstream.map_or("an upstream".to_owned(), |upstream| format!("“{}”", upstream.name));
+
         let is_of_renewal = cause.is_of_renewal(&why.summary);
         let (reason, advice) =
             if is_of_renewal { (format!("{name} gets no new password"), None) } else { words(cause, &name) };
@@ -134,6 +149,7 @@ impl<'a> WhyPage<'a> {
             _ => format!("The pull failed because {reason}."),
         };
         advice.unwrap_or_else(|| cause.general_advice(&why.summary)).clone_into(&mut self.advice);
+
         self.action = match (cause, upstream.filter(|upstream| self.visit.may_change(upstream.group_id))) {
             (Cause::UpstreamCredentials, Some(upstream)) if !is_of_renewal => {
                 Some(("Replace the password", format!("/ui/upstreams/{}", upstream.id)))
@@ -158,12 +174,17 @@ impl<'a> WhyPage<'a> {
 async fn failures_over_time(visit: &Visit, story: &Story) -> Option<Chart> {
     // There is no chart for sign-in failures and invalid requests, because they are rejected before the statistics
     // count them.
-    let registry = story.registry_id.filter(|_| !matches!(story.cause, Cause::SignIn | Cause::InvalidRequest))?;
+    if matches!(story.cause, Cause::SignIn | Cause::InvalidRequest) {
+        return None;
+    }
+
+    let registry = story.registry_id?;
     let first = (visit.clock.now.0 / HALF_HOUR_MS + 1).saturating_sub(CHART_HALF_HOURS);
     let starts: Vec<_> = (first..first + CHART_HALF_HOURS).map(|index| Timestamp(index * HALF_HOUR_MS)).collect();
     let filter = TrafficFilter { registry_id: Some(registry), ..TrafficFilter::since(Time::from(*starts.first()?)) };
     let query = TrafficQuery::new(filter, TrafficStep::HalfHour);
     let periods = visit.api.call(v1::SHOW_TRAFFIC.fields(&query)).await.ok()?.periods;
+
     let is_rule = story.cause == Cause::Rule;
     let failures = starts.into_iter().map(|start| {
         let period = periods.iter().find(|period| format::timestamp(&period.start) == start);
@@ -185,6 +206,7 @@ fn chart(name: &'static str, failures: &[(Timestamp, u64)], clock: LocalClock) -
         .chunks(HALF_HOURS_OF_A_LABEL)
         .flat_map(|chunk| chunk.iter().map(move |(start, _)| (time(chunk[0].0), time(*start))));
     let values = failures.iter().map(|(_, count)| *count as f64).collect();
+
     Some(Chart {
         title: "This registry, by half hour".to_owned(),
         summary: format!("In 12 hours, {total} {name}, the first in the half hour from {}.", time(*first)),
@@ -230,11 +252,12 @@ fn words(cause: Cause, upstream: &str) -> (String, Option<&'static str>) {
 fn image(story: &Story) -> Option<ImageName> {
     let repository = story.name.as_ref().or(story.repository.as_ref())?;
     // The reference is shown only for a manifest request, because the digest of a layer does not identify an image.
-    let name = match story.reference.as_ref().filter(|_| story.operation == "manifest") {
-        Some(reference) => with_reference(repository, reference),
-        None => repository.clone(),
+    let name = match &story.reference {
+        Some(reference) if story.operation == "manifest" => with_reference(repository, reference),
+        _ => repository.clone(),
     };
     let name = ImageName::new(name);
+
     // The image of an invalid request is not linked. The request may have named a registry of another group, whose
     // pages the visitor cannot open.
     Some(if story.cause == Cause::InvalidRequest { name } else { name.linked(story.registry_id) })

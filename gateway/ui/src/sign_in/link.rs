@@ -100,6 +100,7 @@ async fn create(Extension(browser): Extension<Arc<Browser>>, Extension(api): Ext
     if api.transport.with_token(&token).call(v1::WHOAMI).await?.token_id.is_none() {
         return Err(PageError::new(StatusCode::FORBIDDEN, super::OF_A_JOB));
     }
+
     let code =
         seal(&browser.backend.keyring, Purpose::SignInLink, browser.clock.now.after(SIGN_IN_LINK_LIFETIME), &token)?;
     Ok(([(CONTENT_TYPE, "application/json")], format!("\"{PATH}?code={code}\"")).into_response())
@@ -117,6 +118,7 @@ async fn open(
         Some(sealed) => Some((api.transport.with_token(&sealed.content).call(v1::WHOAMI).await?, sealed)),
         None => None,
     };
+
     let name = sealed.as_ref().map_or("admin", |(caller, _)| &caller.name);
     let is_other =
         |current: &&Caller| sealed.as_ref().is_none_or(|(caller, _)| caller.identity() != current.identity());
@@ -124,20 +126,22 @@ async fn open(
     let page = |is_refused| {
         layout::render(&browser, None, "Sign in", &LinkPage { browser: &browser, name, replaced, is_refused })
     };
-    // A POST counts as the visitor's confirmation, because `serve` has already refused forms from other sites.
+
+    // A POST counts as the visitor's confirmation, because `WebInterface` has already refused forms from other sites.
     let is_confirmed = method == Method::POST;
     if !is_confirmed && (replaced.is_some() || !is_direct(&method, &browser.headers)) {
         return page(false);
     }
+
     let token = match &sealed {
         Some((caller, sealed)) => {
-            let is_unused = browser.backend.sessions.use_link(caller, sealed.ends_at).await;
-            is_unused
-                .map_err(|_| PageError::new(StatusCode::SERVICE_UNAVAILABLE, NO_WRITES))?
-                .then(|| sealed.content.clone())
+            let used = browser.backend.sessions.use_link(caller, sealed.ends_at).await;
+            let was_unused = used.map_err(|_| PageError::new(StatusCode::SERVICE_UNAVAILABLE, NO_WRITES))?;
+            was_unused.then(|| sealed.content.clone())
         }
         None => link.redeem(code, browser.clock.now),
     };
+
     match token {
         Some(token) => super::enter(&browser, api, &token, "").await,
         None => Ok((StatusCode::FORBIDDEN, page(true)?).into_response()),

@@ -66,6 +66,7 @@ fn page(browser: &Browser, refusal: Option<&str>) -> Result {
 
 async fn show(Extension(browser): Extension<Arc<Browser>>, visit: Option<Extension<Visit>>) -> Result {
     let mut response = page(&browser, None)?;
+
     // If the browser still has the cookie of an ended session, delete it. The cookie may hold a revoked token, and each
     // request with that token would count as a failed sign-in.
     if visit.is_none() && SESSION.get(&browser).is_some() {
@@ -92,6 +93,7 @@ async fn enter(browser: &Browser, api: Api, token: &Secret, next: &str) -> Resul
     if caller.kind == "job" {
         return Err(PageError::new(StatusCode::FORBIDDEN, OF_A_JOB));
     }
+
     let cookie = session_cookie(browser, caller.token_id, token)?;
     browser.backend.sessions.signed_in(&caller, api.transport.origin().1).await;
     Ok(([(SET_COOKIE, cookie)], Redirect::to(local_target(next))).into_response())
@@ -116,5 +118,6 @@ async fn sign_out(Extension(browser): Extension<Arc<Browser>>, visit: Option<Ext
         let error = PageError::new(StatusCode::SERVICE_UNAVAILABLE, NOT_SIGNED_OUT);
         return Ok((error.status, cookie, layout::render(&browser, None, error.title(), &error)?).into_response());
     }
+
     Ok((cookie, Redirect::to(PATH)).into_response())
 }

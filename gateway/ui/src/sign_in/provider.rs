@@ -113,17 +113,21 @@ fn failed(browser: &Browser, failure: Failure, next: &str) -> Result {
         Failure::SignIn(SignInError::NoRule { claims, .. }) => claims,
         _ => Vec::new(),
     };
+
     let page = FailurePage { headline, advice, claims, again: Fields::of("next", next).link(PATH) };
     Ok((status, layout::render(browser, None, "Not signed in", &page)?).into_response())
 }
 
 async fn begin(Extension(browser): Extension<Arc<Browser>>) -> Result {
     let provider = browser.backend.provider.as_ref().ok_or_else(PageError::not_found)?;
-    let next = Some(browser.query.text("next")).filter(|next| next.len() <= NEXT_MAX).unwrap_or_default();
+    let next = browser.query.text("next");
+    let next = if next.len() <= NEXT_MAX { next } else { "" };
+
     let (url, attempt) = match provider.begin(format!("{}{CALLBACK}", browser.base_url)).await {
         Ok(begun) => begun,
         Err(error) => return failed(&browser, Failure::SignIn(error), next),
     };
+
     let content = Secret::new(serde_json::to_string(&(attempt, next)).map_err(PageError::internal)?);
     let cookie = ATTEMPT.set(&browser, &content)?;
     Ok(([(SET_COOKIE, cookie)], Redirect::to(url.as_str())).into_response())
@@ -132,6 +136,7 @@ async fn begin(Extension(browser): Extension<Arc<Browser>>) -> Result {
 async fn finish(Extension(browser): Extension<Arc<Browser>>, Extension(api): Extension<Api>) -> Result {
     let provider = browser.backend.provider.as_ref().ok_or_else(PageError::not_found)?;
     let query = &browser.query;
+
     let parse = |cookie: Unsealed| serde_json::from_str::<(Attempt, String)>(cookie.content.expose()).ok();
     let attempt = ATTEMPT.get(&browser).and_then(parse);
     // Checking `state` prevents login CSRF: another site can send the browser here with the code of its own account,
@@ -139,6 +144,7 @@ async fn finish(Extension(browser): Extension<Arc<Browser>>, Extension(api): Ext
     let Some((attempt, next)) = attempt.filter(|(attempt, _)| attempt.state == query.text("state")) else {
         return failed(&browser, Failure::NoAttempt, "");
     };
+
     let code = query.text("code");
     let mut response = if code.is_empty() || code.len() > CODE_MAX {
         let words = query.optional("error_description").or_else(|| query.optional("error")).unwrap_or_default();
@@ -150,6 +156,7 @@ async fn finish(Extension(browser): Extension<Arc<Browser>>, Extension(api): Ext
             Err(error) => failed(&browser, Failure::SignIn(error), &next)?,
         }
     };
+
     response.headers_mut().append(SET_COOKIE, ATTEMPT.delete(&browser));
     Ok(response)
 }

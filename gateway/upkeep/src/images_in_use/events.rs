@@ -71,7 +71,7 @@ impl Use<'_> {
     fn of_rules(&self, runs: &Runs) -> Vec<(String, Event)> {
         let newest = self.entry.map_or(self.digest, |entry| entry.digest);
         let mut events = Vec::new();
-        for rule in self.rules.coming(self.tag).into_iter().map(|one| &one.rule) {
+        for rule in self.rules.coming(self.tag).into_iter().map(|coming| &coming.rule) {
             let from = rule.from.unwrap_or_default();
             let left = from.since(self.rules.now());
             let verb = match &rule.check {
@@ -85,23 +85,30 @@ impl Use<'_> {
                 None if rule.effect == Effect::Replace => "will be replaced",
                 None => continue,
             };
+
             let reason = rule.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
             let predicate = format!("{verb} from {} by the rule `{rule}`{reason}", time_text(from));
             let subject = format!("{rule} {}", self.tag.map_or("", Tag::as_str));
-            events.extend((left <= ANNOUNCED).then(|| (subject, self.event("rule", predicate))));
+            if left <= ANNOUNCED {
+                events.push((subject, self.event("rule", predicate)));
+            }
         }
         events
     }
 
     fn of_digest(&self, runs: &Runs) -> Vec<(String, Event)> {
         let (digest, short) = (self.digest, short_id(&self.digest.to_string()));
-        if let Some(recall) = self.rules.blocking(digest).filter(|one| one.kind == VerdictKind::Recalled) {
+        if let Some(recall) = self.rules.blocking(digest).filter(|verdict| verdict.kind == VerdictKind::Recalled) {
             let reason = recall.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
             let event = self.event("recalled", format!("({short}) was recalled{reason}"));
             return vec![(format!("{digest} {}", recall.at.0), Event { at: Some(recall.at), ..event })];
         }
+        if !self.is_recent {
+            return Vec::new();
+        }
+
         let mut events = Vec::new();
-        for run in self.runs(runs, digest).iter().filter(|_| self.is_recent) {
+        for run in self.runs(runs, digest) {
             let (check, findings) = (&run.check, list(&run.new_findings));
             if run.new_findings_at > 0 {
                 let event =
@@ -119,30 +126,36 @@ impl Use<'_> {
     }
 
     fn of_tag(&self, runs: &Runs) -> Vec<(String, Event)> {
-        let Some((tag, entry)) = self.tag.zip(self.entry) else { return Vec::new() };
+        let (Some(tag), Some(entry)) = (self.tag, self.entry) else { return Vec::new() };
+
         let mut events = Vec::new();
         if entry.gone_since.is_some() && self.rules.pin(tag).is_none() {
             let predicate = "has vanished from its upstream; `roadstead tag pin` keeps the cached image".to_owned();
             events.push((format!("{tag} {}", entry.digest), self.event("vanished", predicate)));
         }
+
         let [new, previous, ..] = &entry.history[..] else { return events };
         if self.rules.blocking(new.digest).is_some() {
             return events;
         }
+
         let served = self.rules.choose(tag, &entry.history, &[]).ok().flatten().map(|choice| choice.digest);
-        let (digest, new_digest) =
-            (served.filter(|one| *one != new.digest).unwrap_or(previous.digest), Some(new.digest));
+        let digest = served.filter(|served| *served != new.digest).unwrap_or(previous.digest);
+        let new_digest = Some(new.digest);
         let about_new = |kind, predicate| Event { digest, new_digest, ..self.event(kind, predicate) };
         let (subject, short) = (format!("{tag} {}", new.digest), short_id(&new.digest.to_string()));
+
         if let Some(until) = self.rules.cooldown(tag).and_then(|rule| self.rules.end_of_hold(rule, new)) {
             let predicate = format!("has a new image ({short}), which is held until {}", time_text(until));
             events.push((subject.clone(), about_new("held", predicate)));
         }
+
         let missing = self.rules.wanted_checks(Some(tag), new.digest);
         for run in self.failed(runs, new.digest).filter(|run| missing.iter().any(|check| check.as_str() == run.check)) {
             let predicate = format!("has a new image ({short}), which has failed the check `{}`", run.check);
             events.push((format!("{} {}", new.digest, run.check), about_new("failed", predicate)));
         }
+
         let moved = about_new(MOVED, format!("has moved at its upstream to {short}"));
         events.push((
             format!("{subject} {}", entry.updated_at.0),

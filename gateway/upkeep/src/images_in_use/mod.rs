@@ -69,14 +69,17 @@ impl ImagesInUse {
             let began = Instant::now();
             let snapshot = self.snapshots.current();
             let is_responsible = self.session.has_oldest_session(&self.session.fleet().gateways);
+
             let mut without_worker = 0;
             let mut deliveries = Vec::new();
-            for group in snapshot.groups.values().filter(|_| is_responsible) {
+            let groups = if is_responsible { Some(snapshot.groups.values()) } else { None };
+            for group in groups.into_iter().flatten() {
                 let now = self.webhooks.clock.now();
                 let checks = required_checks(group, now);
                 if checks.is_empty() && group.webhooks.is_empty() {
                     continue;
                 }
+
                 match self.examine(&snapshot, group, now).await {
                     Ok((runs, events)) => {
                         without_worker += checks.iter().filter(|check| lacks_worker(&runs, check, now)).count();
@@ -85,6 +88,7 @@ impl ImagesInUse {
                     Err(error) => debug!(%error, group = group.path, "the images in use could not be read"),
                 }
             }
+
             self.metrics.checks_without_worker.set(without_worker as u64);
             let pause = (began.elapsed() * PAUSE_FACTOR).clamp(ROUND_PAUSE, ROUND_PAUSE_MAX);
             join_all(deliveries).await;
@@ -102,30 +106,36 @@ impl ImagesInUse {
         {
             runs.entry((run.name.clone(), run.digest.clone())).or_default().push(run);
         }
+
         let query =
             PullersQuery { group: of_group, from: now.before(CHECKS_KEPT).0, to: u64::MAX, ..Default::default() };
         let rows = self.meta.pullers(&query, Consistency::Local).await?.rows;
         let tagged = rows.iter().filter(|row| !row.tag.is_empty());
         let tagged: HashSet<_> = tagged.map(|row| (&row.repository, &row.digest, &row.account)).collect();
         let registries: Vec<_> = snapshot.registries.values().filter(|view| view.registry.group == group.id).collect();
+
         let mut entries: HashMap<(UpstreamId, RepositoryName, Tag), Option<TagEntry>> = HashMap::new();
         let mut wanted = BTreeMap::new();
         let mut events = Events::default();
         for row in &rows {
             tokio::task::coop::consume_budget().await;
+
             // Docker asks for the tag, and then for its digest.
             let is_repeated = row.tag.is_empty() && tagged.contains(&(&row.repository, &row.digest, &row.account));
             let (Ok(repository), Ok(digest), false) = (row.repository.parse(), row.digest.parse(), is_repeated) else {
                 continue;
             };
+
             let (upstream, tag) = (UpstreamId(row.upstream()), row.tag.parse::<Tag>().ok());
             let key = tag.clone().map(|tag| (upstream, RepositoryName::clone(&repository), tag));
             if let Some(key) = key.as_ref().filter(|key| !entries.contains_key(key)) {
                 entries.insert(key.clone(), self.meta.tag_entry(upstream, &key.1, &key.2, Consistency::Local).await?);
             }
             let entry = key.and_then(|key| entries.get(&key)?.as_ref());
+
             let is_recent = now.since(Timestamp(row.counts().last_pulled_at)) < IN_USE;
-            for (registry, view) in registries.iter().filter_map(|one| Some((one, one.upstream(upstream)?))) {
+            for registry in &registries {
+                let Some(view) = registry.upstream(upstream) else { continue };
                 let name = view.full_name(&repository);
                 let rules = registry.rules_for(|| row.account.clone(), now).of_image(&name);
                 let checks = match tag.as_ref().zip(entry) {
@@ -133,23 +143,26 @@ impl ImagesInUse {
                     Some((tag, entry)) => rules.to_check(tag, &entry.history),
                     None => self.lacking(&rules, upstream, &repository, digest).await?,
                 };
+
                 for check in checks {
                     let run = CheckRun::wanted(&registry.registry, &view.host, &repository, tag.as_ref(), check);
                     let key = (run.name.clone(), run.digest.clone());
                     let is_queued =
-                        |one: &CheckRun| one.check == run.check && now.since(Timestamp(one.wanted_at)) < DAY;
+                        |queued: &CheckRun| queued.check == run.check && now.since(Timestamp(queued.wanted_at)) < DAY;
                     if !runs.get(&key).is_some_and(|known| known.iter().any(is_queued)) {
                         wanted.insert((key, run.check.clone()), run);
                     }
                 }
+
                 if !group.webhooks.is_empty() {
                     let (account, tag) = (&row.account, tag.as_ref());
                     events.add(&Use { name: &name, tag, digest, account, is_recent, entry, rules: &rules }, &runs);
                 }
             }
         }
-        for some in Vec::from_iter(wanted.into_values()).chunks(QUEUED_AT_ONCE) {
-            if checks::queue(&*self.meta, some.to_vec()).await.is_err() {
+
+        for batch in Vec::from_iter(wanted.into_values()).chunks(QUEUED_AT_ONCE) {
+            if checks::queue(&*self.meta, batch.to_vec()).await.is_err() {
                 break;
             }
         }
@@ -169,7 +182,7 @@ impl ImagesInUse {
             let query =
                 DigestTagsQuery { upstreams: vec![upstream], repository: repository.clone(), digest: Some(digest) };
             let parents = self.meta.digest_tags(&query, Consistency::Local).await?.tags;
-            wanted.retain(|check| !parents.iter().any(|one| rules.has_passed(one.seen.digest, check)));
+            wanted.retain(|check| !parents.iter().any(|parent| rules.has_passed(parent.seen.digest, check)));
         }
         Ok(wanted.into_iter().map(|check| (digest, check)).collect())
     }

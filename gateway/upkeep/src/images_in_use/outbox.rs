@@ -42,6 +42,7 @@ fn teams<'a>(group: &'a Group, webhook: &Webhook, event: &'a Event) -> Option<BT
         |account, team| webhook.teams.is_empty() || webhook.teams.iter().any(|pattern| pattern.selects(account, team));
     let all = event.accounts.iter().map(|account| (account, group.teams.of(account)));
     let teams: BTreeSet<_> = all.filter(|(account, team)| is_selected(account, team)).map(|(_, team)| team).collect();
+
     let is_wanted =
         event.at.is_none_or(|at| at >= webhook.created_at) && (event.kind != MOVED || webhook.reports_moves);
     (is_wanted && !teams.is_empty()).then_some(teams)
@@ -50,14 +51,17 @@ fn teams<'a>(group: &'a Group, webhook: &Webhook, event: &'a Event) -> Option<BT
 fn notice(group: &Group, webhook: &Webhook, event: &Event, teams: &BTreeSet<&str>) -> Value {
     let Event { kind, name, tag, digest, new_digest, predicate, .. } = event;
     let image = tag.as_ref().map_or_else(|| name.clone(), |tag| format!("{name}:{tag}"));
-    let link = match tag.as_ref().filter(|_| !matches!(*kind, "recalled" | "finding")) {
-        Some(_) => format!("{}/ui/images/{image}", webhook.own_url),
-        None => format!("{}/ui/who?group={}&image={digest}", webhook.own_url, group.id),
+    let link = if tag.is_some() && !matches!(*kind, "recalled" | "finding") {
+        format!("{}/ui/images/{image}", webhook.own_url)
+    } else {
+        format!("{}/ui/who?group={}&image={digest}", webhook.own_url, group.id)
     };
+
     let named: Vec<_> = teams.iter().copied().take(TEAMS_MAX).chain((teams.len() > TEAMS_MAX).then_some("…")).collect();
     // Slack and Mattermost read these three as markup, and `@` as a mention. Names of projects come from CI jobs.
     let text = format!("`{image}` {predicate}. Used by {}.", named.join(", "));
     let text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('@', "@\u{200b}");
+
     json!({
         "kind": kind,
         "image": name,
@@ -85,6 +89,7 @@ fn add(outbox: &mut Outbox, group: &Group, webhook: &Webhook, events: &Events, n
     let current = events.0.iter().filter_map(|(key, event)| Some((hash(key), event, teams(group, webhook, event)?)));
     let mut current: Vec<_> = current.collect();
     current.sort_by_key(|(_, event, _)| event.kind != "recalled");
+
     let room = PENDING_MAX.saturating_sub(outbox.pending.len());
     for (key, event, teams) in current.iter().filter(|(key, ..)| !known.contains(key)).take(room) {
         if outbox.pending.is_empty() {
@@ -93,6 +98,7 @@ fn add(outbox: &mut Outbox, group: &Group, webhook: &Webhook, events: &Events, n
         outbox.known.push(*key);
         outbox.pending.push(notice(group, webhook, event, teams).to_string());
     }
+
     let current: HashSet<_> = current.iter().map(|(key, ..)| *key).collect();
     let mut excess = outbox.known.len().saturating_sub(current.len() + ENDED_MAX);
     outbox.known.retain(|key| {
@@ -125,6 +131,7 @@ async fn update(
     let now = client.clock.now();
     let mut outbox = stored.clone();
     add(&mut outbox, group, webhook, events, now);
+
     let wait = Timestamp(outbox.next_attempt_at).since(now);
     // A longer wait was set by a wrong clock.
     let is_due = !outbox.pending.is_empty() && (wait.is_zero() || wait > NOTICE_RETRY_MAX);
@@ -136,6 +143,7 @@ async fn update(
             now.after((NOTICE_BATCH_WAIT * (1 << outbox.attempts.min(10))).min(NOTICE_RETRY_MAX)).0;
         outbox.attempts += 1;
     }
+
     let store = async |outbox: &mut Outbox| {
         outbox.version += 1;
         meta.propose(Command::PutOutbox(outbox.clone())).await.map(drop)
@@ -144,9 +152,14 @@ async fn update(
     if outbox != stored {
         store(&mut outbox).await?;
     }
-    let Some(notices) = outbox.pending.get(..outbox.sending as usize).filter(|_| is_due) else { return Ok(()) };
+    if !is_due {
+        return Ok(());
+    }
+
+    let Some(notices) = outbox.pending.get(..outbox.sending as usize) else { return Ok(()) };
     let id = format!("msg_{:016x}", hash(&format!("{} {}", outbox.delivered_at, notices.concat())));
     let result = client.send(group.id, webhook, &id, &message(notices)).await;
+
     if result.is_ok() {
         outbox.delivered_at = now.0;
     } else if outbox.attempts >= ATTEMPTS_MAX {
@@ -156,6 +169,7 @@ async fn update(
             "a webhook has failed for three days: its oldest notices are dropped"
         );
     }
+
     if result.is_ok() || outbox.attempts >= ATTEMPTS_MAX {
         outbox.pending.drain(..outbox.sending as usize);
         (outbox.sending, outbox.attempts, outbox.next_attempt_at) = (0, 0, now.0);

@@ -28,6 +28,7 @@ impl SpaceManager {
             {
                 debug!(%error, "the size of the audit log could not be checked");
             }
+
             if members.is_empty() {
                 sleep(limits::FAST_CHECK_EVERY).await;
             } else {

@@ -54,6 +54,7 @@ impl BucketOwner {
             Some(_) => {}
             None => self.store.set_owner(&this).await?,
         }
+
         if self.objects.set_other_owner(false) {
             info!("the object store belongs to this cluster now");
         }

@@ -169,6 +169,7 @@ impl SpaceManager {
             if !self.session.is_oldest_in_region() {
                 continue;
             }
+
             if compared_at.is_none_or(|at| at.elapsed() >= self.settings.unknown_after) {
                 compared_at = Some(Instant::now());
                 verified.get_or_insert(None);
@@ -176,6 +177,7 @@ impl SpaceManager {
                     warn!(%error, "the object store could not be compared with the metadata");
                 }
             }
+
             let end = Instant::now() + SCRUB_EVERY;
             while let Some(after) = verified
                 && Instant::now() < end
@@ -217,6 +219,7 @@ impl SpaceManager {
         let marks = self.marks(usage);
         let limit = marks.map(|marks| marks.limit);
         self.report(usage, limit);
+
         let is_owner = self.owns_store(progress).await;
         self.metrics.other_owner.set((!is_owner).into());
         self.objects.set_limit(limit, usage.bytes());
@@ -226,11 +229,13 @@ impl SpaceManager {
             info!(used, ?limit, "the object store is full: no more layers are stored until unused images are deleted");
         }
         progress.is_full = is_full;
+
         let members = self.session.region_members();
         progress.note_sessions(members.iter().map(|member| member.session).collect());
         if !self.session.has_oldest_session(&members) || !is_owner {
             return Ok(false);
         }
+
         let configuration = self.snapshots.current().revision;
         if progress.configuration != Some(configuration) {
             let has_dropped = self.drop_invalidated_entries().await?;
@@ -241,6 +246,7 @@ impl SpaceManager {
                 return Ok(true);
             }
         }
+
         if progress.protected_forgotten_at.is_none_or(|at| at.elapsed() >= PROTECTED_CHECK_EVERY) {
             evict(
                 &*self.meta,
@@ -249,6 +255,7 @@ impl SpaceManager {
             .await?;
             progress.protected_forgotten_at = Some(Instant::now());
         }
+
         if let Some(live_bytes) = marks.and_then(|marks| marks.eviction_target(usage))
             && progress.next_eviction.is_none_or(|at| Instant::now() >= at)
         {
@@ -267,6 +274,7 @@ impl SpaceManager {
                 }
             }
         }
+
         if usage.retired_objects > 0 { self.delete_retired(&members, progress).await } else { Ok(false) }
     }
 
@@ -293,6 +301,7 @@ impl SpaceManager {
             let after = self.objects.closed();
             let view = self.meta.storage(&StorageQuery { region, after }, Consistency::Local).await?;
             let Some(last) = view.retired.last() else { return Ok(view.usage) };
+
             self.objects.close(&view.retired, last.revision);
             if let Some(disk) = &self.disk {
                 for retired in view.retired.iter().filter(|retired| !retired.is_live) {
@@ -344,6 +353,7 @@ impl SpaceManager {
             evict(&*self.meta, Command::EvictObjects(self.eviction(live_bytes))).await?;
         self.metrics.evicted_objects.add(objects);
         self.metrics.evicted_bytes.add(bytes);
+
         if objects > 0 {
             info!(objects, bytes, "images that were not used for longest were evicted from the object store");
         }
@@ -357,6 +367,7 @@ impl SpaceManager {
     /// report then appears as in use, and is kept.
     async fn delete_retired(&self, members: &[FleetMember], progress: &KeeperProgress) -> Result<bool, MetaError> {
         let Some((released, read)) = released_by_all(members) else { return Ok(false) };
+
         let region = self.session.region().clone();
         let query = StorageQuery { region: region.clone(), after: Revision(0) };
         let mut retired = self.meta.storage(&query, Consistency::Linearizable).await?.retired;
@@ -364,12 +375,14 @@ impl SpaceManager {
         let now = self.scrubber.clock.now();
         retired.retain(|retired| !progress.may_have_url(now.since(retired.retired_at), self.url_expiry));
         retired.truncate(DELETED_AT_ONCE);
+
         let deleted = futures::stream::iter(retired).map(|retired| self.delete(retired, &progress.undeleted));
         let objects = deleted.buffer_unordered(DELETIONS).filter_map(std::future::ready);
         let objects: Vec<(Revision, ObjectKey)> = objects.collect().await;
         if objects.is_empty() {
             return Ok(false);
         }
+
         debug!(objects = objects.len(), "objects were deleted that nothing refers to");
         self.meta.propose(Command::ForgetRetired { region, objects }).await?;
         Ok(true)

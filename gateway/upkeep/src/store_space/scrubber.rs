@@ -90,6 +90,7 @@ impl Scrubber {
         if delete {
             self.owner.check().await?;
         }
+
         // The current time is taken from the object store, because the objects' timestamps come from its clock. If that
         // fails, this gateway's clock is the fallback. If the gateway's clock is known to be wrong, `now` is zero, so
         // that no object looks old enough to delete.
@@ -98,29 +99,35 @@ impl Scrubber {
         if delete {
             self.abort_uploads(now).await;
         }
+
         let mut pages = self.store.list(ListingScope::All).try_ready_chunks(LISTED_AT_ONCE);
         let mut found = ListedObjects::default();
         let mut retired = None;
         while let Some(page) = pages.next().await {
             let page = page.map_err(|error| error.1)?;
             found.objects += page.iter().filter(|listed| listed.part == PutPart::Object).count() as u64;
+
             let unknown = self.unknown(&page, &mut retired).await?;
             let old = now.before(age);
             let young: HashSet<_> =
                 page.iter().filter(|listed| listed.modified > old).map(|listed| listed.key).collect();
             let (young, objects): (Vec<_>, Vec<_>) =
                 unknown.into_iter().partition(|unknown| young.contains(&unknown.object));
+
             let size = |objects: &[SizedObject]| objects.iter().map(|object| object.size).sum::<u64>();
             found.unknown_objects += objects.len() as u64;
             found.unknown_bytes += size(&objects);
             found.young_bytes += size(&young);
+
             if delete && !objects.is_empty() {
                 let region = self.region.clone();
                 self.meta.propose(Command::RetireObjects { region, objects }).await?;
             }
+
             report(found);
             sleep(LIST_PAUSE).await;
         }
+
         if delete && found.unknown_objects > 0 {
             info!(
                 objects = found.unknown_objects,
@@ -152,6 +159,7 @@ impl Scrubber {
         for listed in page {
             *sizes.entry(listed.key).or_default() += listed.size;
         }
+
         let keys = sizes.keys().copied().collect();
         let mut unknown = self.meta.unknown_objects(&self.region, keys, Consistency::Linearizable).await?;
         if !unknown.is_empty() {
@@ -163,6 +171,7 @@ impl Scrubber {
             // once, even if its parts are on several pages of the listing.
             unknown.retain(|object| retired.insert(*object));
         }
+
         Ok(unknown.into_iter().map(|object| SizedObject { object, size: sizes[&object] }).collect())
     }
 
@@ -187,6 +196,7 @@ impl Scrubber {
         let end = Instant::now() + VERIFY_FOR;
         let query = ObjectsQuery { region: self.region.clone(), after, with_last_use: false };
         let page = self.meta.objects(&query, Consistency::Local).await?;
+
         let mut verified = VerifiedObjects { next: page.next, ..VerifiedObjects::default() };
         for object in page.objects {
             let digest = object.object.digest;
@@ -202,6 +212,7 @@ impl Scrubber {
                     }
                 }
             }
+
             if Instant::now() >= end {
                 verified.next = Some(digest);
                 break;
@@ -238,6 +249,7 @@ impl Scrubber {
             read += piece.len();
             sleep_until(began + Duration::from_secs_f64(read as f64 / bytes_per_second as f64)).await;
         }
+
         Ok(verifier.finish().is_ok())
     }
 }

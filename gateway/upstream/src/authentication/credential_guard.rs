@@ -185,6 +185,7 @@ impl CredentialGuard {
                 attempts.allow(&mut state, CONCURRENT_AFTER_QUIET);
             }
         }
+
         let slot = deadline.queue(async |requester| attempts.requests.take(&requester.key()).await).await?;
         let state = attempts.state.lock();
         let now = self.clock.monotonic();
@@ -203,6 +204,7 @@ impl CredentialGuard {
         let attempts = self.attempts.get_or_default(&account.source);
         let answered_at = Instant::now();
         let mut checked_at = attempts.checked_at.lock().await;
+
         let refusal = attempts.state.lock().refusal.clone();
         let began = Instant::now();
         let result = match refusal {
@@ -274,7 +276,7 @@ impl CredentialGuard {
     /// Handles another gateway's report of a successful sign-in. If this gateway has paused sign-ins with the same
     /// credentials, and the success is more recent than its own refusal, the pause ends.
     pub(crate) fn apply(&self, status: &SourceStatus, requested_at: Monotonic) {
-        let Some((age, attempts)) = status.signed_in.zip(self.attempts.get(&status.source)) else { return };
+        let (Some(age), Some(attempts)) = (status.signed_in, self.attempts.get(&status.source)) else { return };
         let mut state = attempts.state.lock();
         if state.refusal.as_ref().is_some_and(|refusal| refusal.at < requested_at.before(age)) {
             self.end_pause(&mut state);
@@ -316,6 +318,7 @@ impl CredentialGuard {
             None if state.renewed_at.is_some_and(|at| now.since(at) < QUIET) => Duration::from_secs(1),
             None => PASSWORD_PAUSE,
         };
+
         let UpstreamAccount { upstream, group, name, label, .. } = account.clone();
         let refused = RefusedCredentials { upstream, group, name, label, status };
         // Clear the "credentials refused" gauge of the upstream that was refused before. It may be another upstream
@@ -326,6 +329,7 @@ impl CredentialGuard {
         }
         attempts.allow(&mut state, 0);
         state.repositories = [None, None];
+
         warn!(
             upstream = %account.label, %status, next_sign_in = ?pause,
             "the upstream refuses its stored credentials: store new ones with `roadstead upstream update`"

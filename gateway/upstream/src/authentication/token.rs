@@ -111,6 +111,7 @@ fn parse_response(body: &[u8]) -> Result<(HeaderValue, Duration)> {
     })?;
     let token = [answer.access_token, answer.token].into_iter().flatten().find(|token| !token.is_empty());
     let token = token.ok_or_else(|| UpstreamFault::bad_answer("the response of the token endpoint has no token"))?;
+
     let lifetime = answer.expires_in.as_u64().map_or(TOKEN_DEFAULT_LIFETIME, Duration::from_secs);
     Ok((secret_header(&format!("Bearer {token}"))?, lifetime))
 }
@@ -134,11 +135,12 @@ fn may_see_credentials(registry: &Url, token_host: Option<&Namespace>, realm: &U
     if registry.scheme() == "https" && realm.scheme() != "https" {
         return false;
     }
+
     match (registry.host(), realm.host()) {
         _ if token_host.is_some_and(|host| host.is_host_of(realm)) => true,
-        (Some(Host::Domain(a)), Some(Host::Domain(b))) if a != b => {
-            let [a, b] = [a, b].map(|host| psl2::lookup(host)?.registrable_domain());
-            a.is_some() && a == b
+        (Some(Host::Domain(registry)), Some(Host::Domain(realm))) if registry != realm => {
+            let [registry, realm] = [registry, realm].map(|host| psl2::lookup(host)?.registrable_domain());
+            registry.is_some() && registry == realm
         }
         // IP addresses must match exactly. The public suffix list would wrongly treat `0.1` as the domain of
         // `10.0.0.1`.
@@ -187,19 +189,23 @@ impl UpstreamTokens {
         if let Some(header) = &credentials {
             self.guard.note_password(&view.source, header);
         }
+
         let Challenge::Bearer { realm, service, .. } = sent.challenge.clone() else {
             let header = credentials.ok_or(UpstreamFault::of_status(StatusCode::UNAUTHORIZED, None))?;
             return Ok(UpstreamAnswer::Here(fresh(header)));
         };
+
         let identity = if credentials.is_some() { view.source.credential } else { CredentialId::default() };
         let settings = &view.upstream.settings;
         let requester = (view.upstream.group, settings.url.origin());
         let key = TokenKey { requester, realm, service, scope: scope.to_owned(), identity };
+
         // The cached token is removed only if it is the one that the registry refused. If many requests were refused
         // with the same token, only the first of them therefore fetches a new one.
         if refused.is_some_and(|refused| self.cache.get(&key).as_ref() == Some(&refused.header)) {
             self.cache.remove(&key);
         }
+
         let cached = || {
             let token = self.cache.last(&key).filter(|token| token.is_valid(self.clock.monotonic()))?;
             Some(UpstreamAnswer::Here(Authorization { cached_at: Some(token.at), ..fresh(token.answer) }))
@@ -207,14 +213,17 @@ impl UpstreamTokens {
         if let Some(token) = cached() {
             return Ok(token);
         }
+
         let account = UpstreamAccount::of(view);
         let is_guarded = credentials.is_some() && !scope.is_empty();
         let slot = if is_guarded { Some(self.guard.password_slot(&account, deadline).await?) } else { None };
         let turn = deadline.turn(&self.requests, &view.source).await?;
+
         // Another request may have fetched the token while this one was queued behind the concurrency limits.
         if let Some(token) = cached() {
             return Ok(token);
         }
+
         if let Ok(realm) = key.realm.parse() {
             deadline.waits_for(&realm);
         }
@@ -229,9 +238,11 @@ impl UpstreamTokens {
             ca: settings.ca.clone(),
             account,
         };
+
         if scope.is_empty() {
             return Ok(fetch.without_repository().await?.map(fresh));
         }
+
         let flight = self.flights.run(fetch.key.clone(), move || async move {
             // The slots of the concurrency limits are moved into the shared token request. They are thus held until it
             // ends, even if all waiting clients have disconnected.
@@ -309,6 +320,7 @@ impl TokenFetch {
             Ok((header, _)) => return Ok(UpstreamAnswer::Here(header)),
             Err(response) => response,
         };
+
         let known = self.tokens.guard.known_repositories(&self.account).map(|known| format!("repository:{known}:pull"));
         let mut scopes = known.chain(is_test.then(|| TEST_SCOPE.to_owned()));
         let second = match scopes.find(|scope| *scope != self.key.scope) {
@@ -318,6 +330,7 @@ impl TokenFetch {
             },
             None => None,
         };
+
         let last = second.as_ref().unwrap_or(&first);
         let signed_in = self.credentials.is_some();
         let is_about_password = last.status == StatusCode::UNAUTHORIZED || (signed_in && first.may_refuse_password());
@@ -327,6 +340,7 @@ impl TokenFetch {
         {
             return Ok(UpstreamAnswer::NotHere(miss));
         }
+
         // If an anonymous request for `/v2/` also gets 403, the registry blocks the gateway's address, and the password
         // is not the cause.
         let is_blocked = last.status == StatusCode::FORBIDDEN
@@ -343,10 +357,12 @@ impl TokenFetch {
         if self.credentials.is_some() && !self.is_trusted(&url) {
             return Err(foreign_realm(&url));
         }
+
         let service = self.key.service.as_deref().map(|service| ("service", service));
         url.query_pairs_mut()
             .extend_pairs(service)
             .extend_pairs(scope.split_whitespace().map(|scope| ("scope", scope)));
+
         let response = self.send(url.clone(), self.credentials.as_ref()).await?;
         let buffer = Buffer::new(&self.tokens.buffers, BufferOwner::Group(self.account.group));
         // The body has a time limit too: all requests that need this token are waiting, and a slow trickle of bytes
@@ -368,7 +384,12 @@ impl TokenFetch {
         let mut withheld = None;
         loop {
             let mut headers = HeaderMap::from_iter([(ACCEPT, HeaderValue::from_static("application/json"))]);
-            headers.extend(credentials.filter(|_| withheld.is_none()).map(|value| (AUTHORIZATION, value.clone())));
+            if let Some(value) = credentials
+                && withheld.is_none()
+            {
+                headers.insert(AUTHORIZATION, value.clone());
+            }
+
             let request = HttpRequest {
                 method: Method::GET,
                 url: chain.url.clone(),
@@ -383,8 +404,12 @@ impl TokenFetch {
             let response = error_context::send(&*self.tokens.exchange, request).await?;
             if !is_redirect(response.status) {
                 let is_refused = matches!(response.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
-                return withheld.filter(|_| is_refused).map_or(Ok(response), Err);
+                return match withheld {
+                    Some(fault) if is_refused => Err(fault),
+                    _ => Ok(response),
+                };
             }
+
             chain.advance(&response)?;
             if credentials.is_some() && !self.is_trusted(&chain.url) {
                 withheld = Some(foreign_realm(&chain.url));

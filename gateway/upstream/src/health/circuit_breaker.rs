@@ -189,6 +189,7 @@ impl CircuitBreaker {
                 probe = true;
             }
         }
+
         Ok(Admission { generation: self.generation, probe, subject })
     }
 
@@ -197,6 +198,7 @@ impl CircuitBreaker {
         if admission.generation != self.generation {
             return;
         }
+
         match (result, &mut self.state) {
             (RequestResult::Answered, BreakerState::Closed { faults: 0, .. }) => {}
             (RequestResult::Answered, BreakerState::Closed { .. }) => self.state = BreakerState::default(),
@@ -213,6 +215,7 @@ impl CircuitBreaker {
                 if !has_failed_before && self.failed_probes.len() < FAILED_PROBES_MAX {
                     self.failed_probes.push(admission.subject);
                 }
+
                 let scope = if is_of_subject && has_failed_before { PauseScope::FailedProbes } else { PauseScope::All };
                 self.open(fault, scope, now);
             }
@@ -225,6 +228,7 @@ impl CircuitBreaker {
                 }
                 *faults += 1;
                 *subjects_differ |= *first_subject != admission.subject;
+
                 let is_threshold_reached = *faults >= limits::BREAKER_FAULTS
                     && (*subjects_differ
                         || matches!(fault, UpstreamFault::Connection(_) | UpstreamFault::ForbiddenAddress(_)));
@@ -248,6 +252,7 @@ impl CircuitBreaker {
         if until <= now || until <= self.applied_until {
             return;
         }
+
         let delayed_until = until.after(stagger);
         match &mut self.state {
             // An open breaker only has its pause extended. If a trial request is running, its result still decides
@@ -289,6 +294,7 @@ impl CircuitBreaker {
             requested_wait.clamp(BREAKER_PROBE_WAIT, limits::BREAKER_RETRY_AFTER_MAX)
         });
         let mut until = now.after(pause);
+
         self.requested_wait = match &fault {
             UpstreamFault::RateLimited { .. } => Some((until, StatusCode::TOO_MANY_REQUESTS)),
             UpstreamFault::Status { status, retry_after: Some(_) } => Some((until, *status)),
@@ -297,10 +303,12 @@ impl CircuitBreaker {
         if self.requested_wait.is_some() {
             self.applied_until = self.applied_until.max(until);
         }
+
         if let BreakerState::Open { pause, .. } = &self.state {
             until = until.max(pause.until());
         }
         let pause = Timed { answer: fault, at: now, validity: until.since(now) };
+
         // If the upstream has demanded a wait (429 or `Retry-After`), the breaker refuses requests for all content
         // until that wait ends.
         let scope = if self.applied_until <= now { scope } else { PauseScope::All };

@@ -69,26 +69,31 @@ impl ClusterFailures {
         let reported = self.sources.load_full();
         let (of_others, reported_at) = &*reported;
         let ago = self.clock.monotonic().since(*reported_at);
+
         // Another gateway's report of a failure is left out if this gateway has since used the upstream successfully.
         // The other gateway keeps reporting the failure until it learns of that success.
         let successes = self.client.source_statuses();
         let current = of_others.iter().filter_map(|status| {
             let mut failure = status.failure.clone()?;
             failure.age += ago;
-            let success = |own: &SourceStatus| {
+
+            let success_age = |own: &SourceStatus| {
                 if failure.refuses_credentials {
                     own.signed_in
+                } else if own.group == status.group {
+                    own.recovered
                 } else {
-                    own.recovered.filter(|_| own.group == status.group)
+                    None
                 }
             };
             let is_over = successes
                 .iter()
                 .filter(|own| own.source == status.source)
-                .filter_map(success)
+                .filter_map(success_age)
                 .any(|age| age < failure.age);
             (!is_over).then(|| SourceStatus { failure: Some(failure), ..status.clone() })
         });
+
         FailingSources(current.chain(self.client.failing_sources(&self.gateway)).collect())
     }
 }

@@ -65,6 +65,7 @@ impl RateLimitStatus {
         let limit = text("ratelimit-limit").and_then(parse_quota);
         let window = window.or(limit.and_then(|(_, window)| window)).unwrap_or(limits::RATE_WINDOW_DEFAULT);
         let identity = text("docker-ratelimit-source").filter(|identity| identity.len() <= limits::NAME_MAX);
+
         let answer =
             RateBudget { limit: limit.map(|(limit, _)| limit), remaining, identity: identity.map(str::to_owned) };
         Some(Self { answer, at: now, validity: window.min(limits::RATE_WINDOW_MAX) })
@@ -93,6 +94,7 @@ impl RateLimitStatus {
         if self.answer.remaining == 0 && other.answer.remaining == 0 && self.at < other.at.after(other.validity * 2) {
             return false;
         }
+
         let rank =
             |reading: &Self| (reading.at, Reverse(reading.answer.remaining), reading.answer.limit, reading.validity);
         rank(self) > rank(other)
@@ -117,6 +119,7 @@ impl RateLimitStatus {
             return validity.max(self.until().since(checked_at));
         }
         let Some(limit) = self.answer.limit.filter(|limit| *limit > 0) else { return validity };
+
         let low = u128::from(limit) * u128::from(BUDGET_LOW_PERCENT);
         let shortfall = low.saturating_sub(u128::from(self.answer.remaining) * 100);
         let extension = validity.as_millis() * u128::from(BUDGET_STRETCH_MAX - 1) * shortfall / low;

@@ -142,6 +142,7 @@ impl CircuitBreakers {
             if !locked.upstreams.contains(&view.upstream.id) {
                 locked.upstreams.push(view.upstream.id);
             }
+
             let breaker = locked.breaker(circuit);
             let before = breaker.level();
             let admission = breaker.admit(subject, attempt, now);
@@ -150,6 +151,7 @@ impl CircuitBreakers {
             }
             admission
         };
+
         Ok(RequestGuard {
             health,
             circuit,
@@ -178,6 +180,7 @@ impl CircuitBreakers {
             if admitted.is_ok() || circuit != Circuit::Blobs {
                 return admitted;
             }
+
             // If the half-open breaker's trial request has just ended, the breaker may have closed, so it is asked
             // again.
             let Some(ended) = self.blob_probe(view) else { return admit() };
@@ -205,13 +208,18 @@ impl CircuitBreakers {
         let health = self.sources.get(&key(view))?;
         let mut locked = health.lock();
         let would_wait = circuit == Circuit::Blobs && locked.blobs.is_probing();
-        locked.breaker(circuit).refusal(now).filter(|_| !would_wait)
+        if would_wait {
+            return None;
+        }
+
+        locked.breaker(circuit).refusal(now)
     }
 
     /// Records the remaining rate limit from the `ratelimit-*` headers of a response.
     pub(crate) fn record_rate_budget(&self, view: &UpstreamView, headers: &HeaderMap, now: Monotonic) {
         let Some(reading) = RateLimitStatus::from_headers(headers, now) else { return };
         self.metrics.rate_budget(view.upstream.id, reading.answer.limit, reading.answer.remaining);
+
         let health = self.sources.get_or_default(&key(view));
         let mut locked = health.lock();
         if reading.answer.remaining == 0 && locked.budget.as_ref().is_none_or(|before| before.answer.remaining > 0) {
@@ -221,6 +229,7 @@ impl CircuitBreakers {
                 "the rate budget of an upstream is used up: cached tags stay valid until its window ends"
             );
         }
+
         locked.identity.clone_from(&reading.answer.identity);
         if locked.budget.as_ref().is_none_or(|before| reading.supersedes(before)) {
             locked.budget = Some(reading);
@@ -268,9 +277,13 @@ impl CircuitBreakers {
             let wait = |breaker: &CircuitBreaker| {
                 breaker.requested_wait(now).map(|(left, status)| RetryAfter { left, status: status.as_u16() })
             };
+
             SourceStatus {
                 counted: locked.identity.clone(),
-                rate: locked.budget.as_ref().filter(|_| locked.is_local).and_then(|reading| reading.to_reading(now)),
+                rate: match &locked.budget {
+                    Some(reading) if locked.is_local => reading.to_reading(now),
+                    _ => None,
+                },
                 blobs: wait(&locked.blobs),
                 manifests: wait(&locked.manifests),
                 recovered: locked.recovered_at.map(|at| now.since(at)),
@@ -288,14 +301,17 @@ impl CircuitBreakers {
             let reading = status.rate.as_ref();
             let reading =
                 reading.and_then(|rate| RateLimitStatus::from_reading(rate, status.counted.clone(), requested_at));
+
             let health = self.sources.get_or_default(&(status.group, status.source.clone()));
             let mut locked = health.lock();
             if let Some(age) = status.recovered {
                 locked.apply_recovery(requested_at.before(age));
             }
+
             if locked.identity.is_some() && status.counted.is_some() && locked.identity != status.counted {
                 continue;
             }
+
             if let Some(reading) = reading
                 && locked.budget.as_ref().is_none_or(|current| reading.supersedes(current))
             {
@@ -305,6 +321,7 @@ impl CircuitBreakers {
                 locked.budget = Some(reading);
                 locked.is_local = false;
             }
+
             for (circuit, wait) in [(Circuit::Blobs, status.blobs), (Circuit::Manifests, status.manifests)] {
                 if let Some(wait) = wait {
                     self.apply_wait(&mut locked, &status.source, circuit, wait, requested_at, now);
@@ -324,6 +341,7 @@ impl CircuitBreakers {
     ) {
         let status = StatusCode::from_u16(wait.status).unwrap_or(StatusCode::TOO_MANY_REQUESTS);
         let until = requested_at.after(wait.left.min(limits::BREAKER_RETRY_AFTER_MAX));
+
         let breaker = health.breaker(circuit);
         let before = breaker.level();
         breaker.apply_report(until, status, self.stagger, now);
@@ -331,6 +349,7 @@ impl CircuitBreakers {
         if before == after {
             return;
         }
+
         info!(at = source.base.as_str(), circuit = circuit.label(), %status, "the upstream requested a pause from another gateway: this gateway pauses its requests too");
         for upstream in &health.upstreams {
             self.metrics.breaker(*upstream, circuit.label(), after);
@@ -360,6 +379,7 @@ impl RequestGuard {
     /// Records how the request ended.
     pub(crate) fn finish<T>(mut self, answer: &Result<UpstreamAnswer<T>>, now: Monotonic) {
         self.health.lock().last_failure.record(self.circuit.label(), answer.as_ref().err(), now);
+
         let result = match answer {
             Err(fault) if counts_as_failure(fault) => RequestResult::Fault(fault.clone()),
             _ => RequestResult::Answered,
@@ -369,6 +389,7 @@ impl RequestGuard {
 
     fn end(&mut self, result: RequestResult, now: Monotonic) {
         let Some(admission) = self.admission.take() else { return };
+
         let upstream = &self.label;
         let circuit = self.circuit.label();
         let (before, after) = {
@@ -377,6 +398,7 @@ impl RequestGuard {
             let before = breaker.level();
             breaker.record(admission, result.clone(), now);
             let after = breaker.level();
+
             if before != 0 && after == 0 {
                 locked.recovered_at = Some(now);
             }
@@ -385,9 +407,11 @@ impl RequestGuard {
             }
             (before, after)
         };
+
         if before == after {
             return;
         }
+
         self.metrics.breaker(self.upstream, circuit, after);
         match result {
             RequestResult::Fault(fault) => {

@@ -106,6 +106,7 @@ impl Host {
         if state.room() == 0 {
             return None;
         }
+
         state.speed_ups += 1;
         Some(SpeedUp { host: Arc::clone(self), withdrawal: state.withdrawal.clone() })
     }
@@ -118,12 +119,14 @@ impl Host {
         if is_recent(state.gave_way_at) {
             return true;
         }
+
         if state.speed_ups > 0 {
             let now = Instant::now();
             state.limit = Some(((state.speed_ups * 2 / 3).max(1), now + remembered_for));
             state.gave_way_at = Some(now);
             std::mem::take(&mut state.withdrawal).cancel();
         }
+
         state.speed_ups > 0 || is_recent(state.last_speed_up_at)
     }
 
@@ -173,9 +176,11 @@ impl Host {
         if state.room() <= connections || state.probe.is_some_and(|(began, pause)| began.elapsed() < pause) {
             return None;
         }
+
         let pause = state.probe.map_or(FIRST_PROBE_PAUSE, |(_, pause)| REMEMBERED_FOR.min(4 * pause));
         state.probe = Some((Instant::now(), pause));
         drop(state);
+
         (0..connections).map(|_| self.speed_up()).collect()
     }
 
@@ -188,7 +193,9 @@ impl Host {
     /// Raises the host's highest known total speed, if its connections were faster than that since `mark`.
     pub(super) fn record_speed_since(&self, mark: Mark) {
         let speed = self.speed_since(mark);
-        if let Some((best, until)) = self.state.lock().gain.as_mut().filter(|(best, _)| speed > best.host) {
+        if let Some((best, until)) = self.state.lock().gain.as_mut()
+            && speed > best.host
+        {
             best.host = speed;
             *until = Instant::now() + REMEMBERED_FOR;
         }

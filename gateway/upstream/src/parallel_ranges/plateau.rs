@@ -132,6 +132,7 @@ impl Rounds {
         let is_reader_slow = self.waited < took / 2;
         let grows = now.own > GROWTH * self.best.own || now.host > GROWTH * self.best.host;
         self.without_growth = if grows || is_reader_slow { 0 } else { self.without_growth + 1 };
+
         self.restart(end);
         if grows {
             self.best = self.best.max(now);
@@ -142,11 +143,12 @@ impl Rounds {
         if self.without_growth < ROUNDS_WITHOUT_GROWTH {
             return None;
         }
+
         let ramp = *self.ramp.get_or_insert((self.grew_at - self.opened_at).max(2 * SHORTEST_ROUND));
         // The faster of the last two measurement intervals is used, because a lost packet delays the bytes behind it
         // and makes one interval look slow.
         let speeds = last.max(now);
-        let host_before = Some(self.sustained).filter(|before| *before > GROWTH * speeds.host);
+        let host_before = (self.sustained > GROWTH * speeds.host).then_some(self.sustained);
         (host_before.is_some() || now.own <= SLOW_GROWTH * last.own).then_some(Plateau { speeds, ramp, host_before })
     }
 

@@ -86,6 +86,7 @@ impl ParallelRanges {
         if range.end.saturating_sub(range.start) < SHORTEST_REST * self.unit {
             return host.counted(body);
         }
+
         let of_host = host.memory.get_or_init(|| ReadBudget::new(RANGES_OF_A_HOST * self.unit));
         let body = SplitBody {
             source,
@@ -98,6 +99,7 @@ impl ParallelRanges {
             has_failed: false,
             rest: range,
         };
+
         futures::stream::try_unfold(body, |mut body| async move { Ok(body.next().await?.map(|piece| (piece, body))) })
             .boxed()
     }
@@ -144,6 +146,7 @@ impl<E: Send + 'static> SplitBody<E> {
     async fn next(&mut self) -> Result<Option<Bytes>, E> {
         let host = Arc::clone(&self.host);
         let asked_at = Instant::now();
+
         loop {
             let speed_up_ended = host.speed_up_ended.notified();
             self.start_ranges();
@@ -173,6 +176,7 @@ impl<E: Send + 'static> SplitBody<E> {
                     }
                 }
             };
+
             if let Some(piece) = self.take_from_range(of_range) {
                 return Ok(Some(piece));
             }
@@ -183,10 +187,14 @@ impl<E: Send + 'static> SplitBody<E> {
     /// decides whether to test more connections or to switch to parallel ranges.
     fn advance(&mut self, piece: &Bytes, asked_at: Instant) {
         self.rest.start += piece.len() as u64;
+
         // Parallel ranges are abandoned if the original connection has already read past the end of all of them. That
         // happens if the server is so slow to answer new requests that ranges cannot help.
         self.has_failed |= self.ranges.take_if(|ranges| ranges.ahead.end() <= Some(self.rest.start)).is_some();
-        let Some(single) = self.single.as_mut().filter(|_| self.ranges.is_none() && !self.has_failed) else { return };
+        if self.ranges.is_some() || self.has_failed {
+            return;
+        }
+        let Some(single) = &mut self.single else { return };
 
         let plateau = if self.probes.running.is_some() {
             single.rounds.skip(&self.host, piece.len() as u64, asked_at.elapsed());
@@ -209,9 +217,11 @@ impl<E: Send + 'static> SplitBody<E> {
         if is_short || sent_units > SENT_UNITS_MAX || !self.source.allows_parallel() {
             return;
         }
+
         if self.host.gains(plateau.speeds).is_none() {
             self.probes.start(&self.host, &self.source, plateau, bursts, rest);
         }
+
         let (_, free) = self.host.useful_and_free();
         if self.host.gains(plateau.speeds) == Some(true) && free > 1 {
             // The first range starts ahead of the current position, because the original connection keeps delivering
@@ -235,6 +245,7 @@ impl<E: Send + 'static> SplitBody<E> {
             self.rest.start = self.rest.start.max(ranges.at);
             return Some(piece.slice(known as usize..)).filter(|new| !new.is_empty());
         }
+
         if ranges.ahead.first().is_some_and(|first| first.end == ranges.at) {
             ranges.ahead.pop();
             ranges.largest += self.unit;
@@ -260,14 +271,20 @@ impl<E: Send + 'static> SplitBody<E> {
             if !is_wanted || start >= self.rest.end {
                 break;
             }
+
             // Choose the size of the next range. The running ranges together may use half of this host's memory budget;
             // the other half holds finished ranges until they are consumed. Near the end of the object, the remaining
             // bytes are divided evenly, so that all ranges finish together.
             let share = (RANGES_OF_A_HOST * self.unit / 2).min(self.rest.end - start) / useful as u64;
             let bytes = (share.min(*largest) / self.unit).clamp(1, LARGEST_RANGE) * self.unit;
+
             let memory: Option<Vec<_>> = self.memory.iter().map(|budget| budget.try_take(bytes)).collect();
-            let Some(memory) = memory.filter(|_| self.source.allows_parallel()) else { break };
+            let Some(memory) = memory else { break };
+            if !self.source.allows_parallel() {
+                break;
+            }
             let Some(speed_up) = self.host.speed_up() else { break };
+
             let range = start..self.rest.end.min(start + bytes);
             let host = Arc::clone(&self.host);
             let source = Arc::clone(&self.source);
@@ -277,6 +294,7 @@ impl<E: Send + 'static> SplitBody<E> {
                 })
             });
         }
+
         self.ranges.take_if(|ranges| ranges.ahead.first().is_none());
     }
 }
@@ -297,6 +315,7 @@ async fn read_range<E: Send>(
     let mut unsent = Vec::new();
     let mut sent_at: Option<Instant> = None;
     let mut attempts = 0;
+
     while attempts < ATTEMPTS {
         let offset = rest.start;
         let mut active_at = Instant::now();
@@ -310,6 +329,7 @@ async fn read_range<E: Send>(
                 drop(pieces.send(Ok(std::mem::take(&mut unsent).into_boxed_slice().into())));
             }
         };
+
         if let Err(error) = read.run(&*source, &mut rest, &mut take).await
             && active_at.elapsed() >= SILENCE
         {
@@ -319,11 +339,13 @@ async fn read_range<E: Send>(
         if rest.is_empty() || !source.allows_parallel() {
             break;
         }
+
         if rest.start - offset <= bytes / PROGRESS_DIVISOR {
             attempts += 1;
         }
         sleep(limits::RESUME_BACKOFF).await;
     }
+
     if let Some(since) = first_byte_at {
         host.record_speed_since(mark);
         read.end(bytes, since);

@@ -32,6 +32,7 @@ impl Endpoints {
         let is_set = |name| variable(name).is_some_and(|value| value.eq_ignore_ascii_case("true"));
         let is_dual_stack = host.contains(".dkr-ecr") || is_set("AWS_USE_DUALSTACK_ENDPOINT");
         let is_fips = host.contains("ecr-fips.") || is_set("AWS_USE_FIPS_ENDPOINT");
+
         let domain = match (is_dual_stack, region.starts_with("cn-")) {
             (false, false) => "amazonaws.com",
             (false, true) => "amazonaws.com.cn",
@@ -45,6 +46,7 @@ impl Endpoints {
             (true, false) if region.starts_with("us-gov-") => ("ecr-fips", "sts"),
             (true, _) => ("ecr-fips", "sts-fips"),
         };
+
         // `AWS_ENDPOINT_URL` is ignored, because it often points to an S3-compatible store that is not AWS.
         let url = |name, service| variable(name).unwrap_or_else(|| format!("https://{service}.{region}.{domain}/"));
         Self { ecr: url("AWS_ENDPOINT_URL_ECR", ecr), sts: url("AWS_ENDPOINT_URL_STS", sts) }
@@ -54,6 +56,7 @@ impl Endpoints {
 pub(super) async fn login(api: &CloudApi, host: &str, keys: Option<Login>, role: Option<&str>) -> Renewed {
     let region = ecr_region(host).unwrap_or_default();
     let endpoints = Endpoints::of(host, region, variable);
+
     let mut credential = match keys {
         Some(Login { username, password }) => {
             AwsCredential { key_id: username, secret_key: password.expose().to_owned(), token: None }
@@ -64,6 +67,7 @@ pub(super) async fn login(api: &CloudApi, host: &str, keys: Option<Login>, role:
             format!("the machine has no identity at AWS: {}", error_chain(&error).last().unwrap_or(&error))
         })?,
     };
+
     if let Some(role) = role {
         let fields =
             [("Action", "AssumeRole"), ("Version", "2011-06-15"), ("RoleArn", role), ("RoleSessionName", "roadstead")];
@@ -71,10 +75,12 @@ pub(super) async fn login(api: &CloudApi, host: &str, keys: Option<Login>, role:
         let response = api.send(signed(request, &credential, "sts", region)?).await?;
         credential = assumed(&String::from_utf8_lossy(&response)).ok_or("the response of STS has no credentials")?;
     }
+
     let head = http::Request::post(endpoints.ecr)
         .header(CONTENT_TYPE, "application/x-amz-json-1.1")
         .header("x-amz-target", "AmazonEC2ContainerRegistry_V20150921.GetAuthorizationToken");
     let response = api.json(signed(with_body(head, "{}".to_owned())?, &credential, "ecr", region)?).await?;
+
     let issued = &response["authorizationData"][0];
     let pair = STANDARD.decode(text(issued, "authorizationToken")?).unwrap_or_default();
     let (username, password) =
@@ -110,15 +116,11 @@ fn signed(
     if request.uri().scheme().is_none() {
         return Err(format!("the endpoint of {service} in the environment is no URL"));
     }
-    if !credential
-        .token
-        .iter()
-        .chain([&credential.key_id])
-        .flat_map(|text| text.bytes())
-        .all(|byte| byte.is_ascii_graphic())
-    {
+    let mut header_bytes = credential.token.iter().chain([&credential.key_id]).flat_map(|text| text.bytes());
+    if !header_bytes.all(|byte| byte.is_ascii_graphic()) {
         return Err("the access key ID is invalid".to_owned());
     }
+
     AwsAuthorizer::new(credential, service, region)
         .try_authorize(&mut request, None)
         .map_err(|error| error.to_string())?;

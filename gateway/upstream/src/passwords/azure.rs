@@ -22,10 +22,12 @@ pub(super) async fn login(api: &CloudApi, host: &str, client_id: Option<&str>) -
     let client_id = client_id.map(str::to_owned).or_else(|| variable("AZURE_CLIENT_ID"));
     let identity =
         of_machine(api, client_id).await.map_err(|error| format!("the machine has no identity at Azure: {error}"))?;
+
     let fields =
         [("grant_type", "access_token"), ("service", host), ("access_token", text(&identity, "access_token")?)];
     let response = api.json(form(&format!("https://{host}/oauth2/exchange"), &fields)?).await?;
     let token = text(&response, "refresh_token")?;
+
     let claims = URL_SAFE_NO_PAD.decode(token.split('.').nth(1).unwrap_or_default()).unwrap_or_default();
     let end = serde_json::from_slice::<Value>(&claims).unwrap_or_default()["exp"].as_f64();
     Ok((Login { username: USERNAME.to_owned(), password: Secret::new(token) }, api.lifetime(end, USUAL_LIFETIME)))
@@ -46,10 +48,12 @@ async fn of_machine(api: &CloudApi, client_id: Option<String>) -> Result<Value, 
                 )
             }
         };
+
         let client = client_id.map(|id| format!("&client_id={id}")).unwrap_or_default();
         let head = http::Request::get(format!("{url}&resource={RESOURCE}{client}")).header(header.0, header.1);
         return api.json(with_body(head, String::new())?).await;
     };
+
     // The file is read each time, because the kubelet rotates the token in it.
     let assertion =
         tokio::fs::read_to_string(&file).await.map_err(|error| format!("{file} cannot be read: {error}"))?;

@@ -70,6 +70,7 @@ impl CloudApi {
         if status.is_success() {
             return Ok(body);
         }
+
         let body = String::from_utf8_lossy(&body);
         let json: Value = serde_json::from_str(&body).unwrap_or_default();
         let places = ["/message", "/Message", "/error/message", "/error_description", "/errors/0/message"];
@@ -93,7 +94,7 @@ impl CloudApi {
         let (head, body) = request.into_parts();
         let request = HttpRequest {
             url: head.uri.to_string().parse().map_err(|_| "its address is no URL")?,
-            body: body.as_bytes().cloned().filter(|_| head.method != http::Method::GET),
+            body: if head.method == http::Method::GET { None } else { body.as_bytes().cloned() },
             method: head.method,
             headers: head.headers,
             timeout: limits::SMALL_REQUEST_TIMEOUT,
@@ -102,6 +103,7 @@ impl CloudApi {
             group: None,
             ca: None,
         };
+
         let response = self.exchange.send(request).await.map_err(|error| error.to_string())?;
         let status = response.status;
         let body = response.read_at_most(RESPONSE_MAX_BYTES).await.map_err(|error| error.to_string())?;

@@ -23,6 +23,7 @@ pub(super) async fn login(api: &CloudApi, key: Option<Login>, service_account: O
         ),
         None => of_machine(api).await.map_err(|error| format!("the machine has no identity at Google: {error}"))?,
     };
+
     if let Some(account) = service_account {
         let url = format!(
             "https://iamcredentials.googleapis.com/v1/projects/-/serviceAccounts/{account}:generateAccessToken"
@@ -32,12 +33,14 @@ pub(super) async fn login(api: &CloudApi, key: Option<Login>, service_account: O
             .header(CONTENT_TYPE, "application/json");
         let body = r#"{"scope":["https://www.googleapis.com/auth/cloud-platform"]}"#;
         let response = api.json(with_body(head, body.to_owned())?).await?;
+
         let end = humantime::parse_rfc3339(text(&response, "expireTime")?)
             .ok()
             .and_then(|end| end.duration_since(UNIX_EPOCH).ok());
         lifetime = api.lifetime(end.map(|end| end.as_secs_f64()), USUAL_LIFETIME);
         token = text(&response, "accessToken")?.to_owned();
     }
+
     Ok((Login { username: "oauth2accesstoken".to_owned(), password: Secret::new(token) }, lifetime))
 }
 

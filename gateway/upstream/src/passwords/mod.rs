@@ -103,19 +103,22 @@ impl Passwords {
         if method == AuthMethod::Password {
             return stored(view).map_err(UpstreamFault::CredentialsSealed);
         }
+
         let account = self.accounts.get_or_default(&view.source);
-        let valid =
+        let valid_login =
             || account.state().login.filter(|(_, until)| self.clock.monotonic() < *until).map(|(login, _)| login);
+
         // A password file is read for each sign-in, because its previous password may be revoked as soon as the file
         // changes.
         let is_forced = is_test || method == AuthMethod::File;
-        if is_forced || valid().is_none() {
+        if is_forced || valid_login().is_none() {
             let _renewal = account.renewal.lock().await;
             if is_forced || account.state().renew_at <= self.clock.monotonic() {
                 Box::pin(self.renew(view, &account)).await;
             }
         }
-        match (valid(), account.state().failure) {
+
+        match (valid_login(), account.state().failure) {
             (Some(login), failure) if !is_test || failure.is_none() => Ok(Some(login)),
             (_, Some((_, cause))) => Err(UpstreamFault::NotRenewed(cause)),
             (_, None) => Err(UpstreamFault::NotRenewed("the new password has already expired".to_owned())),
@@ -142,6 +145,7 @@ impl Passwords {
                         let failure = (view.upstream.group, view.source.clone(), now, UpstreamFault::NotRenewed(cause));
                         failing.insert(view.upstream.id, failure);
                     }
+
                     // The per-group limit on renewals does not apply to password files. They have to be read in every
                     // pass of this loop, and only admins can configure them.
                     let is_file = view.upstream.settings.auth.method == AuthMethod::File;
@@ -159,10 +163,12 @@ impl Passwords {
                         });
                     }
                 }
+
                 for upstream in self.failing.load().keys().chain(failing.keys()) {
                     metrics.renewal_fails(*upstream, failing.contains_key(upstream));
                 }
                 self.failing.store(Arc::new(failing));
+
                 snapshots.wait_until(|snapshot| snapshot.upstreams().any(is_renewed)).await;
                 tokio::time::sleep(limits::FAST_CHECK_EVERY).await;
             }
@@ -172,6 +178,7 @@ impl Passwords {
     async fn renew(&self, view: &UpstreamView, account: &Account) {
         let began = self.clock.monotonic();
         let renewed = tokio::time::timeout(RENEWAL_TIMEOUT, self.obtain(view)).await;
+
         let mut state = account.state.lock();
         match renewed.unwrap_or_else(|_| Err(format!("no answer within {RENEWAL_TIMEOUT:?}"))) {
             Ok((login, lifetime)) => {
@@ -189,6 +196,7 @@ impl Passwords {
                 if since == began {
                     warn!(upstream = %view.label, cause, "the credentials of an upstream cannot be renewed; cached images are still served");
                 }
+
                 state.renew_at = self
                     .clock
                     .monotonic()
@@ -205,6 +213,7 @@ impl Passwords {
         let url = settings.url.api("");
         let host = url.host_str().unwrap_or_default();
         let keys = stored(view).map_err(|_| "the stored keys cannot be decrypted")?;
+
         match (AuthMethod::of_cloud_at(&settings.url).filter(|cloud| cloud == method), keys) {
             _ if *method == AuthMethod::File => {
                 let password =
@@ -226,16 +235,19 @@ impl Passwords {
         let Some(folder) = &self.folder else {
             return refused("the gateway reads no password files until its setting auth_file_dir names their folder");
         };
+
         // Symbolic links are resolved first, so that a link cannot lead out of the allowed folder.
         let path = &tokio::fs::canonicalize(path).await?;
         if !path.starts_with(tokio::fs::canonicalize(folder).await?) {
             return refused("it is not below the folder that the gateway's setting auth_file_dir names");
         }
+
         // Opening a pipe would block a thread for ever.
         let file = tokio::fs::metadata(path).await?;
         if !file.is_file() || file.len() > limits::CREDENTIAL_MAX as u64 {
             return refused("it is no regular file of at most 16 KiB");
         }
+
         let text = tokio::fs::read_to_string(path).await?;
         match text.trim_end_matches(['\r', '\n']) {
             // The length check also rejects files in `/proc`, because they report a size of zero.

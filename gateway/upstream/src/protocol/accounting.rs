@@ -64,11 +64,13 @@ impl RequestCounter {
     ) {
         self.add_total(request_counts(kind, answer.as_ref().err(), waited));
         let Ok(UpstreamAnswer::Here(response)) = answer else { return };
+
         if kind == RequestKind::ManifestGet {
             let download = Counts { manifest_downloads: 1, ..Counts::default() };
             self.add_total(download);
             self.add(Series::Accounts, account_name(&self.client), download);
         }
+
         match kind {
             // The wait for a manifest's headers is left out of the download time. Manifests are tiny, so their latency
             // would distort the download speed.
@@ -152,6 +154,7 @@ impl Stream for CountedBody {
             self.waiting_since.get_or_insert_with(Instant::now);
             return Poll::Pending;
         };
+
         let waited = self.waiting_since.take().map_or(0, |since| micros(since.elapsed()));
         self.counts.download_micros += waited;
         match &next {
@@ -159,6 +162,7 @@ impl Stream for CountedBody {
             Some(Err(_)) => self.counts.upstream_faults += 1,
             None => {}
         }
+
         if next.is_none() || self.counts.downloaded_bytes >= COUNT_EVERY_BYTES {
             self.flush();
         }

@@ -44,11 +44,13 @@ impl Challenge {
         let named = asked.split_whitespace().filter_map(|scope| scope.strip_prefix("repository:")?.rsplit_once(':'));
         let is_prefixed = |name: &&str| name.strip_suffix(repository).is_some_and(|prefix| prefix.ends_with('/'));
         let repository = named.clone().map(|(name, _)| name).find(is_prefixed).unwrap_or(repository);
+
         let mut repositories = BTreeMap::from([(repository, BTreeSet::from(["pull"]))]);
         for (name, actions) in named.filter(|(name, _)| with_others || *name == repository) {
             let reading = actions.split(',').filter(|action| action.ends_with("read"));
             repositories.entry(name).or_default().extend(reading.chain(["pull"]));
         }
+
         let written = repositories
             .into_iter()
             .map(|(name, actions)| format!("repository:{name}:{}", Vec::from_iter(actions).join(",")));
@@ -86,11 +88,15 @@ pub fn choose(headers: &HeaderMap) -> Option<Challenge> {
     // The header is decoded leniently, because realms and error descriptions are not always ASCII.
     let values = headers.get_all(WWW_AUTHENTICATE).iter().map(|value| String::from_utf8_lossy(value.as_bytes()));
     let all: Vec<RawChallenge> = values.flat_map(|text| parse(&text)).collect();
+
     let bearer = all.iter().find_map(|challenge| {
         let parameter =
             |name: &str| challenge.parameters.iter().find(|(key, _)| key == name).map(|(_, value)| value.clone());
-        let realm = (challenge.scheme == "bearer").then(|| parameter("realm")).flatten();
-        let realm = realm.filter(|realm| !realm.is_empty())?;
+        if challenge.scheme != "bearer" {
+            return None;
+        }
+
+        let realm = parameter("realm").filter(|realm| !realm.is_empty())?;
         Some(Challenge::Bearer {
             realm,
             service: parameter("service"),
@@ -98,6 +104,7 @@ pub fn choose(headers: &HeaderMap) -> Option<Challenge> {
             error: parameter("error"),
         })
     });
+
     bearer.or_else(|| all.iter().any(|challenge| challenge.scheme == "basic").then_some(Challenge::Basic))
 }
 
@@ -109,6 +116,7 @@ fn parse(text: &str) -> Vec<RawChallenge> {
         let Some(word) = scanner.token() else { return challenges };
         let word = word.to_ascii_lowercase();
         scanner.skip(|c| c.is_ascii_whitespace());
+
         // `word = value` is a parameter of the challenge before it; a word without `=` begins a challenge.
         match (scanner.take('='), challenges.last_mut()) {
             (true, Some(challenge)) => {
@@ -163,6 +171,7 @@ impl<'a> Scanner<'a> {
         if !self.take('"') {
             return Some(self.take_until(|c| c == ',' || c.is_ascii_whitespace()).to_owned());
         }
+
         let mut value = String::new();
         let mut characters = self.rest.char_indices();
         while let Some((at, character)) = characters.next() {

@@ -41,6 +41,7 @@ fn target_of_next(text: &str) -> Option<&str> {
                 break;
             }
         }
+
         if relation.is_some_and(|names| names.split_ascii_whitespace().any(|name| name.eq_ignore_ascii_case("next"))) {
             return Some(target);
         }

@@ -69,11 +69,13 @@ pub(crate) fn redirect_target(from: &Url, headers: &HeaderMap) -> Result<Url> {
     let location = &location.ok_or_else(|| not_followed("it has no Location header"))?;
     let not_a_url = || not_followed("its target is not a URL");
     let mut target = from.join(location).map_err(|_| not_a_url())?;
+
     // A user name and password in the URL are removed. The transport would send them as credentials, which the
     // redirecting server must not be able to choose.
     if !target.username().is_empty() || target.password().is_some() {
         target.set_username("").and_then(|()| target.set_password(None)).map_err(|()| not_a_url())?;
     }
+
     match (from.scheme(), target.scheme()) {
         ("https", "http") => Err(not_followed("it leads from https to http")),
         (_, "http" | "https") => Ok(verbatim(target, location)),
@@ -111,6 +113,7 @@ fn verbatim(target: Url, location: &str) -> Url {
 fn exactly(target: &Url, location: &str) -> Option<Url> {
     let written = location.split('#').next()?;
     let (path, query) = written.split_once('?').map_or((written, None), |(path, query)| (path, Some(query)));
+
     let origin = &target[..Position::BeforePath];
     let mut text = origin.to_owned();
     push(&mut text, path_of(path).unwrap_or(target.path()), is_allowed_in_paths);
@@ -119,11 +122,13 @@ fn exactly(target: &Url, location: &str) -> Option<Url> {
         text.push('?');
         push(&mut text, query, is_allowed_in_queries);
     }
+
     let normal = &target[..Position::AfterQuery];
     // The verbatim text is used only if it differs from the normalised URL, and still parses to that same URL.
     if text == normal || Url::parse(&text).ok()?.as_str() != normal {
         return None;
     }
+
     let mut fields = target.serialize_internal(serde_json::value::Serializer).ok()?;
     let [serialization, .., query_field, fragment_field] = fields.as_array_mut()?.as_mut_slice() else { return None };
     *query_field = query.map_or(Value::Null, |_| Value::from(query_start));

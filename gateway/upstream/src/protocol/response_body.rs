@@ -75,6 +75,7 @@ pub(crate) async fn read_body(mut response: HttpResponse, mut body: Buffer, max:
             "the {content} is compressed, although the request does not allow that"
         )));
     }
+
     let expected_length = content_length(&response.headers);
     while let Some(chunk) = response.body.next().await {
         let chunk = chunk.map_err(transport_fault)?;
@@ -83,6 +84,7 @@ pub(crate) async fn read_body(mut response: HttpResponse, mut body: Buffer, max:
         }
         body.push(&chunk)?;
     }
+
     // A manifest that is requested by tag may have no digest to check against, so a truncated body could be cached as
     // the tag's new content.
     if expected_length.is_some_and(|expected_length| expected_length != body.len() as u64) {

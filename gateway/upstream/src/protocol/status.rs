@@ -55,6 +55,7 @@ impl StatusResponse {
     ) -> Self {
         let status = response.status;
         let headers = response.headers.clone();
+
         let mut bytes = None;
         if is_refusal(status) || matches!(status.as_u16(), 200..=299 | 400 | 508) {
             let body = read_body(response, buffer, UPSTREAM_ERROR_BODY_MAX_BYTES, "error");
@@ -62,6 +63,7 @@ impl StatusResponse {
         }
         let content_type = header(&headers, &CONTENT_TYPE).unwrap_or_default();
         let mut body = ErrorBody::of(&bytes.unwrap_or_default(), content_type);
+
         // The error text is logged and shown to clients, so it is dropped if it quotes the credentials. Masking them
         // would not be safe: if the password is a word of a well-known message, the masked spot gives it away.
         let has_secret = |text: &str| sent.is_some_and(|sent| repeats_credentials(text, sent));
@@ -71,6 +73,7 @@ impl StatusResponse {
         if has_secret(&body.message) {
             body.message.clear();
         }
+
         let challenge = challenge::choose(&headers);
         let retry_after = retry_after(&headers, now);
         Self { status, challenge, retry_after, has_api_version: headers.contains_key(API_VERSION.0), body }
@@ -158,11 +161,13 @@ impl StatusResponse {
     pub(crate) fn fault(&self) -> UpstreamFault {
         const CODE_MAX: usize = 64;
         const MESSAGE_MAX: usize = 500;
+
         let status = match self.status {
             StatusCode::LOOP_DETECTED => self.status,
             status if is_policy_denial(status) => StatusCode::FORBIDDEN,
             status => return UpstreamFault::of_status(status, self.retry_after),
         };
+
         let is_code = |code: &&String| {
             (1..=CODE_MAX).contains(&code.len()) && code.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_')
         };
@@ -180,10 +185,12 @@ impl StatusResponse {
 /// truncate and escape what they quote.
 fn repeats_credentials(message: &str, sent: &HeaderValue) -> bool {
     const COMPARED_BYTES: usize = 16;
+
     let Some((_, value)) = sent.to_str().ok().and_then(|header| header.split_once(' ')) else { return false };
     let pair = STANDARD.decode(value).ok().and_then(|pair| String::from_utf8(pair).ok()).map(Secret::new);
     let (username, password) = pair.as_ref().and_then(|pair| pair.expose().split_once(':')).unwrap_or_default();
     let token = if username.len() > limits::NAME_MAX { username } else { "" };
+
     let parts: HashSet<_> = message.as_bytes().windows(COMPARED_BYTES).collect();
     [value.trim_end_matches('='), password, token].into_iter().filter(|secret| !secret.is_empty()).any(|secret| {
         message.contains(secret) || secret.as_bytes().windows(COMPARED_BYTES).any(|part| parts.contains(part))
@@ -238,6 +245,7 @@ impl ErrorBody {
             let message = if content_type.starts_with("text/plain") { text.into_owned() } else { String::new() };
             return Self { codes: Vec::new(), message, is_page, is_of_api: false };
         };
+
         let errors = body["errors"].as_array().map_or(std::slice::from_ref(&body), Vec::as_slice);
         let text = |error: &Value| {
             let fields = ["message", "detail", "error"].into_iter();

@@ -67,6 +67,7 @@ impl RangeSource<ExchangeError> for BlobRanges {
     async fn open(&self, range: Range<u64>) -> Result<ByteStream<ExchangeError>, ExchangeError> {
         let Self { client, view, at, .. } = self;
         let count = |outcome| client.metrics.request(view.upstream.id, RequestKind::BlobRange.label(), outcome);
+
         let hop = Hop {
             method: Method::GET,
             url: &at.chain.url,
@@ -84,9 +85,11 @@ impl RangeSource<ExchangeError> for BlobRanges {
             count(fault.exact_reason());
             ExchangeError::Connection(fault.detail())
         })?;
+
         if self.is_at_registry() {
             client.breakers.record_rate_budget(view, &response.headers, client.clock.monotonic());
         }
+
         if !is_range(&response, &range, self.size) {
             match response.status {
                 StatusCode::TOO_MANY_REQUESTS if self.is_at_registry() => {
@@ -105,12 +108,14 @@ impl RangeSource<ExchangeError> for BlobRanges {
                 }
                 _ => {}
             }
+
             count("range_refused");
             return Err(ExchangeError::Connection(format!(
                 "status {} instead of the requested range",
                 response.status
             )));
         }
+
         self.has_worked.store(true, Ordering::Relaxed);
         count("here");
         client.counter(view, &self.requesters.initiator()).count_body(&mut response, Duration::ZERO);
@@ -141,6 +146,7 @@ pub async fn read(
     if client.is_rate_budget_low(view) || client.without_ranges.get(&view.source).is_some() {
         return None;
     }
+
     let mut request = UpstreamRequest::for_blob(RequestKind::BlobRange, repository, digest, deadline);
     request.headers = headers(range);
     let UpstreamAnswer::Here(response) = request.send(client, view).await.ok()? else { return None };
@@ -148,6 +154,7 @@ pub async fn read(
         client.avoid_ranges(view, RANGES_PAUSE);
         return None;
     }
+
     let mut body = response.body;
     let length = (range.end - range.start) as usize;
     let mut bytes = Vec::with_capacity(length);
@@ -156,6 +163,7 @@ pub async fn read(
     {
         bytes.extend_from_slice(&piece);
     }
+
     client.metrics.received(view.upstream.id, bytes.len() as u64);
     (bytes.len() == length).then_some(bytes)
 }

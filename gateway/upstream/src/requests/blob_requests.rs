@@ -64,19 +64,23 @@ pub async fn get(
             .map_err(|_| UpstreamFault::bad_answer("the Range header cannot be built"))?;
         request.headers.insert(RANGE, range);
     }
+
     let response = match request.send(client, view).await? {
         UpstreamAnswer::Here(response) => response,
         UpstreamAnswer::NotHere(not_here) => return Ok(UpstreamAnswer::NotHere(not_here)),
     };
+
     let media_type = header(&response.headers, &CONTENT_TYPE).and_then(|text| text.parse::<MediaType>().ok());
     // Some registries also serve manifests under `/blobs/`. A manifest is not accepted as a blob.
     if media_type.is_some_and(|media_type| media_type.is_manifest()) {
         return Ok(UpstreamAnswer::NotHere(UpstreamMiss::NotFound));
     }
+
     let length = content_length(&response.headers);
     let ignores_ranges =
         header(&response.headers, &ACCEPT_RANGES) == Some("none") || (offset > 0 && response.status == StatusCode::OK);
-    let ranges_at = request.final_hop.take().filter(|_| !ignores_ranges).map(Box::new);
+    let ranges_at = if ignores_ranges { None } else { request.final_hop.take().map(Box::new) };
+
     let (offset, size, body) = match response.status {
         StatusCode::OK => {
             let body = if length.is_some_and(|length| length <= POSSIBLE_MANIFEST_MAX_BYTES) {
@@ -107,6 +111,7 @@ pub async fn get(
         }
         status => return Err(UpstreamFault::Status { status, retry_after: None }),
     };
+
     Ok(UpstreamAnswer::Here(BlobBody { offset, size, body, is_from_upstream: true, ranges_at }))
 }
 
@@ -125,6 +130,7 @@ pub async fn probe(
     deadline: &Deadline,
 ) -> UpstreamAnswer<Option<u64>> {
     let is_expected = |size: &u64| expected.is_none_or(|expected| expected == *size);
+
     let half = deadline.half();
     let head = UpstreamRequest::for_blob(RequestKind::BlobHead, repository, digest, &half);
     // A length of 0 is ignored, because some servers answer HEAD with the length of the empty response.
@@ -134,6 +140,7 @@ pub async fn probe(
     {
         return UpstreamAnswer::Here(Some(size));
     }
+
     let half = deadline.half();
     let mut first_byte = UpstreamRequest::for_blob(RequestKind::BlobProbe, repository, digest, &half);
     first_byte.headers.insert(RANGE, HeaderValue::from_static("bytes=0-0"));
@@ -158,6 +165,7 @@ async fn without_manifest(body: ByteStream<ExchangeError>) -> Option<ByteStream<
     let deadline = Deadline::after(MANIFEST_CHECK_TIMEOUT);
     // The body is fused, because the stream that this function returns polls it again, even if it has already ended.
     let mut body = body.fuse();
+
     while let Ok(Some(chunk)) = tokio::time::timeout(deadline.remaining(), body.next()).await {
         match &chunk {
             Ok(bytes) => buffered.extend_from_slice(bytes),
@@ -169,6 +177,7 @@ async fn without_manifest(body: ByteStream<ExchangeError>) -> Option<ByteStream<
             break;
         }
     }
+
     (!manifest::is_manifest(&buffered)).then(|| futures::stream::iter(chunks).chain(body).boxed())
 }
 
@@ -186,7 +195,10 @@ pub(super) fn parse_content_range(text: &str) -> Option<(u64, Option<u64>)> {
 
 /// Parses a number that consists of digits only. `str::parse` alone would also accept a leading `+`.
 fn number(text: &str) -> Option<u64> {
-    text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok()).flatten()
+    if !text.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    text.parse().ok()
 }
 
 /// The complete size in a `Content-Range`, also in that of an unsatisfied range (`bytes */0`).

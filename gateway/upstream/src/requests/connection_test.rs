@@ -73,9 +73,11 @@ pub async fn run(
             client.guard.record(&UpstreamAccount::of(view), &Err::<(), _>(fault.clone()));
             client.breakers.record_failed_test(view, &fault, client.clock.monotonic());
         }
+
         let other = deadline.host().filter(|host| *host != host_of(&view.upstream.settings.url.api("")));
         return Err(TestFailure { fault, at: other.map_or(FailedHost::Registry, FailedHost::SignIn) });
     }
+
     client.guard.record_accepted(&UpstreamAccount::of(view));
     let layer_host = match layer {
         Some(layer) => first_byte(client, view, layer, deadline).await?,
@@ -97,6 +99,7 @@ async fn first_byte(
     // The test reports the same faults as a pull would.
     request.purpose = Purpose::Pull;
     request.headers.insert(RANGE, HeaderValue::from_static("bytes=0-0"));
+
     let answer = deadline.limit(request.exchange(client, view)).await.flatten();
     match answer {
         Ok(UpstreamAnswer::Here(_)) => Ok(deadline.host()),
@@ -140,12 +143,14 @@ async fn sign_in_once(client: &UpstreamClient, view: &UpstreamView, deadline: &D
     if let UpstreamCredentials::Sealed(reason) = &view.sign_in {
         return Err(UpstreamFault::CredentialsSealed(reason.clone()));
     }
+
     let Some(challenge) = ping(client, view, None, deadline).await? else { return Ok(()) };
     let refused = Err(UpstreamFault::of_status(StatusCode::UNAUTHORIZED, None));
     // The upstream's credentials are not for the target of a redirect.
     if !challenge.is_own {
         return refused;
     }
+
     match client.tokens.answer(view, &challenge, "", None, deadline).await? {
         // A token need not be valid for `/v2/`, so only a password is checked there.
         UpstreamAnswer::Here(sent)

@@ -61,6 +61,7 @@ fn read_tags(body: &[u8], earlier_tags: usize) -> Result<Vec<Tag>> {
     let page = page
         .filter(|page| page.name.is_some() || page.tags.is_some())
         .ok_or_else(|| UpstreamFault::bad_answer("the list of tags is not valid JSON of the distribution API"))?;
+
     let names = page.tags.unwrap_or_default().0;
     if earlier_tags + names.len() > TAGS_MAX {
         return Err(UpstreamFault::BadAnswer(format!("the list has more than {} tags", TAGS_MAX)));
@@ -97,6 +98,7 @@ pub async fn tags(
     let mut total_bytes = 0;
     let mut visited = VisitedPages::default();
     let mut query = Some(visited.visit(format!("n={}", TAGS_PAGE))?);
+
     loop {
         let mut request = UpstreamRequest::new(RequestKind::TagsList, repository, "tags/list".to_owned(), deadline);
         request.query = query.take();
@@ -110,6 +112,7 @@ pub async fn tags(
             Ok(UpstreamAnswer::NotHere(not_here)) => return Ok(UpstreamAnswer::NotHere(not_here)),
             Err(fault) => return Err(fault),
         };
+
         let next = link_header::next(&response.headers).map_err(bad_link)?;
         let body = page(response, client.buffer(view), &mut total_bytes, deadline).await?;
         tags.extend(read_tags(&body, tags.len())?);
@@ -145,9 +148,15 @@ pub async fn referrers(
         let tag = Reference::Tag(Tag::referrers_fallback(subject));
         match manifest_requests::get(client, view, repository, &tag, Purpose::Optional, deadline).await? {
             UpstreamAnswer::Here(index) => pages.push(index.bytes),
-            miss @ UpstreamAnswer::NotHere(_) => return doubt.filter(|_| has_listed).map_or(Ok(miss), Err),
+            miss @ UpstreamAnswer::NotHere(_) => {
+                return match doubt {
+                    Some(fault) if has_listed => Err(fault),
+                    _ => Ok(miss),
+                };
+            }
         }
     }
+
     // This runs outside the async worker threads, because it may parse megabytes of JSON.
     let index = offload(move || referrers_index::of_pages(&pages)).await.ok().and_then(Result::ok);
     let invalid = || UpstreamFault::bad_answer("the list of referrers is not an image index of at most 4 MiB");
@@ -168,6 +177,7 @@ async fn referrers_by_api(
     let mut total_bytes = 0;
     let mut visited = VisitedPages::default();
     let mut query: Option<String> = None;
+
     loop {
         let mut request =
             UpstreamRequest::new(RequestKind::Referrers, repository, format!("referrers/{subject}"), deadline);
@@ -184,6 +194,7 @@ async fn referrers_by_api(
             // all requests, the following request for the fallback tag reports the error.
             _ => return Ok(pages),
         };
+
         let next = link_header::next(&response.headers).map_err(bad_link)?;
         pages.push(page(response, client.buffer(view), &mut total_bytes, deadline).await?);
         match next {
@@ -198,6 +209,7 @@ async fn page(response: HttpResponse, buffer: Buffer, total_bytes: &mut u64, dea
     if response.status != StatusCode::OK {
         return Err(UpstreamFault::Status { status: response.status, retry_after: None });
     }
+
     let left = LISTING_MAX_BYTES - *total_bytes;
     let body = tokio::time::timeout(deadline.remaining(), read_body(response, buffer, left, "list"));
     let body = body.await.map_err(|_| deadline.over())??;

@@ -63,16 +63,19 @@ pub async fn get(
     if response.status != StatusCode::OK {
         return Err(UpstreamFault::Status { status: response.status, retry_after: None });
     }
+
     let stated_digest: Option<Digest> =
         header(&response.headers, &DOCKER_CONTENT_DIGEST).and_then(|text| text.parse().ok());
     let etag = etag(&response.headers);
     let content_type = header(&response.headers, &CONTENT_TYPE).and_then(|text| text.parse().ok());
+
     let read = read_body(response, client.buffer(view), limits::MANIFEST_MAX_BYTES, "manifest");
     let bytes = tokio::time::timeout(deadline.remaining(), read).await.map_err(|_| deadline.over())??;
     client.metrics.received(view.upstream.id, bytes.len() as u64);
     if manifest::is_signed_schema_1(&bytes) {
         return Err(UpstreamFault::Denied(Box::new(signed_schema_1())));
     }
+
     let damaged = |cause: String| {
         client.count_damage(view, &deadline.initiator());
         UpstreamFault::Damaged(cause)
@@ -84,6 +87,7 @@ pub async fn get(
     {
         return Err(damaged("the manifest does not match its Docker-Content-Digest header".to_owned()));
     }
+
     // The digest is computed with the algorithm that the request or the registry used. Revalidation compares it with
     // the registry's digest, so the algorithms must match.
     let named_digest = reference.digest().or(stated_digest.as_ref());
@@ -94,6 +98,7 @@ pub async fn get(
     {
         return Err(damaged(format!("the manifest has digest {digest}, expected {expected}")));
     }
+
     // A body that is not a manifest is never accepted. In a request by digest, the digest has matched, so it names a
     // blob and the result is "not found". In a request by tag, the body may be a sign-in page with status 200, which is
     // an error.
@@ -104,11 +109,13 @@ pub async fn get(
             Err(UpstreamFault::bad_answer("the response for a tag is not a manifest"))
         };
     }
+
     // GitLab answers a request for the referrers fallback tag `sha256-<digest>` with the image of that digest, and not
     // with a list of its referrers. This is treated as "not found".
     if reference.tag().and_then(Tag::subject) == Some(digest) {
         return Ok(UpstreamAnswer::NotHere(UpstreamMiss::NotFound));
     }
+
     let media_type: MediaType = content_type.unwrap_or_else(|| manifest::media_type(&bytes));
     Ok(UpstreamAnswer::Here(FetchedManifest { bytes, digest, media_type, etag }))
 }

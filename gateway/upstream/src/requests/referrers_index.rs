@@ -51,6 +51,7 @@ pub(super) fn of_pages(pages: &[Bytes]) -> Result<Option<Bytes>, NotAnIndex> {
     if index.len() as u64 > limits::MANIFEST_MAX_BYTES || !pages.iter().all(|page| manifest::is_document(page)) {
         return Err(NotAnIndex);
     }
+
     let is_empty = descriptors(&index)?.is_empty();
     Ok((!is_empty).then_some(index))
 }
@@ -68,6 +69,7 @@ pub fn union(parts: &[Bytes], artifact_type: Option<&str>) -> Result<Bytes, NotA
             }
         }
     }
+
     if let ([whole], None) = (parts, artifact_type) {
         return Ok(whole.clone());
     }

@@ -128,6 +128,7 @@ impl<'a> UpstreamRequest<'a> {
             let subject = BuildHasherDefault::<DefaultHasher>::new().hash_one((self.repository.as_str(), &self.path));
             let is_resume = self.kind == RequestKind::BlobGet && self.headers.contains_key(RANGE);
             let attempt = if is_resume { Attempt::Resume } else { Attempt::First };
+
             let name = &view.upstream.settings.name;
             trace::step(|| steps::asked(name));
             let admitted = client.breakers.admit_after_probe(view, circuit, subject, attempt, &*client.clock).await;
@@ -137,6 +138,7 @@ impl<'a> UpstreamRequest<'a> {
                 counter.paused();
                 trace::step(|| fault.step(name));
             })?;
+
             let used_before = self.deadline.used();
             // The deadline is enforced here, around the whole exchange including any wait for a token. The token
             // request itself has a separate time limit, because other requests may share it.
@@ -152,12 +154,14 @@ impl<'a> UpstreamRequest<'a> {
                 }
                 answer = &mut exchange => (answer, Some(breaker_guard)),
             };
+
             let mut answer = answer.flatten();
             let waited = self.deadline.used().saturating_sub(used_before);
             if matches!(answer, Ok(_) | Err(UpstreamFault::Timeout(_))) {
                 client.metrics.waited_for_headers(view.upstream.id, waited);
             }
             counter.answered(self.kind, &mut answer, waited);
+
             match (&mut answer, breaker_guard) {
                 (_, None) => {}
                 (Err(fault), _) if !self.counts_against_upstream(fault) => {}
@@ -172,6 +176,7 @@ impl<'a> UpstreamRequest<'a> {
                 }
                 (answer, Some(breaker_guard)) => breaker_guard.finish(answer, client.clock.monotonic()),
             }
+
             match &answer {
                 Ok(UpstreamAnswer::Here(response)) => trace::step(|| steps::answered(name, response.status)),
                 // A "not found" is added to the pull's trace by the caller (`ask_in_order`), which also traces cached
@@ -180,6 +185,7 @@ impl<'a> UpstreamRequest<'a> {
                 Err(_) if self.purpose == Purpose::Probe => {}
                 Err(fault) => trace::step(|| fault.step(name)),
             }
+
             let outcome = match &answer {
                 Ok(UpstreamAnswer::Here(_)) => "here",
                 Ok(UpstreamAnswer::NotHere(not_here)) => not_here.reason(),
@@ -195,6 +201,7 @@ impl<'a> UpstreamRequest<'a> {
         if let UpstreamCredentials::Sealed(reason) = &view.sign_in {
             return Err(UpstreamFault::CredentialsSealed(reason.clone()));
         }
+
         let address = &view.upstream.settings.url;
         let repository = &address
             .repository(self.repository)
@@ -203,6 +210,7 @@ impl<'a> UpstreamRequest<'a> {
         if let Some(query) = &self.query {
             url = redirect_url::with_query(url, query);
         }
+
         let sign_in = SignIn { client, view, repository, deadline: self.deadline };
         let is_head = matches!(self.kind, RequestKind::ManifestHead | RequestKind::BlobHead);
         let mut next = NextRequest {
@@ -214,11 +222,13 @@ impl<'a> UpstreamRequest<'a> {
             chain: RedirectChain::new(url, None),
             sign_ins: 0,
         };
+
         loop {
             let (response, password_slot) = next.send().await?;
             let status = response.status;
             if status.is_success() || is_redirect(status) || status == StatusCode::RANGE_NOT_SATISFIABLE {
                 next.accepted(&response)?;
+
                 // A HEAD request for a blob does not follow redirects, because signed URLs do not accept HEAD.
                 if !is_redirect(status) || self.is_head_probe() {
                     if self.kind == RequestKind::BlobGet {
@@ -227,6 +237,7 @@ impl<'a> UpstreamRequest<'a> {
                     self.final_hop.get_or_init(|| FinalHop { chain: next.chain, authorization: next.authorization });
                     return Ok(UpstreamAnswer::Here(response));
                 }
+
                 next.redirected(&response)?;
                 // GHCR has no referrers API, and redirects requests for unknown paths to a web site.
                 if self.kind == RequestKind::Referrers && !next.chain.url.path().contains("/referrers/") {
@@ -275,6 +286,7 @@ impl NextRequest<'_> {
         let SignIn { client, view, deadline, .. } = self.sign_in;
         let mut slot =
             if self.sends_password() { Some(client.guard.password_slot(&self.account, deadline).await?) } else { None };
+
         let hop = Hop {
             method: self.method.clone(),
             url: &self.chain.url,
@@ -282,7 +294,9 @@ impl NextRequest<'_> {
             bulk: self.original.is_blob() && self.method == Method::GET && !self.expects_redirect(),
             referred_by: self.chain.referred_by,
         };
-        let response = match self.original.preparation.filter(|_| self.is_own()) {
+
+        let preparation = if self.is_own() { self.original.preparation } else { None };
+        let response = match preparation {
             None => client.send(view, hop, self.authorization.as_ref(), deadline).await?,
             Some(preparation) => {
                 // While a slow registry fetches the blob, `outlast` keeps extending `deadline`. The HTTP request
@@ -295,6 +309,7 @@ impl NextRequest<'_> {
                 }
             }
         };
+
         if self.is_own() {
             client.breakers.record_rate_budget(view, &response.headers, client.clock.monotonic());
         }
@@ -310,6 +325,7 @@ impl NextRequest<'_> {
             tokio::time::sleep(ACCEPTED_PASSWORD_WAIT).await;
             *password_slot = None;
         }
+
         let ping_deadline = Preparation::until_ping(deadline).await;
         // The registry may be silent because it delays its answer to a wrong password. The slot is therefore freed only
         // if `/v2/` accepts the password. Otherwise more sign-ins with a wrong password would follow, and could lock
@@ -319,6 +335,7 @@ impl NextRequest<'_> {
         if answer.is_ok() {
             *password_slot = None;
         }
+
         if !Preparation::is_up(&answer) {
             return std::future::pending().await;
         }
@@ -335,6 +352,7 @@ impl NextRequest<'_> {
         if response.status == StatusCode::OK && (self.is_own() || self.original.kind != RequestKind::BlobGet) {
             check_content(&response.headers)?;
         }
+
         if self.sends_password() {
             client.guard.record_accepted(&self.account);
         }

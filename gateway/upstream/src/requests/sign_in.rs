@@ -58,6 +58,7 @@ impl SignIn<'_> {
             Some(SentChallenge { scope: self.pull_scope(), is_borrowed: true, ..last })
         };
         let Some(challenge) = self.client.challenges.get(&self.key()).or_else(of_another) else { return Ok(None) };
+
         match self.by_challenge(&challenge, None).await {
             Ok(UpstreamAnswer::Here(authorization)) => Ok(Some(authorization)),
             // The remembered challenge yielded no token, perhaps because the token endpoint has moved. The request is
@@ -80,6 +81,7 @@ impl SignIn<'_> {
         let challenges = &self.client.challenges;
         let key = self.key();
         let Self { client, view, deadline, .. } = *self;
+
         let mut repeats = 0;
         let answer = loop {
             let answer = client.tokens.answer(view, challenge, &challenge.scope, refused, deadline).await;
@@ -92,6 +94,7 @@ impl SignIn<'_> {
                 break answer;
             }
         };
+
         match &answer {
             _ if !challenge.is_own => {}
             Ok(UpstreamAnswer::Here(_)) if challenges.get(&key).as_ref() == Some(challenge) => {}
@@ -127,9 +130,10 @@ impl SignIn<'_> {
         let with_others = !is_own || sent.is_some_and(|sent| sent.cached_at.is_none());
         let scope = |challenge: &Challenge| challenge.scope_for(self.repository.as_str(), with_others);
         let asks_for_more = |new: &Challenge| sent.is_some_and(|sent| sent.answers.scope != scope(new));
-        let token_renewal = || sent.filter(|_| is_outdated).map(|token| token.answers.clone());
+        let token_renewal = || if is_outdated { sent.map(|token| token.answers.clone()) } else { None };
 
-        Ok(match response.challenge.clone().filter(|_| response.status == StatusCode::UNAUTHORIZED) {
+        let challenge = if response.status == StatusCode::UNAUTHORIZED { response.challenge.clone() } else { None };
+        Ok(match challenge {
             _ if sign_ins > 1 => None,
             // A registry that has asked for a token may accept the password only at its token endpoint. Gitea does not
             // accept it at `/v2/`, yet denies access to a repository with a Basic challenge. Answering that challenge
@@ -180,6 +184,7 @@ impl SignIn<'_> {
     ) -> Result<UpstreamMiss> {
         let miss = response.of_repository(self.has_credentials() && sent.is_some_and(|sent| sent.answers.is_own));
         let is_unproven = miss.is_ok() && !response.is_from_registry();
+
         let guard = &self.client.guard;
         let account = UpstreamAccount::of(self.view);
         match sent.filter(|sent| sent.is_password()) {
@@ -206,12 +211,14 @@ impl SignIn<'_> {
             client.challenges.remove(&self.key());
             return Err(UpstreamFault::of_status(StatusCode::UNAUTHORIZED, None));
         }
+
         // If `/v2/` needs no authentication, it also accepts a wrong password. The password is then tested with a
         // repository that is known to work.
         if status == StatusCode::UNAUTHORIZED && ping(client, view, None, deadline).await?.is_none() {
             let refused = UpstreamFault::CredentialsRefused(status);
             let known = client.guard.known_repositories(&UpstreamAccount::of(view));
             let known = known.min_by_key(|known| known == self.repository).ok_or(refused.clone())?;
+
             let url = view.upstream.settings.url.api(&format!("{known}/manifests/latest"));
             let hop =
                 Hop { method: Method::HEAD, url: &url, headers: HeaderMap::new(), bulk: false, referred_by: None };
@@ -241,6 +248,7 @@ pub(crate) async fn ping(
         let RedirectChain { ref url, referred_by, .. } = chain;
         let hop = Hop { method: Method::GET, url, headers: HeaderMap::new(), bulk: false, referred_by };
         let response = client.send(view, hop, sent, deadline).await?;
+
         if !is_redirect(response.status) {
             let server = ReferredBy(response.remote);
             let header = sent.map(|sent| &sent.header);
@@ -256,6 +264,7 @@ pub(crate) async fn ping(
                 scope: String::new(),
             }));
         }
+
         chain.advance_at(view, &response)?;
     }
 }

@@ -56,6 +56,7 @@ fn remedy(error: &(dyn std::error::Error + 'static), text: &str, over_tls: bool)
     if let Some(advice) = roadstead_https::advice(text) {
         return Some(advice);
     }
+
     // With TLS 1.3, a server rejects a client certificate only after the client has begun to send its request. The
     // alert is then often lost, and the client sees only a closed connection.
     let is_closed = |cause: &hyper::Error| cause.is_canceled() || cause.is_closed();
@@ -69,6 +70,7 @@ pub(super) fn exchange_error(error: reqwest::Error, timeout: Duration, proxy: Op
     if error.is_timeout() && !error.is_connect() {
         return ExchangeError::timeout(timeout);
     }
+
     let connecting = error.is_connect();
     let over_tls = error.is_request() && error.url().is_some_and(|url| url.scheme() == "https");
     if let Some(forbidden) = error_chain(&error).find_map(|cause| cause.downcast_ref::<ForbiddenAddress>()) {
@@ -78,6 +80,7 @@ pub(super) fn exchange_error(error: reqwest::Error, timeout: Duration, proxy: Op
     {
         return ExchangeError::Connection(unresolved.to_string());
     }
+
     // The URL is removed from the error, because the URL of a redirect target contains a signature.
     connection_error(&error.without_url(), over_tls, proxy.filter(|_| connecting))
 }

@@ -17,11 +17,13 @@ pub(super) fn tunnel_client(builder: &Builder, proxy: &Proxy, tls: ClientConfig)
     tcp.enforce_http(false);
     tcp.set_nodelay(true);
     tcp.set_connect_timeout(Some(limits::HTTP_CONNECT_TIMEOUT));
+
     let mut proxy_tls = tls.clone();
     proxy_tls.alpn_protocols.clear();
     let mut tunnel = Tunnel::new(proxy.target.uri().clone(), HttpsConnector::from((tcp, proxy_tls)));
     if let Some(credentials) = proxy.target.basic_auth() {
         tunnel = tunnel.with_auth(credentials.clone());
     }
+
     builder.build(HttpsConnector::from((tunnel, tls)))
 }

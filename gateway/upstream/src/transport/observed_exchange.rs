@@ -29,6 +29,7 @@ fn describe(span: &mut Span, request: &mut HttpRequest, context: TraceContext) {
     span.text("http.request.method", &request.method);
     span.text("server.address", url.host_str().unwrap_or_default());
     span.number("server.port", url.port_or_known_default().unwrap_or_default());
+
     // The path is recorded and `traceparent` is sent only for requests to the upstream itself. After a redirect, the
     // URL may contain a secret signature, which must not appear in a trace.
     let is_upstream = request.referred_by.is_none();
@@ -46,10 +47,12 @@ impl HttpExchange for ObservedExchange {
         if let Some(names) = self.names.header() {
             request.headers.insert(CDN_LOOP, names);
         }
+
         let mut span = Span::begin(SpanKind::Client, || request.method.to_string());
         if let Some(context) = span.context() {
             describe(&mut span, &mut request, context);
         }
+
         // The `Date` header of a response is used to check this gateway's clock, but only if it comes from the upstream
         // itself. A redirect may lead to a CDN, which may return a cached, old date. A request without a `group` goes
         // to an identity provider, and is not used either.
@@ -60,13 +63,17 @@ impl HttpExchange for ObservedExchange {
         } else {
             TimeSource::UpstreamOfAnotherGroup
         };
+
         let response = self.inner.send(request).await;
         if let Ok(response) = &response {
             span.number("http.response.status_code", response.status.as_u16());
-            if let Some((server, time)) = server.zip(date(&response.headers, &DATE)) {
+            if let Some(server) = server
+                && let Some(time) = date(&response.headers, &DATE)
+            {
                 self.clock.record(source, server, time);
             }
         }
+
         span.end(match &response {
             // A 401 (challenge) and a 404 (miss) are not errors, because they also occur in pulls that succeed.
             Ok(response) if response.status.as_u16() < 400 || matches!(response.status.as_u16(), 401 | 404) => None,

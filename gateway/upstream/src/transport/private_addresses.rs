@@ -151,6 +151,7 @@ impl NetworkPolicy {
         if is_open(address) {
             return Ok(());
         }
+
         let candidates = [Some(address), embedded(address)].into_iter().flatten();
         for candidate in candidates.filter(|candidate| !is_open(*candidate)) {
             if let Some(description) = closed(candidate) {
@@ -188,15 +189,15 @@ fn closed(address: IpAddr) -> Option<&'static str> {
 fn embedded(address: IpAddr) -> Option<IpAddr> {
     let IpAddr::V6(address) = address else { return None };
     let [first, second, third, fourth, fifth, sixth, seventh, eighth] = address.segments();
-    let of = |high: u16, low: u16| Some(Ipv4Addr::from((u32::from(high) << 16) | u32::from(low)).into());
+    let to_ipv4 = |high: u16, low: u16| Some(Ipv4Addr::from((u32::from(high) << 16) | u32::from(low)).into());
     match (first, second, third, fourth, fifth, sixth) {
         // Mapped, compatible and translated addresses (RFC 4291, 6052): the last 32 bits.
         (0, 0, 0, 0, 0, 0 | 0xffff) if address != Ipv6Addr::LOCALHOST && !address.is_unspecified() => {
-            of(seventh, eighth)
+            to_ipv4(seventh, eighth)
         }
-        (0, 0, 0, 0, 0xffff, 0) | (0x64, 0xff9b, 0, 0, 0, 0) => of(seventh, eighth),
+        (0, 0, 0, 0, 0xffff, 0) | (0x64, 0xff9b, 0, 0, 0, 0) => to_ipv4(seventh, eighth),
         // 6to4 (RFC 3056): the 32 bits after the prefix.
-        (0x2002, high, low, _, _, _) => of(high, low),
+        (0x2002, high, low, _, _, _) => to_ipv4(high, low),
         _ => None,
     }
 }
@@ -243,6 +244,7 @@ impl GuardedResolver {
         let slot = self.lookups.take(&group).await;
         let resolver = Arc::clone(&self.resolver);
         let host = host.to_owned();
+
         // A DNS lookup cannot be cancelled. It therefore runs in its own task, which holds the concurrency permit
         // (`slot`) until the lookup ends, even if the request is dropped earlier.
         let lookup = tokio::spawn(async move {
@@ -287,6 +289,7 @@ impl GuardedResolver {
         let server = referred_by.0.map(|address| address.to_canonical());
         let contains_server = |network: &&IpNet| server.is_some_and(|address| network.contains(&address));
         let reach = NetworkReach::Within(self.policy.opened().iter().filter(contains_server).copied().collect());
+
         let policy = reach.policy(&self.policy);
         policy.check_url(target.0).map_err(ForbiddenAddress::led)?;
         if !self.policy.opened().is_empty() {
@@ -317,7 +320,11 @@ impl GuardedResolver {
     /// If all addresses of the name are forbidden by the network policy.
     pub(crate) async fn check_address(&self, url: &Url, is_proxied: bool) -> Result<(), ForbiddenAddress> {
         self.policy.check_url(url)?;
-        let Some(Host::Domain(host)) = url.host().filter(|_| !is_proxied) else { return Ok(()) };
+        if is_proxied {
+            return Ok(());
+        }
+        let Some(Host::Domain(host)) = url.host() else { return Ok(()) };
+
         let addresses = tokio::time::timeout(limits::HTTP_CONNECT_TIMEOUT, self.addresses(host)).await;
         let Ok(Ok(addresses)) = addresses else { return Ok(()) };
         allowed(&self.policy, addresses).map(drop)
@@ -333,6 +340,7 @@ impl GuardedResolver {
         if is_proxied || self.policy.opened().is_empty() {
             return is_proxied;
         }
+
         let addresses = tokio::time::timeout(limits::HTTP_CONNECT_TIMEOUT, self.resolve_url((url, false))).await;
         let addresses = addresses.unwrap_or_else(|_| Ok(Vec::new())).unwrap_or_default();
         let public = NetworkPolicy::default();
@@ -350,6 +358,7 @@ impl Resolve for SharedResolver {
         let is_proxy = resolver.proxies.contains(&host.to_ascii_lowercase());
         let policy = (!is_proxy).then(|| NetworkReach::of_caller().policy(&resolver.policy));
         let group = GROUP.try_with(|group| *group).ok().flatten();
+
         Box::pin(async move {
             let addresses = on_behalf_of(group, resolver.addresses(&host)).await.map_err(Unresolved)?;
             let open = if let Some(policy) = policy { allowed(&policy, addresses)? } else { addresses };
@@ -369,6 +378,7 @@ fn allowed(policy: &NetworkPolicy, addresses: Vec<IpAddr>) -> Result<Vec<IpAddr>
             Err(error) => forbidden = Some(error),
         }
     }
+
     match forbidden {
         Some(error) if open.is_empty() => Err(error),
         _ => Ok(open),

@@ -107,6 +107,7 @@ impl KeptOrigins {
         if self.0.len() >= ORIGINS_MAX && !self.0.contains_key(&origin) {
             self.0.retain(|_, used| now.duration_since(*used) < UPSTREAM_CONNECTION_IDLE);
         }
+
         let is_kept = self.0.len() < ORIGINS_MAX || self.0.contains_key(&origin);
         if is_kept {
             self.0.insert(origin, now);
@@ -127,6 +128,7 @@ impl ReqwestExchange {
         let proxies = [&Proxies::of_process().https, &Proxies::of_process().http].into_iter().flatten();
         let proxies = proxies.filter_map(|proxy| proxy.target.uri().host()).map(str::to_owned).collect();
         let resolver = Arc::new(GuardedResolver::new(names, transport.network.clone(), proxies));
+
         let default_settings = ConnectionSettings::default();
         let default_clients = Clients::new(transport, &default_settings, &resolver)?;
         let mut built = vec![(&default_settings, default_clients.clone())];
@@ -138,6 +140,7 @@ impl ReqwestExchange {
             };
             built.push((settings, clients));
         }
+
         Ok(Self {
             default_clients,
             kept_origins: Arc::default(),
@@ -156,11 +159,13 @@ impl ReqwestExchange {
         if let Some(clients) = by_ca.get(&key) {
             return Ok(clients.clone());
         }
+
         let mut settings =
             configured.map_or_else(ConnectionSettings::default, |index| connections[index].settings.clone());
         let added = Certificates::from_pem(key.0.as_bytes()).map_err(|error| TransportError(error.to_string()))?;
         settings.authorities = Some(settings.authorities.map_or_else(|| added.clone(), |own| own.and(&added)));
         let clients = Clients::new(&self.transport, &settings, &self.resolver)?;
+
         // When an upstream's CA certificates are changed, the HTTP clients for the old ones stay in this cache. So the
         // cache is cleared when it is full, and the clients still in use are created again.
         if by_ca.len() >= CLIENTS_BY_CA_MAX {
@@ -181,6 +186,7 @@ impl Clients {
             |http| client(transport, settings, http, resolver).map_err(|error| TransportError(with_causes(&error)));
         let small = build(settings.http)?;
         let bulk = if settings.http == HttpVersion::Auto { build(HttpVersion::Http1)? } else { small.clone() };
+
         let ipv6_tunnel = Proxies::of_process().https.as_ref().map(|proxy| {
             let authorities = [&transport.authorities, &settings.authorities].into_iter().flatten();
             let http = if settings.http == HttpVersion::Auto { HttpVersion::Http1 } else { settings.http };
@@ -227,6 +233,7 @@ fn body(response: reqwest::Response, idle: Duration) -> impl Stream<Item = Resul
                 || !chunk.as_ref().is_err_and(|error| with_causes(error).contains("without sending TLS close_notify")),
         )
     });
+
     futures::stream::try_unfold(chunks, move |mut chunks| async move {
         let next = tokio::time::timeout(idle, chunks.try_next()).await.map_err(|_| ExchangeError::timeout(idle))?;
         Ok(next.map_err(|error| exchange_error(error, idle, None))?.map(|chunk| (chunk, chunks)))
@@ -257,24 +264,27 @@ impl ReqwestExchange {
     async fn exchange(&self, request: HttpRequest) -> Result<HttpResponse, ExchangeError> {
         let HttpRequest { method, url, mut headers, body: content, timeout, bulk, referred_by, group, ca } = request;
         self.resolver.admit(&url).await?;
-        if let Some(group) = group.filter(|group| self.transport.connections.iter().any(|to| to.refuses(&url, *group)))
+        if let Some(group) = group
+            && self.transport.connections.iter().any(|connection| connection.refuses(&url, group))
         {
             let remedy = "see client_certificate_groups in its [[upstream_connection]]";
             return Err(ExchangeError::Connection(format!("group {group} may not use this host ({remedy})")));
         }
+
         let proxy = Proxies::of_process().for_url(&url);
         let reach = match referred_by {
             None => NetworkReach::of_caller(),
             Some(referred_by) => self.resolver.reach(referred_by, (&url, proxy.is_some())).await?,
         };
+
         let configured = self.transport.connections.iter().position(|connection| connection.host.is_host_of(&url));
-        let is_kept = || self.kept_origins.lock().keeps(&url, Instant::now());
-        let is_kept = configured.is_some() || is_kept();
+        let is_kept = configured.is_some() || self.kept_origins.lock().keeps(&url, Instant::now());
         let with_ca = ca.map(|ca| self.clients_with(ca, configured)).transpose();
         let with_ca = with_ca.map_err(|error| ExchangeError::Connection(error.to_string()))?;
         let clients =
             with_ca.as_ref().or(configured.map(|index| &self.configured[index])).unwrap_or(&self.default_clients);
         let client = if bulk || !is_kept { &clients.bulk } else { &clients.small };
+
         if !is_kept {
             headers.insert(CONNECTION, HeaderValue::from_static("close"));
         }
@@ -282,28 +292,32 @@ impl ReqwestExchange {
         if let Some(content) = content {
             request = request.body(content);
         }
+
         let needs_tunnel = proxy.is_some() && url.scheme() == "https" && matches!(url.host(), Some(Host::Ipv6(_)));
         let sent = async {
             let failed = |error| exchange_error(error, timeout, proxy);
-            let Some(tunnel) = clients.ipv6_tunnel.as_ref().filter(|_| needs_tunnel) else {
+            let tunnel = if needs_tunnel { clients.ipv6_tunnel.as_ref() } else { None };
+            let Some(tunnel) = tunnel else {
                 // A server may close an idle connection just as it is reused, so the request is repeated once. Blob
                 // downloads are not repeated here, because they have their own retries.
-                let again = request.try_clone().filter(|_| !bulk);
+                let again = if bulk { None } else { request.try_clone() };
                 return match (request.send().await, again) {
                     (Err(error), Some(again)) if is_closed_unanswered(&error) => again.send().await,
                     (sent, _) => sent,
                 }
                 .map_err(failed);
             };
+
             let request = request.header(USER_AGENT, AGENT).build().and_then(TryInto::try_into).map_err(failed)?;
             let response = tunnel.request(request).await.map_err(|error| connection_error(&error, true, proxy))?;
             Ok(response.map(reqwest::Body::wrap).into())
         };
         let response =
             tokio::time::timeout(timeout, reach.limit(sent)).await.map_err(|_| ExchangeError::timeout(timeout))??;
+
         let status = response.status();
         let headers = response.headers().clone();
-        let remote = response.remote_addr().filter(|_| proxy.is_none()).map(|address| address.ip());
+        let remote = if proxy.is_none() { response.remote_addr().map(|address| address.ip()) } else { None };
         let certificate = response.extensions().get().and_then(TlsInfo::peer_certificate).map(Box::from);
         Ok(HttpResponse {
             status,

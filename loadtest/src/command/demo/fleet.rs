@@ -78,6 +78,7 @@ impl Fleet {
             bandwidth: None,
             latency: Duration::ZERO,
         };
+
         let name = format!("{}/{image}", self.url).parse()?;
         Session::new(options, 0).pull(&[name]).await.with_context(|| format!("a job of {project} cannot pull {image}"))
     }

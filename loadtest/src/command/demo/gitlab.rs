@@ -20,6 +20,7 @@ pub(super) fn job_token(project: &str, job: usize) -> String {
 pub(super) async fn start() -> std::io::Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?;
+
     let service = service_fn(move |request| async move {
         let job = describe_job(&request, &format!("http://{address}"));
         let status = if job.is_some() { StatusCode::OK } else { StatusCode::UNAUTHORIZED };
@@ -27,6 +28,7 @@ pub(super) async fn start() -> std::io::Result<String> {
         *response.status_mut() = status;
         Ok::<_, Infallible>(response)
     });
+
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), service));

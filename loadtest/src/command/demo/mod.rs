@@ -34,6 +34,7 @@ pub(super) async fn run() -> anyhow::Result<()> {
         signal = terminated() => signal?,
         failed = serve() => failed?,
     }
+
     eprintln!("\nThe demo has ended, and its data is deleted.");
     Ok(())
 }
@@ -50,6 +51,7 @@ async fn serve() -> anyhow::Result<()> {
     let access = Access::new(None, None, "linux/amd64".parse().expect("it is a platform"))?;
     let mut fleet = Fleet::new(roadstead.url.clone(), access);
     fleet.run_each_job().await?;
+
     eprintln!("Simulating the past week");
     // A report makes the gateway send its counts to the node.
     roadstead.run("usage savings").await?;
@@ -71,6 +73,7 @@ async fn create_registries(roadstead: &LocalRoadstead, upstreams: &BTreeMap<&str
     }
     fs::write(roadstead.directory().join("registries.toml"), file)?;
     fs::write(roadstead.directory().join("password"), Profile::credentials().password)?;
+
     roadstead.run("group create payments").await?;
     roadstead.run("apply -f registries.toml").await?;
     Ok(())
@@ -82,8 +85,10 @@ async fn create_settings(roadstead: &mut LocalRoadstead, gitlab: &str) -> anyhow
             .run(&format!("sign-in add gitlab-job project={projects}/** --issuer={gitlab} --group={group}"))
             .await?;
     }
+
     roadstead.run("cache cleanup --group=default --unused-for=30d").await?;
     roadstead.run("image warm --registry=1 --every=24h library/nginx:1.29 library/alpine:3.20").await?;
+
     fs::write(roadstead.directory().join("verify"), VERIFIER)?;
     let token = create_token(roadstead, "worker --check=signed").await?;
     roadstead.start_client("check run signed -- /bin/sh verify {image}", &token)
@@ -97,9 +102,11 @@ async fn publish_bad_images(
 ) -> anyhow::Result<()> {
     let [held, unsigned, poisoned] = [101, 102, 103].map(|seed| upstreams::image(seed, 2_200));
     fs::write(roadstead.directory().join(unsigned.digest()), "")?;
+
     upstreams["docker-hub"].push("library/nginx", "1.29", &held);
     upstreams["quay"].push("prometheus/prometheus", "v3.5.0", &unsigned);
     upstreams["docker-hub"].push("library/golang", "1.25", &poisoned);
+
     roadstead.run(&format!("image warm --registry=1 {HELD} {UNSIGNED} {POISONED}")).await?;
     fleet.run_each_job().await?;
     roadstead.run(&format!("image recall {} --all-groups --reason=CVE-2027-1234", poisoned.digest())).await.map(drop)

@@ -38,6 +38,7 @@ pub(super) async fn record(node: String) -> anyhow::Result<()> {
     };
     let rows = meta.statistics(&query, Consistency::Linearizable).await?.rows;
     let jobs: Vec<_> = rows.into_iter().filter_map(|row| Some((real_size(&row.repository, &row.tag)?, row))).collect();
+
     for rows in week(now, &jobs).chunks(ROWS_PER_COMMAND) {
         meta.propose(Command::RecordStatistics(rows.to_vec())).await?;
     }
@@ -57,6 +58,7 @@ fn week(now: Timestamp, jobs: &[(u64, StatisticsRow)]) -> Vec<StatisticsRow> {
     let mut random = StdRng::seed_from_u64(1);
     let weights: Vec<f64> = jobs.iter().map(|_| random.random_range(0.2..1.8) / jobs.len() as f64).collect();
     let hours_ahead = ((LOCAL_HOUR + 36 - now.0 / 3_600_000 % 24) % 24) as f64 - 12.0;
+
     let mut rows = Vec::new();
     for half_hour in (HalfHour::of(now.before(7 * DAY)).0..=HalfHour::of(now).0).map(HalfHour) {
         let start = half_hour.start().0;
@@ -73,6 +75,7 @@ fn week(now: Timestamp, jobs: &[(u64, StatisticsRow)]) -> Vec<StatisticsRow> {
                 response_micros: upstream_requests * random.random_range(40_000..140_000),
                 ..served
             };
+
             let StatisticsRow { registry, upstream, .. } = *job;
             rows.push(StatisticsRow { start, registry, upstream, counts: Some(totals), ..StatisticsRow::default() });
             rows.push(StatisticsRow {

@@ -47,6 +47,7 @@ pub(super) async fn start() -> std::io::Result<BTreeMap<&'static str, Upstream>>
         let config = Config { faults, bandwidth: Bandwidth::total(12_500_000), ..profile.config() };
         upstreams.insert(name, Upstream::start(config).await?);
     }
+
     for (seed, (upstream, repository, tag, kilobytes)) in (1..).zip(IMAGES) {
         upstreams[upstream].push(repository, tag, &image(seed, kilobytes));
     }

@@ -58,6 +58,7 @@ impl Chart {
         if measured(&servers[0]).len() < points_needed {
             return None;
         }
+
         let low = all.iter().map(|point| point.p50_ms).fold(f64::MAX, f64::min).max(0.001) / 1.5;
         let high = all.iter().map(|point| point.max_ms).fold(0.002, f64::max);
         let is_linear = high / low < LINEAR_UP_TO;
@@ -91,6 +92,7 @@ impl Chart {
                 ));
             }
         }
+
         let sentence = |server: &Measurement| {
             let latency = server.latency_ms?;
             Some(format!(" {}: median {}, slowest {}.", server.server, millis(latency.p50), millis(latency.max)))

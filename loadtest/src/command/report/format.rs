@@ -5,6 +5,7 @@ pub fn number(value: f64) -> String {
     if value < 99.95 && value.fract() != 0.0 {
         return format!("{value:.*}", if value < 9.995 { 2 } else { 1 });
     }
+
     let mut digits = format!("{value:.0}");
     for at in (1..digits.len()).rev().skip(2).step_by(3) {
         digits.insert(at, ',');

@@ -52,12 +52,14 @@ impl Setup {
     ) -> Self {
         let [started_at, ended_at] =
             [started_at, SystemTime::now()].map(|time| humantime::format_rfc3339_seconds(time).to_string());
+
         let mut command = "roadstead-loadtest".to_owned();
         for argument in std::env::args().skip(1) {
             let is_plain = argument.chars().all(|letter| letter.is_alphanumeric() || "-_./:=,@".contains(letter));
             command += if argument.starts_with("--") { " \\\n  " } else { " " };
             command += &if is_plain { argument } else { format!("'{}'", argument.replace('\'', r"'\''")) };
         }
+
         Self { version: env!("CARGO_PKG_VERSION"), started_at, ended_at, rounds, servers, drivers, command, scenario }
     }
 
@@ -80,12 +82,15 @@ impl Report {
         for measurement in loads.iter_mut().flat_map(|load| &mut load.servers) {
             measurement.finish();
         }
+
         let mut notes: Vec<_> = incomplete.into_iter().chain(verdict::missed_thresholds(&loads)).collect();
         let passed = notes.is_empty();
         let verdict = if passed { verdict::headline(&loads) } else { format!("Failed. {}", notes.remove(0)) };
+
         notes.extend(verdict::without_a_cache(&loads, scenario.upstream.bandwidth.unwrap_or_default(), passed));
         notes.push(verdict::summary(&loads, passed));
         notes.extend(other_notes.into_iter().chain(verdict::driver_limit(&loads)));
+
         Self { title: title::title(&scenario.title, &loads), passed, verdict, notes, setup, loads }
     }
 

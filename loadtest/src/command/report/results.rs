@@ -121,6 +121,7 @@ impl Measurement {
         for tally in tallies {
             second.add(tally);
         }
+
         let Quantiles { p50, max, .. } = second.latencies.quantiles();
         self.timeline.push(Point {
             completed: second.latencies.count(),
@@ -128,6 +129,7 @@ impl Measurement {
             p50_ms: p50,
             max_ms: max,
         });
+
         if let Some(round) = self.rounds.last_mut() {
             round.add(&second);
         }
@@ -136,6 +138,7 @@ impl Measurement {
     pub(super) fn finish(&mut self) {
         let rate =
             |tally: &Tally, seconds: f64| if seconds > 0.0 { tally.latencies.count() as f64 / seconds } else { 0.0 };
+
         let mut total = Tally::default();
         for round in &self.rounds {
             total.add(round);
@@ -143,6 +146,7 @@ impl Measurement {
             self.rate_by_round.push(rate(round, round.seconds));
             self.median_ms_by_round.push(round.latencies.quantiles().p50);
         }
+
         self.completed = total.latencies.count();
         self.failed = total.failed();
         self.rate = rate(&total, self.seconds);
@@ -164,9 +168,10 @@ impl Cost {
     }
 
     pub fn add(&mut self, other: &Self) {
-        fn sum<T: std::ops::Add<Output = T>>(one: Option<T>, other: Option<T>) -> Option<T> {
-            one.into_iter().chain(other).reduce(T::add)
+        fn sum<T: std::ops::Add<Output = T>>(left: Option<T>, right: Option<T>) -> Option<T> {
+            left.into_iter().chain(right).reduce(T::add)
         }
+
         self.pulls += other.pulls;
         self.seconds += other.seconds;
         self.upstream_bytes = sum(self.upstream_bytes, other.upstream_bytes);

@@ -17,7 +17,7 @@ const NUMBERS: [Column<Measurement>; 11] = [
     ("At once", "n p3", |row| (row.completed > 0).then(|| number(row.concurrency))),
     ("Spread", "n p3", spread),
     ("Traffic", "n p3", |row| (row.seconds > 0.0).then(|| format!("{}/s", bytes(row.bytes as f64 / row.seconds)))),
-    ("Median", "n p2", |row| row.latency_ms.filter(|_| row.completed >= 3).map(|all| millis(all.p50))),
+    ("Median", "n p2", |row| if row.completed >= 3 { row.latency_ms.map(|latency| millis(latency.p50)) } else { None }),
     ("99\u{a0}%", "n p2", |row| row.latency_ms?.p99.map(millis)),
     ("Slowest", "n", |row| Some(millis(row.latency_ms?.max))),
     ("Hits", "n p2", |row| row.hit_percent.map(|percent| format!("{}\u{a0}%", number(percent)))),
@@ -76,11 +76,13 @@ pub(super) fn all(loads: &[LoadResult]) -> Vec<Table> {
                 .extend(row.failures.iter().map(|(reason, count)| (name.clone(), server, (reason.clone(), *count))));
         }
     }
+
     let failures: Vec<_> = failures.iter().map(|(name, server, failure)| (name.clone(), *server, failure)).collect();
     let reasons: [Column<(String, u64)>; 2] = [
         ("Times", "n", |(_, count)| Some(number(*count as f64))),
         ("Reason", "reason", |(reason, _)| Some(reason.replace(char::is_control, " "))),
     ];
+
     let tables = [
         table("In numbers", &NUMBERS, &numbers),
         table("Why pulls failed", &reasons, &failures),
@@ -110,6 +112,7 @@ impl fmt::Display for Table {
                 .iter()
                 .map(|row| [&row.load, &row.server].into_iter().chain(&row.cells).map(String::as_str).collect()),
         );
+
         for line in &lines {
             let cells = line.iter().enumerate().map(|(column, cell)| {
                 let width = lines.iter().map(|line| line[column].chars().count()).max().unwrap_or_default();

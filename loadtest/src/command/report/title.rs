@@ -10,6 +10,7 @@ pub(super) fn title(subject: &str, loads: &[LoadResult]) -> String {
     if let [only] = loads {
         return format!("{subject}: {}", settings(only));
     }
+
     let most = loads.iter().map(|result| result.load.runners).max().unwrap_or_default();
     let up_to = if loads.iter().all(|result| result.load.runners == most) { "" } else { "up to " };
     format!("{subject}: {} loads of {up_to}{}", loads.len(), counted(most, "runners"))
@@ -20,6 +21,7 @@ fn settings(result: &LoadResult) -> String {
     let unit = result.unit();
     let [time, ramp, pause] = [time.unwrap_or_default(), ramp, pause]
         .map(|span| (!span.0.is_zero()).then(|| millis(span.0.as_secs_f64() * 1000.0)));
+
     let parts = [
         rate.map(|rate| format!("{} {unit} a second", number(rate))),
         // With a fixed rate of pulls, the number of simulated clients (`runners`) is only an upper limit on
@@ -28,7 +30,7 @@ fn settings(result: &LoadResult) -> String {
         pulls.map(|pulls| counted(pulls, unit)),
         time.map(|time| format!("for {time}")),
         ramp.map(|ramp| format!("ramp-up {ramp}")),
-        pause.filter(|_| rate.is_none()).map(|pause| format!("pauses of about {pause}")),
+        if rate.is_none() { pause.map(|pause| format!("pauses of about {pause}")) } else { None },
     ];
     parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }

@@ -18,19 +18,25 @@ pub(super) fn missed_thresholds(loads: &[LoadResult]) -> Vec<String> {
         let mut miss = |text: String| {
             missed.push(if loads.len() > 1 { format!("“{}”: {text}.", load.name) } else { text + "." })
         };
+
         let all = (completed + failed) as f64;
         if all == 0.0 {
             miss(format!("No {unit} were made"));
         } else if 100.0 * failed as f64 > load.max_failed_percent * all {
             miss(format!("{} of {} {unit} failed", number(failed as f64), number(all)));
         }
+
         let limit = load.max_p99.map(|limit| limit.0.as_secs_f64() * 1000.0);
-        if let Some((limit, latency)) =
-            limit.zip(latency_ms).filter(|(limit, latency)| latency.p99.unwrap_or(latency.max) > *limit)
+        if let Some(limit) = limit
+            && let Some(latency) = latency_ms
+            && latency.p99.unwrap_or(latency.max) > limit
         {
             miss(format!("{}, and the limit is {}", tail(latency), millis(limit)));
         }
-        if let Some(limit) = load.min_rate.filter(|limit| rate < *limit) {
+
+        if let Some(limit) = load.min_rate
+            && rate < limit
+        {
             miss(format!("{} {unit} a second are fewer than the required {}", number(rate), number(limit)));
         }
     }
@@ -42,6 +48,7 @@ pub(super) fn summary(loads: &[LoadResult], passed: bool) -> String {
     let failed: u64 = loads.iter().map(|load| load.servers[0].failed).sum();
     let all = failed + loads.iter().map(|load| load.servers[0].completed).sum::<u64>();
     let (failed, unit) = (if failed == 0 { "None".to_owned() } else { number(failed as f64) }, loads[0].unit());
+
     let limit = match loads.iter().filter_map(|result| result.load.max_p99).collect::<Vec<_>>()[..] {
         _ if !passed => String::new(),
         [] => " No limit on time was set.".to_owned(),
@@ -52,6 +59,7 @@ pub(super) fn summary(loads: &[LoadResult], passed: bool) -> String {
         }
         _ => " All limits on time hold.".to_owned(),
     };
+
     let of = if rival(&loads[0]).is_some() { format!(" of {}", loads[0].servers[0].server) } else { String::new() };
     format!("{failed} of the {}{of} failed.{limit}", counted(all, unit))
 }
@@ -76,11 +84,12 @@ fn reached(loads: &[LoadResult], server: usize) -> String {
     let unit =
         if loads.iter().all(|load| load.unit() == loads[0].unit()) { loads[0].unit() } else { "pulls and requests" };
     let completed = counted(measured().map(|load| load.completed).sum(), unit);
-    let slowest = measured().filter_map(|load| load.latency_ms).max_by(|one, other| one.max.total_cmp(&other.max));
+    let slowest = measured().filter_map(|load| load.latency_ms).max_by(|left, right| left.max.total_cmp(&right.max));
     let Some(latency) = slowest else { return completed + "." };
     if loads.len() > 1 {
         return format!("{completed} in {} loads. The slowest took {}.", loads.len(), millis(latency.max));
     }
+
     let Measurement { seconds, concurrency, .. } = loads[0].servers[server];
     format!(
         "{completed} in {}, on average {} at once. {}.",
@@ -96,6 +105,7 @@ pub(super) fn without_a_cache(loads: &[LoadResult], link: Bandwidth, passed: boo
     if !has_baseline(loads) {
         return Vec::new();
     }
+
     let failed = match loads.iter().map(|load| load.servers[1].failed).sum::<u64>() {
         0 => String::new(),
         failed => format!(" Another {} failed.", number(failed as f64)),
@@ -103,14 +113,16 @@ pub(super) fn without_a_cache(loads: &[LoadResult], link: Bandwidth, passed: boo
     let costs = |server: usize| loads.iter().flat_map(move |load| &load.servers[server].cost);
     let link = match (link.total, link.per_connection) {
         (Some(total), _) => format!("The scenario limits the upstream to {}/s.", bytes(total as f64)),
-        (None, Some(each)) => {
-            format!("The scenario limits each connection to the upstream to {}/s.", bytes(each as f64))
+        (None, Some(per_connection)) => {
+            format!("The scenario limits each connection to the upstream to {}/s.", bytes(per_connection as f64))
         }
         (None, None) => "The upstream runs within the driver, so it is faster than a real one.".to_owned(),
     };
+
     let was_busy =
         costs(1).any(|cost| cost.driver_busy_seconds.max(cost.machine_busy_seconds) as f64 > BUSY_PART * cost.seconds);
     let busy = if was_busy { " The driver’s machine was fully busy." } else { "" };
+
     // The saving is the headline, unless the test has failed.
     let first = if passed { Some(format!("Passed. With the cache: {}", reached(loads, 0))) } else { saving(loads) };
     first.into_iter().chain([format!("Without a cache: {}{failed}{busy} {link}", reached(loads, 1))]).collect()
@@ -147,6 +159,7 @@ pub(super) fn headline(loads: &[LoadResult]) -> String {
     let Some(second) = rival(result) else {
         return saving(loads).unwrap_or_else(|| format!("Passed. {name} completed {}", reached(loads, 0)));
     };
+
     let failed_loads = |server: usize| loads.iter().filter(|load| load.servers[server].failed > 0).count();
     if let Some(worst) = (1..result.servers.len())
         .max_by_key(|other| failed_loads(*other))
@@ -160,6 +173,7 @@ pub(super) fn headline(loads: &[LoadResult]) -> String {
             failed_loads(worst)
         );
     }
+
     let range = |measured: &Measurement| {
         let rounds = if result.is_unpaced() { &measured.rate_by_round } else { &measured.median_ms_by_round };
         (rounds.iter().copied().fold(f64::MAX, f64::min), rounds.iter().copied().fold(0.0, f64::max))
@@ -167,7 +181,7 @@ pub(super) fn headline(loads: &[LoadResult]) -> String {
     let (other, load) = (&second.server, &result.load.name);
     match (result.factor(second), range(first), range(second)) {
         (None, ..) => format!("Only {name} was measured."),
-        (Some(factor), one, another) if (one.0 <= another.1 && another.0 <= one.1) || (factor - 1.0).abs() < 0.05 => {
+        (Some(factor), ours, theirs) if (ours.0 <= theirs.1 && theirs.0 <= ours.1) || (factor - 1.0).abs() < 0.05 => {
             format!("“{load}”: {name} is about as fast as {other}.")
         }
         (Some(factor), ..) if factor > 1.0 => format!("“{load}”: {name} is {factor:.1} times as fast as {other}."),
@@ -184,11 +198,13 @@ pub(super) fn driver_limit(loads: &[LoadResult]) -> Option<String> {
         let names: Vec<_> = busy.map(|result| format!("“{}”", result.load.name)).collect();
         (!names.is_empty()).then(|| if names.len() > 3 { format!("{} loads", names.len()) } else { names.join(", ") })
     };
+
     if let Some(loads) = was_busy(|cost| cost.driver_busy_seconds) {
         return Some(format!(
             "In {loads}, the driver was the limit, and not the server. Add drivers (--drivers), or use --no-verify."
         ));
     }
+
     let loads = was_busy(|cost| cost.machine_busy_seconds)?;
     Some(format!(
         "In {loads}, the driver shared a machine that had no free processor. The server may be faster than shown: repeat the test from another machine."

@@ -62,6 +62,7 @@ impl Authority {
                 Err(_) => SanType::DnsName(name.as_str().try_into()?),
             });
         }
+
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         Ok(self.sign(params))
     }

@@ -81,6 +81,7 @@ impl BodySender {
             self.counted.finish();
             return empty();
         }
+
         let start = self.range.start;
         let stream = stream::unfold(self, move |mut sender| async move {
             let chunk = sender.next(start).await?;
@@ -102,17 +103,21 @@ impl BodySender {
         if len == 0 {
             return None;
         }
+
         self.bandwidth.send(&self.connection.pacer, len).await;
         if let Some(answer_limiter) = &self.answer_limiter {
             answer_limiter.send(len).await;
         }
+
         let chunk = self.content.read(self.range.start, usize::try_from(len).expect("a chunk fits in memory"));
         let chunk = self.corrupted(chunk);
         self.range.start += len;
+
         if let Some(digest) = &self.counted_as {
             self.counted.sent(digest, len);
         }
         self.expiry.sent(sent + len);
+
         // The request is counted as finished before the last chunk is sent. Otherwise a test that has read the whole
         // response could still see it in flight.
         if self.range.is_empty() {
@@ -137,6 +142,7 @@ impl BodySender {
             Cut::Truncate => self.connection.close(),
             Cut::Reset => self.connection.reset(),
         }
+
         // The connection is now marked to be closed at its next flush. Producing no more data makes the HTTP server
         // flush its buffer, which ends the connection.
         tokio::task::yield_now().await;
@@ -147,6 +153,7 @@ impl BodySender {
         let Some(index) = self.corrupt.and_then(|at| at.checked_sub(self.range.start)) else {
             return chunk;
         };
+
         match usize::try_from(index) {
             Ok(index) if index < chunk.len() => {
                 let mut chunk = BytesMut::from(chunk);

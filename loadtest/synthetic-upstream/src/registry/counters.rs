@@ -267,10 +267,11 @@ impl LiveCounters {
                 counters.cdn_authorizations += 1;
             }
             counters.last.insert(kind, recorded);
-            let now = counters.in_flight.entry(kind).or_default();
-            *now += 1;
+
+            let in_flight_now = counters.in_flight.entry(kind).or_default();
+            *in_flight_now += 1;
             let peak = counters.peak_in_flight.entry(kind).or_default();
-            *peak = (*peak).max(*now);
+            *peak = (*peak).max(*in_flight_now);
         });
         CountedRequest { counters: self.clone(), kind, open: true }
     }
@@ -307,9 +308,10 @@ impl CountedRequest {
         if !std::mem::replace(&mut self.open, false) {
             return;
         }
+
         self.counters.0.send_modify(|counters| {
-            if let Some(now) = counters.in_flight.get_mut(&self.kind) {
-                *now = now.saturating_sub(1);
+            if let Some(count) = counters.in_flight.get_mut(&self.kind) {
+                *count = count.saturating_sub(1);
             }
             if is_aborted {
                 *counters.aborted.entry(self.kind).or_default() += 1;

@@ -34,6 +34,7 @@ async fn dispatch(
     if origin == Origin::Control {
         return http_api::text(StatusCode::NOT_FOUND, "this port only serves /_control/".to_owned());
     }
+
     let (mut head, body) = request.into_parts();
     set_host_header(&mut head);
     let form = if head.method == Method::POST { form(body).await } else { None };

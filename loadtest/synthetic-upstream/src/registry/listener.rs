@@ -104,11 +104,13 @@ impl Port {
     ) -> io::Result<Self> {
         let tls = tls.map(|tls| tls.acceptor(origin)).transpose()?;
         let context = ConnectionContext { origin, tls, counters, answer };
+
         let socket = bind(addr)?;
         let addr = socket.local_addr()?;
         // A second socket keeps the port number reserved while a test has closed the listener. It must be bound now,
         // because binding fails once the first socket is listening.
         let spare = bind(addr)?;
+
         let accepting = Some(Accepting::start(socket.listen(BACKLOG)?, context.clone()));
         Ok(Self { addr, context, state: Mutex::new(ListenerState { accepting, spare }) })
     }
@@ -172,6 +174,7 @@ async fn accept(listener: TcpListener, context: ConnectionContext, stop: Cancell
             Some(_) = connections.join_next() => {}
         }
     }
+
     drop(listener);
     connections.shutdown().await;
 }
@@ -182,11 +185,13 @@ async fn serve_connection(stream: TcpStream, context: ConnectionContext) {
     let _ = stream.set_nodelay(true);
     let connection = Arc::new(ServerConnection::default());
     let wire = Wire::new(stream, Arc::clone(&connection));
+
     let counters = &context.counters;
     let Some(acceptor) = &context.tls else {
         counters.negotiated(context.origin, Protocol::Http1);
         return serve_http(wire, Protocol::Http1, context, connection).await;
     };
+
     match acceptor.accept(wire).await {
         Ok(stream) => {
             let (_, session) = stream.get_ref();
@@ -196,6 +201,7 @@ async fn serve_connection(stream: TcpStream, context: ConnectionContext) {
             if session.peer_certificates().is_some() {
                 counters.client_certificate_presented(context.origin);
             }
+
             serve_http(stream, protocol, context, connection).await;
         }
         Err(error) => {
@@ -215,6 +221,7 @@ async fn serve_http(
         let answer = (context.answer)(request, Arc::clone(&connection));
         async move { Ok::<_, Infallible>(answer.await) }
     });
+
     let io = TokioIo::new(io);
     let ended = match protocol {
         Protocol::Http1 => {
@@ -228,6 +235,7 @@ async fn serve_http(
                 .await
         }
     };
+
     if let Err(error) = ended {
         debug!(%error, "connection closed with an error");
     }

@@ -28,6 +28,7 @@ impl Expiry {
         let redirects = plan.expire_redirects.map(|after| (after, Expiring::Redirects(Arc::clone(signature))));
         let mut due: Vec<_> = tokens.into_iter().chain(redirects).collect();
         due.sort_by_key(|(after, _)| *after);
+
         let mut expiry = Self { due: due.into() };
         expiry.sent(0);
         expiry

@@ -69,6 +69,7 @@ impl Profile {
         let plain = Config::default();
         let redirect = Some(Redirect::default());
         let token = TokenAuth { credentials: Some(Self::credentials()), ..TokenAuth::default() };
+
         match self {
             Profile::DockerHub => Config {
                 auth: Auth::Token(TokenAuth {

@@ -84,6 +84,7 @@ impl RateLimiter {
         let window = Duration::from_secs(self.limit.window_seconds);
         let budget = self.budget(caller, now);
         let window_end = *budget.window_end.get_or_insert(now + window);
+
         if budget.remaining > 0 {
             budget.remaining -= 1;
         } else {
@@ -94,6 +95,7 @@ impl RateLimiter {
                 answer = answer.with(RETRY_AFTER, &wait.to_string());
             }
         }
+
         self.add_headers(answer, caller, now)
     }
 
@@ -102,6 +104,7 @@ impl RateLimiter {
         if !self.limit.headers {
             return answer;
         }
+
         let Budget { per_window, remaining, .. } = *self.budget(caller, now);
         let window = self.limit.window_seconds;
         let source = if caller == Caller::SignedIn { "signed-in" } else { "127.0.0.1" };
@@ -117,6 +120,7 @@ impl RateLimiter {
             Caller::Anonymous => &mut self.anonymous,
             Caller::SignedIn => &mut self.signed_in,
         };
+
         if budget.window_end.is_some_and(|end| end <= now) {
             budget.remaining = budget.per_window;
             budget.window_end = None;

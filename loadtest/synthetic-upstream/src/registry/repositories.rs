@@ -22,6 +22,7 @@ impl Repositories {
     pub(super) fn push(&mut self, repository: &str, tag: &str, bundle: Bundle) {
         let repository = self.repositories.entry(repository.to_owned()).or_default();
         repository.tags.insert(tag.to_owned(), bundle.top.digest().to_owned());
+
         for manifest in bundle.inner.into_iter().chain([bundle.top]) {
             // Most registries store manifests as blobs and also serve them as blobs.
             let blob = Blob::new(manifest.media_type(), Content::literal(manifest.bytes().clone()));
@@ -38,6 +39,7 @@ impl Repositories {
         let Some(repository) = self.repositories.get_mut(repository) else {
             return false;
         };
+
         let exists = repository.manifests.contains_key(digest);
         if exists {
             repository.tags.insert(tag.to_owned(), digest.to_owned());
@@ -50,6 +52,7 @@ impl Repositories {
         let Some(repository) = self.repositories.get_mut(repository) else {
             return false;
         };
+
         let manifest = repository.manifests.remove(reference).is_some();
         let blob = repository.blobs.remove(reference).is_some();
         let before = repository.tags.len();

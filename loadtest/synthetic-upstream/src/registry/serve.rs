@@ -138,8 +138,10 @@ impl Server {
         let realm = if let Auth::Token(token) = &*auth { token.realm.as_str() } else { "/token" };
         let route = Route::parse(origin, &head.method, head.uri.path(), realm);
         let token_params = token::TokenParams::parse(form.or(head.uri.query()).unwrap_or_default());
+
         let key = if route == Route::Token { token_params.key() } else { route.key() };
         let counted = self.counters.begin_request(route.kind(), protocol_of(head), key, recorded(head));
+
         let mut plan = Plan::default();
         for effect in effects {
             plan.add(effect);
@@ -147,6 +149,7 @@ impl Server {
         for faults in [&self.faults, &self.quirks] {
             faults.add_to(&mut plan, route.kind(), route.repository(), route.reference());
         }
+
         Received { auth, route, token_params, plan, counted }
     }
 
@@ -155,6 +158,7 @@ impl Server {
         if plan.disconnect {
             connection.reset_now();
         }
+
         let answer = match &plan.replacement {
             Some(replacement) => self.replacement(replacement, &route, head),
             None => self.answer(&route, head, &auth, &token_params, &plan),
@@ -177,6 +181,7 @@ impl Server {
         if let Route::Cdn { .. } = route {
             return self.answer_authorized(route, head, plan, Caller::Anonymous);
         }
+
         match (route, auth) {
             (Route::Token, Auth::Token(auth)) => {
                 token::answer(auth, &self.tokens, head, params, &|name| self.exists(name))
@@ -215,13 +220,15 @@ impl Server {
                 }
                 Located::Missing => unknown(),
             };
+
         match route {
             Route::Ping => Answer::json(StatusCode::OK, &serde_json::json!({})),
             Route::Manifest { repository, reference, head } => {
                 let answer = in_repository(repository, &|found| manifest::answer(found, reference, headers, plan));
                 let found = answer.status.is_success() || answer.status == StatusCode::NOT_MODIFIED;
                 let mut rate_limiter = self.rate_limiter.lock();
-                match rate_limiter.as_mut().filter(|_| found) {
+                match rate_limiter.as_mut() {
+                    _ if !found => answer,
                     Some(limiter) if *head => limiter.add_headers(answer, caller, Instant::now()),
                     Some(limiter) => limiter.pull(answer, caller, Instant::now()),
                     None => answer,
@@ -275,6 +282,7 @@ impl Server {
         counted.answered(answer.status.as_u16());
         let has_no_body = answer.status == StatusCode::NOT_MODIFIED;
         distort(&mut answer, &plan, has_no_body);
+
         let body = if route.is_head() || has_no_body {
             counted.finish();
             body::empty()
@@ -301,6 +309,7 @@ impl Server {
             };
             sender.into_body()
         };
+
         let mut response = Response::new(body);
         *response.status_mut() = answer.status;
         *response.headers_mut() = answer.headers;
@@ -321,6 +330,7 @@ impl Server {
                     .replace("{cdn}", &self.cdn_origin().base(host))
                     .replace("{target}", head.uri.path_and_query().map_or("/", PathAndQuery::as_str))
                     .replace("{reference}", route.reference().unwrap_or_default());
+
                 let mut answer = Answer::empty(status(*code));
                 // An invalid header value is left out, as with `Effect::Headers`.
                 if let Ok(location) = HeaderValue::from_str(&location) {
@@ -338,7 +348,8 @@ fn protocol_of(head: &Parts) -> Protocol {
 
 fn recorded(head: &Parts) -> RecordedRequest {
     let joined = |name: HeaderName| {
-        let lines: Vec<_> = head.headers.get_all(name).iter().map(|v| String::from_utf8_lossy(v.as_bytes())).collect();
+        let lines: Vec<_> =
+            head.headers.get_all(name).iter().map(|value| String::from_utf8_lossy(value.as_bytes())).collect();
         (!lines.is_empty()).then(|| lines.join(", "))
     };
     let scheme = |text: String| text.split(' ').next().map(str::to_owned);

@@ -47,9 +47,11 @@ impl Tls {
                 builder.with_client_cert_verifier(verifier.build().map_err(io::Error::other)?)
             }
         };
+
         let signed = self.authority.server(&self.names).map_err(io::Error::other)?;
         let certificate = CertificateDer::from_pem_slice(signed.certificate.as_bytes()).map_err(io::Error::other)?;
         let key = PrivateKeyDer::from_pem_slice(signed.key.as_bytes()).map_err(io::Error::other)?;
+
         let mut config = builder.with_single_cert(vec![certificate], key).map_err(io::Error::other)?;
         config.alpn_protocols = self.protocols.iter().map(|protocol| protocol.alpn().to_vec()).collect();
         Ok(TlsAcceptor::from(Arc::new(config)))

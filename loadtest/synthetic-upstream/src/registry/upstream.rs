@@ -31,14 +31,16 @@ impl Upstream {
     pub async fn start(config: Config) -> io::Result<Self> {
         let server = Arc::new(Server::new(&config));
         let open = |addr: SocketAddr, origin: Origin, ports: Option<Arc<Ports>>| {
-            let tls = config.tls.as_ref().filter(|_| origin != Origin::Control);
+            let tls = if origin == Origin::Control { None } else { config.tls.as_ref() };
             let answer = dispatch::answer(origin, Control { server: Arc::clone(&server), ports });
             Port::open(addr, origin, tls, server.counters.clone(), answer)
         };
+
         let cdn = open(config.cdn_listen, Origin::Cdn, None).await?;
         server.cdn_port.store(cdn.addr().port(), Ordering::Relaxed);
         let registry = open(config.listen, Origin::Registry, None).await?;
         let ports = Arc::new(Ports { registry, cdn });
+
         let control = match config.control_listen {
             Some(addr) => Some(open(addr, Origin::Control, Some(Arc::clone(&ports))).await?),
             None => None,
@@ -89,6 +91,7 @@ impl Upstream {
         if change.release {
             self.release();
         }
+
         match change.down {
             Some(true) => self.stop().await,
             Some(false) => self.resume().await?,

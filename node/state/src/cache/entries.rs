@@ -26,6 +26,7 @@ pub(crate) fn complete(context: &mut Context<'_>, completion: &Completion) -> Re
     if !end_lease(context, &completion.key, completion.token)? {
         return Err(Refusal::LeaseLost.into());
     }
+
     let id = completion.entry.upstream;
     let Some(upstream) = read::upstream(context.rows, id)? else {
         return discard(context, completion);
@@ -33,6 +34,7 @@ pub(crate) fn complete(context: &mut Context<'_>, completion: &Completion) -> Re
     if is_outdated(context, &upstream, &completion.entry, completion.began)? {
         return discard(context, completion);
     }
+
     let location = match &completion.fetched {
         None => None,
         Some(fetched) => {
@@ -50,6 +52,7 @@ pub(crate) fn complete(context: &mut Context<'_>, completion: &Completion) -> Re
             if has_earlier_password || is_outdated(context, &upstream, &by_digest, completion.began)? {
                 return discard(context, completion);
             }
+
             if fetched.copied {
                 // The blob or manifest was copied from the store of another region, not downloaded. Its cache entry may
                 // have been removed since the copy began. Then nothing refers to the copy, and it is discarded.
@@ -64,6 +67,7 @@ pub(crate) fn complete(context: &mut Context<'_>, completion: &Completion) -> Re
             }
         }
     };
+
     if let (Some(verdict), Reference::Tag(tag)) = (&completion.tag, &completion.entry.reference) {
         tags::record_tag(context, &upstream, &completion.entry, tag, verdict)?;
     }
@@ -110,10 +114,12 @@ fn record_fetched(
     // usage row, a client has read it through another gateway before this download completed.
     let is_unread = fetched.is_prefetched && !context.rows.contains(Table::Usage, &table::entry_key(entry))?;
     let location = objects::record(context, fetched, is_unread)?;
+
     let key = table::content_key(upstream.id, &entry.repository, &digest);
     let before: Option<ContentAccess> = load(context.rows, Table::ContentAccess, &key)?;
     let access = fetched.access(before.as_ref(), upstream.epoch, now, context.revision);
     store(context.rows, Table::ContentAccess, &key, &access)?;
+
     let descriptors = u32::try_from(fetched.children.len()).unwrap_or(u32::MAX);
     let group = fetched.group;
     entry_index::entry_recorded(
@@ -123,8 +129,10 @@ fn record_fetched(
         before.as_ref().map(IndexPosition::from),
         IndexPosition::from(&access),
     )?;
+
     let origin = table::digest_origin_key(&upstream.settings.url.base(), &digest);
     store(context.rows, Table::DigestOrigins, &origin, &LastUse { at: now })?;
+
     for child in &fetched.children {
         let key = table::content_key(upstream.id, &entry.repository, &child.digest);
         store(context.rows, Table::Descriptors, &key, child)?;
@@ -132,6 +140,7 @@ fn record_fetched(
             context.rows.put(Table::Parents, &table::parent_key(&child.digest, entry), &[])?;
         }
     }
+
     if fetched.kind == ContentKind::Manifest {
         let children = Children(fetched.children.iter().map(|child| child.digest).collect());
         store(context.rows, Table::Children, &key, &children)?;
@@ -140,6 +149,7 @@ fn record_fetched(
             verdicts::manifest_seen(context, entry, digest)?;
         }
     }
+
     last_used::add_group(context, entry, group)?;
     Ok(location)
 }
@@ -154,6 +164,7 @@ pub(crate) fn record_access_by_head(
     {
         return Err(Refusal::EpochChanged.into());
     }
+
     let digest = reference.digest().ok_or(Refusal::NotFetched)?;
     let location = read::location(context.rows, digest, &confirmed.region)?.ok_or(Refusal::NotFetched)?;
     // The digest must have been downloaded from this registry, through any upstream with its address.
@@ -161,6 +172,7 @@ pub(crate) fn record_access_by_head(
     if !context.rows.contains(Table::DigestOrigins, &origin)? {
         return Err(Refusal::NotFetched.into());
     }
+
     let access = ContentAccess {
         size: location.size,
         media_type: confirmed.media_type.clone(),
@@ -172,6 +184,7 @@ pub(crate) fn record_access_by_head(
     let key = table::content_key(*id, repository, digest);
     let before: Option<ContentAccess> = load(context.rows, Table::ContentAccess, &key)?;
     store(context.rows, Table::ContentAccess, &key, &access)?;
+
     references::add(context, *id, repository, digest)?;
     last_used::add_group(context, &confirmed.entry, confirmed.group)?;
     entry_index::entry_recorded(
@@ -204,6 +217,7 @@ fn is_cached_or_fetched(context: &Context<'_>, region: &RegionId, entry: &EntryR
     {
         return Ok(true);
     }
+
     let upstream = read::upstream(context.rows, entry.upstream)?;
     let (Some(upstream), Some(digest)) = (upstream, entry.reference.digest()) else { return Ok(false) };
     let key = LeaseKey::Blob { region: region.clone(), source: upstream.settings.content_source(), digest: *digest };
@@ -220,16 +234,19 @@ pub(crate) fn record_usage(
         if !is_cached_or_fetched(context, region, &touch.entry)? {
             continue;
         }
+
         last_used::record_request(context, region, touch, &mut rows_left)?;
         last_used::add_group_if_used(context, &touch.entry, touch.group)?;
         if let Reference::Digest(digest) = &touch.entry.reference {
             let at = touch.downloaded_at.min(context.counters.now);
             objects::record_download(context, region, digest, at, touch.downloads > 0)?;
         }
+
         // The client only checked the entry, for example by a HEAD request, so there is no download to count.
         if touch.downloads == 0 {
             continue;
         }
+
         let key = table::entry_key(&touch.entry);
         let mut usage: Usage = load(context.rows, Table::Usage, &key)?.unwrap_or_default();
         usage.downloads = usage.downloads.saturating_add(touch.downloads);

@@ -69,6 +69,7 @@ pub(super) fn entry_recorded(
             context.rows.delete(Table::Usage, &table::entry_key(entry))?;
         }
     }
+
     add(context, entry, row, now)
 }
 
@@ -103,7 +104,9 @@ fn add(
     if existing == Some(row) {
         return Ok(());
     }
+
     store(context.rows, Table::Indexed, &key, &row)?;
+
     let empty = EntryCount { epoch: position.epoch, entries: 0, descriptors: 0, other_groups: BTreeMap::new() };
     let mut count = count(context, entry.upstream, position.epoch)?.unwrap_or(empty);
     if let Some(existing) = existing {
@@ -118,6 +121,7 @@ pub(super) fn remove(context: &mut Context<'_>, entry: &EntryRef, position: Inde
     let key = position.key(entry);
     let Some(row) = load::<Indexed>(context.rows, Table::Indexed, &key)? else { return Ok(()) };
     context.rows.delete(Table::Indexed, &key)?;
+
     // The count of entries restarts at zero when the upstream's cache is cleared. An entry from before that is not part
     // of the count, so nothing is subtracted for it.
     let Some(mut count) = count(context, entry.upstream, position.epoch)? else { return Ok(()) };

@@ -36,8 +36,12 @@ impl KeepingRules {
         let mut groups = read::groups(context.rows)?;
         let verdicts_of = Verdicts::by_group(load_all(context.rows, Table::Verdicts, &[])?);
         groups.retain(|group| !group.rules.is_empty() || !verdicts_of(group.id).is_empty());
+        if groups.is_empty() {
+            return Ok(Self(BTreeMap::new()));
+        }
+
         let mut rules = BTreeMap::new();
-        for link in links.iter().filter(|_| !groups.is_empty()) {
+        for link in links {
             let user = context.registry(link.registry)?.group;
             if let Some(group) = groups.iter().find(|group| group.id == user) {
                 let host = context.upstream(link.upstream)?.naming_for(user).host();
@@ -83,6 +87,7 @@ impl RepositoryImages {
         let epoch = read::upstream(context.rows, upstream)?.map(|upstream| upstream.epoch);
         let mut images =
             Self { tags: Vec::new(), histories: Vec::new(), manifests: HashMap::new(), examined: 0, is_cut: false };
+
         let rows = context.rows.scan(Table::Tags, &prefix, None, TAGS_MAX)?;
         images.examined = rows.len();
         for (key, value) in &rows {
@@ -99,9 +104,11 @@ impl RepositoryImages {
                 images.tags.push((tag, row.digest));
             }
         }
+
         if rows.len() == TAGS_MAX {
             return Ok(Self { is_cut: true, ..images });
         }
+
         for page in pages(context.rows, Table::Children, &prefix, None, MANIFESTS_AT_ONCE) {
             let rows = page?;
             for (key, value) in &rows {
@@ -121,11 +128,11 @@ impl RepositoryImages {
     /// All digests that make up the selected images and their signatures. An image is selected if `selects` accepts its
     /// tag, or if its digest is in `manifests`.
     pub(crate) fn content_of_images(&self, selects: impl Fn(&Tag) -> bool, manifests: &[Digest]) -> HashSet<Digest> {
-        let of = |selects: &dyn Fn(&Tag) -> bool| {
+        let content_of_tags = |selects: &dyn Fn(&Tag) -> bool| {
             self.content(self.tags.iter().filter(|(tag, _)| selects(tag)).map(|(_, digest)| *digest), None)
         };
-        let images = &of(&selects) | &self.content(manifests.iter().copied(), None);
-        &images | &of(&|tag| tag.subject().is_some_and(|subject| images.contains(&subject)))
+        let images = &content_of_tags(&selects) | &self.content(manifests.iter().copied(), None);
+        &images | &content_of_tags(&|tag| tag.subject().is_some_and(|subject| images.contains(&subject)))
     }
 
     /// Returns `digests` together with all manifests and blobs that they reference, directly or indirectly. The
@@ -153,11 +160,13 @@ impl RepositoryImages {
             Reference::Digest(digest) => Some(*digest),
         };
         let content = self.content(deleted.into_iter(), None);
+
         let tagged = self.tags.iter().filter(|tag| !is_image(tag)).map(|(_, digest)| digest);
         let untagged = self.manifests.keys().filter(|manifest| !content.contains(manifest));
         // Collects the content that the other images still need. The layers of the manifest being deleted do not count,
         // even if another index references that manifest, because they are useless without it.
         let others = self.content(tagged.chain(untagged).copied(), image.digest());
+
         let mut own: Vec<Digest> = content.difference(&others).copied().collect();
         // Layers are sorted before manifests, because the list is truncated below. So a manifest is never deleted while
         // its layers are left behind.

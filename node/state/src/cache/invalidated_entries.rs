@@ -25,6 +25,7 @@ pub(crate) fn drop_next(context: &mut Context<'_>) -> Result<Outcome, ApplyError
         let Some((key, _)) = next.first() else {
             return Ok(Outcome::InvalidatedDropped { entries: 0, is_complete: true });
         };
+
         let group = table::indexed_group(key).ok_or(InvalidKey(Table::Indexed))?;
         let upstream = read::upstream(context.rows, group.0)?;
         if upstream.as_ref().is_none_or(|upstream| upstream.epoch != group.1) {
@@ -41,12 +42,14 @@ fn drop_group(
 ) -> Result<Outcome, ApplyError> {
     let rows =
         context.rows.scan(Table::Indexed, &table::indexed_prefix(upstream, epoch), None, limits::REMOVAL_STEP)?;
+
     let mut removed = 0;
     let mut examined = 0;
     for (key, _) in &rows {
         if examined >= limits::REMOVAL_STEP {
             break;
         }
+
         removed += 1;
         let (entry, created_at) = table::parse_indexed_key(key).ok_or(InvalidKey(Table::Indexed))?;
         let is_removed = match &entry.reference {
@@ -65,5 +68,6 @@ fn drop_group(
         }
         entry_index::remove(context, &entry, IndexPosition { epoch, created_at })?;
     }
+
     Ok(Outcome::InvalidatedDropped { entries: removed, is_complete: false })
 }

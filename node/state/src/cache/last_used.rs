@@ -68,10 +68,12 @@ pub(super) fn record_request(
             tag.digest
         }
     };
+
     let manifest = EntryRef { reference: Reference::Digest(digest), ..entry.clone() };
     if *rows_left == 0 || children(context, &manifest, &digest)?.is_none() {
         return Ok(());
     }
+
     let used = ImageUse { at, region, group: touch.group };
     if !is_due(context, used, &manifest, &digest)? {
         return Ok(());
@@ -129,16 +131,19 @@ fn record_image(
             return Ok(());
         }
         *rows_left -= 1;
+
         let entry = EntryRef { reference: Reference::Digest(digest), ..manifest.clone() };
         let is_recorded = used.previous(context, &entry)?.is_some_and(|recorded| recorded >= at);
         let used_here = objects::last_used(context, region, &digest)?;
         if is_recorded && used_here.is_none_or(|used| used >= at) {
             continue;
         }
+
         if content == Recorded::AllContent || read::has_entry(context.rows, &entry)? {
             record(context, &entry, at, group)?;
         }
         objects::record_use(context, region, &digest, at)?;
+
         let Some(Children(mut named)) = children(context, &entry, &digest)? else { continue };
         for tag in Tag::signatures(&digest) {
             let row: Option<TagEntry> =
@@ -175,6 +180,7 @@ pub(crate) fn is_used_without(
     if row(context, content)?.is_some_and(|row| row.at > used || !row.groups.is_subset(&groups)) {
         return Ok(true);
     }
+
     let usage = read::usage(context.rows, content)?;
     // A download of `content` shortly after the manifest's last use counts as part of the same pull. Only a later one
     // is an independent use.
@@ -233,6 +239,7 @@ pub(crate) fn at(context: &Context<'_>, entry: &EntryRef, created_at: Timestamp)
         // per `LAST_USED_INTERVAL`. The interval is added, so that the entry never looks older than it is.
         _ => recorded.after(limits::LAST_USED_INTERVAL),
     };
+
     let usage = read::usage(context.rows, entry)?;
     Ok(usage.map_or(recorded, |usage| usage.downloaded_at.max(recorded)))
 }

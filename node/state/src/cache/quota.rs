@@ -30,6 +30,7 @@ pub(crate) fn drop_unused(
     let Some(upstream) = read::upstream(context.rows, upstream)? else {
         return Ok(Outcome::UnusedDropped { next: None });
     };
+
     let prefix = table::indexed_prefix(upstream.id, upstream.epoch);
     // The index is sorted newest first, so the scan starts at the first entry created before `unused_since`. Newer
     // entries cannot have been unused for long enough. The cursor `after` is ignored if it lies before that point, as
@@ -38,6 +39,7 @@ pub(crate) fn drop_unused(
     let after = after.unwrap_or_default().max(oldest.as_slice());
     let rows = context.rows.scan(Table::Indexed, &prefix, Some(after), limits::REMOVAL_STEP)?;
     let links = context.all()?;
+
     let mut last_removed = None;
     let mut next = None;
     let mut examined = 0;
@@ -59,6 +61,7 @@ pub(crate) fn drop_unused(
             break;
         }
     }
+
     // Gateways are notified only of the last removed entry. That is enough, because any such notification makes a
     // gateway clear its whole metadata cache.
     if let Some(entry) = last_removed {

@@ -33,6 +33,7 @@ pub(crate) fn remove(
     digest: &Digest,
 ) -> Result<(), ApplyError> {
     context.rows.delete(Table::References, &table::reference_key(digest, upstream, repository))?;
+
     let other = read::references(context.rows, digest, 1)?.pop();
     for (region, live) in read::locations(context.rows, digest)? {
         match &other {
@@ -41,6 +42,7 @@ pub(crate) fn remove(
             None => objects::retire_live(context, &region, &live)?,
         }
     }
+
     if read::locations(context.rows, digest)?.is_empty()
         && let Some(upstream) = read::upstream(context.rows, upstream)?
     {
@@ -53,6 +55,7 @@ pub(crate) fn remove(
 /// Charges a stored object to another group (tenant) that uses it, if its current group no longer does.
 fn find_group(context: &mut Context<'_>, region: &RegionId, digest: &Digest) -> Result<(), ApplyError> {
     let Some(object) = objects::stored(context, region, digest)? else { return Ok(()) };
+
     let mut other = None;
     for entry in read::references(context.rows, digest, REFERENCES_EXAMINED)? {
         let groups = last_used::groups(context, &entry)?;
@@ -61,6 +64,7 @@ fn find_group(context: &mut Context<'_>, region: &RegionId, digest: &Digest) -> 
         }
         other = other.or(groups.first().copied());
     }
+
     if let Some(group) = other {
         objects::change_group(context, region, digest, object, group)?;
     }

@@ -41,9 +41,11 @@ pub(crate) fn remove(context: &mut Context<'_>, entry: &EntryRef, links: &[Link]
             before.as_ref().map(IndexPosition::from)
         }
     };
+
     if let Some(position) = position {
         entry_index::remove(context, entry, position)?;
     }
+
     let key = table::entry_key(entry);
     context.rows.delete(Table::Usage, &key)?;
     context.rows.delete(Table::EntryUses, &key)?;
@@ -62,6 +64,7 @@ fn remove_children(context: &mut Context<'_>, manifest: &EntryRef, key: &[u8]) -
             context.rows.delete(Table::EntryUses, &table::entry_key(&digest_entry(manifest, *child)))?;
         }
     }
+
     context.rows.delete(Table::Children, key)?;
     Ok(children.len())
 }
@@ -73,6 +76,7 @@ pub(crate) fn purge(context: &mut Context<'_>, entry: &EntryRef) -> Result<Outco
     if let Some(digest) = steered_digest(context, entry, &links)? {
         return purge(context, &digest_entry(entry, digest));
     }
+
     if is_image(context, entry)? {
         let images = RepositoryImages::load(context, entry.upstream, &entry.repository, images::CONTENT_MAX)?;
         let content = if images.is_cut { Vec::new() } else { images.content_only_of(&entry.reference) };
@@ -81,6 +85,7 @@ pub(crate) fn purge(context: &mut Context<'_>, entry: &EntryRef) -> Result<Outco
         }
     }
     remove(context, entry, &links)?;
+
     let key = table::entry_key(entry);
     store(
         context.rows,
@@ -100,6 +105,7 @@ fn steered_digest(context: &Context<'_>, entry: &EntryRef, links: &[Link]) -> Re
     let EntryRef { upstream, repository, reference: Reference::Tag(tag) } = entry else { return Ok(None) };
     let row: Option<TagEntry> = load(context.rows, Table::Tags, &table::tag_key(*upstream, repository, tag))?;
     let Some(row) = row.filter(|row| row.history.len() > 1) else { return Ok(None) };
+
     let rules = KeepingRules::load(context, links)?.of(*upstream, repository);
     let mut kept = rules.iter().flat_map(|rules| rules.kept_digests(&[(tag.clone(), row.history.clone())]));
     Ok(kept.any(|digest| row.history.iter().any(|seen| seen.digest == digest)).then_some(row.digest))

@@ -31,6 +31,7 @@ pub(super) fn record_tag(
     let before: Option<TagEntry> = load(context.rows, Table::Tags, &key)?;
     let position = before.as_ref().map(IndexPosition::from);
     let current = before.clone().filter(|tag| tag.upstream_epoch == upstream.epoch);
+
     match verdict {
         TagVerdict::NotHere { forbidden, registry } => {
             if let Some(registry) = *registry {
@@ -40,6 +41,7 @@ pub(super) fn record_tag(
                     TagKey { registry, repository: entry.repository.clone(), tag: tag.clone() },
                 )?;
             }
+
             if let Some(mut tag_entry) = current {
                 // The upstream no longer has the tag, but the cached copy may be served for a grace period after
                 // `gone_since`. If the upstream forbids access, `gone_since` is set to zero, which ends that period at
@@ -64,14 +66,18 @@ pub(super) fn record_tag(
             {
                 return Ok(());
             }
+
             let moved = current.as_ref().is_none_or(|tag| tag.digest != *digest);
-            let with_room =
-                before.clone().filter(|_| moved).map(|row| without_refused_digest(context, row)).transpose()?;
+            let with_room = match &before {
+                Some(row) if moved => Some(without_refused_digest(context, row.clone())?),
+                _ => None,
+            };
             let confirmed = TagEntry::confirmed(with_room.as_ref().or(before.as_ref()), *digest, upstream.epoch, now);
             let history = confirmed.history.confirmed(*digest, checked_at);
             let tag_entry = TagEntry { checked_at, history, upstream_etag: upstream_etag.clone(), ..confirmed };
             store(context.rows, Table::Tags, &key, &tag_entry)?;
             context.rows.delete(Table::MissingSignatures, &key)?;
+
             let earlier = before.iter().flat_map(|before| before.history.iter());
             for dropped in earlier.filter(|seen| tag_entry.history.iter().all(|kept| kept.digest != seen.digest)) {
                 context.rows.delete(Table::Parents, &table::parent_key(&dropped.digest, entry))?;
@@ -79,9 +85,11 @@ pub(super) fn record_tag(
             if moved {
                 context.rows.put(Table::Parents, &table::parent_key(digest, entry), &[])?;
             }
+
             if moved || current.is_some_and(|tag| tag.gone_since.is_some()) {
                 context.changed(Changed::Tag(entry.clone(), Box::new(tag_entry.clone())));
             }
+
             last_used::add_group(context, entry, *group)?;
             let row = Indexed {
                 kind: ContentKind::Manifest,
@@ -89,6 +97,7 @@ pub(super) fn record_tag(
                 other_group: entry_index::other_group(upstream, *group),
             };
             entry_index::entry_recorded(context, entry, row, position, IndexPosition::from(&tag_entry))?;
+
             if let Some(registry) = *registry {
                 let route_key = TagKey { registry, repository: entry.repository.clone(), tag: tag.clone() };
                 let route: Option<Route> = load(context.rows, Table::Routes, &table::route_key(&route_key))?;
@@ -111,12 +120,17 @@ pub(super) fn record_tag(
 /// Drops a digest of a full history, so that it keeps the one that the tag falls back to: the oldest one that is recalled or
 /// withdrawn, or else one of a long series that has passed no check.
 fn without_refused_digest(context: &Context<'_>, mut row: TagEntry) -> Result<TagEntry, ApplyError> {
+    if row.history.len() != HISTORY_MAX {
+        return Ok(row);
+    }
+
     let mut verdicts = Vec::new();
-    for seen in row.history.iter().filter(|_| row.history.len() == HISTORY_MAX) {
+    for seen in row.history.iter() {
         verdicts.push(verdicts::of_digest(context.rows, &seen.digest)?);
     }
-    let blocked = verdicts.iter().rposition(|all| all.iter().any(|one| one.kind.blocks()));
-    let passed = verdicts.iter().position(|all| all.iter().any(|one| one.check.is_some()));
+
+    let blocked = verdicts.iter().rposition(|of_digest| of_digest.iter().any(|verdict| verdict.kind.blocks()));
+    let passed = verdicts.iter().position(|of_digest| of_digest.iter().any(|verdict| verdict.check.is_some()));
     if let Some(dropped) = blocked.or(passed.filter(|at| *at > HISTORY_MAX / 2).map(|at| at - 1)) {
         row.history = row.history.iter().enumerate().filter(|(at, _)| *at != dropped).map(|(_, seen)| *seen).collect();
     }
@@ -159,7 +173,9 @@ fn may_be_held(context: &Context<'_>, key: &TagKey, entry: &EntryRef) -> Result<
     let rules = context.group(context.registry(key.registry)?.group)?.rules.to_vec();
     let longest = rules.iter().filter_map(|rule| rule.delay).max();
     let history = read::tag_entry(context.rows, entry.upstream, &entry.repository, tag)?.map(|row| row.history);
-    Ok(history.is_some_and(|all| all.iter().all(|seen| Some(context.counters.now.since(seen.first_seen_at)) < longest)))
+    Ok(history.is_some_and(|history| {
+        history.iter().all(|seen| Some(context.counters.now.since(seen.first_seen_at)) < longest)
+    }))
 }
 
 /// Whether the tag that `route` leads to is cached.

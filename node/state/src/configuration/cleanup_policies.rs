@@ -35,6 +35,7 @@ pub(crate) fn create(
     if context.rows.contains(Table::CleanupPolicies, &id_key(group.0))? {
         return Err(Refusal::HasCleanupPolicy(group).into());
     }
+
     let now = context.counters.now;
     let policy = CleanupPolicy {
         group,
@@ -61,6 +62,7 @@ pub(crate) fn update(context: &mut Context<'_>, update: &UpdateCleanupPolicy) ->
     if settings == before {
         return Ok(Outcome::Done);
     }
+
     let now = context.counters.now;
     if (settings.enabled, settings.cadence) != (before.enabled, before.cadence) {
         policy.next_run_at = next_run(&settings, now);
@@ -90,12 +92,14 @@ pub(crate) fn begin_run_if_due(
 ) -> Result<Option<Timestamp>, ApplyError> {
     let mut policy = policy(context, group)?;
     let Some(unused_since) = policy.unused_since(now) else { return Ok(None) };
+
     if policy.is_due(now) {
         policy.last_run =
             Some(CleanupRun { at: now, unused_since, deleted_objects: 0, deleted_bytes: 0, finished_in: Vec::new() });
         policy.next_run_at = next_run(&policy.settings, now);
         store_policy(context, &policy)?;
     }
+
     // The cut-off time stored with the last run is compared with the one from the current settings, and the earlier one
     // is used. So a longer retention period applies at once, but a shorter one only from the next run.
     Ok(policy.unfinished_run(region).map(|run| run.unused_since.min(unused_since)))

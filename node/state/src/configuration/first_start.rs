@@ -17,6 +17,7 @@ pub(crate) fn bootstrap(context: &mut Context<'_>, bootstrap: &Bootstrap) -> Res
     if bootstrap.upstreams.len() > limits::UPSTREAMS_PER_REGISTRY {
         return Err(Refusal::TooManyUpstreams(limits::UPSTREAMS_PER_REGISTRY).into());
     }
+
     let now = context.counters.now;
     context.counters.last_group += 1;
     context.counters.last_registry += 1;
@@ -28,16 +29,19 @@ pub(crate) fn bootstrap(context: &mut Context<'_>, bootstrap: &Bootstrap) -> Res
         teams: Default::default(),
         created_at: now,
     };
+
     let id = RegistryId(context.counters.last_registry);
     let mut registry = Registry::new(id, group.id, bootstrap.registry_name.clone(), context.revision, now);
     registry.official_images = true;
     registry.prefix = prefixes::choose(context, &group, &registry)?;
+
     context.store(&group)?;
     context.store(&registry)?;
     prefixes::claim(context, &group, &registry)?;
     for (position, settings) in (1..).zip(&bootstrap.upstreams) {
         upstreams::add(context, &registry, position, settings)?;
     }
+
     context.configuration_changed();
     Ok(Outcome::Bootstrapped { created: true })
 }

@@ -45,6 +45,7 @@ pub(super) fn new(context: &mut Context<'_>, group: &GroupRef) -> Result<Group, 
             (free, path.as_str().to_owned())
         }
     };
+
     Ok(Group {
         id,
         path,
@@ -60,6 +61,7 @@ pub(crate) fn create(context: &mut Context<'_>, path: &GroupPath) -> Result<Outc
     if find(context, &reference)?.is_some() {
         return Err(Refusal::PathTaken.into());
     }
+
     let group = new(context, &reference)?;
     size_limit::check(context, None, None, &group)?;
     context.store_change(&group)?;
@@ -78,6 +80,7 @@ pub(crate) fn change_teams(context: &mut Context<'_>, id: GroupId, teams: &[Team
 pub(crate) fn delete(context: &mut Context<'_>, id: GroupId) -> Result<Outcome, ApplyError> {
     context.group(id)?;
     check_unused(context, id)?;
+
     for table in [Table::Groups, Table::CleanupPolicies] {
         context.rows.delete(table, &id_key(id.0))?;
     }
@@ -87,11 +90,13 @@ pub(crate) fn delete(context: &mut Context<'_>, id: GroupId) -> Result<Outcome, 
         }
     }
     super::verdicts::remove_if(context, |verdict| verdict.group == Some(id))?;
+
     // The counter is advanced so that the id of the deleted group is never assigned again. A new group with that id
     // could read the old group's audit records and usage statistics.
     if id.0 <= COUNTED_ID_MAX {
         context.counters.last_group = context.counters.last_group.max(id.0);
     }
+
     context.configuration_changed();
     Ok(Outcome::Done)
 }
@@ -104,6 +109,7 @@ fn check_unused(context: &Context<'_>, id: GroupId) -> Result<(), ApplyError> {
     let claim_rules: Vec<ClaimRule> = context.all()?;
     let gitlab: Option<GitLabInstance> = load(context.rows, Table::GitLab, table::GITLAB_KEY)?;
     let mut project_rules = gitlab.iter().flat_map(|gitlab| gitlab.rules.as_slice());
+
     let refusal = if groups.first().is_some_and(|first| first.id == id) {
         Refusal::FirstGroup
     } else if registries.iter().any(|registry| registry.group == id) {

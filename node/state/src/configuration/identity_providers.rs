@@ -29,6 +29,7 @@ pub(crate) fn put_provider(
     if others.iter().any(|other| other.settings.name == settings.name) {
         return Err(Refusal::NameTaken.into());
     }
+
     let now = context.counters.now;
     let (id, created_at) = match &before {
         Some(before) => (before.id, before.created_at),
@@ -38,16 +39,20 @@ pub(crate) fn put_provider(
             (IdentityProviderId(context.counters.last_identity_provider), now)
         }
     };
+
     let provider = IdentityProvider { id, settings: settings.clone(), created_at, updated_at: now };
     size_limit::check(context, None, before.as_ref(), &provider)?;
     context.store(&provider)?;
-    let proof = |of: &ProviderSettings| (of.issuer.clone(), of.audience.clone(), of.jwks.clone());
+
+    let proof =
+        |settings: &ProviderSettings| (settings.issuer.clone(), settings.audience.clone(), settings.jwks.clone());
     if before.is_some_and(|before| proof(&before.settings) != proof(settings)) {
         let rules: Vec<ClaimRule> = context.all()?;
         for rule in rules.into_iter().filter(|rule| rule.settings.provider == id) {
             context.store(&ClaimRule { admission: context.revision, ..rule })?;
         }
     }
+
     context.configuration_changed();
     Ok(Outcome::IdentityProviderPut(id))
 }
@@ -77,11 +82,13 @@ pub(crate) fn put_rule(
     let before = id.map(|id| rule(context, id)).transpose()?;
     provider(context, settings.provider)?;
     context.group(settings.group)?;
+
     let others: Vec<ClaimRule> = context.all()?;
     let has_same_provider = |other: &&ClaimRule| other.settings.provider == settings.provider && Some(other.id) != id;
     if others.iter().filter(has_same_provider).count() >= at_most {
         return Err(Refusal::TooManyClaimRules(at_most).into());
     }
+
     let now = context.counters.now;
     let (id, created_at) = match &before {
         Some(before) => (before.id, before.created_at),
@@ -90,10 +97,12 @@ pub(crate) fn put_rule(
             (ClaimRuleId(context.counters.last_claim_rule), now)
         }
     };
+
     let is_same = |before: &&ClaimRule| {
         (before.settings.provider, &before.settings.claims) == (settings.provider, &settings.claims)
     };
     let admission = before.as_ref().filter(is_same).map_or(context.revision, |before| before.admission);
+
     let rule = ClaimRule { id, settings: settings.clone(), admission, created_at, updated_at: now };
     size_limit::check(context, None, before.as_ref(), &rule)?;
     context.store_change(&rule)?;
@@ -111,11 +120,13 @@ pub(crate) fn put_gitlab(context: &mut Context<'_>, url: &WebUrl, rules: &Projec
     for rule in rules.as_slice() {
         context.group(rule.group)?;
     }
+
     let before: Option<GitLabInstance> = load(context.rows, Table::GitLab, table::GITLAB_KEY)?;
     let admission =
         before.as_ref().filter(|before| before.url == *url).map_or(context.revision, |before| before.admission);
     let instance =
         GitLabInstance { url: url.clone(), rules: rules.clone(), admission, updated_at: context.counters.now };
+
     size_limit::check(context, None, before.as_ref(), &instance)?;
     store(context.rows, Table::GitLab, table::GITLAB_KEY, &instance)?;
     context.configuration_changed();

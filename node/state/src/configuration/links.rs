@@ -33,8 +33,12 @@ pub(crate) fn upstreams_beside(links: &[Link], upstream: UpstreamId) -> BTreeSet
 /// The position at which an upstream is appended to a virtual registry with these `links`. Fails if the registry
 /// already has `at_most` upstreams.
 pub(super) fn next_position(links: &[Link], at_most: usize) -> Result<u32, ApplyError> {
+    if links.len() >= at_most {
+        return Err(Refusal::TooManyUpstreams(at_most).into());
+    }
+
     let next = u32::try_from(links.len()).ok().and_then(|count| count.checked_add(1));
-    next.filter(|_| links.len() < at_most).ok_or(Refusal::TooManyUpstreams(at_most).into())
+    next.ok_or(Refusal::TooManyUpstreams(at_most).into())
 }
 
 /// Prevents a group (tenant) from making another group's upstream public. Fails if `registry` allows anonymous pulls
@@ -47,6 +51,7 @@ pub(super) fn check_open(
     if context.may_open_shared_upstreams || !registry.anonymous_pull {
         return Ok(());
     }
+
     for upstream in upstreams {
         if context.upstream(upstream)?.group != registry.group {
             return Err(Refusal::OpensSharedUpstream(upstream).into());
@@ -118,11 +123,13 @@ pub(crate) fn create(
     if context.upstream(upstream)?.group != group && !across_groups {
         return Err(Refusal::OtherGroup(upstream).into());
     }
+
     let links = of_registry(context, id)?;
     if links.iter().any(|link| link.upstream == upstream) {
         return Err(Refusal::AlreadyLinked.into());
     }
     check_open(context, &registry, [upstream])?;
+
     let position = next_position(&links, at_most)?;
     size_limit::check(context, Some(group), None, &new_link(context, id, upstream, position))?;
     let link = add(context, id, upstream, position)?;
@@ -143,6 +150,7 @@ pub(crate) fn replace(
     if before.iter().map(|link| &link.upstream).eq(upstreams) {
         return Ok(Outcome::Done);
     }
+
     // The configured limit `at_most` may have been lowered below the registry's current number of upstreams. The list
     // can then still be reordered and shortened, but not extended.
     if upstreams.len() > at_most.max(before.len()) {
@@ -151,6 +159,7 @@ pub(crate) fn replace(
     if upstreams.iter().collect::<BTreeSet<_>>().len() < upstreams.len() {
         return Err(Refusal::AlreadyLinked.into());
     }
+
     let link_of = |upstream: UpstreamId| before.iter().find(|link| link.upstream == upstream);
     for &added in upstreams.iter().filter(|upstream| link_of(**upstream).is_none()) {
         if context.upstream(added)?.group != registry.group && !across_groups {
@@ -171,6 +180,7 @@ pub(crate) fn replace(
             None => add(context, registry.id, upstream, position).map(drop)?,
         }
     }
+
     invalidate_routes(context, registry.id)?;
     context.configuration_changed();
     Ok(Outcome::Done)
@@ -181,11 +191,13 @@ pub(crate) fn change_position(context: &mut Context<'_>, id: LinkId, position: u
     if position == 0 {
         return Err(Refusal::InvalidPosition.into());
     }
+
     let mut links = of_registry(context, moved.registry)?;
     links.retain(|link| link.id != id);
     let index = links.len().min(usize::try_from(position - 1).unwrap_or(usize::MAX));
     links.insert(index, moved);
     let position = (1..).zip(&links).find(|(_, link)| link.id == id).map_or(position, |(position, _)| position);
+
     if position != moved.position {
         store_positions(context, &links)?;
         invalidate_routes(context, moved.registry)?;

@@ -32,6 +32,7 @@ pub(super) fn choose(context: &Context<'_>, group: &Group, registry: &Registry) 
     let is_first = first_group.is_none_or(|(key, _)| key == id_key(group.id.0));
     let wanted = registry.chosen_prefix.clone().or_else(|| Prefix::of_name(&group.path, is_first, &registry.name));
     let Some(wanted) = wanted else { return Ok(None) };
+
     let refusal = match load::<PrefixClaim>(context.rows, Table::Prefixes, key(&wanted))? {
         Some(claim) if claim.registry != registry.id && is_in_use(context, &claim)? => {
             Refusal::PrefixInUse(claim.registry)
@@ -48,15 +49,19 @@ pub(super) fn claim(context: &mut Context<'_>, group: &Group, registry: &Registr
     let Some(prefix) = registry.prefix.clone() else { return Ok(()) };
     let claim = PrefixClaim { prefix, group_path: group.path.clone(), registry: registry.id, since: context.revision };
     store(context.rows, Table::Prefixes, key(&claim.prefix), &claim)?;
+
     let mut former = Vec::new();
     for claim in load_all::<PrefixClaim>(context.rows, Table::Prefixes, &[])? {
         if claim.group_path == group.path && !is_in_use(context, &claim)? {
             former.push(claim);
         }
     }
+
     former.sort_by_key(|claim| claim.since);
-    let mut oldest = former.iter().rev().skip(FORMER_MAX);
-    Ok(oldest.try_for_each(|claim| context.rows.delete(Table::Prefixes, key(&claim.prefix)))?)
+    for claim in former.iter().rev().skip(FORMER_MAX) {
+        context.rows.delete(Table::Prefixes, key(&claim.prefix))?;
+    }
+    Ok(())
 }
 
 pub(crate) fn release(context: &mut Context<'_>, prefix: &Prefix) -> Result<Outcome, ApplyError> {

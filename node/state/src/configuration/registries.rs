@@ -19,6 +19,7 @@ pub(crate) fn create(context: &mut Context<'_>, create: &CreateRegistry) -> Resu
         }
         .into());
     }
+
     let others = match existing {
         Some(group) => of_group(context, group)?,
         None => Vec::new(),
@@ -27,6 +28,7 @@ pub(crate) fn create(context: &mut Context<'_>, create: &CreateRegistry) -> Resu
     if others.len() >= create.at_most {
         return Err(Refusal::TooManyRegistries(create.at_most).into());
     }
+
     let group = match existing {
         Some(id) => context.group(id)?,
         None => groups::new(context, &create.group)?,
@@ -40,6 +42,7 @@ pub(crate) fn create(context: &mut Context<'_>, create: &CreateRegistry) -> Resu
     };
     registry.prefix = prefixes::choose(context, &group, &registry)?;
     size_limit::check(context, Some(group.id), None, &registry)?;
+
     if existing.is_none() {
         context.store(&group)?;
     }
@@ -75,10 +78,13 @@ pub(crate) fn update(context: &mut Context<'_>, update: &UpdateRegistry) -> Resu
     if let Some(anonymous_pull) = update.anonymous_pull {
         registry.anonymous_pull = anonymous_pull;
     }
+
     let is_run_result = matches!(&update.warm_up, Some(Some(new)) if new.last_run.is_some());
     if let Some(warm_up) = &update.warm_up {
-        let is_same_list =
-            warm_up.as_ref().zip(before.warm_up.as_ref()).is_some_and(|(new, old)| new.has_settings_of(old));
+        let is_same_list = match (warm_up, &before.warm_up) {
+            (Some(new), Some(old)) => new.has_settings_of(old),
+            _ => false,
+        };
         // `warm_up` holds a list of images to download in advance, and the result of the last run. An update with a
         // run's result is stored only if the list is unchanged, so that it cannot restore an old list. A user's update
         // is stored only if the list differs, so that it does not needlessly erase the result.
@@ -87,15 +93,18 @@ pub(crate) fn update(context: &mut Context<'_>, update: &UpdateRegistry) -> Resu
             registry.warm_up.clone_from(warm_up);
         }
     }
+
     registry.official_images = update.official_images.unwrap_or(before.official_images);
     registry.chosen_prefix = update.prefix.clone().unwrap_or(registry.chosen_prefix);
     let group = context.group(registry.group)?;
     if update.prefix.is_some() || registry.name != before.name {
         registry.prefix = prefixes::choose(context, &group, &registry)?;
     }
+
     if registry == before {
         return Ok(Outcome::Done);
     }
+
     if !before.anonymous_pull {
         let links = links::of_registry(context, registry.id)?;
         links::check_open(context, &registry, links.iter().map(|link| link.upstream))?;
@@ -104,6 +113,7 @@ pub(crate) fn update(context: &mut Context<'_>, update: &UpdateRegistry) -> Resu
         registry.updated_at = context.counters.now;
     }
     size_limit::check(context, Some(registry.group), Some(&before), &registry)?;
+
     context.store(&registry)?;
     rules::rename_registry(context, registry.group, &before.name, Some(&registry.name))?;
     prefixes::claim(context, &group, &registry)?;
@@ -114,6 +124,7 @@ pub(crate) fn update(context: &mut Context<'_>, update: &UpdateRegistry) -> Resu
 pub(crate) fn delete(context: &mut Context<'_>, id: RegistryId) -> Result<Outcome, ApplyError> {
     let registry = context.registry(id)?;
     let (links, exclusive) = upstreams_of(context, &registry)?;
+
     for link in links {
         context.delete::<Link>(link.id.0)?;
     }
@@ -122,6 +133,7 @@ pub(crate) fn delete(context: &mut Context<'_>, id: RegistryId) -> Result<Outcom
     }
     context.delete::<Registry>(id.0)?;
     rules::rename_registry(context, registry.group, &registry.name, None)?;
+
     context.configuration_changed();
     Ok(Outcome::Done)
 }
@@ -132,6 +144,7 @@ pub(crate) fn purge(context: &mut Context<'_>, id: RegistryId) -> Result<Outcome
     if exclusive.is_empty() {
         return Ok(Outcome::Done);
     }
+
     for upstream in exclusive {
         upstreams::invalidate_entries(context, upstream)?;
     }
@@ -144,6 +157,7 @@ pub(crate) fn purge(context: &mut Context<'_>, id: RegistryId) -> Result<Outcome
 fn upstreams_of(context: &Context<'_>, registry: &Registry) -> Result<(Vec<Link>, Vec<UpstreamId>), ApplyError> {
     let (own, others): (Vec<_>, Vec<_>) =
         context.all::<Link>()?.into_iter().partition(|link| link.registry == registry.id);
+
     let mut exclusive = Vec::new();
     for Link { upstream, .. } in &own {
         let is_shared = others.iter().any(|other| other.upstream == *upstream);

@@ -21,14 +21,17 @@ pub(crate) fn change(
     if before.rules != *if_rules {
         return Err(Refusal::Changed.into());
     }
+
     // A changed pin counts as a new one, so that a full configuration refuses it too.
     size_limit::check(context, Some(id), Some(&before), &Group { rules: rules.clone(), ..before.clone() })?;
+
     for pin in unpinned.to_vec() {
         context.rows.delete(Table::Pins, &table::pin_key(id, &pin))?;
     }
     for pin in rules.to_vec().iter().filter(|rule| rule.effect == Effect::Pin) {
         store(context.rows, Table::Pins, &table::pin_key(id, pin), pin)?;
     }
+
     let group = Group { rules: rules.filtered(|rule| rule.effect != Effect::Pin), ..before };
     context.store_change(&group)?;
     Ok(Outcome::Done)

@@ -19,11 +19,13 @@ pub(crate) fn add(
     if keys.iter().map(|key| key.id).max() != newest {
         return Err(Refusal::Changed.into());
     }
+
     let now = context.counters.now;
     let is_expired = |key: &&SigningKey| key.retired_at.is_some_and(|at| at.after(limits::SIGNING_KEY_KEPT) < now);
     for key in keys.iter().filter(is_expired) {
         context.delete::<SigningKey>(key.id.0)?;
     }
+
     context.counters.last_signing_key += 1;
     let id = SigningKeyId(context.counters.last_signing_key);
     let key = SigningKey { id, sealed: sealed.clone(), public, created_at: now, retired_at: None };

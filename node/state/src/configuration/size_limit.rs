@@ -90,11 +90,16 @@ pub(super) fn length(row: &impl Record) -> u64 {
 }
 
 pub(super) fn check_growth(context: &Context<'_>, group: Option<GroupId>, growth: u64) -> Result<(), ApplyError> {
-    let Some(quota) = context.quota.filter(|_| growth > 0) else { return Ok(()) };
+    if growth == 0 {
+        return Ok(());
+    }
+    let Some(quota) = context.quota else { return Ok(()) };
+
     let size = configuration_size(context.rows, group.unwrap_or(GroupId(0)))?;
     if size.total + growth > quota.total {
         return Err(Refusal::ConfigurationFull(quota.total).into());
     }
+
     // A group's total size is also limited to the space that is still free, so that some always remains for other
     // groups. Admins are exempt from that: their quota has `per_group` equal to `total`.
     let free = quota.total - size.total;

@@ -24,12 +24,14 @@ pub(crate) fn create(context: &mut Context<'_>, create: &CreateToken) -> Result<
     if tokens.iter().any(|token| token.group == create.group && token.name == create.name.as_str()) {
         return Err(Refusal::NameTaken.into());
     }
+
     // Tokens are looked up by their hash, so a hash must be unique. A former admin token is refused too, because it may
     // have been replaced after a leak.
     let was_admin_token = context.rows.contains(Table::AdminTokens, &create.hash.0)?;
     if was_admin_token || tokens.iter().any(|token| token.hash == create.hash) {
         return Err(Refusal::TokenTaken.into());
     }
+
     context.counters.last_token += 1;
     let token = Token {
         id: TokenId(context.counters.last_token),
@@ -52,17 +54,20 @@ pub(crate) fn set_admin(context: &mut Context<'_>, hash: TokenHash) -> Result<Ou
     // The admin token belongs to the first group (tenant). That group has the lowest id, and is never deleted.
     let groups: Vec<Group> = context.all()?;
     let group = groups.first().ok_or(Refusal::NoGroup(GroupId(1)))?.id;
+
     let tokens: Vec<Token> = context.all()?;
     let current = tokens.iter().find(|token| token.group == group && token.name == ADMIN_TOKEN_NAME);
     if current.is_some_and(|current| current.hash == hash) {
         return Ok(Outcome::Done);
     }
+
     if context.rows.contains(Table::AdminTokens, &hash.0)? {
         return Err(Refusal::FormerAdminToken.into());
     }
     if tokens.iter().any(|token| token.hash == hash) {
         return Err(Refusal::TokenTaken.into());
     }
+
     if let Some(current) = current {
         // Issued JWTs refer to a token by its id. The new token gets another id, so that the JWTs of the old one become
         // invalid.
@@ -78,6 +83,7 @@ pub(crate) fn revoke(context: &mut Context<'_>, id: TokenId) -> Result<Outcome, 
     if !context.rows.contains(Table::Tokens, &key)? {
         return Err(Refusal::NoToken(id).into());
     }
+
     context.rows.delete(Table::Tokens, &key)?;
     context.rows.delete(Table::TokenUses, &key)?;
     context.configuration_changed();
@@ -90,6 +96,7 @@ pub(crate) fn record_uses(context: &mut Context<'_>, uses: &[TokenUse]) -> Resul
         if !context.rows.contains(Table::Tokens, &key)? {
             continue;
         }
+
         let last_use: Option<LastUse> = load(context.rows, Table::TokenUses, &key)?;
         // The stored time of the token's last use is ignored if it lies in the future, which means that a clock was
         // wrong. Otherwise it would block all updates until that time.
@@ -116,6 +123,7 @@ pub(crate) fn put(context: &mut Context<'_>, put: &PutToken) -> Result<Outcome, 
             (TokenId(context.counters.last_token), context.counters.now)
         }
     };
+
     let token = Token {
         id,
         name: put.name.clone(),

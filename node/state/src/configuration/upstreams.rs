@@ -67,6 +67,7 @@ pub(crate) fn create(
     let registry = context.registry(registry)?;
     check_duplicates(context, registry.group, None, settings)?;
     let position = links::next_position(&links::of_registry(context, registry.id)?, at_most)?;
+
     let (upstream, link) = add(context, &registry, position, settings)?;
     links::invalidate_routes(context, registry.id)?;
     context.configuration_changed();
@@ -95,6 +96,7 @@ pub(crate) fn update(
     if if_updated_at.is_some_and(|expected| expected != before.updated_at) {
         return Err(Refusal::Changed.into());
     }
+
     // The accounts are compared by their credential ids and not by the encrypted passwords, because encrypting the same
     // password again gives another ciphertext.
     let source_changed = before.settings.url != settings.url || !before.settings.is_same_account(settings);
@@ -105,6 +107,7 @@ pub(crate) fn update(
         check_duplicates(context, before.group, Some(id), settings)?;
     }
     check_open_elsewhere(context, &before, settings)?;
+
     let mut settings = settings.clone();
     settings.note_rotation(&before.settings, Rotation { at: context.counters.now, revision: context.revision });
     let upstream = Upstream {
@@ -118,6 +121,7 @@ pub(crate) fn update(
         ..before.clone()
     };
     size_limit::check(context, Some(before.group), Some(&before), &upstream)?;
+
     // Each virtual registry remembers which upstream serves a tag. These records become invalid when the upstream's
     // address or account changes. They also become invalid when a setting changes which images the upstream is asked
     // for.
@@ -130,6 +134,7 @@ pub(crate) fn update(
             links::invalidate_routes(context, registry)?;
         }
     }
+
     context.store_change(&upstream)?;
     Ok(Outcome::Done)
 }
@@ -143,7 +148,7 @@ fn check_open_elsewhere(
     settings: &UpstreamSettings,
 ) -> Result<(), ApplyError> {
     let account = |settings: &UpstreamSettings| {
-        (settings.auth.clone(), settings.credentials.as_ref().map(|one| one.username.clone()))
+        (settings.auth.clone(), settings.credentials.as_ref().map(|credentials| credentials.username.clone()))
     };
     let old = account(&before.settings);
     let new = account(settings);
@@ -151,6 +156,7 @@ fn check_open_elsewhere(
     if context.may_open_shared_upstreams || has_same_access {
         return Ok(());
     }
+
     for id in linked_to(context, before.id)? {
         let registry = context.registry(id)?;
         if registry.anonymous_pull && registry.group != before.group {
@@ -171,10 +177,13 @@ pub(crate) fn reseal(
     if_updated_at: Timestamp,
 ) -> Result<Outcome, ApplyError> {
     let mut upstream = context.upstream(id)?;
-    let Some(credentials) = upstream.settings.credentials.as_mut().filter(|_| upstream.updated_at == if_updated_at)
-    else {
+    if upstream.updated_at != if_updated_at {
+        return Err(Refusal::Changed.into());
+    }
+    let Some(credentials) = &mut upstream.settings.credentials else {
         return Err(Refusal::Changed.into());
     };
+
     credentials.password = password.clone();
     credentials.id = credential;
     upstream.updated_at = next_update_time(context, &upstream);

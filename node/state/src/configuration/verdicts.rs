@@ -28,21 +28,28 @@ pub(crate) fn change(
     add: &[Verdict],
     remove: &[Digest],
 ) -> Result<Outcome, ApplyError> {
-    group.map(|group| context.group(group)).transpose()?;
-    let add: Vec<_> = add.iter().map(|one| Verdict { group, at: context.counters.now, ..one.clone() }).collect();
-    let recalls = || add.iter().filter(|one| one.kind == VerdictKind::Recalled);
-    let mut extension = Extension::new(context.rows, group, recalls().map(|one| one.digest).collect())?;
+    if let Some(group) = group {
+        context.group(group)?;
+    }
+
+    let add: Vec<_> =
+        add.iter().map(|verdict| Verdict { group, at: context.counters.now, ..verdict.clone() }).collect();
+    let recalls = || add.iter().filter(|verdict| verdict.kind == VerdictKind::Recalled);
+    let mut extension = Extension::new(context.rows, group, recalls().map(|verdict| verdict.digest).collect())?;
     for recall in recalls() {
         extension.extend(recall, None)?;
     }
+
     let remove: BTreeSet<_> = remove.iter().collect();
-    let is_removed = |one: &Verdict| {
-        one.group == group
-            && one.check.is_none()
-            && one.cause.iter().chain([&one.digest]).any(|digest| remove.contains(digest))
+    let is_removed = |verdict: &Verdict| {
+        verdict.group == group
+            && verdict.check.is_none()
+            && verdict.cause.iter().chain([&verdict.digest]).any(|digest| remove.contains(digest))
     };
+
     let mut new = NewRows::new();
-    for (key, verdict) in add.iter().map(|one| (table::verdict_key(one), one.clone())).chain(extension.caused) {
+    let added = add.iter().map(|verdict| (table::verdict_key(verdict), verdict.clone()));
+    for (key, verdict) in added.chain(extension.caused) {
         // A repeated recall keeps its first time, and a withdrawal does not replace a release.
         if verdict.kind == VerdictKind::Released
             || is_removed(&verdict)
@@ -52,6 +59,7 @@ pub(crate) fn change(
         }
     }
     size_limit::check_growth(context, group, new.values().map(size_limit::length).sum())?;
+
     if !remove.is_empty() {
         remove_if(context, is_removed)?;
     }
@@ -61,15 +69,16 @@ pub(crate) fn change(
 }
 
 pub(super) fn remove_if(context: &mut Context<'_>, selects: impl Fn(&Verdict) -> bool) -> Result<(), RowsError> {
-    let all: Vec<Verdict> = load_all(context.rows, Table::Verdicts, &[])?;
-    all.iter()
-        .filter(|one| selects(one))
-        .try_for_each(|one| context.rows.delete(Table::Verdicts, &table::verdict_key(one)))
+    let verdicts: Vec<Verdict> = load_all(context.rows, Table::Verdicts, &[])?;
+    for verdict in verdicts.iter().filter(|verdict| selects(verdict)) {
+        context.rows.delete(Table::Verdicts, &table::verdict_key(verdict))?;
+    }
+    Ok(())
 }
 
 /// The verdicts of all groups that keep a digest from being served.
 pub(crate) fn blocking(rows: &dyn Rows, digest: &Digest) -> Result<Vec<Verdict>, RowsError> {
-    Ok(of_digest(rows, digest)?.into_iter().filter(|one| one.kind.blocks()).collect())
+    Ok(of_digest(rows, digest)?.into_iter().filter(|verdict| verdict.kind.blocks()).collect())
 }
 
 pub(crate) fn of_digest(rows: &dyn Rows, digest: &Digest) -> Result<Vec<Verdict>, RowsError> {
@@ -83,10 +92,13 @@ pub(crate) fn of_digest(rows: &dyn Rows, digest: &Digest) -> Result<Vec<Verdict>
 pub(crate) fn manifest_seen(context: &mut Context<'_>, manifest: &EntryRef, digest: Digest) -> Result<(), RowsError> {
     let mut by_group = BTreeMap::<_, Vec<_>>::new();
     for digest in Related::platforms(context.rows, manifest, &digest)?.into_iter().chain([digest]) {
-        for recall in blocking(context.rows, &digest)?.into_iter().filter(|one| one.kind == VerdictKind::Recalled) {
+        for recall in
+            blocking(context.rows, &digest)?.into_iter().filter(|verdict| verdict.kind == VerdictKind::Recalled)
+        {
             by_group.entry(recall.group).or_default().push(recall);
         }
     }
+
     for (group, recalls) in by_group {
         let mut extension = Extension::new(context.rows, group, BTreeSet::new())?;
         if !extension.related.is_visible(manifest) {
@@ -95,9 +107,11 @@ pub(crate) fn manifest_seen(context: &mut Context<'_>, manifest: &EntryRef, dige
         for recall in &recalls {
             extension.extend(recall, Some(manifest))?;
         }
+
         let Extension { caused, spared, .. } = extension;
         let size = configuration_size(context.rows, group.unwrap_or(GroupId(0)))?;
         let mut used = size.group.max(size.total * limits::CONFIGURATION_PER_GROUP / limits::CONFIGURATION_MAX);
+
         let mut has_changed = !spared.is_empty();
         spared.iter().try_for_each(|key| context.rows.delete(Table::Verdicts, key))?;
         for (key, verdict) in caused {
@@ -107,6 +121,7 @@ pub(crate) fn manifest_seen(context: &mut Context<'_>, manifest: &EntryRef, dige
                 has_changed = true;
             }
         }
+
         if has_changed {
             context.configuration_changed();
         }
@@ -135,10 +150,14 @@ impl<'a> Extension<'a> {
         let cause = recall.cause.unwrap_or(recall.digest);
         let own = [self.related.places(&recall.digest)?, Vec::from_iter(seen.cloned())].concat();
         let mut digests = BTreeSet::from([recall.digest]);
+
         // An index has the same platforms in all repositories.
-        if let Some(place) = own.first().filter(|_| recall.cause.is_none()) {
+        if recall.cause.is_none()
+            && let Some(place) = own.first()
+        {
             digests.extend(Related::platforms(self.rows, place, &cause)?);
         }
+
         for digest in digests {
             let mut indexes = Vec::new();
             let mut is_spared = false;
@@ -149,10 +168,13 @@ impl<'a> Extension<'a> {
                     indexes.push(index);
                 }
             }
+
             let row =
                 |digest| Verdict { digest, cause: Some(cause), author: String::new(), reason: None, ..recall.clone() };
             if is_spared {
-                self.spared.extend(recall.cause.map(|_| table::verdict_key(recall)));
+                if recall.cause.is_some() {
+                    self.spared.push(table::verdict_key(recall));
+                }
             } else {
                 let rows = indexes.into_iter().chain([digest]).filter(|digest| *digest != cause).map(row);
                 self.caused.extend(rows.map(|row| (table::verdict_key(&row), row)));
@@ -171,14 +193,17 @@ impl<'a> Extension<'a> {
 
     /// Whether `index` at `place` is not recalled, and was seen before `cause`. The history of a tag outlasts an eviction.
     fn is_earlier(&self, recall: &Verdict, place: &EntryRef, index: Digest, cause: Digest) -> Result<bool, RowsError> {
-        let holds_here =
-            |one: &Verdict| one.kind == VerdictKind::Recalled && one.group.is_none_or(|id| Some(id) == recall.group);
+        let holds_here = |verdict: &Verdict| {
+            verdict.kind == VerdictKind::Recalled && verdict.group.is_none_or(|id| Some(id) == recall.group)
+        };
         if index == cause || self.recalled.contains(&index) || blocking(self.rows, &index)?.iter().any(holds_here) {
             return Ok(false);
         }
+
         if let Some(precedes) = self.precedes_in_a_tag(place, index, cause)? {
             return Ok(precedes);
         }
+
         let cached_at = |place: &EntryRef, digest| {
             let key = table::content_key(place.upstream, &place.repository, digest);
             Ok::<_, RowsError>(

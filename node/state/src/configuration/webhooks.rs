@@ -17,10 +17,12 @@ pub(crate) fn change(
     webhook: Option<&Webhook>,
 ) -> Result<Outcome, ApplyError> {
     let before = context.group(id)?;
-    let mut webhooks: Vec<_> = before.webhooks.iter().filter(|one| one.name != name).chain(webhook).cloned().collect();
-    webhooks.sort_by(|one, other| one.name.cmp(&other.name));
+    let mut webhooks: Vec<_> =
+        before.webhooks.iter().filter(|existing| existing.name != name).chain(webhook).cloned().collect();
+    webhooks.sort_by(|left, right| left.name.cmp(&right.name));
     let group = Group { webhooks, ..before.clone() };
     size_limit::check(context, Some(id), Some(&before), &group)?;
+
     if webhook.is_none() {
         context.rows.delete(Table::Outboxes, &table::outbox_key(id.0, name))?;
     }
@@ -31,10 +33,11 @@ pub(crate) fn change(
 pub(crate) fn put_outbox(context: &mut Context<'_>, outbox: &Outbox) -> Result<Outcome, ApplyError> {
     let key = table::outbox_key(outbox.group, &outbox.webhook);
     let stored: Outbox = load(context.rows, Table::Outboxes, &key)?.unwrap_or_default();
-    let exists = context.group(GroupId(outbox.group))?.webhooks.iter().any(|one| one.name == outbox.webhook);
+    let exists = context.group(GroupId(outbox.group))?.webhooks.iter().any(|webhook| webhook.name == outbox.webhook);
     if !exists || outbox.version != stored.version + 1 {
         return Err(Refusal::Changed.into());
     }
+
     store(context.rows, Table::Outboxes, &key, outbox)?;
     Ok(Outcome::Done)
 }

@@ -33,8 +33,10 @@ pub fn digest_tags(rows: &dyn Rows, query: &DigestTagsQuery) -> Result<DigestTag
             tags.extend(newest_tags(rows, upstream, repository)?);
             continue;
         };
+
         let place = EntryRef { upstream, repository: repository.clone(), reference: Reference::Digest(digest) };
         served_at = served_at.max(usage(rows, &place)?.map(|usage| usage.downloaded_at).unwrap_or_default());
+
         let parents = |digest: &Digest, kind, limit| parents(rows, &place, digest, kind, limit);
         let indexes = parents(&digest, b'd', INDEXES_MAX)?;
         for manifest in [&digest].into_iter().chain(indexes.iter().filter_map(Reference::digest)) {
@@ -43,9 +45,13 @@ pub fn digest_tags(rows: &dyn Rows, query: &DigestTagsQuery) -> Result<DigestTag
             for tag in names.iter().filter_map(Reference::tag) {
                 let entry: Option<TagEntry> = load(rows, Table::Tags, &table::tag_key(upstream, repository, tag))?;
                 tags.extend(
-                    entry.iter().flat_map(|entry| history(tag, entry)).find(|one| one.seen.digest == *manifest),
+                    entry
+                        .iter()
+                        .flat_map(|entry| history(tag, entry))
+                        .find(|digest_tag| digest_tag.seen.digest == *manifest),
                 );
             }
+
             if names.is_empty() && *manifest != digest {
                 let key = table::content_key(upstream, repository, manifest);
                 let Some(ContentAccess { created_at, .. }) = load(rows, Table::ContentAccess, &key)? else { continue };
@@ -75,8 +81,14 @@ fn newest_tags(
     let mut tags = Vec::new();
     for (key, value) in rows.scan(Table::Tags, &table::repository_prefix(upstream, repository), None, SCANNED_MAX)? {
         let name = table::entry_of_tag_key(&key).ok_or(InvalidKey(Table::Tags))?.reference;
-        tags.extend(name.tag().filter(|tag| tag.subject().is_none()).cloned().zip(Some(TagEntry::decode(&value)?)));
+        let entry = TagEntry::decode(&value)?;
+        if let Some(tag) = name.tag()
+            && tag.subject().is_none()
+        {
+            tags.push((tag.clone(), entry));
+        }
     }
+
     tags.sort_by_cached_key(|(_, entry)| Reverse(entry.history.iter().map(|seen| seen.first_seen_at).min()));
     Ok(tags.iter().take(TAGS_MAX).flat_map(|(tag, entry)| history(tag, entry)).collect())
 }

@@ -41,6 +41,7 @@ pub fn entries(rows: &dyn Rows, query: &EntryQuery) -> Result<EntryPage, RowsErr
         take: per_page,
         reserved: query.reserved,
     };
+
     let matches = match &query.repository {
         Some(repository) => find_in_repository(rows, &upstream, repository, &filter)?,
         None => find_entries(rows, &upstream, &filter)?,
@@ -51,6 +52,7 @@ pub fn entries(rows: &dyn Rows, query: &EntryQuery) -> Result<EntryPage, RowsErr
         let count: Option<EntryCount> = load(rows, Table::EntryCounts, &id_key(upstream.id.0))?;
         Some(count.filter(|count| count.epoch == upstream.epoch).map_or(0, |count| count.entries))
     };
+
     let mut entries = Vec::with_capacity(matches.page.len());
     for entry in matches.page {
         entries.extend(cached(rows, &upstream, entry)?);
@@ -128,6 +130,7 @@ fn find_entries(rows: &dyn Rows, upstream: &Upstream, filter: &EntryFilter) -> R
     } else {
         (Table::Indexed, table::indexed_prefix(upstream.id, upstream.epoch))
     };
+
     let mut matches = EntryMatches::default();
     let mut after = None::<Vec<u8>>;
     let mut scanned = 0;
@@ -148,6 +151,7 @@ fn find_entries(rows: &dyn Rows, upstream: &Upstream, filter: &EntryFilter) -> R
                 return Ok(matches);
             }
         }
+
         scanned += chunk.len();
         if chunk.len() < size {
             matches.is_all = true;
@@ -171,6 +175,7 @@ fn find_in_repository(
 ) -> Result<EntryMatches, RowsError> {
     let prefix = table::repository_prefix(upstream.id, repository);
     let tables: &[Table] = if filter.reserved { &[Table::Tags] } else { &[Table::Tags, Table::ContentAccess] };
+
     let mut found = Vec::new();
     let mut scanned = 0;
     for &table in tables {
@@ -195,10 +200,12 @@ fn find_in_repository(
             }
         }
     }
+
     if !filter.reserved {
         // Sorted like the entry index: newest first, and digests before tags.
         found.sort_by_key(|(created_at, entry)| (Reverse(*created_at), entry.reference.tag().is_some()));
     }
+
     let count = found.len() as u64;
     let page = found.into_iter().skip(usize::try_from(filter.skip).unwrap_or(usize::MAX)).take(filter.take);
     let is_cut = scanned >= limits::ENTRIES_SCAN_MAX;

@@ -70,6 +70,7 @@ pub fn route(rows: &dyn Rows, key: &TagKey) -> Result<Option<Route>, RowsError> 
     let Some(mut route) = load::<Route>(rows, Table::Routes, &table::route_key(key))? else {
         return Ok(None);
     };
+
     for absence in std::mem::take(&mut route.not_here) {
         let reference = Reference::Tag(key.tag.clone());
         let entry = EntryRef { upstream: absence.upstream, repository: key.repository.clone(), reference };
@@ -117,6 +118,7 @@ pub fn content(rows: &dyn Rows, query: &ContentQuery, revision: Revision) -> Res
             reusable_from,
         });
     }
+
     let location = location(rows, &query.digest, &query.region)?;
     let elsewhere = if location.is_none() { locations(rows, &query.digest)? } else { Vec::new() };
     Ok(ContentView { revision, location, upstreams, elsewhere })

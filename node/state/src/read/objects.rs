@@ -27,6 +27,7 @@ pub fn storage(rows: &dyn Rows, query: &StorageQuery) -> Result<StorageView, Row
     let region = &query.region;
     let after = table::retired_after(&query.region, query.after);
     let mut limit = RETIRED_PER_RESPONSE;
+
     // A page of objects awaiting deletion starts after a raft log index (revision). So all objects that were marked at
     // the same revision must fit on one page. The loop doubles the limit until the scan includes a second revision or
     // reaches the end.
@@ -39,6 +40,7 @@ pub fn storage(rows: &dyn Rows, query: &StorageQuery) -> Result<StorageView, Row
         limit *= 2;
     };
     let is_cut = found.len() == limit;
+
     let mut retired = found
         .into_iter()
         .map(|(key, value)| {
@@ -49,6 +51,7 @@ pub fn storage(rows: &dyn Rows, query: &StorageQuery) -> Result<StorageView, Row
             Ok(Retired { revision, object, size, retired_at, is_live })
         })
         .collect::<Result<Vec<_>, RowsError>>()?;
+
     // The scan has hit its limit, so it may have missed some objects of the last revision (raft log index). All objects
     // of that revision are left for the next page.
     if is_cut && let Some(last) = retired.last().map(|retired| retired.revision) {
@@ -63,10 +66,12 @@ pub fn objects(rows: &dyn Rows, query: &ObjectsQuery) -> Result<ObjectsPage, Row
     let found = rows.scan(Table::Locations, &[], after.as_deref(), OBJECTS_PER_PAGE)?;
     let parse = |(key, _): &Row| table::parse_location_key(key).ok_or(InvalidKey(Table::Locations));
     let positions = found.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
+
     // Each digest has one row per region. If the page is full, it may lack some rows of its last digest, so that digest
     // is left for the next page.
-    let last = positions.last().filter(|_| found.len() == OBJECTS_PER_PAGE).map(|(digest, _)| *digest);
+    let last = if found.len() == OBJECTS_PER_PAGE { positions.last().map(|(digest, _)| *digest) } else { None };
     let next = last.and_then(|last| positions.iter().rev().map(|(digest, _)| *digest).find(|digest| *digest != last));
+
     let mut objects = Vec::new();
     for ((key, value), (digest, region)) in found.iter().zip(positions) {
         if region != query.region || next.is_some() && Some(digest) == last {
@@ -74,6 +79,7 @@ pub fn objects(rows: &dyn Rows, query: &ObjectsQuery) -> Result<ObjectsPage, Row
         }
         let Some(stored) = load(rows, Table::Objects, key)? else { continue };
         let location = BlobLocation::decode(value)?;
+
         let mut references = Vec::new();
         let mut last_uses = Vec::new();
         for entry in single::references(rows, &digest, REFERENCES_MAX)? {
@@ -96,6 +102,7 @@ fn last_use(rows: &dyn Rows, entry: &EntryRef) -> Result<Timestamp, RowsError> {
     if let Some(used) = used {
         return Ok(used);
     }
+
     let key = table::content_key(entry.upstream, &entry.repository, digest);
     Ok(load::<ContentAccess>(rows, Table::ContentAccess, &key)?.map(|access| access.created_at).unwrap_or_default())
 }

@@ -32,20 +32,24 @@ pub(crate) fn search(rows: &dyn Rows, query: &PullersQuery) -> Result<PullersPag
         restored_at: counters(rows)?.restored_at.0,
         ..PullersPage::default()
     };
+
     let related = Related::new(rows, query.group.map(GroupId))?;
     let parse =
         |digests: &[String]| -> BTreeSet<Digest> { digests.iter().filter_map(|digest| digest.parse().ok()).collect() };
     let (named, mut others) = (parse(&query.digests), parse(&query.recalled_too));
+
     // A runner that only checks a tag gets the digest of the index, and runs the platform.
     for digest in &named {
         for place in related.places(digest)? {
             others.extend(related.indexes(&place, digest)?.into_iter().filter(|index| !named.contains(index)));
         }
     }
+
     let mut with_others = BTreeSet::new();
     for digest in &others {
         with_others.extend(related.places(digest)?.iter().map(|place| place.repository.to_string()));
     }
+
     let mut room = 10 * FOUND_MAX;
     for group in load_resources::<Group>(rows)?.iter().filter(|group| query.group.is_none_or(|id| id == group.id.0)) {
         let mut is_in_team = HashMap::new();
@@ -60,6 +64,7 @@ pub(crate) fn search(rows: &dyn Rows, query: &PullersQuery) -> Result<PullersPag
                 (row.counts().last_pulled_at >= query.from && row.counts().first_pulled_at < query.to)
                     && (query.team.is_empty() || *is_in_team.entry(row.account.clone()).or_insert_with(is_member))
             });
+
             page.rows.extend(without_platforms(&related, found)?);
             if room == 0 || page.rows.len() > FOUND_MAX {
                 page.rows.truncate(FOUND_MAX);
@@ -80,6 +85,7 @@ fn read(
 ) -> Result<Vec<StatisticsRow>, RowsError> {
     let lookups =
         if (1..=LOOKUPS_MAX).contains(&digests.len()) { digests.iter().map(Some).collect() } else { vec![None] };
+
     let mut found = Vec::new();
     for digest in lookups {
         for (key, value) in
@@ -97,21 +103,21 @@ fn read(
 
 /// The repositories for which a group has rows.
 fn repositories(rows: &dyn Rows, group: &Group) -> Result<Vec<String>, RowsError> {
-    let mut all = Vec::new();
+    let mut repositories = Vec::new();
     let mut after = None;
     while let Some((key, _)) = rows.scan(Table::Pullers, &id_key(group.id.0), after.as_deref(), 1)?.pop() {
         let repository = table::puller_of_key(&key).ok_or(InvalidKey(Table::Pullers))?.repository;
         after = Some([table::puller_prefix(group.id.0, &repository, None), vec![u8::MAX]].concat());
-        all.push(repository);
+        repositories.push(repository);
     }
-    Ok(all)
+    Ok(repositories)
 }
 
 /// Leaves out the platforms that an account has got through an index among `found`, the rows of one repository.
 fn without_platforms(related: &Related<'_>, mut found: Vec<StatisticsRow>) -> Result<Vec<StatisticsRow>, RowsError> {
     let mut is_part = Vec::new();
     let pulled = LazyCell::new(|| HashSet::<_>::from_iter(found.iter().map(|row| (&row.digest, &row.account))));
-    for same in found.chunk_by(|one, other| (&one.digest, one.upstream) == (&other.digest, other.upstream)) {
+    for same in found.chunk_by(|left, right| (&left.digest, left.upstream) == (&right.digest, right.upstream)) {
         let mut indexes = Vec::new();
         if let (Ok(repository), Ok(digest)) = (same[0].repository.parse(), same[0].digest.parse()) {
             let upstream = UpstreamId(same[0].upstream());
@@ -122,6 +128,7 @@ fn without_platforms(related: &Related<'_>, mut found: Vec<StatisticsRow>) -> Re
         is_part.extend(same.iter().map(|row| row.tag.is_empty() && has_index(row)));
     }
     drop(pulled);
+
     let mut is_part = is_part.into_iter();
     found.retain(|_| is_part.next() == Some(false));
     Ok(found)

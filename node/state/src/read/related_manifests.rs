@@ -45,14 +45,15 @@ pub(super) fn parents(
 impl<'a> Related<'a> {
     pub(crate) fn new(rows: &'a dyn Rows, group: Option<GroupId>) -> Result<Self, RowsError> {
         let groups: BTreeMap<_, _> =
-            load_resources::<Registry>(rows)?.into_iter().map(|one| (one.id, one.group)).collect();
+            load_resources::<Registry>(rows)?.into_iter().map(|registry| (registry.id, registry.group)).collect();
+
         let mut upstreams = BTreeMap::new();
         for link in load_resources::<Link>(rows)? {
             if group.is_none() {
                 upstreams.insert(link.upstream, None);
             } else if groups.get(&link.registry) == group.as_ref() {
-                let shared = upstream(rows, link.upstream)?.filter(|one| Some(one.group) != group);
-                upstreams.insert(link.upstream, shared.map(|one| one.settings.shared_policy()));
+                let shared = upstream(rows, link.upstream)?.filter(|upstream| Some(upstream.group) != group);
+                upstreams.insert(link.upstream, shared.map(|upstream| upstream.settings.shared_policy()));
             }
         }
         Ok(Self { rows, upstreams, reads_left: Cell::new(READS_MAX) })
@@ -73,13 +74,13 @@ impl<'a> Related<'a> {
 
     /// The cache entries of a digest.
     pub(crate) fn places(&self, digest: &Digest) -> Result<Vec<EntryRef>, RowsError> {
-        let all = self.limited(|limit| references(self.rows, digest, limit))?;
-        Ok(all.into_iter().filter(|place| self.is_visible(place)).collect())
+        let places = self.limited(|limit| references(self.rows, digest, limit))?;
+        Ok(places.into_iter().filter(|place| self.is_visible(place)).collect())
     }
 
     pub(crate) fn indexes(&self, place: &EntryRef, digest: &Digest) -> Result<Vec<Digest>, RowsError> {
-        let all = self.limited(|limit| parents(self.rows, place, digest, b'd', limit))?;
-        Ok(all.iter().filter_map(Reference::digest).copied().collect())
+        let indexes = self.limited(|limit| parents(self.rows, place, digest, b'd', limit))?;
+        Ok(indexes.iter().filter_map(Reference::digest).copied().collect())
     }
 
     pub(crate) fn tags(&self, place: &EntryRef, digest: &Digest) -> Result<Vec<TagView>, RowsError> {
@@ -100,6 +101,7 @@ impl<'a> Related<'a> {
         let children: Option<Children> =
             load(rows, Table::Children, &table::content_key(place.upstream, &place.repository, index))?;
         let parent = EntryRef { reference: Reference::Digest(*index), ..place.clone() };
+
         let mut platforms = Vec::new();
         for child in children.into_iter().flat_map(|Children(children)| children) {
             if rows.contains(Table::Parents, &table::parent_key(&child, &parent))? {

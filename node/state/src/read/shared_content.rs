@@ -32,6 +32,7 @@ pub(super) fn reusable_from(
         if repositories.len() >= EXAMINED_MAX {
             break;
         }
+
         let next = rows.scan(Table::References, &prefix, after.as_deref(), 1)?;
         let Some((key, _)) = next.first() else { break };
         let entry = table::entry_of_reference_key(key).ok_or(InvalidKey(Table::References))?;

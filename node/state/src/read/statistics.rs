@@ -23,10 +23,12 @@ use crate::table::{self, Labels, Table, id_key};
 pub fn statistics(rows: &dyn Rows, query: &StatisticsQuery) -> Result<StatisticsPage, RowsError> {
     let mut page = StatisticsPage::default();
     let Some(mut sums) = Sums::new(query) else { return Ok(page) };
+
     let owner = owner_prefix(rows, query)?;
     let offset = usize::try_from(query.offset).unwrap_or(usize::MAX);
     let end = offset.saturating_add(usize::try_from(query.limit.min(limits::STATISTICS_SUMS_MAX)).unwrap_or_default());
     let scan_max = if query.series().has_half_hours() { limits::SERIES_SCAN_MAX } else { limits::IMAGE_SCAN_MAX };
+
     // The scan is limited to the days that can have statistics: from the start of the retention time until tomorrow.
     let today = Day::of(super::single::counters(rows)?.now);
     let last = sums.span.end().day().min(today.after(1));
@@ -45,6 +47,7 @@ pub fn statistics(rows: &dyn Rows, query: &StatisticsQuery) -> Result<Statistics
             sums.close(HalfHour::in_day(day, 0));
         }
     }
+
     sums.close(HalfHour::of(Timestamp(query.from)));
     page.has_next = sums.closed.len() > end;
     page.rows = sums.closed.iter().take(end).skip(offset).filter_map(|sum| sum.row(query.series)).collect();
@@ -137,6 +140,7 @@ impl<'a> Sums<'a> {
         let prefix = table::series_prefix(day, self.query.series());
         let stored = rows.scan(table, &[&prefix, owner].concat(), None, usize::MAX)?;
         self.scanned += stored.len();
+
         let mut whole_days = Vec::new();
         for (key, value) in &stored {
             let labels = Labels::parse(&key[prefix.len()..]).ok_or(InvalidKey(table))?;
@@ -149,8 +153,9 @@ impl<'a> Sums<'a> {
                 self.add(labels, &half_hours);
             }
         }
-        let is_same_account = |one: &Labels<'_>, other: &Labels<'_>| Labels { tag: other.tag, ..*one } == *other;
-        for of_account in whole_days.chunk_by_mut(|one, other| is_same_account(&one.0, &other.0)) {
+
+        let is_same_account = |left: &Labels<'_>, right: &Labels<'_>| Labels { tag: right.tag, ..*left } == *right;
+        for of_account in whole_days.chunk_by_mut(|left, right| is_same_account(&left.0, &right.0)) {
             attribute_to_tags(of_account);
         }
         for (labels, counts) in whole_days {
@@ -175,6 +180,7 @@ impl<'a> Sums<'a> {
         fn kept<T: Default>(is_kept: bool, label: T) -> T {
             if is_kept { label } else { T::default() }
         }
+
         let query = self.query;
         let labels = Labels {
             group: kept(query.by_group, labels.group),
@@ -185,6 +191,7 @@ impl<'a> Sums<'a> {
             tag: kept(query.by_image, labels.tag),
             rule: labels.rule,
         };
+
         let empty = || vec![Counts::default(); (HALF_HOURS_PER_DAY / self.period).into()];
         let periods = self.open.entry(labels.key(&[])).or_insert_with(empty);
         for (index, counts) in half_hours {
@@ -203,11 +210,12 @@ impl<'a> Sums<'a> {
                 }
             }
         }
+
         let rank = |Sum { start, counts, .. }: &Sum| {
             Reverse((*start, self.query.most_pulled_first.then_some((counts.pulls, counts.served_bytes))))
         };
         // Sums of equal rank are ordered by their labels, so that the order is the same for every page of the result.
-        sums.sort_unstable_by(|one, other| (rank(one), &one.labels).cmp(&(rank(other), &other.labels)));
+        sums.sort_unstable_by(|left, right| (rank(left), &left.labels).cmp(&(rank(right), &right.labels)));
         self.closed.append(&mut sums);
     }
 }

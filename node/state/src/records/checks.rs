@@ -89,15 +89,20 @@ pub(crate) fn queue(context: &mut Context<'_>, wanted: &[CheckRun]) -> Result<Ou
     for entry in wanted.iter().cloned().filter_map(Entry::of) {
         entries.insert(entry.key.clone(), (Entry::load(context.rows, &entry.key)?, entry));
     }
+
     let Some(first) = wanted.first() else { return Ok(Outcome::Done) };
     context.group(GroupId(first.group))?;
     count_runs(context, first.group, entries.values().filter(|(stored, _)| stored.is_none()).count() as i64)?;
+
     for (stored, wanted) in entries.into_values() {
         let CheckRun { registry, is_urgent, .. } = wanted.run;
         let mut entry =
             stored.unwrap_or(Entry { run: CheckRun { queued_at: now, due_at: now, ..wanted.run }, ..wanted });
         entry.change(context, |run| {
-            (run.registry, run.wanted_at, run.is_urgent) = (registry, now, run.is_urgent || is_urgent);
+            run.registry = registry;
+            run.wanted_at = now;
+            run.is_urgent |= is_urgent;
+
             if run.checked_at == 0 && !run.is_claimed {
                 run.due_at = run.due_at.min(now);
             } else if is_urgent && !run.has_passed && !run.is_claimed {
@@ -128,14 +133,20 @@ pub(crate) fn claim(context: &mut Context<'_>, group: GroupId, check: &CheckName
     let mut claimed = ChecksPage::default();
     for _ in 0..POSTPONED_MAX {
         let Some(mut entry) = next(context.rows, group.0, check.as_str(), now.0)? else { break };
-        let is_here = |one: &Verdict| {
-            one.group.is_none_or(|id| id == group) && one.name.as_ref().is_none_or(|name| *name == entry.run.name)
+        let is_here = |verdict: &Verdict| {
+            verdict.group.is_none_or(|id| id == group)
+                && verdict.name.as_ref().is_none_or(|name| *name == entry.run.name)
         };
         let is_needed = !rules.of_image(&entry.run.name).is_uncovered()
             && !verdicts::blocking(context.rows, &entry.digest)?.iter().any(is_here)
             && entry.is_used_since(context.rows, now.before(IN_USE))?;
+
         let due_at = now.after(if is_needed { CLAIM } else { DAY }).0;
-        entry.change(context, |run| (run.due_at, run.claimed_at, run.is_claimed) = (due_at, now.0, is_needed))?;
+        entry.change(context, |run| {
+            run.due_at = due_at;
+            run.claimed_at = now.0;
+            run.is_claimed = is_needed;
+        })?;
         if is_needed {
             claimed.runs.push(entry.run);
             break;
@@ -149,15 +160,21 @@ pub(crate) fn report(context: &mut Context<'_>, report: &CheckReport) -> Result<
     let digest = report.digest.parse().map_err(|_| Refusal::NoCheckRun)?;
     let key = table::check_key(report.group, &digest, &report.name, &report.check);
     let mut entry = Entry::load(context.rows, &key)?.ok_or(Refusal::NoCheckRun)?;
+
     let Some(has_passed) = report.has_passed else {
         if entry.run.is_claimed {
-            entry.change(context, |run| (run.due_at, run.claimed_at) = (now.after(CLAIM).0, now.0))?;
+            entry.change(context, |run| {
+                run.due_at = now.after(CLAIM).0;
+                run.claimed_at = now.0;
+            })?;
         }
         return Ok(Outcome::Done);
     };
+
     if has_passed && !entry.run.has_passed {
         verdicts::change(context, Some(GroupId(report.group)), &[entry.pass()], &[])?;
     }
+
     let mut added = Vec::new();
     if let Some(findings) = &report.findings {
         if let Some(before) = load::<Findings>(context.rows, Table::Findings, &key)? {
@@ -165,17 +182,22 @@ pub(crate) fn report(context: &mut Context<'_>, report: &CheckReport) -> Result<
         }
         store(context.rows, Table::Findings, &key, findings)?;
     }
+
     entry.change(context, |run| {
         run.failures = if has_passed { 0 } else { run.failures.saturating_add(1) };
         let interval = Duration::from_millis(report.again_ms);
         let retry = run.failures.checked_sub(1).map(|earlier| FIRST_RETRY * (1 << earlier.min(20)));
         run.due_at = now.after(retry.map_or(interval, |retry| retry.min(interval))).0;
-        (run.is_claimed, run.claimed_at, run.checked_at) = (false, now.0, now.0);
+
+        run.is_claimed = false;
+        run.claimed_at = now.0;
+        run.checked_at = now.0;
         run.has_passed |= has_passed;
         run.output.clone_from(&report.output);
         run.findings = report.findings.as_ref().map(|findings| findings.ids.len() as u32).or(run.findings);
         if !added.is_empty() {
-            (run.new_findings, run.new_findings_at) = (added, now.0);
+            run.new_findings = added;
+            run.new_findings_at = now.0;
         }
     })?;
     Ok(Outcome::Done)
@@ -188,9 +210,11 @@ pub(crate) fn expires(context: &mut Context<'_>, value: &[u8], now: Timestamp) -
     if has_group && entry.is_used_since(context.rows, now.before(CHECKS_KEPT))? {
         return Ok(false);
     }
+
     context.rows.delete(Table::CheckQueue, &table::queue_key(&entry.run, &entry.key))?;
     context.rows.delete(Table::Findings, &entry.key)?;
     count_runs(context, entry.run.group, -1)?;
+
     if entry.run.has_passed {
         context.rows.delete(Table::Verdicts, &table::verdict_key(&entry.pass()))?;
         if context.counters.configuration != context.revision {
@@ -204,6 +228,7 @@ pub(crate) fn search(rows: &dyn Rows, query: &ChecksQuery) -> Result<ChecksPage,
     let mut page = ChecksPage::default();
     let of_group = query.group.map(|group| id_key(group).to_vec()).unwrap_or_default();
     let brief = |run: CheckRun| CheckRun { output: run.last_line(), ..run };
+
     if !query.next_of.is_empty() {
         page.runs.extend(next(rows, query.group(), &query.next_of, query.now)?.map(|entry| entry.run));
     } else if !query.digests.is_empty() {

@@ -28,6 +28,7 @@ pub(super) fn record(context: &mut Context<'_>, group: u64, row: &StatisticsRow)
     let now = context.counters.now.0;
     let dropped = |context| change_count(context, group, |count| count.dropped_at = now);
     let Ok(digest) = row.digest.parse() else { return dropped(context) };
+
     let key = table::puller_key(group, &digest, row);
     let known: Option<Counts> = load(context.rows, Table::Pullers, &key)?;
     if known.is_none() {
@@ -38,6 +39,7 @@ pub(super) fn record(context: &mut Context<'_>, group: u64, row: &StatisticsRow)
         }
         change_count(context, group, |count| count.rows += 1)?;
     }
+
     let mut counts = known.unwrap_or_default();
     counts.add(row.counts());
     counts.last_pulled_at = counts.last_pulled_at.min(now);

@@ -31,6 +31,7 @@ pub(crate) fn record(context: &mut Context<'_>, rows: &[StatisticsRow]) -> Resul
             super::pullers::record(context, registry.group.0, row)?;
             continue;
         }
+
         let mut half_hour = HalfHour::of(Timestamp(row.start));
         let mut counts = row.counts();
         // Counts may be dated tomorrow, because a gateway's clock may be slightly ahead. Counts with an even later date
@@ -39,6 +40,7 @@ pub(crate) fn record(context: &mut Context<'_>, rows: &[StatisticsRow]) -> Resul
             half_hour = HalfHour::of(now);
             counts.last_pulled_at = counts.last_pulled_at.min(now.0);
         }
+
         let labels = Labels {
             group: registry.group.0,
             registry: registry.id.0,
@@ -85,6 +87,7 @@ fn key_within_limit(
     if of_group >= max.saturating_sub(of_all) {
         return Ok(overflow.key(&prefix));
     }
+
     for (key, rows) in count_keys.iter().zip([of_all, of_group]) {
         store(context.rows, table, key, &RowCount { rows: rows + 1 })?;
     }

@@ -48,6 +48,7 @@ pub(crate) fn record(context: &mut Context<'_>, stories: &[Story]) -> Result<Out
     for (series, space) in context.rows.scan(Table::StorySpace, &[], None, usize::MAX)? {
         spaces.insert(series, StorySpace::decode(&space)?.bytes);
     }
+
     for story in stories {
         // A time in the future comes from a wrong clock, so the current time is stored instead. Searches list the
         // newest requests first, and this request would otherwise stay at the top.
@@ -63,6 +64,7 @@ pub(crate) fn record(context: &mut Context<'_>, stories: &[Story]) -> Result<Out
             store(context.rows, Table::StorySpace, &series, &StorySpace { bytes: *bytes })?;
         }
     }
+
     let (with_token, others): (BTreeMap<_, _>, _) = spaces.into_iter().partition(|(series, _)| has_token(series));
     make_room(context, with_token)?;
     make_room(context, others)?;
@@ -112,6 +114,7 @@ pub(crate) fn search(rows: &dyn Rows, query: &StoryQuery) -> Result<FoundStories
     let prefix = query.group.map(|group| id_key(group.0).to_vec()).unwrap_or_default();
     let words = query.terms.words().iter().map(|word| Finder::new(word).into_owned()).collect();
     let mut search = StorySearch { query, words, found: FoundStories::default() };
+
     for (series, _) in rows.scan(Table::StorySpace, &prefix, None, usize::MAX)? {
         let has_failed = series.last() == Some(&u8::from(true));
         if has_failed || query.last_failures_since.is_none() {

@@ -54,26 +54,31 @@ pub(crate) fn replace(
         let queue = table::group_queue(region, object.group, QueueKind::of(object));
         table::eviction_key(&queue, object.position(), object.kind, digest)
     };
+
     if let Some(key) = before.map(place) {
         context.rows.delete(Table::EvictionOrder, &key)?;
     }
     if let Some(key) = after.map(place) {
         context.rows.put(Table::EvictionOrder, &key, &[])?;
     }
+
     if before.map(part) == after.map(part) {
         return Ok(());
     }
+
     for (object, change) in [(before, u64::saturating_sub as fn(u64, u64) -> u64), (after, u64::saturating_add)] {
         let Some(StoredObject { group, size, is_unread, .. }) = object else { continue };
         let GroupUsage { bytes, unread_bytes } = usage(context, region, *group)?;
         let unread_bytes = if *is_unread { change(unread_bytes, *size) } else { unread_bytes };
         let usage = GroupUsage { bytes: change(bytes, *size), unread_bytes };
+
         let key = table::group_usage_key(region, *group);
         match usage.bytes {
             0 => context.rows.delete(Table::GroupUsage, &key)?,
             _ => store(context.rows, Table::GroupUsage, &key, &usage)?,
         }
     }
+
     Ok(())
 }
 
@@ -94,6 +99,7 @@ fn all_usage(context: &Context<'_>, region: &RegionId) -> Result<Vec<(GroupId, G
 /// small groups is divided equally among the others. Returns `u64::MAX` if everything fits.
 fn part_of(total: u64, mut taken: Vec<u64>) -> u64 {
     taken.sort_unstable();
+
     let mut left = total;
     for (index, bytes) in taken.iter().enumerate() {
         let part = left / (taken.len() - index) as u64;
@@ -102,6 +108,7 @@ fn part_of(total: u64, mut taken: Vec<u64>) -> u64 {
         }
         left -= bytes;
     }
+
     u64::MAX
 }
 
@@ -115,6 +122,7 @@ pub(crate) fn protected(context: &Context<'_>, region: &RegionId, limit: usize) 
             found.push(parse(&key[prefix.len()..])?.1);
         }
     }
+
     Ok(found)
 }
 
@@ -148,6 +156,7 @@ impl Queue {
             self.keys.extend(rows.iter().map(|(key, _)| key[self.prefix.len()..].to_vec()));
             self.after = rows.into_iter().next_back().map(|(key, _)| key).or(self.after.take());
         }
+
         Ok(self.keys.front())
     }
 }
@@ -196,6 +205,7 @@ impl EvictionOrder {
         let part = |total, taken: fn(&GroupUsage) -> u64| {
             part_of(total, usage.iter().map(|(_, usage)| taken(usage)).collect())
         };
+
         let goal = Goal::Space {
             live_bytes,
             part: part(live_bytes, |usage| usage.bytes),
@@ -203,6 +213,7 @@ impl EvictionOrder {
             protected_part: if usage.len() > 1 { part(divided_bytes, |usage| usage.bytes) } else { u64::MAX },
             kept_since: context.counters.now.before(EVICTION_GRACE),
         };
+
         let all = queues(QueueKind::Unread).chain(queues(QueueKind::Regular)).collect();
         Ok(Self { region: region.clone(), goal, all, unread: queues(QueueKind::Unread).collect(), left: step })
     }
@@ -219,6 +230,7 @@ impl EvictionOrder {
     ) -> Result<Self, ApplyError> {
         let policies: Vec<CleanupPolicy> = context.all()?;
         let limits = policies.iter().filter_map(|policy| Some((policy.group, policy.unused_since(now)?))).collect();
+
         let mut all = Vec::new();
         for (owner, _) in all_usage(context, region)? {
             // A deleted group has no age limit any more, so every other group's cleanup examines its objects too.
@@ -226,6 +238,7 @@ impl EvictionOrder {
                 all.extend([QueueKind::Unread, QueueKind::Regular].map(|kind| Queue::new(region, owner, kind)));
             }
         }
+
         let goal = Goal::Age { unused_since, limits };
         Ok(Self { region: region.clone(), goal, all, unread: Vec::new(), left: step })
     }
@@ -235,6 +248,7 @@ impl EvictionOrder {
     pub(crate) fn next(&mut self, context: &Context<'_>) -> Result<Option<(EvictionPosition, Digest)>, ApplyError> {
         let Self { region, goal, unread, all, left } = self;
         *left = left.saturating_sub(1);
+
         match *goal {
             Goal::Age { unused_since, .. } => {
                 next_of(all, context, region, |_, position| position < EvictionPosition::used_at(unused_since))
@@ -293,19 +307,23 @@ fn next_of(
                 first = Some((index, key.clone()));
             }
         }
+
         let Some((index, key)) = first else { return Ok(None) };
         let queue = &mut queues[index];
         let (position, digest) = parse(&key)?;
+
         // The key was read ahead, and its row has been deleted since. Either the object was evicted together with its
         // manifest, or it was moved to the queue of another group.
         if !context.rows.contains(Table::EvictionOrder, &[&*queue.prefix, &*key].concat())? {
             queue.keys.pop_front();
             continue;
         }
+
         if may_evict(usage(context, region, queue.group)?, position) {
             queue.keys.pop_front();
             return Ok(Some((position, digest)));
         }
+
         // This object may not be evicted, so neither may the more recently used ones behind it in the queue.
         queues.swap_remove(index);
     }

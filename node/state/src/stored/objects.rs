@@ -47,6 +47,7 @@ pub(crate) fn record(
     let object = fetched.object;
     let region = &fetched.region;
     let mut group = fetched.group;
+
     match read::location(context.rows, &object.digest, region)? {
         Some(live) if fetched.unreadable != Some(live.key.token) => {
             if live.key != object {
@@ -62,19 +63,23 @@ pub(crate) fn record(
         }
         None => {}
     }
+
     let now = context.counters.now;
     let location = BlobLocation { key: object, size: fetched.size, stored_at: now };
     let key = table::location_key(&object.digest, region);
     store(context.rows, Table::Locations, &key, &location)?;
+
     let FetchedContent { size, kind, .. } = *fetched;
     let stored = StoredObject { size, kind, last_used: now, protected_position: None, group, is_unread };
     store(context.rows, Table::Objects, &key, &stored)?;
     eviction_order::replace(context, region, &object.digest, None, Some(&stored))?;
+
     change_usage(context, region, |usage| StoreUsage {
         live_objects: usage.live_objects + 1,
         live_bytes: usage.live_bytes.saturating_add(size),
         ..usage
     })?;
+
     Ok(location)
 }
 
@@ -118,6 +123,7 @@ pub(crate) fn retire_live(context: &mut Context<'_>, region: &RegionId, live: &B
     let digest = &live.key.digest;
     let key = table::location_key(digest, region);
     context.rows.delete(Table::Locations, &key)?;
+
     if let Some(object) = load::<StoredObject>(context.rows, Table::Objects, &key)? {
         context.rows.delete(Table::Objects, &key)?;
         eviction_order::replace(context, region, digest, Some(&object), None)?;
@@ -127,6 +133,7 @@ pub(crate) fn retire_live(context: &mut Context<'_>, region: &RegionId, live: &B
             ..usage
         })?;
     }
+
     retire(context, region, live.key, live.size)
 }
 
@@ -135,6 +142,7 @@ fn retire(context: &mut Context<'_>, region: &RegionId, object: ObjectKey, size:
     if context.rows.contains(Table::RetiredObjects, &key)? {
         return Ok(());
     }
+
     store(context.rows, Table::RetiredObjects, &key, &RetiredObject { size, retired_at: context.counters.now })?;
     change_usage(context, region, |usage| StoreUsage {
         retired_objects: usage.retired_objects + 1,
@@ -294,5 +302,6 @@ pub(crate) fn forget(
             })?;
         }
     }
+
     Ok(Outcome::Done)
 }

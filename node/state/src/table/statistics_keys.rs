@@ -52,6 +52,7 @@ impl<'a> Labels<'a> {
         let (registry, key) = key.split_first_chunk()?;
         let (upstream, key) = key.split_first_chunk()?;
         let mut texts = str::from_utf8(key).ok()?.splitn(4, '\0');
+
         Some(Self {
             group: u64::from_be_bytes(*group),
             registry: u64::from_be_bytes(*registry),

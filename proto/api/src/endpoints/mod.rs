@@ -312,6 +312,7 @@ impl Operation {
         if self.paginated {
             parameters.extend(properties(&schema_of::<PageFields>(), ParameterLocation::Query, &[]));
         }
+
         parameters
     }
 
@@ -331,6 +332,7 @@ impl Operation {
         } else {
             return None;
         };
+
         Some(Parameter { name: "id".to_owned(), location: ParameterLocation::Path, required: true, schema })
     }
 }
@@ -338,7 +340,8 @@ impl Operation {
 /// The properties of a request type as parameters.
 fn properties(schema: &Value, location: ParameterLocation, required: &[&str]) -> Vec<Parameter> {
     let of_type = schema["required"].as_array().map_or(&[][..], Vec::as_slice);
-    let is_required = |name: &str| required.contains(&name) || of_type.iter().any(|other| other == name);
+    let is_required = |name: &str| required.contains(&name) || of_type.iter().any(|field| field == name);
+
     let properties = schema["properties"].as_object().into_iter().flatten();
     let parameter = |(name, schema): (&String, &Value)| Parameter {
         name: name.clone(),

@@ -52,7 +52,8 @@ impl Adoption {
     /// The number of images that could be replaced by a hardened one. An image that is pulled through several
     /// registries counts once.
     pub fn image_count(&self) -> u64 {
-        self.images.iter().map(|one| (one.upstream_id, &one.image, &one.tag)).collect::<HashSet<_>>().len() as u64
+        self.images.iter().map(|image| (image.upstream_id, &image.image, &image.tag)).collect::<HashSet<_>>().len()
+            as u64
     }
 }
 
@@ -261,8 +262,10 @@ impl RuleTrial {
             Effect::Warn => "warned in",
             Effect::Allow | Effect::Pin | Effect::Cooldown => "applied to",
         };
+
         let period = format!("in the last {}", counted(self.days, "day"));
         let (accounts, teams) = (counted(self.principals, "account"), counted(self.teams, "team"));
+
         match (self.principals, self.pulls) {
             (0, _) => {
                 format!("It would have {verb} no pull {period}, of {} in all", counted(self.upstream_pulls, "pull"))

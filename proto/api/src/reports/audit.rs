@@ -177,6 +177,7 @@ impl RuleChanges {
             more += warnings.len().saturating_sub(WARNINGS_MAX) as u64;
             others.into_iter().chain(warnings.into_iter().take(WARNINGS_MAX)).map(&text).collect::<Vec<_>>()
         });
+
         (!added.is_empty() || !removed.is_empty()).then_some(Self { added, removed, more })
     }
 }

@@ -53,8 +53,10 @@ impl AuditRow {
                     continue;
                 }
             }
+
             rows.push(Self { records: vec![record.clone()], is_closed: false });
         }
+
         rows.reverse();
         rows
     }
@@ -64,10 +66,12 @@ impl AuditRow {
         let is_same = |own: &PullLine| {
             (own.registry_id, &own.image, &own.client) == (pull.registry_id, &pull.image, &pull.client)
         };
-        !self.is_closed
-            && pull_of(first).is_some_and(is_same)
-            && first.principal == record.principal
-            && first.time().zip(record.time()).is_some_and(|(first, next)| next.distance(first) <= limits::SAME_PULL)
+        if self.is_closed || !pull_of(first).is_some_and(is_same) || first.principal != record.principal {
+            return false;
+        }
+
+        let (Some(first_at), Some(next_at)) = (first.time(), record.time()) else { return false };
+        next_at.distance(first_at) <= limits::SAME_PULL
     }
 
     fn continues_with(&self, next: &PullLine) -> bool {
@@ -75,6 +79,7 @@ impl AuditRow {
         if next.method != "GET" || next.operation != "manifest" || next.has_failed() != last.has_failed() {
             return false;
         }
+
         let is_same_manifest = next.reference == last.reference || Some(&next.reference) == last.digest.as_ref();
         let may_be_platform = next.reference.contains(':') && !next.has_failed() && !is_same_manifest;
         match self.pulls().filter(|pull| pull.method == "GET").count() {
@@ -130,6 +135,7 @@ impl AuditRow {
                 [verb.to_owned(), with_reference(pull.shown_name(), &pull.reference), String::new()]
             }
         };
+
         let times = self.first().count.filter(|count| *count > 1).map(|count| format!(" {count} times"));
         [verb, name, (rest + &times.unwrap_or_default()).trim_start().to_owned()]
     }
@@ -143,13 +149,11 @@ impl AuditRow {
     /// name the image that a rule replaced, or the warning that the client got.
     pub fn details(&self) -> Vec<String> {
         match &self.first().body {
-            RecordBody::Pull(pull) => {
-                let requested = pull.requested.as_ref().map(|name| format!("in place of {name}"));
-                requested
-                    .or_else(|| Some(format!("with the warning “{}”", pull.warning.as_ref()?)))
-                    .into_iter()
-                    .collect()
-            }
+            RecordBody::Pull(pull) => match (&pull.requested, &pull.warning) {
+                (Some(name), _) => vec![format!("in place of {name}")],
+                (None, Some(warning)) => vec![format!("with the warning “{warning}”")],
+                (None, None) => Vec::new(),
+            },
             RecordBody::Change(change) => {
                 change.changes.iter().map(field_text).chain(change.rules.as_ref().map(rules_text)).collect()
             }
@@ -194,10 +198,12 @@ fn change_phrase(change: &ChangeLine) -> [String; 3] {
         _ => (action, regular.as_str(), "in"),
     };
     let verb = if change.outcome == "ok" || action == "test" { past.to_owned() } else { format!("tried to {present}") };
+
     let related = |kind: &str| change.related.iter().find(|object| object.kind == kind)?.name.clone();
     let own_name = change.object.name.clone().or_else(|| change.object.id.map(|id| id.to_string()));
     let (kind, name) = related("upstream").map_or((kind, own_name.unwrap_or_default()), |name| ("upstream", name));
     let rest = related("registry").map(|name| format!("{preposition} registry {name}")).unwrap_or_default();
+
     [format!("{verb} {}", kind.replace('_', " ")).trim_end().to_owned(), name, rest]
 }
 
@@ -212,8 +218,12 @@ fn field_text(FieldChange { field, old, new }: &FieldChange) -> String {
 
 fn rules_text(RuleChanges { added, removed, more }: &RuleChanges) -> String {
     let lists = [("Adds", added), ("Deletes", removed)].into_iter().filter(|(_, rules)| !rules.is_empty());
-    let sentences = lists.map(|(verb, rules)| format!("{verb} “{}”.", rules.join("”, “")));
-    sentences.chain((*more > 0).then(|| format!("And {more} more."))).collect::<Vec<_>>().join(" ")
+    let mut sentences: Vec<_> = lists.map(|(verb, rules)| format!("{verb} “{}”.", rules.join("”, “"))).collect();
+    if *more > 0 {
+        sentences.push(format!("And {more} more."));
+    }
+
+    sentences.join(" ")
 }
 
 #[cfg(test)]

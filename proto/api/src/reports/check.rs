@@ -91,8 +91,10 @@ impl CheckResult {
             _ if run.failures > 0 => CheckState::Failed,
             _ => CheckState::Passed,
         };
+
         let CheckRun { check, name, tag, digest, has_passed, output, findings, .. } = run;
-        let (tag, at) = (Some(tag).filter(|tag| !tag.is_empty()), Timestamp(run.checked_at.max(run.queued_at)).into());
+        let tag = if tag.is_empty() { None } else { Some(tag) };
+        let at = Timestamp(run.checked_at.max(run.queued_at)).into();
         Self { check, name, tag, digest, state, has_passed, at, output, findings }
     }
 

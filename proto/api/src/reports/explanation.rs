@@ -66,7 +66,7 @@ impl Explanation {
     /// The full name of the requested image, with its tag or digest. A name that may still mean the images of several
     /// upstreams is returned as it was given. That includes a single word, which may fall back to an official image.
     pub fn requested(&self) -> String {
-        let is_cached = self.upstreams.iter().any(|one| one.cached && one.verdict == Verdict::Allowed);
+        let is_cached = self.upstreams.iter().any(|upstream| upstream.cached && upstream.verdict == Verdict::Allowed);
         let is_certain =
             (is_cached && self.refused.is_none()) || (self.upstreams.len() == 1 && self.repository.contains('/'));
         let name = if is_certain { with_reference(&self.name, &self.reference) } else { self.image.clone() };
@@ -75,7 +75,7 @@ impl Explanation {
 
     /// The rule that pins the tag, if there is one.
     pub fn pin(&self) -> Option<&Rule> {
-        self.by_rules.selected_by.as_ref().map(|one| &one.rule).filter(|rule| rule.effect == Effect::Pin)
+        self.by_rules.selected_by.as_ref().map(|deciding| &deciding.rule).filter(|rule| rule.effect == Effect::Pin)
     }
 }
 

@@ -68,21 +68,24 @@ pub struct Puller {
 impl Puller {
     /// The full name with each of the tags.
     pub fn tagged_names(&self) -> Vec<String> {
-        let tagged = self.tags.iter().map(|tag| format!("{}:{tag}", self.name));
-        tagged.chain(self.tags.is_empty().then(|| self.name.clone())).collect()
+        if self.tags.is_empty() {
+            return vec![self.name.clone()];
+        }
+
+        self.tags.iter().map(|tag| format!("{}:{tag}", self.name)).collect()
     }
 }
 
 impl Pullers {
     /// The numbers of clients and teams, such as `3 clients of 2 teams`.
     pub fn summary(&self) -> String {
-        let distinct = |of: fn(&Puller) -> &str| {
-            BTreeSet::from_iter(self.pullers.iter().map(|one| (one.group_id, of(one)))).len() as u64
+        let distinct = |field: fn(&Puller) -> &str| {
+            BTreeSet::from_iter(self.pullers.iter().map(|puller| (puller.group_id, field(puller)))).len() as u64
         };
         format!(
             "{} of {}",
-            counted(distinct(|one| &one.principal), "client"),
-            counted(distinct(|one| &one.team), "team")
+            counted(distinct(|puller| &puller.principal), "client"),
+            counted(distinct(|puller| &puller.team), "team")
         )
     }
 

@@ -189,6 +189,7 @@ impl Cause {
     pub fn advice(self, summary: &str, registry: Option<u64>) -> String {
         let upstream = summary.split_once("pstream `").and_then(|(_, rest)| rest.split_once('`'));
         let upstream = upstream.map(|(name, _)| shell_word(name));
+
         let command = match (self, upstream) {
             _ if self.is_of_renewal(summary) => String::new(),
             (Self::UpstreamUnavailable | Self::UpstreamTimeout, Some(name)) => {
@@ -203,6 +204,7 @@ impl Cause {
             }
             _ => String::new(),
         };
+
         format!("{}{command}", self.general_advice(summary))
     }
 

@@ -27,10 +27,12 @@ pub fn check_owner<'a>(issuer: &str, claims: impl IntoIterator<Item = (&'a str, 
         }
         _ => return Ok(()),
     };
+
     let is_exact = |pattern: &str| !pattern.split('/').next().unwrap_or_default().contains('*');
     if claims.into_iter().any(|(name, pattern)| owners.contains(&name) && is_exact(pattern)) {
         return Ok(());
     }
+
     Err(format!("must name your organisation, as in {example}, because any account at {issuer} can get such a token"))
 }
 
@@ -68,6 +70,7 @@ impl ClaimRuleSpec {
                 value: value.parse().map_err(|error| format!("{name} {error}"))?,
             })
         };
+
         let claims: Result<_, String> = self.claims.iter().take(limits::CLAIMS_PER_RULE_MAX + 1).map(parse).collect();
         domain::Claims::new(claims.map_err(invalid("claims"))?).map_err(invalid("claims"))
     }

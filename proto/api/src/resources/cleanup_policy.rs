@@ -118,6 +118,7 @@ impl From<&domain::CleanupPolicy> for CleanupPolicy {
         let last = policy.last_run.as_ref();
         let (deleted_entries_count, deleted_size) = last.map_or((0, 0), |run| (run.deleted_objects, run.deleted_bytes));
         let by_kind = last.map(|_| ("container".to_owned(), CleanupRun { deleted_entries_count, deleted_size }));
+
         Self {
             group_id: policy.group.0,
             enabled,

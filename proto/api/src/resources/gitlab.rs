@@ -60,6 +60,7 @@ impl GitLabSpec {
         find_group: impl Fn(&GroupName) -> Result<GroupId, E>,
     ) -> Result<(domain::WebUrl, gitlab_project_rules::ProjectRules), E> {
         let url = self.url.parse().map_err(invalid("url"))?;
+
         let parse = |(number, rule): (usize, &ProjectRule)| {
             let refused = |error: String| invalid("rules")(format!("rule {number}: project {error}"));
             check_owner(&self.url, [("project_path", &*rule.project)]).map_err(refused)?;
@@ -71,6 +72,7 @@ impl GitLabSpec {
             })
         };
         let rules = (1..).zip(&self.rules).map(parse).collect::<Result<_, E>>()?;
+
         Ok((url, gitlab_project_rules::ProjectRules::new(rules).map_err(invalid("rules"))?))
     }
 }
@@ -94,6 +96,7 @@ impl From<&domain::GitLabInstance> for GitLab {
             role: rule.role.into(),
         };
         let rules = instance.rules.as_slice().iter().map(rule).collect();
+
         Self {
             settings: GitLabSpec { url: instance.url.as_str().to_owned(), rules },
             updated_at: instance.updated_at.into(),

@@ -80,7 +80,10 @@ impl KnownRegistry {
     /// Finds a known registry by its name or its host.
     pub fn find(text: &str) -> Option<&'static Self> {
         let url = format!("https://{text}").parse::<UpstreamUrl>().ok();
-        let is_at = |known: &Self| url.iter().zip(known.url.parse().ok()).any(|(url, own)| url.is_same_address(&own));
+        let is_at = |known: &Self| match (&url, known.url.parse::<UpstreamUrl>()) {
+            (Some(url), Ok(known_url)) => url.is_same_address(&known_url),
+            _ => false,
+        };
         KNOWN_REGISTRIES.iter().find(|known| known.name == text || !known.is_cloud() && is_at(known))
     }
 

@@ -167,6 +167,7 @@ impl Rule {
         let [tag, instead, reason, from, until, digest, delay] = texts.map(|text| text.as_deref().unwrap_or_default());
         let teams = self.teams.iter().flatten().map(String::as_str).collect();
         let (registry, strict) = (self.registry.as_deref().unwrap_or_default(), self.strict.unwrap_or_default());
+
         let fields = domain::RuleFields {
             image: &self.image,
             tag,

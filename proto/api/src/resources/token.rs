@@ -154,6 +154,7 @@ impl Spec for TokenSpec {
             Self::check_value(token.expose()).map_err(invalid("token"))?;
         }
         self.parsed_check()?;
+
         let reason = "must be a date such as 2030-01-31, or a time such as 2030-01-31T12:00:00Z";
         let parse = |text| Time::parse(text).map(Time::from).ok_or_else(|| invalid("expires_at")(reason));
         let expires_at = self.expires_at.as_deref().map(parse).transpose()?;

@@ -49,6 +49,7 @@ impl AuthFields {
         if let Some(method) = self.auth.map(Into::into).filter(|method| *method != auth.method) {
             *auth = domain::Auth { method, ..domain::Auth::default() };
         }
+
         for (field, given, stored) in
             [("auth_as", &self.auth_as, &mut auth.account), ("auth_file", &self.auth_file, &mut auth.file)]
         {
@@ -58,6 +59,7 @@ impl AuthFields {
             }
             stored.clone_from(text);
         }
+
         Ok(())
     }
 }
@@ -69,12 +71,14 @@ pub fn check_auth(before: Option<&UpstreamSettings>, after: &UpstreamSettings, b
     let UpstreamSettings {
         auth: auth @ domain::Auth { method, account, file }, url, token_host, ca, credentials, ..
     } = after;
+
     let is_kept = before.is_some_and(|before| {
         before.uses_machine()
             && (&before.auth, &before.url, &before.token_host, &before.ca) == (auth, url, token_host, ca)
     });
     let is_elsewhere = domain::AuthMethod::of_cloud_at(url) != Some(*method);
     let is_plain = account.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.@".contains(&byte));
+
     let (field, reason) = match method {
         _ if after.uses_machine() && !is_kept && by != Role::Admin => (
             "auth",
@@ -105,5 +109,6 @@ pub fn check_auth(before: Option<&UpstreamSettings>, after: &UpstreamSettings, b
         }
         _ => return Ok(()),
     };
+
     Err(invalid(field)(reason))
 }

@@ -119,6 +119,7 @@ impl UpstreamSpec {
     /// credentials are validated but not written, because only a gateway has the key to encrypt them.
     pub fn apply(&self, settings: &mut UpstreamSettings, by: Role) -> Result<(), FieldError> {
         self.common.connection.check_credentials()?;
+
         if let Some(url) = self.common.connection.parsed_url()? {
             settings.url = url;
         }
@@ -128,6 +129,7 @@ impl UpstreamSpec {
         if let Some(text) = &self.common.description {
             settings.description = spec::description(text)?.map(|text| text.as_str().to_owned());
         }
+
         if let Some(hours) = self.common.cache_validity_hours {
             settings.validity = duration(hours, HOUR).map_err(invalid("cache_validity_hours"))?;
         }
@@ -143,6 +145,7 @@ impl UpstreamSpec {
         if let Some(on_not_found) = self.on_not_found {
             settings.on_not_found = on_not_found.into();
         }
+
         if let Some(name) = &self.stands_for {
             let namespace =
                 (!name.is_empty()).then(|| Namespace::host(name)).transpose().map_err(invalid("stands_for"))?;
@@ -150,11 +153,13 @@ impl UpstreamSpec {
             settings.approved.stands_for = namespace.is_some() && (stays_approved || by == Role::Admin);
             settings.stands_for = namespace;
         }
+
         settings.host_only = self.host_only.unwrap_or(settings.host_only);
         self.auth.apply(&mut settings.auth)?;
         if let Some(host) = &self.token_host {
             settings.token_host = Namespace::optional(host).map_err(invalid("token_host"))?;
         }
+
         if let Some(owns) = &self.owns {
             settings.owns = OwnedImages::parse(owns).map_err(invalid("owns"))?;
         }
@@ -171,6 +176,7 @@ impl UpstreamSpec {
         if let Some(rules) = &self.rules {
             settings.rules = Rule::parse(rules).map_err(invalid("rules"))?;
         }
+
         Ok(())
     }
 
@@ -178,9 +184,9 @@ impl UpstreamSpec {
     /// this upstream.
     pub fn duplicate_in<'a>(&self, all: &'a [FullUpstream], group: u64) -> Option<&'a FullUpstream> {
         let (url, new) = (self.common.connection.parsed_url().ok()??, self.stored().ok()?);
-        all.iter().filter(|one| one.common.group_id == group).find(|one| {
-            let reported = json!(one);
-            one.common.url.parse().is_ok_and(|own| url.is_same_address(&own))
+        all.iter().filter(|existing| existing.common.group_id == group).find(|existing| {
+            let reported = json!(existing);
+            existing.common.url.parse().is_ok_and(|existing_url| url.is_same_address(&existing_url))
                 && ["username", "auth", "auth_as", "auth_file"].iter().all(|name| reported[name] == new[name])
         })
     }
@@ -229,6 +235,7 @@ impl Spec for UpstreamSpec {
         let url = connection.parsed_url()?.ok_or_else(|| invalid("url")("is missing"))?;
         let mut settings = UpstreamSettings::new("", url);
         self.apply(&mut settings, Role::Admin)?;
+
         let at = Timestamp(0);
         let upstream = Upstream {
             id: UpstreamId(0),
@@ -238,6 +245,7 @@ impl Spec for UpstreamSpec {
             created_at: at,
             updated_at: at,
         };
+
         let mut stored = FullUpstream::from(&upstream);
         stored.common.username = connection.username.clone().filter(|username| !username.is_empty());
         Ok(json!(stored))
@@ -256,10 +264,12 @@ impl ConnectionFields {
                 return Err(invalid(field)(format!("is too long (maximum is {} bytes)", limits::CREDENTIAL_MAX)));
             }
         }
+
         // In Basic credentials the user name ends at the first colon (RFC 7617 section 2).
         if self.username.as_ref().is_some_and(|username| username.contains(':')) {
             return Err(invalid("username")("must not contain a colon"));
         }
+
         Ok(())
     }
 }
@@ -278,6 +288,7 @@ fn authorities(pem: &str) -> Result<Option<Arc<str>>, String> {
     if pem.len() > limits::UPSTREAM_CA_MAX {
         return Err(format!("is too long (maximum is {} characters)", limits::UPSTREAM_CA_MAX));
     }
+
     let certificates = Certificates::from_pem(pem.as_bytes()).map_err(|error| error.to_string())?;
     Ok(Some(certificates.to_pem().into()))
 }

@@ -124,6 +124,7 @@ impl WarmUpFields {
         if platforms.len() > WARM_UP_PLATFORMS_MAX {
             return Err(invalid("platforms")(format!("are more than {WARM_UP_PLATFORMS_MAX}")));
         }
+
         if platforms.is_empty() {
             return Ok(vec![Platform::default()]);
         }
@@ -146,6 +147,7 @@ impl WarmUpSpec {
         if let Some(image) = images.iter().find(|image| image.parse::<ImageReference>().is_err()) {
             return Err(invalid("images")(format!("{image:?} is no image reference")));
         }
+
         let every_hours = self.every_hours.unwrap_or(WARM_UP_HOURS_DEFAULT);
         if !(1..=WARM_UP_HOURS_MAX).contains(&every_hours) {
             return Err(invalid("every_hours")(format!("must be 1 to {WARM_UP_HOURS_MAX}")));
@@ -153,6 +155,7 @@ impl WarmUpSpec {
         if self.pulled_days.is_some_and(|days| !(1..=PULLED_DAYS_MAX).contains(&days)) {
             return Err(invalid("pulled_days")(format!("must be 1 to {PULLED_DAYS_MAX}")));
         }
+
         Ok(domain::WarmUp { images, platforms, every_hours, pulled_days: self.pulled_days, last_run: None })
     }
 }
@@ -186,6 +189,7 @@ impl From<&domain::WarmUp> for ScheduledWarmUp {
                 .map(|(image, error)| WarmUpFailure { image, error })
                 .collect(),
         });
+
         Self { images, platforms, every_hours, pulled_days, last_run }
     }
 }

@@ -166,11 +166,13 @@ impl Rule {
             parse(text).map_err(|error| format!("{name} {error}"))
         }
         fn optional<T, E: fmt::Display>(name: &str, text: &str, parse: Parse<T, E>) -> Result<Option<T>, String> {
-            (!text.is_empty()).then(|| required(name, text, parse)).transpose()
+            if text.is_empty() { Ok(None) } else { required(name, text, parse).map(Some) }
         }
+
         if fields.teams.len() > TEAMS_MAX {
             return Err(format!("teams are more than {TEAMS_MAX}"));
         }
+
         let parse_digest = |text: &str| text.parse().map_err(|_| "must be sha256: and 64 hexadecimal digits");
         let rule = Self {
             effect,
@@ -187,6 +189,7 @@ impl Rule {
             strict: fields.strict,
             check: optional("check", fields.check, str::parse)?,
         };
+
         rule.check().map(|_| rule)
     }
 
@@ -213,6 +216,7 @@ impl Rule {
                 _ => {}
             }
         }
+
         if is_pin && (self.image.as_str().contains('*') || self.tag.iter().any(|tag| !tag.0.is_exact())) {
             return Err(format!("image must be one image, without wildcards, for the effect {}", effect.name()));
         }
@@ -222,14 +226,20 @@ impl Rule {
         if self.until.is_some() && self.until <= self.from {
             return Err("until must be later than from".to_owned());
         }
-        let target = self.instead.as_ref().filter(|_| effect == Effect::Replace);
-        let replacement = target.map(|target| Replacement::parse(target.as_str(), &self.image));
+
+        if effect != Effect::Replace {
+            return Ok(None);
+        }
+        let replacement = self.instead.as_ref().map(|target| Replacement::parse(target.as_str(), &self.image));
         replacement.transpose().map_err(|reason| format!("instead {reason}"))
     }
 
     /// The name of the image that a `replace` rule serves, without its tag. `None` for other effects.
     pub fn replacement_name(&self) -> Option<&str> {
-        self.instead.as_ref().filter(|_| self.effect == Effect::Replace).map(|target| split_tag(target.as_str()).0)
+        if self.effect != Effect::Replace {
+            return None;
+        }
+        self.instead.as_ref().map(|target| split_tag(target.as_str()).0)
     }
 
     /// Whether the time `at` lies between the rule's start and end dates.

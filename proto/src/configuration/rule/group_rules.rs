@@ -53,9 +53,12 @@ impl Notice {
         if let Some(reason) = &rule.reason {
             let _ = write!(text, ": {reason}");
         }
-        if let Some(instead) = rule.instead.as_ref().filter(|_| rule.effect != Effect::Replace) {
+        if rule.effect != Effect::Replace
+            && let Some(instead) = &rule.instead
+        {
             let _ = write!(text, "; use {instead} instead");
         }
+
         // The distribution specification allows 4,096 bytes of warnings, and a character takes up to four bytes.
         let text: String = text.chars().take(1000).collect();
         Self(format!("{WARNING_START}{}\"", text.replace(['"', '\\'], "'")).into())
@@ -83,6 +86,7 @@ impl GroupRule {
             }
             Effect::Warn | Effect::Allow => ("is discouraged", "will be discouraged"),
         };
+
         let [notice, announcement] = [now, later].map(|what| Notice::new(&rule, number, &format!("this image {what}")));
         Self { rule, number, replacement, notice, announcement }
     }
@@ -113,21 +117,27 @@ impl GroupRules {
         if all.iter().filter(|rule| rule.effect != Effect::Pin).count() > limits::GROUP_RULES_MAX {
             return Err(RulesError::TooMany(limits::GROUP_RULES_MAX));
         }
+
         let replacing: Vec<Rule> = all.iter().filter(|rule| rule.effect == Effect::Replace).cloned().collect();
         let mut rules = Vec::new();
         let mut pins_by_tag = BTreeMap::new();
         for (number, rule) in (1..).zip(all) {
             let replacement = check(&rule, &replacing).map_err(|reason| RulesError::Rule(number, reason))?;
-            match rule.tag.as_ref().filter(|_| rule.effect == Effect::Pin) {
-                Some(tag) => drop(pins_by_tag.insert((rule.image.as_str().to_owned(), tag.as_str().to_owned()), rule)),
-                None => rules.push(GroupRule::new(rules.len() + 1, rule, replacement)),
+            if rule.effect == Effect::Pin
+                && let Some(tag) = &rule.tag
+            {
+                pins_by_tag.insert((rule.image.as_str().to_owned(), tag.as_str().to_owned()), rule);
+            } else {
+                rules.push(GroupRule::new(rules.len() + 1, rule, replacement));
             }
         }
+
         let mut pins = BTreeMap::<String, Vec<GroupRule>>::new();
         for (number, ((name, _), pin)) in (rules.len() + 1..).zip(pins_by_tag) {
             pins.entry(name).or_default().push(GroupRule::new(number, pin, None));
         }
-        rules.sort_by_key(|one| Reverse(precedence(&one.rule)));
+
+        rules.sort_by_key(|entry| Reverse(precedence(&entry.rule)));
         let pins: BTreeMap<_, _> = pins.into_iter().map(|(name, pins)| (name, pins.into())).collect();
         Ok(Self((!rules.is_empty() || !pins.is_empty()).then(|| Arc::new(Prepared { rules, pins }))))
     }
@@ -136,8 +146,8 @@ impl GroupRules {
     pub fn to_vec(&self) -> Vec<Rule> {
         let pins = self.0.iter().flat_map(|prepared| prepared.pins.values()).flat_map(|pins| pins.iter());
         let mut all: Vec<_> = self.by_precedence().iter().chain(pins).collect();
-        all.sort_by_key(|one| one.number);
-        all.into_iter().map(|one| one.rule.clone()).collect()
+        all.sort_by_key(|entry| entry.number);
+        all.into_iter().map(|entry| entry.rule.clone()).collect()
     }
 
     /// The rules and pins that `keeps` accepts. It may rename the registry of a rule.
@@ -188,8 +198,10 @@ fn check(rule: &Rule, replacing: &[Rule]) -> Result<Option<Replacement>, String>
     if !image.starts_with("**") {
         check_full_name("image", image)?;
     }
+
     let Some(target) = rule.replacement_name() else { return Ok(replacement) };
     check_full_name("instead", target)?;
+
     // If several patterns match a name, the longest of their literal starts begins with all the others.
     let may_overlap = |other: &&Rule| {
         let is_pattern = other.image.as_str().contains('*');
@@ -199,6 +211,7 @@ fn check(rule: &Rule, replacing: &[Rule]) -> Result<Option<Replacement>, String>
     if targets.len() > limits::REPLACEMENTS_MAX {
         return Err(format!("image would have more than {} different replacements", limits::REPLACEMENTS_MAX));
     }
+
     Ok(replacement)
 }
 

@@ -54,9 +54,10 @@ impl ClientRules {
         account: impl FnOnce() -> String,
         now: Timestamp,
     ) -> Self {
-        let has_teams = rules.by_precedence().iter().any(|one| !one.rule.teams.is_empty());
+        let has_teams = rules.by_precedence().iter().any(|entry| !entry.rule.teams.is_empty());
         let account = if has_teams { account() } else { String::new() };
         let team = if has_teams { teams.of(&account) } else { "" };
+
         Self::of_all_clients(rules, now).filtered(|GroupRule { rule, .. }| {
             rule.registry.as_ref().is_none_or(|only| only == registry)
                 && (rule.teams.is_empty() || rule.teams.iter().any(|pattern| pattern.selects(&account, team)))
@@ -92,30 +93,32 @@ impl ClientRules {
     /// The rules for a replacement image. They have no `replace` rules, so that replacements cannot form a loop.
     #[must_use]
     pub fn without_replacements(&self) -> Self {
-        self.filtered(|one| one.rule.effect != Effect::Replace)
+        self.filtered(|entry| entry.rule.effect != Effect::Replace)
     }
 
     /// The rules for `count` images, if they do not depend on the names: the group has at most recalls. The list is
     /// empty if it has nothing at all. This keeps pulls fast in such groups.
     pub fn of_any_images(&self, count: usize) -> Option<Vec<ImageRules>> {
+        if !self.rules.is_empty() || self.verdicts.has_names() || self.is_worker {
+            return None;
+        }
+
         let count = if self.verdicts.is_empty() { 0 } else { count };
-        let of_image = || ImageRules { matching: self.clone(), ..ImageRules::default() };
-        (self.rules.is_empty() && !self.verdicts.has_names() && !self.is_worker)
-            .then(|| repeat_with(of_image).take(count).collect())
+        Some(repeat_with(|| ImageRules { matching: self.clone(), ..ImageRules::default() }).take(count).collect())
     }
 
     /// The rules for a full name, such as `docker.io/library/python`.
     pub fn of_image(&self, name: &str) -> ImageRules {
         let input = PatternInput::new(name);
         ImageRules {
-            matching: self.filtered(|one| one.rule.image.matches_input(&input)),
+            matching: self.filtered(|entry| entry.rule.image.matches_input(&input)),
             pins: self.rules.pins_of(name),
             verdicts: self.verdicts.of_name(name),
         }
     }
 
     fn filtered(&self, keeps: impl Fn(&GroupRule) -> bool) -> Self {
-        let selected = self.iter().filter(|(_, one)| keeps(one)).fold(0, |selected, (at, _)| selected | 1 << at);
+        let selected = self.iter().filter(|(_, entry)| keeps(entry)).fold(0, |selected, (at, _)| selected | 1 << at);
         Self { selected, ..self.clone() }
     }
 
@@ -137,7 +140,7 @@ impl ImageRules {
 
     /// The matching rules, the most specific first. Includes rules that have not begun yet or have ended.
     pub(super) fn matching(&self) -> impl Iterator<Item = &GroupRule> {
-        self.matching.iter().map(|(_, one)| one)
+        self.matching.iter().map(|(_, entry)| entry)
     }
 
     /// The pins of the image's tags that have not ended.
@@ -168,23 +171,23 @@ impl ImageRules {
     }
 
     pub(super) fn in_force(&self, effect: Effect) -> impl Iterator<Item = &GroupRule> {
-        self.matching().filter(move |one| one.rule.effect == effect && one.rule.is_in_force(self.now()))
+        self.matching().filter(move |entry| entry.rule.effect == effect && entry.rule.is_in_force(self.now()))
     }
 
     /// Finds the most specific rule with `effect` that matches `tag` and is in force at the time `at`. The effects
     /// `allow`, `deny` and `replace` override each other, so passing one of them searches the rules of all three.
     pub fn deciding(&self, effect: Effect, tag: Option<&Tag>, at: Timestamp) -> Option<&GroupRule> {
         let mut competing =
-            self.matching().filter(|one| one.rule.effect.competes_with(effect) && one.rule.is_in_force(at));
+            self.matching().filter(|entry| entry.rule.effect.competes_with(effect) && entry.rule.is_in_force(at));
         let first = competing.next()?;
         let tag = input(tag);
-        [first].into_iter().chain(competing).find(|one| one.rule.matches_tag(tag.as_ref()))
+        [first].into_iter().chain(competing).find(|entry| entry.rule.matches_tag(tag.as_ref()))
     }
 
     /// The rule that denies or replaces the tag now, if any. `tag` is `None` for a request by digest, which is never
     /// replaced.
     pub fn denying_or_replacing(&self, tag: Option<&Tag>) -> Option<&GroupRule> {
-        self.deciding(Effect::Deny, tag, self.now()).filter(|one| one.rule.effect != Effect::Allow)
+        self.deciding(Effect::Deny, tag, self.now()).filter(|entry| entry.rule.effect != Effect::Allow)
     }
 
     /// All `replace` rules for the repository, whatever their tags and dates are.
@@ -192,13 +195,14 @@ impl ImageRules {
     /// They are needed to find the layers of a replacement image. A client does not know that its image was replaced,
     /// so it requests those layers from the original repository, by digest and without a tag.
     pub fn replacing(&self) -> impl Iterator<Item = &GroupRule> {
-        self.matching().filter(|one| one.rule.effect == Effect::Replace)
+        self.matching().filter(|entry| entry.rule.effect == Effect::Replace)
     }
 
     /// The rule that replaces the list of tags, because it replaces each tag by the same tag of another image.
     pub fn replacing_all_tags(&self) -> Option<&GroupRule> {
-        let is_for_all = |one: &&GroupRule| one.rule.effect.competes_with(Effect::Replace) && one.rule.tag.is_none();
-        let first = self.matching().filter(is_for_all).find(|one| one.rule.is_in_force(self.now()))?;
+        let is_for_all =
+            |entry: &&GroupRule| entry.rule.effect.competes_with(Effect::Replace) && entry.rule.tag.is_none();
+        let first = self.matching().filter(is_for_all).find(|entry| entry.rule.is_in_force(self.now()))?;
         (first.rule.effect == Effect::Replace && first.replacement_tag().is_none()).then_some(first)
     }
 
@@ -206,9 +210,10 @@ impl ImageRules {
     /// date, the warning announces that rule (the earliest, if there are several). Otherwise the warning is that of a
     /// matching `warn` rule.
     pub fn warning(&self, tag: Option<&Tag>) -> Option<(&GroupRule, &Notice)> {
-        if let Some(next) = self.coming(tag).into_iter().min_by_key(|one| one.rule.from) {
+        if let Some(next) = self.coming(tag).into_iter().min_by_key(|entry| entry.rule.from) {
             return Some((next, &next.announcement));
         }
+
         let warning = self.deciding(Effect::Warn, tag, self.now())?;
         let is_exempt = self.deciding(Effect::Allow, tag, self.now()).is_some_and(|other| {
             other.rule.effect != Effect::Allow || precedence(&other.rule) > precedence(&warning.rule)
@@ -218,27 +223,28 @@ impl ImageRules {
 
     /// The rules that will deny, replace or hold the tag from their future dates.
     pub fn coming(&self, tag: Option<&Tag>) -> Vec<&GroupRule> {
-        let is_coming = |one: &&GroupRule| {
-            one.rule.from > Some(self.now())
-                && (matches!(one.rule.effect, Effect::Deny | Effect::Replace | Effect::Cooldown)
-                    || one.rule.check.as_ref().is_some_and(|check| !check.is_nothing()))
+        let is_coming = |entry: &&GroupRule| {
+            entry.rule.from > Some(self.now())
+                && (matches!(entry.rule.effect, Effect::Deny | Effect::Replace | Effect::Cooldown)
+                    || entry.rule.check.as_ref().is_some_and(|check| !check.is_nothing()))
         };
-        if !self.matching().any(|one| is_coming(&one)) {
+        if !self.matching().any(|entry| is_coming(&entry)) {
             return Vec::new();
         }
+
         let tag = input(tag);
-        let of_tag: Vec<_> = self.matching().filter(|one| one.rule.matches_tag(tag.as_ref())).collect();
-        let will_decide = |one: &&GroupRule| {
+        let of_tag: Vec<_> = self.matching().filter(|entry| entry.rule.matches_tag(tag.as_ref())).collect();
+        let will_decide = |entry: &&GroupRule| {
             let competes = |other: &&&GroupRule| {
-                other.rule.effect.competes_with(one.rule.effect)
+                other.rule.effect.competes_with(entry.rule.effect)
                     && other
                         .rule
                         .check
                         .as_ref()
-                        .is_none_or(|check| check.is_nothing() || other.rule.check == one.rule.check)
-                    && one.rule.from.is_some_and(|at| other.rule.is_in_force(at))
+                        .is_none_or(|check| check.is_nothing() || other.rule.check == entry.rule.check)
+                    && entry.rule.from.is_some_and(|at| other.rule.is_in_force(at))
             };
-            of_tag.iter().find(competes).is_some_and(|first| first.number == one.number)
+            of_tag.iter().find(competes).is_some_and(|first| first.number == entry.number)
         };
         of_tag.iter().copied().filter(is_coming).filter(will_decide).collect()
     }
@@ -247,12 +253,12 @@ impl ImageRules {
     /// particular tags.
     pub fn tag_filters(&self) -> usize {
         let denies_tags =
-            self.in_force(Effect::Deny).next().is_some() && self.matching().any(|one| one.rule.tag.is_some());
+            self.in_force(Effect::Deny).next().is_some() && self.matching().any(|entry| entry.rule.tag.is_some());
         if denies_tags { self.matching().count() } else { 0 }
     }
 
     /// The rule that denies the tag now, if any.
     pub fn denial(&self, tag: Option<&Tag>) -> Option<&GroupRule> {
-        self.denying_or_replacing(tag).filter(|one| one.rule.effect == Effect::Deny)
+        self.denying_or_replacing(tag).filter(|entry| entry.rule.effect == Effect::Deny)
     }
 }

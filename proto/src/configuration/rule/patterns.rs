@@ -79,13 +79,14 @@ impl ImagePattern {
         };
         let written = self.as_str();
         let name = written.split_once('/').filter(|(host, _)| is_served(host)).map_or(written, |(_, name)| name);
+
         // A lone `*` is not expanded to `library/*`. Patterns with more literal characters take precedence, so the
         // catch-all rule could then override rules for particular images.
         let is_one_word = !name.contains('/') && !name.contains("**") && name != "*";
         if is_one_word && namespaces.iter().any(Namespace::is_docker_hub) {
             return format!("library/{name}").parse().ok();
         }
-        name.parse().ok().filter(|_| name != written)
+        if name == written { None } else { name.parse().ok() }
     }
 
     /// Makes the pattern also match in its expanded form for the registry hosts `namespaces`. At Docker Hub, for
@@ -115,6 +116,7 @@ impl FromStr for ImagePattern {
         if text.starts_with('/') || text.ends_with('/') || text.contains("//") || path.contains([':', '[', ']']) {
             return Err(PatternError::Character);
         }
+
         Pattern::parse(text, limits::REPOSITORY_NAME_MAX, allowed).map(|written| Self { written, qualified: None })
     }
 }
@@ -128,10 +130,12 @@ impl OwnedImages {
         if patterns.len() > OWNED_IMAGES_MAX {
             return Err(OwnedImagesError::TooMany);
         }
-        let parse = |(number, text): (usize, &T)| {
-            text.as_ref().parse().map_err(|error| OwnedImagesError::Pattern(number, error))
-        };
-        (1..).zip(patterns).map(parse).collect::<Result<_, _>>().map(Self)
+
+        (1..)
+            .zip(patterns)
+            .map(|(number, text)| text.as_ref().parse().map_err(|error| OwnedImagesError::Pattern(number, error)))
+            .collect::<Result<_, _>>()
+            .map(Self)
     }
 
     pub fn patterns(&self) -> &[ImagePattern] {
@@ -167,12 +171,14 @@ impl Replacement {
         const INVALID: &str = "must be an image without a digest, such as dhi.io/python:3.13 or quay.io/new/**";
         let (name, tag) = split_tag(text);
         let tag = tag.map(str::parse::<Tag>).transpose().map_err(|_| INVALID)?;
+
         let start = name.trim_end_matches('*');
         let replaced = image.as_str().trim_end_matches('*');
         let has_wildcard = start != name;
         if has_wildcard && (replaced == image.as_str() || replaced.contains('*')) {
             return Err("may end with a wildcard only if the image ends with one, and has no other");
         }
+
         let path = split_host(start).map_or(start, |(_, path)| path);
         format!("{path}{}", if has_wildcard { "a" } else { "" }).parse::<RepositoryName>().map_err(|_| INVALID)?;
         Ok(Self { start: start.to_owned(), replaced_bytes: has_wildcard.then_some(replaced.len()), tag })

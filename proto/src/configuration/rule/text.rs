@@ -50,6 +50,7 @@ pub fn time_text(at: Timestamp) -> String {
     if Day::of(at).start() == at {
         return Day::of(at).to_string();
     }
+
     let seconds = Duration::from_secs(at.0.div_ceil(1000).min(LAST_SECOND));
     humantime::format_rfc3339_seconds(UNIX_EPOCH + seconds).to_string()
 }
@@ -68,6 +69,7 @@ impl fmt::Display for Rule {
         if let Some(tag) = &self.tag {
             write!(f, ":{}", tag.as_str())?;
         }
+
         match (self.effect, &self.instead, self.digest, self.delay) {
             (Effect::Replace, Some(target), ..) => write!(f, " with {target}")?,
             (Effect::Pin, _, Some(digest), _) => write!(f, " to {digest}")?,
@@ -77,6 +79,7 @@ impl fmt::Display for Rule {
         if let Some(check) = &self.check {
             write!(f, " passes {check}")?;
         }
+
         match &self.registry {
             Some(name) if name.contains([' ', '"']) => write!(f, " in \"{name}\"")?,
             Some(name) => write!(f, " in {name}")?,
@@ -88,6 +91,7 @@ impl fmt::Display for Rule {
         if let Some(until) = &self.until {
             write!(f, " until {}", time_text(*until))?;
         }
+
         let teams: Vec<_> = self.teams.iter().map(TeamPattern::as_str).collect();
         if teams.is_empty() { Ok(()) } else { write!(f, " for {}", teams.join(", ")) }
     }
@@ -100,15 +104,18 @@ impl FromStr for Rule {
         let quoted = text.split_once(" in \"").and_then(|(before, rest)| Some((before, rest.rsplit_once('"')?)));
         let (before, (registry, after)) = quoted.unwrap_or((text, ("", "")));
         let words: Vec<&str> = before.split_whitespace().chain(after.split_whitespace()).collect();
+
         let effect = Effect::ALL.into_iter().find(|effect| words.first() == Some(&effect.name()));
         let effect = effect.ok_or(RuleTextError::Effect)?;
         let malformed = || RuleTextError::Form(effect);
         let [_, image, rest @ ..] = &words[..] else { return Err(malformed()) };
+
         let mut fields = RuleFields { registry, ..RuleFields::default() };
         match split_tag(image) {
             (_, Some("")) => return Err(malformed()),
             (name, tag) => (fields.image, fields.tag) = (name, tag.unwrap_or_default()),
         }
+
         let mut rest = rest;
         match (effect, rest) {
             (Effect::Replace, ["with", target, after @ ..]) => (fields.instead, rest) = (target, after),
@@ -121,6 +128,7 @@ impl FromStr for Rule {
             (Effect::Replace | Effect::Pin | Effect::Cooldown | Effect::Require, _) => return Err(malformed()),
             _ => {}
         }
+
         let mut teams = String::new();
         while !rest.is_empty() {
             match rest {
@@ -141,7 +149,10 @@ impl FromStr for Rule {
                 _ => return Err(malformed()),
             }
         }
-        fields.teams = teams.split(',').filter(|_| !teams.is_empty()).collect();
+        if !teams.is_empty() {
+            fields.teams = teams.split(',').collect();
+        }
+
         Self::parse(effect, &fields).map_err(RuleTextError::Field)
     }
 }

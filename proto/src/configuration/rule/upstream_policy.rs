@@ -49,17 +49,19 @@ impl Rules {
         if rules.len() > limits::RULES_MAX {
             return Err(RulesError::TooMany(limits::RULES_MAX));
         }
+
         let is_plain = |rule: &Rule| {
             matches!(rule.effect, Effect::Allow | Effect::Deny)
                 && rule.teams.is_empty()
                 && rule.registry.is_none()
                 && rule.from.or(rule.until).is_none()
         };
-        if let Some(at) = rules.iter().position(|rule| !is_plain(rule)) {
+        if let Some(index) = rules.iter().position(|rule| !is_plain(rule)) {
             let reason =
                 "an upstream only allows or denies, for all clients and without dates; add this rule to the group";
-            return Err(RulesError::Rule(at + 1, reason.to_owned()));
+            return Err(RulesError::Rule(index + 1, reason.to_owned()));
         }
+
         Ok(Self(rules))
     }
 
@@ -103,10 +105,11 @@ impl UpstreamPolicy {
         let tag = tag.filter(|tag| tag.subject().is_none()).map(|tag| PatternInput::new(tag.as_str()));
         let matches = |rule: &Rule| rule.matches_tag(tag.as_ref()) && rule.image.matches_input(&repository);
         let matching = self.rules.iter().enumerate().filter(|(_, rule)| matches(rule));
+
         // If several rules are equally specific, the first must win. `max_by_key` returns the last maximum, so the
         // order is reversed.
         match matching.rev().max_by_key(|(_, rule)| precedence(rule)) {
-            Some((at, rule)) => RuleVerdict { allowed: rule.effect == Effect::Allow, rule: Some(at) },
+            Some((index, rule)) => RuleVerdict { allowed: rule.effect == Effect::Allow, rule: Some(index) },
             None => RuleVerdict { allowed: self.rules.iter().all(|rule| rule.effect == Effect::Deny), rule: None },
         }
     }

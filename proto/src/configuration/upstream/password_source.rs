@@ -34,6 +34,7 @@ impl Auth {
         if *method == AuthMethod::Password {
             return stored;
         }
+
         let hash = Sha256::new().chain_update(stored.0).chain_update(format!("{}\n{account}\n{file}", *method as i32));
         CredentialId(*hash.finalize().first_chunk().expect("a hash has 32 bytes"))
     }
@@ -47,7 +48,11 @@ impl AuthMethod {
     /// Returns the cloud provider if `url` is one of its managed registries, such as Amazon ECR. Passwords from a cloud
     /// provider are only sent to that provider's registries.
     pub fn of_cloud_at(url: &UpstreamUrl) -> Option<Self> {
-        let url = Some(url.api("")).filter(|url| url.scheme() == "https" && url.port().is_none())?;
+        let url = url.api("");
+        if url.scheme() != "https" || url.port().is_some() {
+            return None;
+        }
+
         let host = url.host_str()?;
         match host.split('.').collect::<Vec<_>>()[..] {
             ["gcr", "io"] | [_, "gcr", "io"] => Some(Self::Google),
@@ -74,6 +79,7 @@ pub fn ecr_region(host: &str) -> Option<&str> {
     else {
         return None;
     };
+
     let (area, number) = region.rsplit_once('-')?;
     let is_area = area.find('-') == Some(2) && area.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-');
     (is_area && number.parse::<u8>().is_ok() && account.len() == 12 && account.parse::<u64>().is_ok()).then_some(region)

@@ -23,17 +23,22 @@ impl UpstreamSettings {
         if let (Some(new), Some(old)) = (&mut self.credentials, &before.credentials) {
             let clamped = |rotation: Rotation| Rotation { at: rotation.at.min(now.at), ..rotation };
             let rotation = if new.is_same_pair(old) { old.rotation.map(clamped) } else { Some(now) };
+
             // At AWS, the user name is the access key ID, so it changes whenever the key is rotated.
             let is_same_user = new.username == old.username || self.auth.method == AuthMethod::Aws;
-            new.rotation = rotation.filter(|_| is_same_user && self.auth == before.auth && self.url == before.url);
+            let is_same_source = is_same_user && self.auth == before.auth && self.url == before.url;
+            new.rotation = if is_same_source { rotation } else { None };
         }
     }
 
     /// Whether the two upstreams sign in with the same credentials, or are both anonymous.
     pub fn is_same_account(&self, other: &Self) -> bool {
+        if self.auth != other.auth {
+            return false;
+        }
+
         match (&self.credentials, &other.credentials) {
-            _ if self.auth != other.auth => false,
-            (Some(one), Some(other)) => one.is_same_pair(other),
+            (Some(ours), Some(theirs)) => ours.is_same_pair(theirs),
             (None, None) => true,
             _ => false,
         }

@@ -77,8 +77,8 @@ impl Upstream {
     /// which could otherwise move the images out of another group's rules by renaming the upstream.
     pub fn naming_for(&self, group: GroupId) -> UpstreamSettings {
         let name = if group == self.group { &self.settings.name } else { "" };
-        let stands_for =
-            self.settings.stands_for.clone().filter(|_| group == self.group || self.settings.approved.stands_for);
+        let is_approved = group == self.group || self.settings.approved.stands_for;
+        let stands_for = if is_approved { self.settings.stands_for.clone() } else { None };
         UpstreamSettings { stands_for, ..UpstreamSettings::new(name, self.settings.url.clone()) }
     }
 
@@ -216,7 +216,7 @@ impl UpstreamSettings {
     /// owner could name the upstream `tools.example`, so that `tools.example/**` becomes `**` and reserves every image
     /// of the other group.
     pub fn shared_policy(&self) -> UpstreamPolicy {
-        let stands_for = self.stands_for.clone().filter(|_| self.approved.stands_for);
+        let stands_for = if self.approved.stands_for { self.stands_for.clone() } else { None };
         self.policy().with_owned_names_at(&stands_for.into_iter().chain(self.url.namespace()).collect::<Vec<_>>())
     }
 

@@ -97,7 +97,11 @@ impl UpstreamUrl {
     ///
     /// Returns `None` if the address has a path. The upstream's repository `app` is then not the image `host/app`.
     pub fn registry_host(&self) -> Option<String> {
-        let host = self.url.host_str().filter(|_| self.repository_prefix.is_none() && self.url.path() == "/")?;
+        if self.repository_prefix.is_some() || self.url.path() != "/" {
+            return None;
+        }
+
+        let host = self.url.host_str()?;
         Some(self.url.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}")))
     }
 
@@ -122,11 +126,13 @@ impl FromStr for UpstreamUrl {
         if text.len() > limits::UPSTREAM_URL_MAX {
             return Err(UpstreamUrlError::Long);
         }
+
         let text = without_api_path(text);
         let mut url = Url::parse(text).map_err(|_| UpstreamUrlError::Syntax)?;
         if !matches!(url.scheme(), "http" | "https") {
             return Err(UpstreamUrlError::Scheme(url.scheme().to_owned()));
         }
+
         // The URL parser silently removes or replaces these characters. They are refused, because the stored and
         // displayed text would otherwise differ from the address that is used.
         let would_be_normalised = text.contains(|c: char| c.is_whitespace() || c.is_control() || c == '\\');
@@ -137,11 +143,13 @@ impl FromStr for UpstreamUrl {
         if has_credentials || url.query().is_some() || url.fragment().is_some() {
             return Err(UpstreamUrlError::Extra);
         }
+
         // Users write `docker.io`, as in image names. That host is a web site and not the registry API, so it is
         // replaced.
         if matches!(url.host_str(), Some("docker.io" | "index.docker.io" | "hub.docker.com")) {
             url.set_host(Some(DOCKER_HUB_REGISTRY)).map_err(|_| UpstreamUrlError::Syntax)?;
         }
+
         let path = url.path().to_owned();
         let repository_prefix = match path.split_once("/v2/") {
             Some((base, prefix)) => {
@@ -150,6 +158,7 @@ impl FromStr for UpstreamUrl {
             }
             None => None,
         };
+
         Ok(Self { text: text.to_owned(), url, repository_prefix })
     }
 }
@@ -159,6 +168,7 @@ impl FromStr for UpstreamUrl {
 fn without_api_path(text: &str) -> &str {
     let Some(host) = text.find("://").map(|at| at + 3) else { return text };
     let path = text[host..].find('/').map_or(text.len(), |at| host + at);
+
     let mut end = text.len();
     while let Some(shortened) = text[path..end].strip_suffix('/').or_else(|| text[path..end].strip_suffix("/v2")) {
         end = path + shortened.len();

@@ -108,6 +108,7 @@ pub(super) fn reduced(text: &str) -> Option<String> {
     for line in text.lines() {
         log.read(line, is_log);
     }
+
     match log.failures.pop() {
         Some(failure) => Some(failure.text),
         None if log.has_survived && log.open.is_empty() => Some(marks(&log.pulled) + NO_FAILURE),
@@ -135,12 +136,12 @@ fn remember<T>(list: &mut Vec<T>, items: impl IntoIterator<Item = T>) {
 /// Whether the two lists may have an image in common. Only the last segment of the name and the tag are compared,
 /// because a client may try the same image at several registries.
 fn overlap(some: &[ImageReference], others: &[ImageReference]) -> bool {
-    let is_same = |one: &ImageReference, other: &ImageReference| {
-        let [name, other_name] = [one, other].map(|image| image.repository.as_str().rsplit('/').next());
-        let [tag, other_tag] = [one, other].map(|image| image.reference.as_ref().and_then(Reference::tag));
+    let is_same = |first: &ImageReference, other: &ImageReference| {
+        let [name, other_name] = [first, other].map(|image| image.repository.as_str().rsplit('/').next());
+        let [tag, other_tag] = [first, other].map(|image| image.reference.as_ref().and_then(Reference::tag));
         name == other_name && tag.zip(other_tag).is_none_or(|(tag, other_tag)| tag == other_tag)
     };
-    some.iter().any(|one| others.iter().any(|other| is_same(one, other)))
+    some.iter().any(|first| others.iter().any(|other| is_same(first, other)))
 }
 
 fn is_signature(image: &ImageReference) -> bool {
@@ -154,14 +155,17 @@ impl Log {
         let symptoms = symptoms_in(line);
         let is_certain = !certain_images_in(line).is_empty();
         let has_id = request_ids_in(line).next().is_some();
+
         let is_error = has_id || symptoms.first().is_some_and(|first| is_certain || self.is_of_client(&lower, *first));
         let is_final = is_error && has_any(&lower, &FINAL_ERRORS);
         let is_unsigned = symptoms.contains(&Symptom::Status(404))
             && (line.contains("/referrers/") || images.iter().any(is_signature));
+
         // A warning does not count as a failed pull, with two exceptions. One is a warning that the user has pasted
         // alone, without a log. The other is GitLab Runner's "failed to pull image", because no other line of its log
         // has the request id.
         let is_warning = is_log && !is_final && has_any(&lower, &WARNINGS) && !lower.contains("failed to pull image");
+
         self.read_script(&lower);
 
         if has_any(&lower, &PAST_ALL_PULLS) && !is_certain && !has_id {
@@ -231,6 +235,7 @@ impl Log {
         if !overlap(&images, &self.pulled) && !overlap(&images, &self.optional) {
             remember(&mut self.open, images.iter().cloned());
         }
+
         self.current = images;
         self.is_pulling = true;
         self.is_retrying = false;
@@ -269,6 +274,7 @@ impl Log {
         {
             return;
         }
+
         if !names_content && self.is_retrying {
             failure.text.push_str("\nRetrying in");
         }
@@ -276,10 +282,12 @@ impl Log {
             failure.text = format!("{}\n{}", marks(&self.current), failure.text);
             failure.images.extend_from_slice(&self.current);
         }
+
         if names_content || failure.has_id {
             self.is_pulling = false;
             self.is_retrying = false;
         }
+
         self.current.clone_from(&failure.images);
         remember(&mut self.failures, [failure]);
     }

@@ -69,10 +69,11 @@ pub(super) fn request_ids_in(text: &str) -> impl Iterator<Item = &str> {
 /// The digests in a line, but only if the line shows a failure. Progress lines list all layers of an image, which says
 /// nothing about the failure.
 pub(super) fn failed_digests(line: &str) -> impl Iterator<Item = &str> {
-    let words = line.split(|char: char| !char.is_ascii_alphanumeric() && char != ':');
-    let digests = words.map(|word| word.trim_end_matches(':')).filter(|word| word.parse::<Digest>().is_ok());
-    let has_failed = !symptoms_in(line).is_empty();
-    digests.filter(move |_| has_failed)
+    let searched = if symptoms_in(line).is_empty() { "" } else { line };
+    searched
+        .split(|char: char| !char.is_ascii_alphanumeric() && char != ':')
+        .map(|word| word.trim_end_matches(':'))
+        .filter(|word| word.parse::<Digest>().is_ok())
 }
 
 /// Finds the images in a line. If no word is certainly an image, returns the words that may be images.
@@ -81,6 +82,7 @@ pub(super) fn images_in(line: &str) -> Vec<ImageReference> {
     if !certain.is_empty() || (!has_any(&line.to_lowercase(), &["pull", "image"]) && symptoms_in(line).is_empty()) {
         return certain;
     }
+
     words_of(line).windows(5).filter_map(possible_image).collect()
 }
 
@@ -90,6 +92,7 @@ pub(super) fn certain_images_in(line: &str) -> Vec<ImageReference> {
         let reference = before.rsplit([' ', '@']).next().unwrap_or_default();
         return parse(&with_reference(name, reference)).or_else(|| parse(name)).into_iter().collect();
     }
+
     words_of(line).windows(3).filter_map(certain_image).collect()
 }
 
@@ -118,17 +121,18 @@ fn words_of(line: &str) -> Vec<Word<'_>> {
             _ => words.push(word),
         }
     }
+
     words.extend([Word::default(); 2]);
     words
 }
 
 fn parse(name: &str) -> Option<ImageReference> {
     let is_other = name.parse::<Digest>().is_ok() || NO_REPOSITORIES.iter().any(|start| name.starts_with(start));
-    name.parse().ok().filter(|_| !is_other)
+    if is_other { None } else { name.parse().ok() }
 }
 
 fn is_before_image(word: &str) -> bool {
-    BEFORE_IMAGE.iter().any(|one| one.eq_ignore_ascii_case(word))
+    BEFORE_IMAGE.iter().any(|keyword| keyword.eq_ignore_ascii_case(word))
 }
 
 /// Parses the last of three consecutive words as an image, if it is certainly one. Either its form shows that, as in
@@ -163,6 +167,7 @@ fn certain_image(words: &[Word<'_>]) -> Option<ImageReference> {
 fn possible_image(words: &[Word<'_>]) -> Option<ImageReference> {
     let [first, second, word, next, last] = *words else { return None };
     let image = parse(word.text)?;
+
     let is_possible = match word.text.split_once(':') {
         _ if image.namespace.is_some() => true,
         _ if !word.text.starts_with(char::is_alphabetic) => false,
@@ -186,6 +191,7 @@ fn possible_image(words: &[Word<'_>]) -> Option<ImageReference> {
             (is_object || is_subject) && !is_before_image(word.text) && !PROSE.contains(&word.text)
         }
     };
+
     is_possible.then_some(image)
 }
 
@@ -199,6 +205,7 @@ fn image_in_url(url: &str) -> Option<String> {
     if let Some(name) = value("fromImage") {
         return Some(value("tag").map_or_else(|| name.to_string(), |tag| with_reference(&name, &tag)));
     }
+
     let (_, path) = path.split_once("/v2/")?;
     match path.rsplit_once("/manifests/") {
         Some((name, reference)) => Some(with_reference(name, reference)),

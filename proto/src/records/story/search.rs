@@ -67,26 +67,31 @@ impl FoundStories {
                 self.stories.push(story);
             }
         }
+
         if self.stories.iter().any(|story| terms.singles_out(story)) {
             self.stories.retain(|story| terms.names(story));
+
             // Clients can choose their request ids. If an anonymous client reuses the id of an authenticated one, the
             // anonymous request's record is dropped, so that it cannot hide the real one.
             let with_token = self.stories.iter().filter(|story| story.has_token());
             let ids: HashSet<String> = with_token.map(|story| story.request_id.clone()).collect();
             self.stories.retain(|story| story.has_token() || !ids.contains(&story.request_id));
         }
+
         if self.stories.iter().any(|story| terms.has_host_of(story)) {
             self.stories.retain(|story| story.name.is_none() || terms.has_host_of(story));
         }
+
         self.stories.sort_by_key(|story| query.order(story));
         // A request's record can be found twice: in the metadata store, and in the gateway that has just sent it there.
-        self.stories.dedup_by(|one, other| (one.at, &one.request_id) == (other.at, &other.request_id));
+        self.stories.dedup_by(|story, other| (story.at, &story.request_id) == (other.at, &other.request_id));
         if query.last_failures_since.is_some() {
             let mut seen = HashSet::new();
             self.stories.retain(|story| {
                 seen.insert((story.registry, story.repository.clone(), story.name.clone(), story.reference.clone()))
             });
         }
+
         self.stories.truncate(query.limit.min(STORIES_FOUND_MAX));
     }
 

@@ -52,23 +52,27 @@ impl SearchTerms {
     pub fn of(text: &str) -> Self {
         let text = ci_log::without_colours(text);
         let text = text.trim();
-        let word = Some(text).filter(|text| !text.contains(char::is_whitespace));
-        let in_command = Some(without_command(text)).filter(|_| !text.contains('\n'));
+        let word = if text.contains(char::is_whitespace) { None } else { Some(text) };
+        let in_command = if text.contains('\n') { None } else { Some(without_command(text)) };
+
         // A single line that begins with `(` is taken for search terms in their own `Display` form. Any other text may
         // be a CI log, and is first reduced to its last failed pull.
         let is_text_form = text.starts_with('(') && in_command.is_some();
         let reduced = if is_text_form { None } else { ci_log::reduced(text) };
         let text = reduced.as_deref().unwrap_or(text);
+
         let request_ids = request_ids_in(text).chain(word.filter(|id| is_request_id(id.as_bytes())));
         let digests = text.lines().flat_map(failed_digests).chain(marked(text, "(digest ")).chain(word);
         let named = marked(text, "(image ").chain(in_command).filter(|name| name.parse::<Digest>().is_err());
         let in_lines = text.lines().filter(|line| !line.contains("(image ")).flat_map(images_in);
         let images = in_lines.chain(named.filter_map(|name| name.parse().ok()));
+
         // Hosts are dropped, because they may be that of Roadstead. Only that of a single image is kept as a preference.
         let images = most_exact(last(images.map(|image| ImageReference { namespace: None, ..image })));
         let of_command =
-            in_command.and_then(|name| name.parse::<ImageReference>().ok()).filter(|one| one.namespace.is_some());
+            in_command.and_then(|name| name.parse::<ImageReference>().ok()).filter(|image| image.namespace.is_some());
         let full_name = marked(text, "(name ").next().map(str::to_owned).or(of_command.map(|image| image.name()));
+
         let terms = Self {
             has_no_error: !images.is_empty() && text.contains(NO_ERROR),
             is_from_docker_hub: false,
@@ -78,6 +82,7 @@ impl SearchTerms {
             digests: last(digests.filter_map(|digest| digest.parse().ok())),
             symptoms: symptoms_in(text),
         };
+
         let names_hub = has_any(&text.to_lowercase(), &DOCKER_HUB_PHRASES);
         Self { is_from_docker_hub: names_hub && !terms.is_specific() && !terms.symptoms.is_empty(), ..terms }
     }
@@ -106,8 +111,12 @@ impl SearchTerms {
             && !self.shows_no_failure()
             && self.images.iter().all(|image| image.registry.is_none())
             && matches!(self.cause_at_client(), None | Some(Cause::ClientConnection));
-        (may_be_foreign && (!self.images.is_empty() || self.is_from_docker_hub) && !self.symptoms.is_empty())
-            .then(|| Self { images: self.images.clone(), ..Self::default() })
+        let may_be_mirrored = !self.images.is_empty() || self.is_from_docker_hub;
+        if !may_be_foreign || !may_be_mirrored || self.symptoms.is_empty() {
+            return None;
+        }
+
+        Some(Self { images: self.images.clone(), ..Self::default() })
     }
 
     /// Whether the text is a log that names images, but has no known error of a pull.
@@ -174,8 +183,8 @@ impl SearchTerms {
     /// Whether the recorded request was for the image at the very host that the search terms name, perhaps after
     /// the address of Roadstead and a prefix.
     pub(super) fn has_host_of(&self, story: &Story) -> bool {
-        let before = self.full_name.as_ref().zip(story.name.as_ref()).and_then(|(text, name)| text.strip_suffix(name));
-        before.is_some_and(|before| before.is_empty() || before.ends_with('/'))
+        let (Some(text), Some(name)) = (&self.full_name, &story.name) else { return false };
+        text.strip_suffix(name.as_str()).is_some_and(|before| before.is_empty() || before.ends_with('/'))
     }
 
     fn may_be_image(&self, request_id: &str) -> bool {
@@ -226,6 +235,7 @@ impl SearchTerms {
         if is_missing_signature(story) && !self.is_empty() && !self.has_reference_of(story) {
             return false;
         }
+
         let has = |symptom: &Symptom| match symptom {
             // A recorded status of 0 means that the gateway sent no response. The client may still have seen a 502 to
             // 504, from a load balancer that gave up on the gateway.
@@ -235,6 +245,7 @@ impl SearchTerms {
             Symptom::OfClient(_) => false,
             Symptom::NoFailure => !story.has_failed && self.names_content(),
         };
+
         (!self.names_content() || self.have_content_of(story))
             && (self.symptoms.is_empty() || self.symptoms.iter().any(has))
     }
@@ -265,15 +276,18 @@ fn includes(image: &ImageReference, other: &ImageReference) -> bool {
 /// and a request for a blob matches any tag or digest.
 fn is_of(image: &ImageReference, story: &Story) -> bool {
     let Some(repository) = story.repository.as_ref().map(|name| name.as_str()) else { return false };
+
     let named = image.repository.as_str();
     let without_host = named.split_once('/').filter(|(host, _)| host.contains('.')).map(|(_, rest)| rest);
     let is_named = |name| name == repository || repository.strip_prefix("library/") == Some(name);
     let is_repository = is_named(named) || without_host.is_some_and(is_named);
+
     let is_reference = match (&image.reference, &story.reference) {
         (Some(Reference::Tag(named)), Some(Reference::Tag(tag))) => named == tag,
         (Some(named @ Reference::Digest(_)), Some(requested)) if story.operation == "manifest" => named == requested,
         _ => true,
     };
+
     is_repository && is_reference && image.registry.is_none_or(|registry| story.registry == Some(registry))
 }
 
@@ -298,6 +312,7 @@ impl fmt::Display for SearchTerms {
         if self.is_from_docker_hub {
             write!(f, "{} ", DOCKER_HUB_PHRASES[0])?;
         }
+
         let mut symptoms = SYMPTOMS.iter().filter(|(symptom, _)| self.symptoms.contains(symptom));
         symptoms.try_for_each(|(_, phrases)| write!(f, "{} ", phrases[0]))
     }

@@ -55,6 +55,7 @@ impl ObjectDiff {
                 self.add(&format!("rule + {pattern}"));
                 continue;
             };
+
             let (before, previous) = left.remove(found);
             for (name, current, desired) in
                 [("instead", &previous.instead, &rule.instead), ("reason", &previous.reason, &rule.reason)]
@@ -64,11 +65,13 @@ impl ObjectDiff {
                     self.add(&format!("rule {pattern}: {name} {current} -> {desired}"));
                 }
             }
+
             if last.is_some_and(|last| before < last) {
                 self.add(&format!("rule {pattern} is number {}", index + 1));
             }
             last = last.max(Some(before));
         }
+
         for (_, rule) in left {
             self.add(&format!("rule - {}", shown(&rule.to_string())));
         }
@@ -92,6 +95,7 @@ pub(super) fn settings(desired: &UpstreamSpec, current: &FullUpstream, differenc
         if new.is_null() || *new == old {
             continue;
         }
+
         match &desired.rules {
             Some(rules) if field.name == "rules" => _ = difference.rules(&current.rules, rules),
             _ => difference.add(&format!("{} {} -> {}", field.key(), described(field, &old), described(field, new))),

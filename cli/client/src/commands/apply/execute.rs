@@ -31,6 +31,7 @@ pub(crate) async fn execute(api: &Api, desired: &Desired, actual: &ServerState, 
         registry.registry_upstreams.iter().map(|link| ((registry.id(), link.upstream_id), link.id))
     });
     let mut numbers = Numbers { registries: HashMap::new(), upstreams: HashMap::new(), links: links.collect() };
+
     for (done, step) in plan.0.iter().enumerate() {
         execute_step(api, desired, step, &mut numbers).await.inspect_err(|_| {
             let left = plan.lines_after(done).collect::<Vec<_>>().join("\n");
@@ -73,6 +74,7 @@ async fn execute_step(api: &Api, desired: &Desired, step: &Step, numbers: &mut N
             // denied images before the rules are set.
             let fields = desired.all_fields();
             let created = api.call(action, v1::CREATE_UPSTREAM.id(registry).fields(&fields)).await?;
+
             numbers.upstreams.insert(*index, created.id());
             let link = created.registry_upstreams.first().map_or(0, |position| position.id);
             numbers.links.insert((registry, created.id()), link);
@@ -83,6 +85,7 @@ async fn execute_step(api: &Api, desired: &Desired, step: &Step, numbers: &mut N
                 let url = fields.common.connection.url.take();
                 fields.common.connection = ConnectionFields { url, ..desired.upstreams[*index].credentials() };
             }
+
             // All fields are sent in one request, so that the upstream's new URL is never used with its old allow and
             // deny rules.
             api.call(action, v1::UPDATE_UPSTREAM.id(*id).fields(&fields)).await?;

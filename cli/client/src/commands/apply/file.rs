@@ -130,8 +130,8 @@ impl Upstream {
 impl Desired {
     /// The `group` value of every registry and upstream in the file, as it is written there: an ID or a path.
     pub(super) fn groups(&self) -> impl Iterator<Item = &str> {
-        let registries = self.registries.iter().map(|one| one.group.as_str());
-        registries.chain(self.upstreams.iter().map(|one| one.group.as_str()))
+        let registries = self.registries.iter().map(|registry| registry.group.as_str());
+        registries.chain(self.upstreams.iter().map(|upstream| upstream.group.as_str()))
     }
 }
 
@@ -157,8 +157,9 @@ pub(super) fn parse(text: &str, variable: &impl Fn(&str) -> Option<OsString>) ->
         let (line, message) = toml_error(text, &error);
         format!("line {line}: {}", shown(&message))
     })?;
+
     let registries = file.registries.into_iter().map(registry).collect::<Result<_, _>>()?;
-    let upstreams = file.upstreams.into_iter().map(|one| upstream(one, variable)).collect::<Result<_, _>>()?;
+    let upstreams = file.upstreams.into_iter().map(|table| upstream(table, variable)).collect::<Result<_, _>>()?;
     Ok(Desired { rules: file.groups.into_iter().map(group).collect::<Result<_, _>>()?, registries, upstreams })
 }
 
@@ -176,6 +177,7 @@ fn registry(table: RegistryTable) -> Result<Registry, String> {
         access: FullRegistryFields { anonymous_pull, prefix, official_images, open_shared_upstreams: None },
     };
     settings.stored().map_err(|error| format!("registry `{}`: {error}", shown(&name)))?;
+
     let group = group.unwrap_or_else(|| GROUP.to_owned());
     let named = |entry| match entry {
         UpstreamEntry::Name(name) => UpstreamName { group: group.clone(), name },
@@ -187,6 +189,7 @@ fn registry(table: RegistryTable) -> Result<Registry, String> {
             return Err(format!("registry `{}` lists upstream `{}` twice", shown(&name), shown(&upstream.name)));
         }
     }
+
     Ok(Registry { group, name, settings, upstreams })
 }
 
@@ -200,11 +203,13 @@ fn upstream(table: UpstreamTable, variable: &impl Fn(&str) -> Option<OsString>) 
             "{object} has its password in the file; store it elsewhere and set `password_file` or `password_env`"
         ));
     }
+
     let flags =
         PasswordFlags { password_stdin: false, password_file: table.password_file, password_env: table.password_env };
     if flags.password_file.is_some() && flags.password_env.is_some() {
         return Err(format!("{object} has both `password_file` and `password_env`"));
     }
+
     let password = match flags.read(variable) {
         Ok(password) => password.map_or(Password::Unnamed, Password::Known),
         Err(error @ (PasswordError::Invalid(_) | PasswordError::Own(_))) => return Err(format!("{object}: {error}")),
@@ -213,6 +218,7 @@ fn upstream(table: UpstreamTable, variable: &impl Fn(&str) -> Option<OsString>) 
     if table.username.as_ref().is_none_or(String::is_empty) && password != Password::Unnamed {
         return Err(format!("{object} has a password but no `username`"));
     }
+
     // The error omits the URL, which may contain a password.
     let url: UpstreamUrl = table.url.parse().map_err(|error| format!("`url` of {object} is invalid: {error}"))?;
 

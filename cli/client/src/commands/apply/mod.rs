@@ -85,6 +85,7 @@ pub async fn run(
         say(CommandOutput::new("Nothing to do.\n", json!({"changes": [], "applied": true})));
         return Ok(());
     }
+
     let mut consequences = consequences::publications(&desired, &actual);
     ensure!(
         !keep_private || consequences.is_empty(),
@@ -92,6 +93,7 @@ pub async fn run(
         cell(consequences.join(" "))
     );
     consequences.extend(consequences::deletions(api, &desired, &actual, &plan).await?);
+
     // The server tries the rules without the new upstreams and registries. It would miss their hosts and the
     // replacements that they serve, and report false doubts.
     let is_incomplete = plan.adds_upstreams_or_registries();
@@ -99,6 +101,7 @@ pub async fn run(
         if is_incomplete { may_affect_pulls && rule.effect != Effect::Replace } else { may_affect_pulls || dry_run }
     };
     consequences.extend(rules::doubts(api, &desired.rules, &actual, is_wanted).await);
+
     if dry_run {
         if is_incomplete && !desired.rules.is_empty() {
             consequences.push("The rules are checked once the new upstreams and registries exist.".to_owned());
@@ -106,11 +109,13 @@ pub async fn run(
         say(answer(&plan, false, &(lines(&consequences) + "Nothing was changed: --dry-run.\n")));
         return Ok(());
     }
+
     if !consequences.is_empty() && !consent.yes {
         say(answer(&plan, false, ""));
     }
     consent.ask(consequences)?;
     execute(api, &desired, &actual, &plan).await?;
+
     let mut last = lines(&rules::doubts(api, &desired.rules, &actual, |_, _| true).await) + "Done.\n";
     if plan.creates_registries() {
         last += "Each server numbers its registries itself: `roadstead registry list` shows the pull prefixes of the new ones.\n";

@@ -23,17 +23,20 @@ pub fn plan(desired: &Desired, actual: &ServerState, permission: Permission) -> 
     let planner = Planner { desired, actual, permission };
     planner.check_groups()?;
     planner.check_names()?;
+
     let mut steps = planner.registries();
     steps.extend(desired.rules.iter().filter_map(|group| rules::teams_step(group, actual)));
     // Rules come after the registries that they name, and before those get new upstreams.
     steps.extend(desired.rules.iter().filter_map(|group| rules::step(group, actual, permission.prune)));
     steps.extend(planner.upstreams()?);
+
     let mut created = Vec::new();
     let mut later = Vec::new();
     for index in 0..desired.registries.len() {
         steps.extend(planner.order(index, &mut created, &mut later)?);
     }
     steps.extend(later);
+
     for (index, upstream) in desired.upstreams.iter().enumerate() {
         if planner.current_upstream(&upstream.group, &upstream.name)?.is_none() && !created.contains(&index) {
             bail!(
@@ -42,12 +45,14 @@ pub fn plan(desired: &Desired, actual: &ServerState, permission: Permission) -> 
             );
         }
     }
+
     for registry in &desired.registries {
         steps.extend(planner.allow_anonymous_pulls(registry, &steps)?);
     }
     if permission.prune {
         steps.extend(prune(desired, actual));
     }
+
     steps.sort_by_key(|step| !planner.keeps_new_account_private(step));
     Ok(Plan(steps))
 }
@@ -63,28 +68,35 @@ impl Planner<'_> {
     /// would report a forbidden group as one that does not exist.
     fn check_groups(&self) -> Result<()> {
         let Some(own) = self.actual.confined_to else { return Ok(()) };
-        match self
-            .desired
-            .groups()
-            .chain(self.desired.rules.iter().map(|group| &*group.path))
-            .find(|name| self.actual.group(name) != Some(own))
-        {
-            Some(name) => bail!(
+
+        let mut mentioned = self.desired.groups().chain(self.desired.rules.iter().map(|group| &*group.path));
+        if let Some(name) = mentioned.find(|name| self.actual.group(name) != Some(own)) {
+            bail!(
                 "the token belongs to group {own} and cannot change group {}; set `group = \"{own}\"` in each \
                  table of the file, because the default is `default`",
                 shown(name),
                 own = shown(&self.actual.path(own))
-            ),
-            None => Ok(()),
+            );
         }
+        Ok(())
     }
 
     fn check_names(&self) -> Result<()> {
-        let registries =
-            self.desired.registries.iter().map(|one| self.actual.object("registry", &one.group, &one.name));
-        let upstreams = self.desired.upstreams.iter().map(|one| self.actual.object("upstream", &one.group, &one.name));
+        let registries = self
+            .desired
+            .registries
+            .iter()
+            .map(|registry| self.actual.object("registry", &registry.group, &registry.name));
+        let upstreams = self
+            .desired
+            .upstreams
+            .iter()
+            .map(|upstream| self.actual.object("upstream", &upstream.group, &upstream.name));
         let mut all: Vec<String> = registries.chain(upstreams).collect();
-        all.extend(self.desired.rules.iter().map(|one| format!("group {}", shown(&self.actual.normalized(&one.path)))));
+        all.extend(
+            self.desired.rules.iter().map(|group| format!("group {}", shown(&self.actual.normalized(&group.path)))),
+        );
+
         all.sort_unstable();
         match all.windows(2).find(|pair| pair[0] == pair[1]) {
             Some(pair) => bail!("the file declares {} twice; remove one", pair[0]),
@@ -94,7 +106,8 @@ impl Planner<'_> {
 
     fn current_upstream(&self, group: &str, name: &str) -> Result<Option<&FullUpstream>> {
         let Some(number) = self.actual.group(group) else { return Ok(None) };
-        let mut found = self.actual.upstreams.iter().filter(|one| one.group() == number && one.name() == name);
+        let mut found =
+            self.actual.upstreams.iter().filter(|upstream| upstream.group() == number && upstream.name() == name);
         let first = found.next();
         match (first, found.next()) {
             (Some(first), Some(second)) => {
@@ -107,7 +120,10 @@ impl Planner<'_> {
 
     fn new_upstream(&self, group: &str, name: &str) -> Option<usize> {
         let group = self.actual.normalized(group);
-        self.desired.upstreams.iter().position(|one| self.actual.normalized(&one.group) == group && one.name == name)
+        self.desired
+            .upstreams
+            .iter()
+            .position(|upstream| self.actual.normalized(&upstream.group) == group && upstream.name == name)
     }
 
     /// Creates missing registries and updates existing ones, but opens none of those to anonymous pulls yet.
@@ -124,6 +140,7 @@ impl Planner<'_> {
                 steps.push(Step { action: Action::CreateRegistry { index }, lines });
                 continue;
             };
+
             let mut difference = ObjectDiff::new(object);
             let FullRegistryFields { anonymous_pull, prefix, official_images, .. } = &desired.settings.access;
             let description = current.common.description.clone().unwrap_or_default();
@@ -141,6 +158,7 @@ impl Planner<'_> {
                 ),
                 open_shared_upstreams: None,
             };
+
             let action = Action::UpdateRegistry { id: current.id(), fields, further };
             steps.extend(difference.step(action));
         }
@@ -153,18 +171,21 @@ impl Planner<'_> {
         if current.anonymous_pull || desired.settings.access.anonymous_pull != Some(true) {
             return Ok(None);
         }
+
         let mut difference = ObjectDiff::new(self.actual.object("registry", &desired.group, &desired.name));
         let further = FullRegistryFields {
             anonymous_pull: difference.field("anonymous_pull", &false, Some(&true)),
             open_shared_upstreams: self.permission.open_shared_upstreams.then_some(true),
             ..FullRegistryFields::default()
         };
+
         for link in &current.registry_upstreams {
             let stays = earlier.iter().all(|step| step.action != Action::Unlink { link: link.id });
             if stays && let Some(line) = self.opened(desired, Ref::Known(link.upstream_id))? {
                 difference.add(&line);
             }
         }
+
         Ok(difference.step(Action::UpdateRegistry { id: current.id(), fields: RegistryFields::default(), further }))
     }
 
@@ -174,6 +195,7 @@ impl Planner<'_> {
             let table = self.new_upstream(&stored.group().to_string(), stored.name());
             table.is_some_and(|index| self.desired.upstreams[index].all_fields().has_new_account(stored))
         };
+
         let public = self.actual.registries.iter().filter(|registry| registry.is_public);
         let mut links = public.flat_map(|registry| &registry.registry_upstreams);
         let removed = links.find(|link| step.action == Action::Unlink { link: link.id });
@@ -200,10 +222,15 @@ impl Planner<'_> {
         let current = self.actual.current_registry(&registry.group, &registry.name);
         let is_open =
             registry.settings.access.anonymous_pull.or(current.map(|current| current.anonymous_pull)) == Some(true);
-        let Some(upstream) = self.foreign(registry, upstream).filter(|_| is_open) else { return Ok(None) };
+        if !is_open {
+            return Ok(None);
+        }
+
+        let Some(upstream) = self.foreign(registry, upstream) else { return Ok(None) };
         if self.permission.open_shared_upstreams {
             return Ok(Some(format!("clients without a token can pull from {upstream}, with its password")));
         }
+
         let registry = self.actual.object("registry", &registry.group, &registry.name);
         bail!(
             "{registry} allows anonymous pulls and uses {upstream} of another group, so clients without a token \
@@ -219,6 +246,7 @@ impl Planner<'_> {
             let Some(current) = self.current_upstream(&desired.group, &desired.name)? else { continue };
             let object = self.actual.object("upstream", &desired.group, &desired.name);
             let mut difference = ObjectDiff::new(object.clone());
+
             let url = difference.field("url", &current.common.url, Some(&desired.url));
             let credentials_of = self.sign_in(current, desired, &object, &mut difference)?.then_some(index);
             let mut fields = Box::new(settings(&desired.settings, current, &mut difference));
@@ -241,6 +269,7 @@ impl Planner<'_> {
         let stored = current.common.username.as_ref();
         let moved = current.common.url != desired.url;
         let has_new_host = token_host(desired).is_some_and(|host| current.token_host.as_deref() != Some(host));
+
         let Some(username) = &desired.username else {
             if has_new_host && !moved && stored.is_some() {
                 require_password(desired, object, "its token_host changes")?;
@@ -250,12 +279,14 @@ impl Planner<'_> {
             }
             return Ok(false);
         };
+
         if username.is_empty() {
             if stored.is_some() {
                 difference.add("the stored credentials are removed");
             }
             return Ok(stored.is_some());
         }
+
         let renamed = stored != Some(username);
         let reason = match (renamed, moved) {
             (true, _) => "its user name changes",
@@ -267,6 +298,7 @@ impl Planner<'_> {
             (false, false) => return Ok(false),
         };
         require_password(desired, object, reason)?;
+
         let before = stored.map_or_else(|| "none".to_owned(), |username| abbreviated(username));
         let sent = sent_password(desired);
         difference.add(&if renamed {
@@ -288,6 +320,7 @@ impl Planner<'_> {
         let object = self.actual.object("registry", &registry.group, &registry.name);
         let current = self.actual.current_registry(&registry.group, &registry.name);
         let target = current.map_or(Ref::New(index), |current| Ref::Known(current.id()));
+
         let mut desired = Vec::new();
         for UpstreamName { group, name } in names {
             let upstream = match self.current_upstream(group, name)? {
@@ -315,6 +348,7 @@ impl Planner<'_> {
                 unlinks.push(unlink(self.actual, &object, link));
             }
         }
+
         let is_late = |upstream: &Ref| matches!(upstream, Ref::New(_)) && self.foreign(registry, *upstream).is_some();
         let (late, early): (Vec<_>, Vec<_>) = desired.iter().partition(|(upstream, _)| is_late(upstream));
         for (upstream, name) in early.iter().chain(&late) {
@@ -322,6 +356,7 @@ impl Planner<'_> {
                 continue;
             }
             order.push(*upstream);
+
             let line = format!("+ {object}: upstream {}", shown(name));
             let mut step = match upstream {
                 Ref::New(index) if !is_late(upstream) && !created.contains(index) => {
@@ -334,10 +369,12 @@ impl Planner<'_> {
                 .extend(self.changed_pulls(current, *upstream).map(|pulls| format!("~ {object}: {}", shown(&pulls))));
             if is_late(upstream) { later.push(step) } else { steps.push(step) }
         }
+
         let moves = if late.is_empty() { &mut steps } else { later };
         // Upstreams are removed after the new ones are added, so that the registry keeps its old upstreams if the
         // server refuses a new one.
         moves.extend(unlinks);
+
         for (index, (upstream, name)) in desired.iter().enumerate() {
             if order[index] == *upstream {
                 continue;
@@ -400,6 +437,7 @@ impl Planner<'_> {
             }
             None => String::new(),
         };
+
         let lines = vec![format!("+ {object}: {}{account}", shown(&desired.url)), linked];
         Ok(Step { action: Action::CreateUpstream { index, registry }, lines })
     }

@@ -12,20 +12,23 @@ use crate::find::Named as _;
 /// mentions are affected.
 pub(super) fn prune(desired: &Desired, actual: &ServerState) -> Vec<Step> {
     let named = |group: u64| desired.groups().any(|other| actual.group(other) == Some(group));
+
     // `--prune` keeps an upstream that one of the file's registries uses, even if the file has no `[[upstream]]` table
     // for it: another file may declare it. If a registry's table has no `upstreams` key, the registry's current
     // upstreams on the server count as used.
     let is_declared = |upstream: &FullUpstream| {
-        let is_its = |group: &str, name: &str| name == upstream.name() && actual.group(group) == Some(upstream.group());
+        let is_same =
+            |group: &str, name: &str| name == upstream.name() && actual.group(group) == Some(upstream.group());
         let listed = desired
             .registries
             .iter()
-            .any(|registry| registry.upstreams.iter().flatten().any(|one| is_its(&one.group, &one.name)));
+            .any(|registry| registry.upstreams.iter().flatten().any(|entry| is_same(&entry.group, &entry.name)));
         let mut left_as_they_are = desired.registries.iter().filter(|registry| registry.upstreams.is_none());
         let kept = left_as_they_are.any(|registry| {
             let current = actual.current_registry(&registry.group, &registry.name);
             current.is_some_and(|current| current.link_to(upstream.id()).is_some())
         });
+
         // `--prune` also keeps an upstream that is shared with a group outside this file. That group's registry would
         // otherwise lose the upstream, and the group has no way to prevent this, because only the owner can declare an
         // upstream.
@@ -33,14 +36,16 @@ pub(super) fn prune(desired: &Desired, actual: &ServerState) -> Vec<Step> {
             let registry = actual.registries.iter().find(|registry| registry.id() == position.registry_id);
             registry.is_none_or(|registry| !named(registry.group()))
         });
-        listed || kept || is_used_elsewhere || desired.upstreams.iter().any(|one| is_its(&one.group, &one.name))
+
+        listed || kept || is_used_elsewhere || desired.upstreams.iter().any(|table| is_same(&table.group, &table.name))
     };
+
     let mut steps = Vec::new();
     let surplus = actual.registries.iter().filter(|registry| {
         let declared = desired
             .registries
             .iter()
-            .any(|one| one.name == registry.name() && actual.group(&one.group) == Some(registry.group()));
+            .any(|table| table.name == registry.name() && actual.group(&table.group) == Some(registry.group()));
         named(registry.group()) && !declared
     });
     for registry in surplus {
@@ -55,6 +60,7 @@ pub(super) fn prune(desired: &Desired, actual: &ServerState) -> Vec<Step> {
         let lines = vec![format!("- {object}")];
         steps.push(Step { action: Action::DeleteRegistry { id: registry.id() }, lines });
     }
+
     for upstream in &actual.upstreams {
         if named(upstream.group()) && !is_declared(upstream) {
             let object = actual.object("upstream", &upstream.group().to_string(), upstream.name());
@@ -67,6 +73,8 @@ pub(super) fn prune(desired: &Desired, actual: &ServerState) -> Vec<Step> {
 
 /// The step that removes an upstream from the registry that the plan calls `object`.
 pub(super) fn unlink(actual: &ServerState, object: &str, link: &RegistryUpstream) -> Step {
-    let name = actual.upstream(link.upstream_id).map_or_else(|| link.upstream_id.to_string(), |one| shown(one.name()));
+    let name = actual
+        .upstream(link.upstream_id)
+        .map_or_else(|| link.upstream_id.to_string(), |upstream| shown(upstream.name()));
     Step { action: Action::Unlink { link: link.id }, lines: vec![format!("- {object}: upstream {name}")] }
 }

@@ -23,24 +23,27 @@ pub(crate) fn file(actual: &ServerState, group: Option<u64>) -> Result<String> {
     let mut text = HEAD.to_owned();
     // The server also lists upstreams that other groups share with the caller's group. These are not exported.
     let of_group = |other: u64| group.or(actual.confined_to).is_none_or(|group| group == other);
-    for (at, one) in actual.upstreams.iter().enumerate().filter(|(_, one)| of_group(one.group())) {
-        let has_same_name = |other: &&FullUpstream| other.group() == one.group() && other.name() == one.name();
-        if let Some(first) = actual.upstreams[..at].iter().find(has_same_name) {
-            let object = actual.object("upstream", &one.group().to_string(), one.name());
-            bail!(ClientError::Ambiguous { object, first: first.id(), second: one.id() });
+
+    for (index, current) in actual.upstreams.iter().enumerate().filter(|(_, current)| of_group(current.group())) {
+        let has_same_name = |other: &&FullUpstream| other.group() == current.group() && other.name() == current.name();
+        if let Some(first) = actual.upstreams[..index].iter().find(has_same_name) {
+            let object = actual.object("upstream", &current.group().to_string(), current.name());
+            bail!(ClientError::Ambiguous { object, first: first.id(), second: current.id() });
         }
-        upstream(&mut text, one, &actual.path(one.group()));
+        upstream(&mut text, current, &actual.path(current.group()));
     }
-    for one in actual.registries.iter().filter(|one| of_group(one.group())) {
-        let upstreams = one.registry_upstreams.iter().filter_map(|link| actual.upstream(link.upstream_id));
+
+    for current in actual.registries.iter().filter(|current| of_group(current.group())) {
+        let upstreams = current.registry_upstreams.iter().filter_map(|link| actual.upstream(link.upstream_id));
         let names: Vec<String> = upstreams
             .map(|upstream| match quoted(upstream.name()) {
-                name if upstream.group() == one.group() => name,
+                name if upstream.group() == current.group() => name,
                 name => format!("{{ group = {}, name = {name} }}", quoted(&actual.path(upstream.group()))),
             })
             .collect();
-        registry(&mut text, one, &names, &actual.path(one.group()));
+        registry(&mut text, current, &names, &actual.path(current.group()));
     }
+
     for (id, own) in actual.rules.iter().filter(|(id, _)| of_group(**id)) {
         let _ = writeln!(text, "\n[[group]]\npath = {}\nrules = {}", quoted(&actual.path(*id)), rules(own));
         for (name, members) in actual.teams.get(id).iter().flat_map(|all| &all.teams) {
@@ -56,6 +59,7 @@ fn upstream(text: &mut String, upstream: &FullUpstream, group: &str) {
             "\n# No registry uses this upstream. To create it on another server, add it to the list of a registry.",
         );
     }
+
     text.push_str("\n[[upstream]]\n");
     line(text, "group", group);
     line(text, "name", upstream.name());
@@ -64,6 +68,7 @@ fn upstream(text: &mut String, upstream: &FullUpstream, group: &str) {
         line(text, "username", username);
         text.push_str("# password_env = \"…\"\n");
     }
+
     let reported = json!(upstream);
     for field in upstream_settings() {
         let value = match written_value(field, &reported[&field.name]) {
@@ -96,7 +101,7 @@ fn registry(text: &mut String, registry: &FullRegistry, upstreams: &[String], gr
 }
 
 fn rules(rules: &[Rule]) -> String {
-    let lines: String = rules.iter().map(|one| format!("  {},\n", rule(one))).collect();
+    let lines: String = rules.iter().map(|entry| format!("  {},\n", rule(entry))).collect();
     if lines.is_empty() { "[]".to_owned() } else { format!("[\n{lines}]") }
 }
 

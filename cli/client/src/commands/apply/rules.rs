@@ -16,6 +16,7 @@ pub(super) fn step(group: &Group, actual: &ServerState, prune: bool) -> Option<S
     let manual = current.iter().filter(|rule| prune && rule.is_manual_beside(declared));
     let remove = manual.map(Rule::to_string).collect();
     let managed: Vec<_> = current.iter().filter(|rule| prune || !rule.is_manual_beside(declared)).cloned().collect();
+
     let mut difference = ObjectDiff::new(format!("group {}", shown(&actual.normalized(&group.path))));
     difference.rules(&managed, declared);
     let change = RuleChange { declared: RulesSpec { rules: Some(declared.clone()) }, add: Vec::new(), remove };
@@ -29,6 +30,7 @@ pub(super) fn teams_step(group: &Group, actual: &ServerState) -> Option<Step> {
     for name in current.keys() {
         teams.entry(name.clone()).or_default();
     }
+
     let mut difference = ObjectDiff::new(format!("group {}", shown(&actual.normalized(&group.path))));
     for (name, members) in &teams {
         let before = current.get(name).map(|members| members.join(" ")).unwrap_or_default();
@@ -52,6 +54,7 @@ pub(super) async fn doubts(
             let query = RuleTrialQuery { rule: rule.to_string(), days: None };
             let trial =
                 api.call("check the rule", v1::TRY_GROUP_RULE.id(group.path.as_str().into()).fields(&query)).await;
+
             // If the trial fails, only a rule whose registries do not exist yet is known to affect nothing.
             let has_registry = before.registries.iter().any(|registry| {
                 before.group(&group.path) == Some(registry.group())
@@ -60,6 +63,7 @@ pub(super) async fn doubts(
             if !is_wanted(rule, trial.as_ref().map_or(has_registry, |trial| trial.images > 0)) {
                 continue;
             }
+
             let doubts = match trial.map(Received::into_value) {
                 Ok(trial) if trial.rule == query.rule => trial.doubts,
                 Ok(trial) => [vec![format!("It matches no pull; write `{}`.", trial.rule)], trial.doubts].concat(),

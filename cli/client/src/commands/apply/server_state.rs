@@ -29,6 +29,7 @@ impl ServerState {
         let upstreams = api.list("list upstreams", v1::LIST_UPSTREAMS.unfiltered()).await?;
         let caller = api.call("find the token's group", v1::WHOAMI).await?;
         let confined_to = (caller.role != Role::Admin).then_some(caller.group_id);
+
         let (mut rules, mut teams) = (BTreeMap::new(), BTreeMap::new());
         for group in groups.iter().filter(|group| confined_to.is_none_or(|own| own == group.id)) {
             rules.insert(
@@ -40,6 +41,7 @@ impl ServerState {
                 api.call("list teams", v1::LIST_TEAMS.id(GroupName::Id(group.id))).await?.into_value(),
             );
         }
+
         Ok(Self {
             confined_to,
             rules,

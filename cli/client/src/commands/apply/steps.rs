@@ -147,9 +147,11 @@ pub(super) fn order_address_changes(steps: Vec<Step>, current: &[FullUpstream]) 
         let Action::UpdateUpstream { id, fields, .. } = &step.action else { return None };
         Some((*id, fields.common.connection.url.as_deref()?))
     }
+
     let (mut moving, mut ordered): (Vec<Step>, Vec<Step>) = steps.into_iter().partition(|step| moves(step).is_some());
     while !moving.is_empty() {
-        let is_at = |id: u64, url: &str| current.iter().any(|one| one.common.id == id && one.common.url == url);
+        let is_at =
+            |id: u64, url: &str| current.iter().any(|upstream| upstream.common.id == id && upstream.common.url == url);
         let is_free = |step: &Step| {
             moves(step).is_none_or(|(_, url)| !moving.iter().filter_map(moves).any(|(other, _)| is_at(other, url)))
         };

@@ -34,6 +34,7 @@ pub(super) async fn run(api: &Api, Flags { unused_for, every, stop, group }: Fla
         Err(error) if error.is_not_found() => None,
         stored => Some(stored?),
     };
+
     let days = |span: DurationText| i64::try_from(span.0.as_secs().div_ceil(DAY.as_secs())).unwrap_or(i64::MAX);
     let fields = CleanupPolicySpec {
         enabled: Some(!stop),
@@ -48,6 +49,7 @@ pub(super) async fn run(api: &Api, Flags { unused_for, every, stop, group }: Fla
         None => api.call(action, v4::CREATE_CLEANUP_POLICY.id(group).fields(&fields)).await?,
         Some(_) => api.call(action, v4::UPDATE_CLEANUP_POLICY.id(group).fields(&fields)).await?,
     };
+
     let mut text = policy.next_run_at.as_ref().map_or(OFF.to_owned(), |next| {
         let [kept, interval] =
             [policy.keep_n_days_after_download, policy.cadence].map(|days| counted(u64::from(days), "day"));
@@ -56,9 +58,8 @@ pub(super) async fn run(api: &Api, Flags { unused_for, every, stop, group }: Fla
             time(next)
         )
     });
-    let last = policy.last_run_at.as_ref();
-    text.extend(
-        last.map(|at| format!("The last run, at {}, deleted {}.\n", time(at), size(policy.last_run_deleted_size))),
-    );
+    if let Some(at) = &policy.last_run_at {
+        text.push_str(&format!("The last run, at {}, deleted {}.\n", time(at), size(policy.last_run_deleted_size)));
+    }
     Ok(CommandOutput::new(text, policy.into_json()))
 }

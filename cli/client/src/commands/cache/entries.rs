@@ -78,11 +78,13 @@ pub(crate) async fn list(api: &Api, flags: ListFlags) -> Result {
         }
         None => api.list("list upstreams", v1::LIST_UPSTREAMS.unfiltered()).await?.into_value(),
     };
+
     let is_named =
-        |one: &FullUpstream| search.as_ref().is_some_and(|text| text.starts_with(&format!("{}/", host(one))));
+        |upstream: &FullUpstream| search.as_ref().is_some_and(|text| text.starts_with(&format!("{}/", host(upstream))));
     if upstreams.iter().any(is_named) {
         upstreams.retain(is_named);
     }
+
     let image_names = ImageNames::load(api).await?;
     let prefixed =
         search.as_deref().and_then(|search| image_names.parse(search)).filter(|image| image.registry.is_some());
@@ -91,16 +93,18 @@ pub(crate) async fn list(api: &Api, flags: ListFlags) -> Result {
     if let Some(registry) = find::registry_id(api, registry).await?.or_else(|| Some(prefixed?.registry?.0)) {
         upstreams.retain(|upstream| upstream.registry_upstreams.iter().any(|link| link.registry_id == registry));
     }
+
     let search = search.map(path_part);
     let layers = layers || search.as_ref().is_some_and(|search| search.contains(':') || search.contains("/blobs/"));
+
     let names = Names::of_groups(api).await?.with_upstreams(api).await?;
     let find = async |query: &CacheEntryQuery, most: usize| -> Result<Vec<ListedEntry>> {
         let mut all = Vec::new();
-        for one in &upstreams {
-            let action = format!("list the cache entries of `{}`", names.upstream(one.id()));
+        for source in &upstreams {
+            let action = format!("list the cache entries of `{}`", names.upstream(source.id()));
             let mut entries = Vec::new();
             for number in 1.. {
-                let page = match api.page(number, &action, v4::LIST_CACHE_ENTRIES.id(one.id()).fields(query)).await {
+                let page = match api.page(number, &action, v4::LIST_CACHE_ENTRIES.id(source.id()).fields(query)).await {
                     // The server answers 404 for the cache of another group's upstream. Such an upstream is skipped,
                     // unless the user asked for it on the command line.
                     Err(error) if error.is_not_found() && upstream.is_none() => break,
@@ -111,20 +115,23 @@ pub(crate) async fn list(api: &Api, flags: ListFlags) -> Result {
                     break;
                 }
             }
+
             all.extend(entries.into_iter().map(|entry| ListedEntry {
-                upstream: names.upstream(one.id()),
-                host: host(one),
+                upstream: names.upstream(source.id()),
+                host: host(source),
                 entry,
             }));
-            all.sort_by(|one, other| other.entry.created_at.as_str().cmp(one.entry.created_at.as_str()));
+            all.sort_by(|left, right| right.entry.created_at.as_str().cmp(left.entry.created_at.as_str()));
             all.truncate(most);
         }
         Ok(all)
     };
+
     let most = usize::try_from(limit).unwrap_or(usize::MAX);
     let in_path = search.clone().or_else(|| (!layers).then(|| "/manifests/".to_owned()));
     let query = CacheEntryQuery { search: in_path, reserved: reserved.then_some(true) };
     let entries = find(&query, most).await?;
+
     let mut text = match (entries.is_empty(), reserved) {
         (false, _) => rows(&COLUMNS[usize::from(upstream.is_some())..], &entries),
         (true, true) => "No tag is reserved.\n".to_owned(),
@@ -135,6 +142,7 @@ pub(crate) async fn list(api: &Api, flags: ListFlags) -> Result {
         let which = if reserved { "first" } else { "newest" };
         text += &format!("\nThe list has the {which} {limit} entries; --limit shows more.\n");
     }
+
     let reserved_tags = CacheEntryQuery { reserved: Some(true), ..query };
     if !reserved && let Some(ListedEntry { upstream, host, entry }) = find(&reserved_tags, 1).await?.first() {
         let tag = cell(format!("{host}/{}", entry.relative_path.replace("/manifests/", ":")));

@@ -20,6 +20,7 @@ pub(crate) async fn collect_garbage(api: &Api, is_dry_run: bool) -> Result {
     lines.await?;
     progress.end();
     finished("the garbage collection", last.is_complete, last.error.as_deref())?;
+
     let (objects, bytes) = (last.unknown_objects, size(last.unknown_bytes));
     let mut text = if is_dry_run {
         format!("Would delete {objects} objects that nothing refers to ({bytes}). Nothing was deleted.\n")
@@ -63,12 +64,14 @@ pub(crate) async fn scrub(api: &Api, say: impl Fn(CommandOutput)) -> Result<()> 
     lines.await?;
     progress.end();
     finished("the verification", last.is_complete, last.error.as_deref())?;
+
     let mut text = String::new();
     for object in &damaged {
         let image = object.image.as_deref().map(|image| format!(" of {}", cell(image))).unwrap_or_default();
         let result = if object.is_repaired { "fetched again" } else { "not fetched again: the next pull tries it" };
         text.push_str(&format!("{}{image} was missing or damaged: {result}\n", cell(&object.digest)));
     }
+
     let objects = last.verified_objects;
     let bytes = size(last.verified_bytes);
     let found = last.damaged_objects;
@@ -77,6 +80,7 @@ pub(crate) async fn scrub(api: &Api, say: impl Fn(CommandOutput)) -> Result<()> 
         "Verified {objects} objects ({bytes}): {found} were damaged, {repaired} of them are repaired.\n"
     ));
     say(CommandOutput::new(text, json!({ "result": last, "damaged": damaged })));
+
     ensure!(
         found == repaired,
         "{} damaged objects could not be fetched again: their upstream does not answer, or has no requests to \

@@ -80,11 +80,13 @@ fn space(storage: &Storage, names: &Names) -> String {
         }),
         ("IMAGE", |usage, _| optional(usage.name.as_ref())),
     ];
+
     let mut text = if storage.uses.is_empty() {
         "Nothing is stored.\n".to_owned()
     } else {
         rows(&names.columns(&columns), &storage.uses)
     };
+
     if let Some(used) = storage.used_bytes {
         let limit = storage.limit_bytes.map(|limit| format!(" of {}", size(limit))).unwrap_or_default();
         let reclaimable = size(storage.reclaimable_bytes.unwrap_or_default());

@@ -69,12 +69,17 @@ pub struct Worker {
 }
 
 const COLUMNS: [Column<CheckResult>; 6] = [
-    ("CHECK", |one| cell(&one.check)),
-    ("IMAGE", |one| cell(one.tag.as_ref().map_or_else(|| one.name.clone(), |tag| format!("{}:{tag}", one.name)))),
-    ("DIGEST", |one| cell(short_id(&one.digest))),
+    ("CHECK", |result| cell(&result.check)),
+    ("IMAGE", |result| {
+        cell(result.tag.as_ref().map_or_else(|| result.name.clone(), |tag| format!("{}:{tag}", result.name)))
+    }),
+    ("DIGEST", |result| cell(short_id(&result.digest))),
     ("STATE", CheckResult::summary),
-    ("AT (UTC)", |one| time(&one.at)),
-    ("OUTPUT", |one| if one.state == roadstead_api::CheckState::Failed { cell(&one.output) } else { String::new() }),
+    ("AT (UTC)", |result| time(&result.at)),
+    (
+        "OUTPUT",
+        |result| if result.state == roadstead_api::CheckState::Failed { cell(&result.output) } else { String::new() },
+    ),
 ];
 
 /// `authorities` is the file of `--ca`, which the program needs too.
@@ -107,6 +112,7 @@ impl Worker {
         if self.timeout.0 > Duration::from_hours(1) {
             bail!(InputError::Invalid("--timeout may be at most 1h".to_owned()));
         }
+
         let claim = CheckClaim { check: self.name.to_string() };
         let mut last_error = None;
         progress(format_args!("Waiting for digests that need the check `{}`.", self.name));
@@ -140,6 +146,7 @@ impl Worker {
                 drop(send(&running).await);
             }
         };
+
         let program = Program {
             words: &self.program,
             timeout: self.timeout.0,
@@ -151,6 +158,7 @@ impl Worker {
             result = program.run(&host, &task) => result?,
             never = renew => never,
         };
+
         let again_in_seconds = Some(u32::try_from(self.every.0.as_secs()).unwrap_or(u32::MAX));
         let report = CheckReport { name: task.name.clone(), digest: task.digest.clone(), again_in_seconds, ..result };
         let outcome = match report.has_passed {

@@ -80,8 +80,10 @@ fn findings(sarif: &[u8]) -> serde_json::Result<Vec<String>> {
         #[serde(rename = "ruleId")]
         id: Option<String>,
     }
+
     let results = serde_json::from_slice::<Log>(sarif)?.runs.into_iter().filter_map(|run| run.results).flatten();
-    let ids: BTreeSet<String> = results.filter_map(|one| Some(one.id?.chars().take(FINDING_MAX).collect())).collect();
+    let ids: BTreeSet<String> =
+        results.filter_map(|finding| Some(finding.id?.chars().take(FINDING_MAX).collect())).collect();
     // In this order, a cut removes the CVEs of the earliest years.
     Ok(ids.into_iter().rev().take(FINDINGS_MAX + 1).collect())
 }
@@ -100,6 +102,7 @@ impl Program<'_> {
         let logins = folder.path().join("config.json");
         std::fs::set_permissions(&folder, Permissions::from_mode(0o700))?;
         std::fs::write(&logins, json!({ "auths": { host: { "auth": auth } } }).to_string())?;
+
         let image = format!("{host}/{}", task.reference);
         let filled =
             |word: &OsString| word.to_str().map_or_else(|| word.clone(), |word| word.replace(IMAGE, &image).into());
@@ -115,6 +118,7 @@ impl Program<'_> {
             .process_group(0)
             .spawn()
             .with_context(|| format!("cannot start {}", self.words[0].display()))?;
+
         let group = ProcessGroup(Pid::from_child(&child));
         let (messages, report) =
             (collect(messages, group.0), child.stdout.take().map(|stream| collect(stream, group.0)));
@@ -125,6 +129,7 @@ impl Program<'_> {
         let messages: Vec<u8> = read(messages).await;
         let report = if let Some(report) = report { Some(read(report).await) } else { None };
         let findings = report.as_deref().map(findings);
+
         let is_flood = report.iter().chain([&messages]).any(|bytes| bytes.len() as u64 == STREAM_MAX);
         let is_silent = messages.trim_ascii().is_empty();
         let (has_passed, conclusion) = match (status, &findings) {
@@ -144,6 +149,7 @@ impl Program<'_> {
                 _ => (false, String::new()),
             },
         };
+
         let end = String::from_utf8_lossy(&messages[messages.len().saturating_sub(8 * OUTPUT_MAX)..]);
         let text = format!("{}\n{conclusion}", end.trim_end())
             .replace(&task.password, "[password]")

@@ -18,17 +18,24 @@ fn warning(what: &str, text: String) -> Check {
 /// the caller sees.
 pub(super) async fn published_accounts(api: &Api, upstreams: &[FullUpstream]) -> Vec<Check> {
     let Ok(registries) = api.list("list registries", v1::LIST_REGISTRIES.unfiltered()).await else { return Vec::new() };
+
     let check = |registry: &FullRegistry| {
-        let linked = upstreams.iter().filter(|one| one.account().is_some() && registry.link_to(one.id()).is_some());
-        let open = linked.filter(|one| registry.is_public || one.group() != registry.group());
-        let names: Vec<_> = open.map(|one| format!("`{}`", one.name())).collect();
+        let linked = upstreams
+            .iter()
+            .filter(|upstream| upstream.account().is_some() && registry.link_to(upstream.id()).is_some());
+        let open = linked.filter(|upstream| registry.is_public || upstream.group() != registry.group());
+        let names: Vec<_> = open.map(|upstream| format!("`{}`", upstream.name())).collect();
+        if names.is_empty() {
+            return None;
+        }
+
         let text = format!(
             "registry `{}` {}, so its clients can pull all that the account of {} can read",
             registry.name(),
             if registry.is_public { "needs no token" } else { "uses an upstream of another group" },
             joined(&names)
         );
-        names.first().map(|_| warning("access", text))
+        Some(warning("access", text))
     };
     registries.iter().filter_map(check).collect()
 }
@@ -37,8 +44,12 @@ pub(super) async fn endless_pins(api: &Api, group: u64) -> Option<Check> {
     let rules = api.call("list the rules", v1::LIST_GROUP_RULES.id(GroupName::Id(group))).await.ok()?;
     let pins = rules.iter().filter(|rule| rule.effect == Effect::Pin && rule.until.is_none());
     let names: Vec<_> = pins.map(|rule| image(&rule.image, rule.tag.as_deref())).collect();
+    if names.is_empty() {
+        return None;
+    }
+
     let text = format!("these tags get no security updates until `roadstead tag unpin`: {}", joined(&names));
-    names.first().map(|_| warning("pins", text))
+    Some(warning("pins", text))
 }
 
 pub(super) fn unlimited_store(region: &Region) -> Option<Check> {

@@ -46,6 +46,7 @@ pub(super) async fn refused_mirror_requests(api: &Api, registry: &FullRegistry) 
             Err(error) => return vec![Check::failed("mirror", &error)],
         }
     }
+
     let mut known = registry.mirrors.clone();
     let mut checks = Vec::new();
     for record in &records {
@@ -59,6 +60,7 @@ pub(super) async fn refused_mirror_requests(api: &Api, registry: &FullRegistry) 
             continue;
         }
         known.push(name.to_string());
+
         let says = format!(
             "clients pull images of {name} past the cache, last {} at {}: no upstream stands for it; add one, or mark a mirror \
              with `roadstead upstream update NAME --stands-for {}`",
@@ -92,6 +94,7 @@ pub(super) fn patterns(upstreams: &[UpstreamSettings]) -> Vec<Check> {
         );
         Some(Check::new("patterns", Info, says))
     };
+
     upstreams.iter().filter(|upstream| !upstream.is_docker_hub()).filter_map(warning).collect()
 }
 
@@ -99,7 +102,8 @@ pub(super) fn patterns(upstreams: &[UpstreamSettings]) -> Vec<Check> {
 pub(super) async fn rules_without_upstream(api: &Api, group: u64, upstreams: &[FullUpstream]) -> Vec<Check> {
     let rules = api.call("list the rules", v1::LIST_GROUP_RULES.id(GroupName::Id(group))).await;
     let Ok(rules) = rules else { return Vec::new() };
-    let hosts: Vec<_> = upstreams.iter().filter_map(|one| Some(one.naming()?.host())).collect();
+
+    let hosts: Vec<_> = upstreams.iter().filter_map(|upstream| Some(upstream.naming()?.host())).collect();
     let rules = rules.iter().filter_map(|rule| rule.to_domain().ok());
     let unmatched = rules.filter(|rule| !hosts.iter().any(|host| rule.image.may_be_at(host)));
     unmatched
@@ -114,10 +118,12 @@ pub(super) fn pulled(name: &str, address: &Address, upstreams: &[UpstreamSetting
     let image: ImageReference = name.parse().map_err(|_| ClientError::NoImage(name.to_owned()))?;
     let image =
         image.with_prefix(|prefix| (prefix == address.path).then_some(RegistryId(address.registry))).unwrap_or(image);
+
     let other_host = image.namespace.as_ref().filter(|host| !host.is_docker_hub());
     if let Some(host) = other_host.filter(|host| !upstreams.iter().any(|upstream| upstream.serves(host))) {
         bail!(roadstead_api::unknown_host(host, address.registry));
     }
+
     // A host with a port is left out, because a repository path cannot contain a colon.
     let host =
         other_host.filter(|host| !host.as_str().contains(':')).map(|host| format!("{host}/")).unwrap_or_default();

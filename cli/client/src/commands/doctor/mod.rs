@@ -107,6 +107,7 @@ pub async fn run(
             (None, Names::default())
         }
     };
+
     // `address` is used to check the container clients and to suggest a configuration for them. If the virtual registry
     // could not be fetched, the address is built from the ID in `--registry`. Without such an ID, it is built for
     // registry 1, which every server creates on its first start.
@@ -123,6 +124,7 @@ pub async fn run(
             Some((runtime, program, address, leads))
         })
         .collect();
+
     let mut upstreams = Vec::new();
     if let Some(registry) = &registry {
         match api.list("list upstreams", v1::LIST_UPSTREAMS.unfiltered()).await {
@@ -139,6 +141,7 @@ pub async fn run(
         }
         checks.extend(mirror_hosts::refused_mirror_requests(api, registry).await);
     }
+
     for (runtime, program, address, leads) in &installed {
         checks.push(client(*runtime, program, leads, address, registry.as_ref(), &names));
     }
@@ -146,9 +149,10 @@ pub async fn run(
     if installed.is_empty() {
         checks.push(Check::new("clients", Info, "docker, podman and ctr are not installed"));
     }
+
     if let Some(name) = &flags.pull {
         let (image, may_be_of_hub) = &mirror_hosts::pulled(api.without_own_host(name), &address, &upstreams)?;
-        let chosen = installed.iter().find(|(one, ..)| flags.with.is_none_or(|with| with == *one));
+        let chosen = installed.iter().find(|(runtime, ..)| flags.with.is_none_or(|with| with == *runtime));
         checks.push(match chosen {
             Some((runtime, program, address, leads)) => {
                 let by_hub = leads.as_ref().is_ok_and(|leads| {
@@ -168,6 +172,7 @@ pub async fn run(
     } else if !installed.is_empty() {
         checks.push(Check::new("pull", Info, "not tested; add `--pull IMAGE` to check that a client can pull"));
     }
+
     let failed = checks.iter().filter(|check| check.outcome == Failed).count();
     // Lines are wrapped only on a terminal. In a pipe, each check stays on one line for grep.
     say(answer(&checks, if io::stdout().is_terminal() { LINE_WIDTH } else { usize::MAX }));
@@ -182,14 +187,15 @@ fn readiness_checks(url: &str, readiness: &Readiness, now: Timestamp) -> Vec<Che
     if !status.is_success() {
         return vec![Check::new("server", Failed, format!("{url} answers {status}: {}", text.trim()))];
     }
+
     let mut checks = vec![Check::new("server", Passed, format!("{url} is ready"))];
     // The first line of `/readyz` says that the server is ready. Each further line names a problem.
     checks.extend(text.lines().skip(1).map(|problem| Check::new("server", Failed, problem)));
-    checks.extend(certificate_expires_at.map(|expires_at| {
+    if let Some(expires_at) = *certificate_expires_at {
         let days = now.days_until(expires_at);
         let outcome = if days >= DAYS_LEFT_MIN { Passed } else { Failed };
-        Check::new("certificate", outcome, format!("it is valid for {days} days"))
-    }));
+        checks.push(Check::new("certificate", outcome, format!("it is valid for {days} days")));
+    }
     checks
 }
 
@@ -231,6 +237,7 @@ fn backups(region: Region) -> Check {
     let Some(Backups { newest_at, is_overdue }) = region.backups else {
         return Check::new("backup", Info, "backups are turned off: `backup_interval` is 0s");
     };
+
     let newest = newest_at.as_ref().map(|at| format!("the newest backup of the metadata is of {}", time(at)));
     match (newest, is_overdue) {
         _ if region.has_other_owner => Check::new("backup", Failed, "none is written to the store of another cluster"),
@@ -253,6 +260,7 @@ async fn expiries(api: &Api, names: &Names) -> Vec<Check> {
         Ok(all) => all,
         Err(error) => return vec![Check::failed("expiry", &error)],
     };
+
     let check = |Expiry { kind, name, group_id, days_left, .. }: &Expiry| {
         let group = group_id.map(|group| format!(" of group `{}`", names.group(group))).unwrap_or_default();
         let when = if *days_left < 0 { "has expired".to_owned() } else { format!("expires in {days_left} days") };
@@ -272,18 +280,21 @@ fn upstream_checks(all: &[FullUpstream], registry: &FullRegistry, of_all: bool, 
     let mut links = registry.registry_upstreams.clone();
     links.sort_by_key(|link| link.position);
     let upstreams = links.iter().filter_map(|link| all.iter().find(|upstream| upstream.id() == link.upstream_id));
+
     let labels = names.labels(all);
     let is_checked = |upstream: &&FullUpstream| of_all || registry.link_to(upstream.id()).is_some();
     let failing = all.iter().filter(is_checked).filter_map(|upstream| {
         let says = upstream_failure::sentence(&names::name(&labels, upstream.id()), upstream.failure.as_ref()?);
         Some(Check::new("upstream", Failed, says))
     });
+
     let ordered = upstreams.filter_map(|upstream @ FullUpstream { common, owns, host_only, .. }| {
         let has_credentials = upstream.account().is_some();
         let owns_names = *host_only || !owns.is_empty();
         let url = common.url.parse().ok()?;
         Some(OrderedUpstream { name: &common.name, url, has_credentials, owns_names, is_hardened: upstream.hardened })
     });
+
     let check = |warning| Check::new("order", Info, format!("warning: {warning}"));
     failing.chain(dependency_confusion::warnings(ordered).into_iter().map(check)).collect()
 }
@@ -313,17 +324,20 @@ fn client(
         );
         return Check::new(runtime.name(), Info, says);
     }
+
     match leads {
         Ok(MirrorState::Here { names: hosts, by, path }) => {
             let says = format!("configured to pull images of {} through Roadstead, in `{by}`", hosts.join(", "));
             let here = Check::new(runtime.name(), Passed, says);
             let Some(mirror) = mirror else { return here };
+
             let sends_host = runtime.names_registry(program);
             let missing: Vec<&str> =
                 hosts.iter().map(String::as_str).filter(|host| !mirrors(mirror, sends_host, *path, host)).collect();
             if missing.is_empty() {
                 return here;
             }
+
             let (registry, missing) = (names.registry(mirror.id()), missing.join(", "));
             if *path == MirrorPath::Root && !mirror.default_mirror {
                 let says =
@@ -364,11 +378,13 @@ fn answer(checks: &[Check], line_width: usize) -> CommandOutput {
         let lines = wrapped(&shown(&check.says), line_width.saturating_sub(start.len()));
         text.push_str(&format!("{start}{}\n", lines.join(&format!("\n{}", " ".repeat(start.len())))));
     }
+
     for check in checks {
         if let Some(ConfigurationSnippet { path, content }) = &check.paste {
             text.push_str(&format!("\nFor {}, add to {path}:\n\n{content}", check.what));
         }
     }
+
     let json = checks.iter().map(|check| {
         let well = (check.outcome != Info).then_some(check.outcome == Passed);
         json!({"check": check.what, "well": well, "says": check.says, "paste": check.paste})

@@ -34,12 +34,14 @@ pub(super) async fn pull(
     let quoted = |word: &String| if word.starts_with("--") { word.clone() } else { shell_word(word) };
     let command =
         format!("{} {}", shell_word(program.display()), words.iter().map(quoted).collect::<Vec<_>>().join(" "));
+
     let before = match pulled(api, registry, image, None).await {
         Ok(before) => Some(before),
         // The registry does not exist. Another check reports that.
         Err(error) if error.is_not_found() => None,
         Err(error) => return Check::failed("pull", &error),
     };
+
     progress(format_args!("$ {command}"));
     let output = Command::new(program).args(words).stdin(Stdio::null()).output();
     match output {
@@ -51,6 +53,7 @@ pub(super) async fn pull(
         }
         Ok(_) => {}
     }
+
     let Some(before) = before else {
         return Check::new(
             "pull",
@@ -85,6 +88,7 @@ async fn is_served(api: &Api, registry: u64, image: &str, before: &Pulled) -> Re
             before.delay_seconds
         ));
     }
+
     while !pulled(api, registry, image, Some(before.now_ms)).await?.pulled {
         if Instant::now() > deadline {
             return Ok(false);

@@ -34,6 +34,7 @@ pub(crate) async fn delete(
         .ask(without_tag.map(|name| {
             format!("All cached tags of {name} are deleted, also those that its upstream no longer has.")
         }))?;
+
     let mut deleted = Vec::new();
     let mut missing = Vec::new();
     let mut ended = Ok(());
@@ -47,11 +48,12 @@ pub(crate) async fn delete(
             missing.push(image);
         }
     }
+
     if !deleted.is_empty() {
         let names = Names::of_groups(api).await?.with_upstreams(api).await?;
         let upstreams = names::all::<FullUpstream>(api).await?;
         let line = |EntryRef { upstream, repository, reference }| {
-            let naming = upstreams.iter().find(|one| one.id() == upstream.0).and_then(FullUpstream::naming);
+            let naming = upstreams.iter().find(|candidate| candidate.id() == upstream.0).and_then(FullUpstream::naming);
             let host = naming.map(|naming| naming.host() + "/").unwrap_or_default();
             let tag = reference.tag().map(|tag| format!(":{tag}")).unwrap_or_default();
             format!("{host}{repository}{tag} of upstream {}\n", names.upstream(upstream.0))
@@ -61,10 +63,12 @@ pub(crate) async fn delete(
         say(CommandOutput::new(text, json!({ "deleted": deleted })));
     }
     ended?;
+
     let note = shared_upstreams::note(api).await?;
     if !note.is_empty() {
         progress(format_args!("{}", note.trim()));
     }
+
     if missing.is_empty() {
         return Ok(());
     }
@@ -92,6 +96,7 @@ async fn delete_image(
         return delete_entries(api, &action, vec![name.to_owned()], deleted).await;
     }
     let image = names.parse(name).ok_or_else(|| ClientError::NoImage(name.to_owned()))?;
+
     // The image name is resolved in all registries before anything is deleted. Registries share upstreams, so a
     // deletion in one registry could change the result of the lookup in the next.
     let mut places = BTreeSet::new();
@@ -108,6 +113,7 @@ async fn delete_image(
         let served = (explained.repository.clone(), explained.reference.clone());
         places.extend(explained.upstreams.iter().map(|upstream| (UpstreamId(upstream.id), served.clone())));
     }
+
     for (upstream, (repository, reference)) in places {
         let (Ok(repository), Ok(reference)) = (repository.parse(), reference.parse()) else { continue };
         let reference = image.reference.is_some().then_some(&reference);
@@ -129,6 +135,7 @@ async fn entries(
     if let Some(reference) = reference.cloned() {
         return Ok(vec![entry_id(&EntryRef { upstream, repository: repository.clone(), reference })]);
     }
+
     let is_of_image = |entry: &&CacheEntry| {
         let rest = entry.relative_path.strip_prefix(repository.as_str());
         rest.is_some_and(|rest| rest.starts_with("/manifests/") || rest.starts_with("/blobs/"))

@@ -41,6 +41,7 @@ pub(super) async fn run(api: &Api, image: String, registry: Option<String>, team
 fn text(explained: &Explanation, names: &Names) -> String {
     let (answer, details) = forecast::headline(explained, &time);
     let mut text = format!("{} {}\n{}\n\n", cell(explained.requested()), cell(answer), cell(details));
+
     let mut line = |name: &str, value: String| {
         let _ = writeln!(text, "{name:<12}{value}");
     };
@@ -57,28 +58,33 @@ fn text(explained: &Explanation, names: &Names) -> String {
     if explained.refused.is_none() {
         line("bytes", bytes(explained));
     }
+
     if explained.refused.is_none() && !explained.steps.is_empty() {
         text.push_str("\nIn a pull now:\n");
         text.extend(explained.steps.iter().map(|step| format!("  {}\n", cell(&step.text))));
     }
-    for one in &explained.by_rules.checks {
+
+    for check in &explained.by_rules.checks {
         let _ = writeln!(
             text,
             "\nCheck `{}` of {}: {} ({})",
-            cell(&one.check),
-            cell(&one.digest),
-            one.summary(),
-            time(&one.at)
+            cell(&check.check),
+            cell(&check.digest),
+            check.summary(),
+            time(&check.at)
         );
-        let output = one.output.lines().filter(|_| one.state == CheckState::Failed);
-        text.extend(output.map(|line| format!("  {}\n", cell(line))));
+        if check.state == CheckState::Failed {
+            text.extend(check.output.lines().map(|line| format!("  {}\n", cell(line))));
+        }
     }
+
     if !explained.upstreams.is_empty() {
         let _ = write!(text, "\n{}", rows(&names.columns(&UPSTREAMS), &explained.upstreams));
     }
     for note in explained.upstreams.iter().filter_map(|upstream| note(upstream, names)) {
         let _ = writeln!(text, "\n{note}");
     }
+
     let failures = allowed(explained).filter_map(|upstream| Some((name(upstream, names), upstream.failure.as_ref()?)));
     text.push_str(&upstream_failure::paragraph(failures));
     if let Some(failure) = &explained.last_failure {
@@ -91,6 +97,7 @@ fn text(explained: &Explanation, names: &Names) -> String {
             why::outline(failure),
         );
     }
+
     // If a rule refuses the image, no client may pull it, so the list of permitted clients is left out.
     if explained.refused.is_none() {
         text.push_str(&who(explained));
@@ -151,6 +158,7 @@ fn verdict(upstream: &ExplainedUpstream) -> String {
     if upstream.verdict == Verdict::NotOwner {
         return "not asked: it owns other names, or another upstream owns this one".to_owned();
     }
+
     let Some(deciding) = &upstream.rule else { return cell(upstream.verdict) };
     let rule = &deciding.rule;
     let instead = rule.instead.as_ref().map(|instead| format!("use {instead} instead"));

@@ -61,10 +61,12 @@ pub(super) async fn list(api: &Api, ListFlags { text, group, only, sort, limit, 
     if pulled || filter.is_set() {
         return who::pulled(api, text, filter, group).await;
     }
+
     let image_names = ImageNames::load(api).await?;
     let search = text.map(|text| image_names.parse(&text).map_or(text, |image| image.name()));
     let query = ImageQuery { group_id: group, search, only, order_by: Some(sort), ..ImageQuery::default() };
     let limit = usize::from(limit);
+
     let mut images = Vec::new();
     let mut is_complete = true;
     for number in 1.. {
@@ -75,8 +77,10 @@ pub(super) async fn list(api: &Api, ListFlags { text, group, only, sort, limit, 
             break;
         }
     }
+
     let more = if images.len() > limit { "\n--limit shows more.\n" } else { "" };
     images.truncate(limit);
+
     let shared =
         if only.is_none() { pulled_through_others(api, query.search.clone(), limit).await? } else { String::new() };
     let text = match (images.is_empty(), query.search.is_some() || only.is_some()) {
@@ -96,6 +100,7 @@ async fn pulled_through_others(api: &Api, search: Option<String>, limit: usize) 
     if shared.is_empty() {
         return Ok(String::new());
     }
+
     let query = UsageQuery { image: search, group_by: Some(UsageGrouping::Image), ..UsageQuery::default() };
     let usage = api.list_first(USAGE_ROWS_MAX, "list the pulled images", v1::LIST_USAGE.fields(&query)).await?;
     let lines = usage.iter().filter(|row| row.pulls > 0).filter_map(|row| {

@@ -48,19 +48,19 @@ pub struct Flags {
 }
 
 const COLUMNS: [Column<DigestVerdict>; 5] = [
-    ("DIGEST", |one| cell(&one.digest)),
-    ("VERDICT", |one| {
-        let scope = one
+    ("DIGEST", |verdict| cell(&verdict.digest)),
+    ("VERDICT", |verdict| {
+        let scope = verdict
             .name
             .as_ref()
             .map(|name| format!("as {name}"))
-            .or(one.group_id.is_none().then(|| "in all groups".to_owned()));
-        let cause = one.cause.as_ref().map(|cause| format!("with {}", short_id(cause)));
-        cell(Vec::from_iter([Some(one.kind.to_string()), scope, cause].into_iter().flatten()).join(" "))
+            .or(verdict.group_id.is_none().then(|| "in all groups".to_owned()));
+        let cause = verdict.cause.as_ref().map(|cause| format!("with {}", short_id(cause)));
+        cell(Vec::from_iter([Some(verdict.kind.to_string()), scope, cause].into_iter().flatten()).join(" "))
     }),
-    ("AT", |one| time(&one.at)),
-    ("BY", |one| cell(&one.author)),
-    ("REASON", |one| optional(one.reason.as_ref())),
+    ("AT", |verdict| time(&verdict.at)),
+    ("BY", |verdict| cell(&verdict.author)),
+    ("REASON", |verdict| optional(verdict.reason.as_ref())),
 ];
 
 pub(super) async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result<()> {
@@ -72,6 +72,7 @@ pub(super) async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) ->
         let lines = text.trim_start_matches('\u{feff}').lines().filter_map(|line| line.split('#').next());
         texts.extend(lines.flat_map(str::split_whitespace).map(str::to_owned));
     }
+
     // All digests are checked first, so that a long list is not recalled in part.
     let parse = |text: &String| {
         let digest = text.rsplit('@').next().unwrap_or_default().parse::<Digest>();
@@ -84,23 +85,31 @@ pub(super) async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) ->
         })
     };
     let digests: Vec<_> = texts.iter().map(parse).collect::<Result<_, _>>()?;
+
     let group = find::group(api, group).await?;
     if is_list {
         let verdicts = api.list("list the verdicts", v1::LIST_VERDICTS.id(group)).await?;
         say(CommandOutput::list(&COLUMNS, verdicts, "No digest is recalled, released or withdrawn."));
         return Ok(());
     }
+
     if digests.is_empty() || (reason.is_none() && !undo) {
         bail!(InputError::Invalid("a recall needs at least one digest, and --reason or --undo".to_owned()));
     }
+
     let scope = if all_groups { "all groups".to_owned() } else { scope(api, &group).await? };
     let mut unconfirmed = Vec::new();
     for batch in digests.chunks(limits::DIGESTS_MAX) {
         let mut change =
             VerdictChange { reason: reason.as_ref().map(Note::to_string), all_groups, ..VerdictChange::default() };
-        *if undo { &mut change.undo } else { &mut change.recall } = batch.to_vec();
+        if undo {
+            change.undo = batch.to_vec();
+        } else {
+            change.recall = batch.to_vec();
+        }
         let action = if undo { "undo the recall" } else { "recall the digests" };
         let effects = api.call(action, v1::CHANGE_VERDICTS.id(group.clone()).fields(&change)).await?;
+
         let number = counted(batch.len() as u64, "digest");
         let text = if undo {
             format!("Removed the verdicts on {number}.\n")
@@ -110,6 +119,7 @@ pub(super) async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) ->
         unconfirmed.clone_from(&effects.unconfirmed_gateways);
         say(CommandOutput::new(text, effects.into_json()));
     }
+
     ensure!(
         unconfirmed.is_empty(),
         "the change is stored, but these gateways have not confirmed it: {}. If one still runs, it serves as \
@@ -133,13 +143,17 @@ fn report(effects: &VerdictEffects) -> String {
         ("Platforms and indexes that were recalled too", &effects.also_recalled),
         ("Platforms that are still served, because an earlier image has them too", &effects.spared),
     ] {
-        text.extend(digests.first().map(|_| format!("\n{title}:\n")));
+        if !digests.is_empty() {
+            let _ = writeln!(text, "\n{title}:");
+        }
         text.extend(digests.iter().map(|digest| format!("  {}\n", cell(digest))));
     }
+
     if !effects.uncached.is_empty() {
         let number = counted(effects.uncached.len() as u64, "digest");
         let _ = writeln!(text, "\nThe cache lacks {number}; their platforms and indexes are recalled when first seen.");
     }
+
     text += if effects.tags.is_empty() { "\nNo tag has changed.\n" } else { "\nTags:\n" };
     for tag in &effects.tags {
         let now = tag.digest.as_ref().map_or("is refused, because it has no acceptable image".to_owned(), |digest| {

@@ -52,13 +52,16 @@ pub async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result
     for (text, reason) in &skipped {
         progress(format_args!("{} is skipped: {}", cell(text), cell(reason)));
     }
+
     let (registry, mut images) = ImageNames::load(api).await?.in_registry(flags.registry, &images).await?;
     let mut seen = HashSet::new();
     images.retain(|image| seen.insert(image.clone()));
+
     let id = registry.common.id;
     let number = images.len() + unreadable.len();
     let warm_up = WarmUpFields { images, platforms: (!flags.platforms.is_empty()).then_some(flags.platforms) };
     let mut failed = unreadable.len();
+
     if flags.stop {
         api.call("stop the regular downloads", v1::DELETE_WARM_UP.id(id)).await?;
         say(CommandOutput::new("No images are downloaded regularly any longer.\n", json!({})));
@@ -85,6 +88,7 @@ pub async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result
         }
         say(CommandOutput::new(table, json!(results)));
     }
+
     ensure!(failed == 0, "{failed} of {number} images could not be downloaded");
     Ok(())
 }
@@ -99,9 +103,10 @@ fn whole_hours(text: &str) -> Result<u32, String> {
 fn scheduled(warm_up: Received<ScheduledWarmUp>) -> CommandOutput {
     let ScheduledWarmUp { images, platforms, every_hours, pulled_days, last_run } = &*warm_up;
     let mut text: String = images.iter().map(|image| format!("{}\n", cell(image))).collect();
-    text.extend(
-        pulled_days.map(|days| format!("the tags that were pulled in the last {}\n", counted(u64::from(days), "day"))),
-    );
+    if let Some(days) = *pulled_days {
+        text.push_str(&format!("the tags that were pulled in the last {}\n", counted(u64::from(days), "day")));
+    }
+
     if warm_up.is_empty() {
         text.push_str("No images are downloaded regularly.\n");
     } else {
@@ -117,6 +122,7 @@ fn result_of(run: &WarmUpRun) -> String {
     if run.failed == 0 {
         return format!("The last run ({ended}) stored all of them.\n");
     }
+
     let mut text = format!("In the last run ({ended}), {} of them failed:\n", run.failed);
     text.extend(run.failures.iter().map(|failure| format!("  {}: {}\n", cell(&failure.image), cell(&failure.error))));
     if run.failed > run.failures.len() as u64 {

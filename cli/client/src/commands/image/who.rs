@@ -55,10 +55,13 @@ impl Filter {
                 image.to_string()
             })
         };
+
         let Self { team, from, to } = self;
         let query = PullersQuery { image: image.map(without_prefix), team, group_id, from, to, format: None };
         let answer = api.call("find out who pulled", v1::SHOW_PULLERS.fields(&query)).await?.into_value();
-        if let Some(team) = query.team.filter(|_| answer.pullers.is_empty()) {
+        if answer.pullers.is_empty()
+            && let Some(team) = query.team
+        {
             eprintln!("No pull of a team `{}` was found; without --team, all teams are listed.", cell(team));
         }
         Ok(answer)
@@ -66,14 +69,14 @@ impl Filter {
 }
 
 const COLUMNS: [Column<Puller>; 8] = [
-    ("GROUP", |one| one.group_id.to_string()),
-    ("TEAM", |one| cell(&one.team)),
-    ("CLIENT", |one| cell(&one.principal)),
-    ("IMAGE", |one| joined(one.tagged_names())),
-    ("DIGEST", |one| cell(short_id(&one.digest)) + if one.is_recalled { " (recalled)" } else { "" }),
-    ("FIRST (UTC)", |one| time(&one.first_at)),
-    ("LAST", |one| time(&one.last_at)),
-    ("PULLS", |one| count(one.pulls)),
+    ("GROUP", |puller| puller.group_id.to_string()),
+    ("TEAM", |puller| cell(&puller.team)),
+    ("CLIENT", |puller| cell(&puller.principal)),
+    ("IMAGE", |puller| joined(puller.tagged_names())),
+    ("DIGEST", |puller| cell(short_id(&puller.digest)) + if puller.is_recalled { " (recalled)" } else { "" }),
+    ("FIRST (UTC)", |puller| time(&puller.first_at)),
+    ("LAST", |puller| time(&puller.last_at)),
+    ("PULLS", |puller| count(puller.pulls)),
 ];
 
 pub(super) async fn run(api: &Api, Flags { image, filter, group, csv }: Flags) -> Result {
@@ -81,6 +84,7 @@ pub(super) async fn run(api: &Api, Flags { image, filter, group, csv }: Flags) -
     if csv {
         eprint!("{}", incomplete(&answer));
     }
+
     let verdict = answer.verdict.as_ref().map(|verdict| {
         let scope = verdict.group_id.map_or("all groups".to_owned(), |id| format!("group {id}"));
         format!("\nThe digest was {} in {scope} at {}.\n", verdict.kind, time(&verdict.at))
@@ -93,15 +97,23 @@ pub(super) async fn run(api: &Api, Flags { image, filter, group, csv }: Flags) -
 pub(super) async fn pulled(api: &Api, image: Option<String>, filter: Filter, group: Option<GroupName>) -> Result {
     let mut answer = filter.read(api, image, group).await?;
     eprint!("{}", incomplete(&answer));
-    if answer.pullers.extract_if(.., |one| one.is_recalled).count() > 0 {
+    if answer.pullers.extract_if(.., |puller| puller.is_recalled).count() > 0 {
         eprintln!("Recalled digests are left out.");
     }
-    let tagged: BTreeSet<_> =
-        answer.pullers.iter().filter(|one| !one.tags.is_empty()).map(|one| (&one.name, &one.digest)).collect();
-    let listed =
-        answer.pullers.iter().filter(|one| !one.tags.is_empty() || !tagged.contains(&(&one.name, &one.digest)));
-    let images: BTreeSet<_> =
-        listed.flat_map(|one| one.tagged_names().into_iter().map(|name| format!("{name}@{}", one.digest))).collect();
+
+    let tagged: BTreeSet<_> = answer
+        .pullers
+        .iter()
+        .filter(|puller| !puller.tags.is_empty())
+        .map(|puller| (&puller.name, &puller.digest))
+        .collect();
+    let listed = answer
+        .pullers
+        .iter()
+        .filter(|puller| !puller.tags.is_empty() || !tagged.contains(&(&puller.name, &puller.digest)));
+    let images: BTreeSet<_> = listed
+        .flat_map(|puller| puller.tagged_names().into_iter().map(|name| format!("{name}@{}", puller.digest)))
+        .collect();
     Ok(CommandOutput::new(images.iter().map(|image| cell(image) + "\n").collect::<String>(), json!(images)))
 }
 
@@ -113,7 +125,8 @@ pub(super) fn text(answer: &Pullers) -> String {
     if answer.pullers.is_empty() {
         return incomplete(answer) + "No client has got it. Pulls are remembered for 90 days.\n";
     }
-    let is_one_group = answer.pullers.iter().all(|one| one.group_id == answer.pullers[0].group_id);
+
+    let is_one_group = answer.pullers.iter().all(|puller| puller.group_id == answer.pullers[0].group_id);
     let table = rows(if is_one_group { &COLUMNS[1..] } else { &COLUMNS }, &answer.pullers);
     format!("{}Pulled by {}:\n\n{table}", incomplete(answer), answer.summary())
 }

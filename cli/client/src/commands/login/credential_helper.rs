@@ -95,6 +95,7 @@ pub fn run(action: Action, variable: impl Fn(&str) -> Option<OsString>) -> ExitC
         // Without a home directory no login can be stored, so there is nothing to erase.
         Action::Erase => logins.map_or(Ok(()), |logins| erase(&logins)).map(|()| String::new()).map_err(failed),
     };
+
     // The credential helper protocol expects error messages on standard output too, not on standard error.
     let (Ok(text) | Err(text)) = &answer;
     if print(text).is_ok() && answer.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
@@ -111,6 +112,7 @@ fn get(logins: Logins) -> Result<Option<String>, HelperError> {
     let server_url = input()?.trim().to_owned();
     let host = host_in(&server_url).to_owned();
     let timeout = HelperError::Timeout(shown(&host));
+
     let (sender, receiver) = mpsc::channel();
     // The lookup runs in its own thread, because a tokio timeout cannot interrupt a blocking DNS lookup or file read.
     thread::Builder::new()
@@ -140,6 +142,7 @@ fn store(logins: &Logins) -> Result<(), HelperError> {
     if username == USERNAME {
         return Ok(());
     }
+
     let host = host_in(&server_url);
     let login = logins.get(host).ok().flatten().or_else(|| new_login(host));
     let login = login.ok_or_else(|| HelperError::Host(shown(host)))?;

@@ -66,6 +66,7 @@ impl UserFiles {
         // link.
         let target = std::fs::read_link(&self.docker).map(|link| self.docker.with_file_name(link));
         let path = self.docker.canonicalize().or(target).unwrap_or_else(|_| self.docker.clone());
+
         let change = || {
             let text = match std::fs::read_to_string(&path) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => "{}".to_owned(),
@@ -77,6 +78,7 @@ impl UserFiles {
             if after == before {
                 return Ok(());
             }
+
             create_private(path.parent().unwrap_or(Path::new(".")))?;
             private_file::replace(&path, &Secret::new(format!("{after:#}")))
         };
@@ -89,6 +91,7 @@ impl UserFiles {
         if self.search.iter().any(|directory| directory.join(PROGRAM).is_file()) {
             return Ok(());
         }
+
         let program = std::env::current_exe().unwrap_or_else(|_| PathBuf::from("roadstead"));
         let link = program.with_file_name(PROGRAM);
         let is_found = link.parent().is_some_and(|directory| self.search.iter().any(|other| other == directory));
@@ -109,6 +112,7 @@ fn with_helper(mut configuration: Value, host: &str, helper: Option<&str>) -> Op
     if let Some(tokens) = settings.get_mut("auths").and_then(Value::as_object_mut) {
         tokens.remove(host);
     }
+
     let mut helpers = match settings.remove("credHelpers") {
         None | Some(Value::Null) => Map::new(),
         Some(Value::Object(helpers)) => helpers,
@@ -131,6 +135,7 @@ pub async fn run(access: &ServerAccess, variable: &impl Fn(&str) -> Option<OsStr
     let set = |name| variable(name).filter(|value| !value.is_empty());
     let url = server_url(access.url.as_deref(), variable)?;
     let files = UserFiles::of(&url, variable)?;
+
     let absolute = |path: PathBuf| std::path::absolute(&path).unwrap_or(path);
     let token = match (&access.token_file, set(TOKEN_VARIABLE)) {
         (Some(path), _) => SavedToken::TokenFile(absolute(path.clone())),
@@ -142,9 +147,11 @@ pub async fn run(access: &ServerAccess, variable: &impl Fn(&str) -> Option<OsStr
 
     let api = Api::new(Connection::of_login(login.clone())?)?;
     let caller = api.call("sign in", v1::WHOAMI).await?;
+
     files.install_helper()?;
     files.set_helper(Some(credential_helper::NAME))?;
     files.logins.save(&files.host, &login).context(SAVE_FAILED)?;
+
     let text = format!(
         "Signed in to {} as `{}` ({}). docker, podman, buildah and skopeo can pull from it now.\n",
         files.host,
@@ -170,6 +177,7 @@ pub(crate) fn logout(access: &ServerAccess, variable: &impl Fn(&str) -> Option<O
     let files = UserFiles::of(&server_url(access.url.as_deref(), variable)?, variable)?;
     files.set_helper(None)?;
     let was_signed_in = files.logins.remove(&files.host).context(SAVE_FAILED)?;
+
     let text = if was_signed_in { "Removed the login of" } else { "There was no login of" };
     Ok(CommandOutput::new(format!("{text} {}.\n", files.host), json!({"was_signed_in": was_signed_in})))
 }

@@ -18,6 +18,7 @@ pub async fn run(api: &Api) -> Result {
         let reason = "the token of a CI job does not sign in to the web interface; use another token".to_owned();
         return Err(ApiError::Refused { action: action.to_owned(), reason }.into());
     }
+
     let url = format!("{}{}", api.url(), cell(&*api.call(action, SIGN_IN_LINK).await?));
     let minutes = SIGN_IN_LINK_LIFETIME.as_secs() / 60;
     progress(format_args!(

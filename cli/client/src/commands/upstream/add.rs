@@ -51,6 +51,7 @@ pub(super) fn complete(mut fields: UpstreamSpec) -> Result<UpstreamSpec, InputEr
             )));
         }
     });
+
     // If the upstream is a cloud provider's registry, the server can sign in with its own cloud identity instead of a
     // password. For private ECR this is the default, because ECR has no anonymous access. The exception is the user
     // name `AWS`, which comes with a password. Other clouds allow anonymous access, so there the identity is used only
@@ -62,6 +63,7 @@ pub(super) fn complete(mut fields: UpstreamSpec) -> Result<UpstreamSpec, InputEr
         });
     let file = fields.auth.auth_file.as_ref().map(|_| AuthMethod::File);
     fields.auth.auth = fields.auth.auth.or(file.or(cloud).map(Into::into));
+
     if let Some(known) = known.filter(|known| known.is_cloud() && fields.auth.auth.is_none() && !fields.has_account()) {
         return Err(InputError::Invalid(format!(
             "the URL is not one of {}, such as {}; correct it, or choose another name for an upstream without a sign-in",
@@ -92,10 +94,12 @@ pub(super) async fn run(
         let published = (registry.is_public && fields.has_account()).then(|| publication(registry.name(), name));
         consent.ask(change.into_iter().chain(published))?;
     }
+
     let by_host = new.filter(|new| new.needs_host()).map(|new| {
         let host = new.namespaces().next().map(|host| host.without_port().to_owned()).unwrap_or_default();
         format!("\nIt is asked for the names that begin with {}/{host}/.\n", registry.pull_prefix)
     });
+
     let connection = &fields.common.connection;
     let lacks_account = |known: &&KnownRegistry| {
         known.hardened
@@ -104,8 +108,8 @@ pub(super) async fn run(
             && fields.auth.auth.is_none()
     };
     let existing = if let Some(known) = KNOWN_REGISTRIES.iter().find(lacks_account) {
-        let mut of_group = all.iter().filter(|one| one.common.group_id == group);
-        of_group.find(|one| one.common.url == known.url).with_context(|| {
+        let mut of_group = all.iter().filter(|upstream| upstream.common.group_id == group);
+        of_group.find(|upstream| upstream.common.url == known.url).with_context(|| {
             format!("{} answers only with an account; add --username and --password-file", known.url)
         })?
     } else {
@@ -120,6 +124,7 @@ pub(super) async fn run(
             }
         }
     };
+
     let id = existing.id().to_string();
     let name = cell(existing.name());
     let differences = fields.differences(existing);
@@ -131,6 +136,7 @@ pub(super) async fn run(
             shell_word(&name)
         );
     }
+
     if registry.link_to(existing.id()).is_none() {
         lookup_order::add(api, &id, Some(&registry.id().to_string()), false, consent).await?;
     }
@@ -149,6 +155,7 @@ async fn test_password(api: &Api, upstream: &FullUpstream, no_test: bool) -> Res
         let name = identify::<FullUpstream>(api, &id.to_string()).await?.name;
         return Ok(format!("\nNext: roadstead upstream test {}\n", shell_word(name)));
     }
+
     let test = api.call("test the upstream, which was added", v4::TEST_UPSTREAM.id(id).unfiltered()).await?;
     let Some(reason) = failure(&test) else { return Ok("\nThe connection test succeeded.\n".to_owned()) };
     api.call("delete the new upstream, whose test failed", v4::DELETE_UPSTREAM.id(id)).await?;

@@ -43,7 +43,7 @@ pub(super) const LIST_COLUMNS: [NamedColumn<FullUpstream>; 6] = [
 
 fn registries(upstream: &FullUpstream, names: &Names) -> String {
     let name = |id| names.known_registry(id).unwrap_or_else(|| "(of another group)".to_owned());
-    joined(upstream.registry_upstreams.iter().map(|one| name(one.registry_id)))
+    joined(upstream.registry_upstreams.iter().map(|link| name(link.registry_id)))
 }
 
 fn notes(upstream: &FullUpstream, _: &Names) -> String {

@@ -124,6 +124,7 @@ fn read_counterparts(path: String) -> Result<Vec<String>, InputError> {
     if path.is_empty() {
         return Ok(Vec::new());
     }
+
     let invalid = |reason: String| InputError::Invalid(format!("cannot use the counterparts in {path}: {reason}"));
     let text = std::fs::read_to_string(&path).map_err(|error| invalid(error.to_string()))?;
     let lines = text.lines().map(|line| line.split_once('#').map_or(line, |(before, _)| before).trim());

@@ -30,16 +30,20 @@ pub(super) async fn add(
 ) -> Result {
     let (upstream, registry, before) = selected(api, upstream, registry).await?;
     let all = names::all::<FullUpstream>(api).await?;
-    if let Some(new) = all.iter().find(|one| one.id() == upstream.id && before.link_to(upstream.id).is_none()) {
+    if before.link_to(upstream.id).is_none()
+        && let Some(new) = all.iter().find(|listed| listed.id() == upstream.id)
+    {
         let change = new.naming().and_then(|new| pulls_changed_by(&new, &before, &all)).map(changes_pulls);
-        let published =
-            before.published_by_linking(new).filter(|_| !open_shared_upstreams || new.group() == before.group());
+        let is_confirmed = open_shared_upstreams && new.group() != before.group();
+        let published = if is_confirmed { None } else { before.published_by_linking(new) };
         consent.ask(change.into_iter().chain(published))?;
     }
+
     let action = format!("add upstream {upstream} to registry {registry}");
     let common = LinkFields { registry_id: registry.id, upstream_id: upstream.id };
     let fields = SharedLinkFields { common, open_shared_upstreams: open_shared_upstreams.then_some(true) };
     let output = positioned(&upstream, &registry, api.call(action, v1::CREATE_LINK.fields(&fields)).await?);
+
     let upstream: Received<FullUpstream> = find(api, &upstream.id.to_string()).await?;
     let mut notes = String::new();
     if let Some(name) = upstream.stands_for.as_ref().map(shell_word) {
@@ -64,7 +68,8 @@ pub(super) async fn remove(api: &Api, upstream: &str, registry: Option<&str>, co
     let (upstream, registry, before) = selected(api, upstream, registry).await?;
     let id = link(&upstream, &before)?;
     let all = names::all::<FullUpstream>(api).await?;
-    consent.ask(all.iter().find(|one| one.id() == upstream.id).and_then(|one| one.lost_ownership(&[])))?;
+    consent.ask(all.iter().find(|stored| stored.id() == upstream.id).and_then(|stored| stored.lost_ownership(&[])))?;
+
     let action = format!("remove upstream {upstream} from registry {registry}");
     api.call(action, v4::DELETE_LINK.id(id)).await?;
     let text = format!("Removed upstream {upstream} from registry {registry}.\n");
@@ -114,15 +119,18 @@ pub(crate) async fn in_lookup_order(api: &Api, registry: u64) -> Result<(String,
         ("URL", |upstream, _| cell(&upstream.common.url)),
         ("USER", |upstream, _| optional(upstream.common.username.as_deref().map(abbreviated).as_ref())),
     ];
+
     let upstreams = api.list("list the registry's upstreams", v4::LIST_REGISTRY_UPSTREAMS.id(registry)).await?;
     if upstreams.is_empty() {
         return Ok(("No upstreams: nothing can be pulled.\n".to_owned(), upstreams.into_json()));
     }
+
     let names = Names::of_groups(api).await?;
     let all = names::all::<FullUpstream>(api).await?;
     let labels = names.labels(&all);
-    let of_registry = all.iter().filter(|one| upstreams.iter().any(|listed| listed.common.id == one.id()));
-    let failures = of_registry.filter_map(|one| Some((names::name(&labels, one.id()), one.failure.as_ref()?)));
+    let of_registry = all.iter().filter(|upstream| upstreams.iter().any(|listed| listed.common.id == upstream.id()));
+    let failures =
+        of_registry.filter_map(|upstream| Some((names::name(&labels, upstream.id()), upstream.failure.as_ref()?)));
     let text = rows(&names.columns(&COLUMNS), &upstreams) + &upstream_failure::paragraph(failures);
     Ok((text, upstreams.into_json()))
 }

@@ -175,6 +175,7 @@ pub fn check_url_flag(
         Command::Update { upstream_url: None, .. } | Command::Test { upstream_url: None, .. } => "with --upstream-url",
         _ => return Ok(()),
     };
+
     let has_token =
         [URL_VARIABLE, TOKEN_VARIABLE].iter().any(|name| variable(name).is_some_and(|value| !value.is_empty()));
     // If `--token-file` is given too, `--url` deliberately selects another Roadstead server, and is accepted.
@@ -217,7 +218,11 @@ pub async fn run(
             if !upstream.rules.is_empty() {
                 tables += &format!("\n{}", rows(&rules::COLUMNS, &upstream.rules));
             }
-            tables += &table(&["COUNTERPARTS"], upstream.counterparts.iter().map(|one| vec![cell(one)]), usize::MAX);
+            tables += &table(
+                &["COUNTERPARTS"],
+                upstream.counterparts.iter().map(|counterpart| vec![cell(counterpart)]),
+                usize::MAX,
+            );
             shown(api, upstream).await?.and(&tables)
         }
         Command::Delete { upstream, consent } => {
@@ -254,6 +259,7 @@ pub async fn run(
             if fields == UpstreamSpec::default() {
                 bail!(InputError::NoChange("upstream update"));
             }
+
             let upstream = own_upstream(api, &upstream).await?;
             let stored: Received<FullUpstream> = find(api, &upstream.id.to_string()).await?;
             let credentials = &mut fields.common.connection;
@@ -263,9 +269,11 @@ pub async fn run(
                 };
                 credentials.username = Some(username.clone());
             }
+
             consent.ask(consequences::of_update(api, &stored, &fields).await?)?;
             let request = v1::UPDATE_UPSTREAM.id(upstream.id).fields(&fields);
             let changed = api.call(format!("change upstream {upstream}"), request).await?;
+
             let reason = match (&changed.failure, &fields.common.connection.password) {
                 (Some(_), _) => "The failure is from before this change.",
                 (None, Some(_)) => "The new credentials were not tested.",
@@ -281,6 +289,7 @@ pub async fn run(
             let test = api
                 .call(format!("test upstream {upstream}"), v4::TEST_UPSTREAM.id(upstream.id).fields(&fields))
                 .await?;
+
             let error = add::failure(&test);
             let layers = match test.details.as_ref().and_then(|details| details.layer_host.as_ref()) {
                 Some(host) => format!("Its layers arrive from {}.", cell(host)),
@@ -293,6 +302,7 @@ pub async fn run(
             } else {
                 String::new()
             };
+
             say(CommandOutput::new(text, test.into_json()));
             return match error {
                 None => Ok(()),
@@ -320,6 +330,7 @@ pub async fn run(
             rules::output(api.call(action, v1::REPLACE_RULES.id(upstream.id).fields(&list)).await?)
         }
     };
+
     say(output);
     Ok(())
 }
@@ -334,8 +345,9 @@ pub(super) async fn failures(api: &Api, upstreams: &[FullUpstream]) -> Result<St
     if upstreams.iter().all(|upstream| upstream.failure.is_none()) {
         return Ok(String::new());
     }
+
     let names = Names::of_groups(api).await?.with_upstreams(api).await?;
     Ok(upstream_failure::paragraph(
-        upstreams.iter().filter_map(|one| Some((names.upstream(one.id()), one.failure.as_ref()?))),
+        upstreams.iter().filter_map(|upstream| Some((names.upstream(upstream.id()), upstream.failure.as_ref()?))),
     ))
 }

@@ -27,6 +27,7 @@ pub(crate) fn savings(savings: &Savings, by: TrafficGrouping, names: &Names) -> 
             savings.price_per_gb
         )
     };
+
     let by_name = by.name().to_uppercase();
     let head = [by_name.as_str(), "PULLS", "SERVED", "DOWNLOADED", "SAVED", "MONEY", "WAITING"];
     let lines = savings.parts.iter().map(|part| {
@@ -51,6 +52,7 @@ pub(crate) fn pull_limit(limit: &PullLimitUse, names: &Names) -> String {
         ("GROUP", |account, names| account.group_id.map_or_else(|| UNKNOWN.to_owned(), |id| names.group(id))),
         ("ACCOUNT", |account, _| cell(account.account())),
     ];
+
     let sentence = match limit.accounts.first() {
         None => "No manifest was downloaded for the registries that this token sees".to_owned(),
         Some(most) => {

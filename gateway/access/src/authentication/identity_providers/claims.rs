@@ -66,6 +66,7 @@ pub(super) fn job_name(kind: ProviderKind, claims: &Claims) -> String {
         _ => None,
     };
     let joined = |first: &str, word: &str, second: &str| Some(format!("{} {word} {}", text(first)?, text(second)?));
+
     let specific = match kind {
         ProviderKind::Generic => None,
         ProviderKind::GitLab => joined("project_path", "job", "job_id"),
@@ -73,6 +74,7 @@ pub(super) fn job_name(kind: ProviderKind, claims: &Claims) -> String {
         ProviderKind::Kubernetes => joined("sub", "in pod", "kubernetes.io.pod.name"),
     };
     let name = specific.or_else(|| text("sub")).unwrap_or_else(|| "unknown".to_owned());
+
     // The name is displayed and logged, and its content is not trusted.
     name.chars().filter(|char| !char.is_control()).take(JOB_NAME_MAX).collect()
 }

@@ -133,9 +133,11 @@ impl CodeFlow {
     /// Returns the address at the provider that the browser is sent to.
     pub async fn begin(&self, redirect_uri: String, snapshot: &Snapshot) -> Result<(Url, Attempt), SignInError> {
         self.provider(snapshot)?;
+
         let attempt = Attempt { state: random()?, nonce: random()?, verifier: random()?, redirect_uri };
         let scopes = ["openid", "profile", "email"].into_iter().chain(self.client.scopes.iter().map(String::as_str));
         let scope = scopes.collect::<Vec<_>>().join(" ");
+
         let mut url = self.endpoints().await?.authorization;
         url.query_pairs_mut()
             .append_pair("response_type", "code")
@@ -159,11 +161,13 @@ impl CodeFlow {
             IdTokenError::NoKeys(error) => SignInError::Unavailable(error.to_string()),
             IdTokenError::NoRule(name) => SignInError::NoRule { name, claims: Vec::new() },
         })?;
+
         let (sub, name) = person(&claims, &attempt.nonce, &self.client.id)?;
         let rules = snapshot.claim_rules.values().filter(|rule| rule.settings.provider == provider.id);
         let Some(rule) = claims::most_specific(rules, &claims) else {
             return Err(SignInError::NoRule { name, claims: listed(&claims) });
         };
+
         let subject = Subject::Person(rule.id.0, format!("{sub} at {}", provider.settings.issuer));
         Ok(JwtGrant { subject, admission: Some(Admission(rule.admission.0)), name, scopes: None })
     }
@@ -172,9 +176,12 @@ impl CodeFlow {
     /// that only one runs at a time.
     async fn endpoints(&self) -> Result<Endpoints, ProviderError> {
         let mut cached = self.endpoints.lock().await;
-        if let Some((result, _)) = cached.as_ref().filter(|(_, until)| self.clock.monotonic() < *until) {
+        if let Some((result, until)) = cached.as_ref()
+            && self.clock.monotonic() < *until
+        {
             return result.clone();
         }
+
         let result = self.discover().await;
         let validity = if result.is_ok() { PROVIDER_METADATA_TTL } else { limits::FAULT_TTL };
         *cached = Some((result.clone(), self.clock.monotonic().after(validity)));
@@ -185,7 +192,9 @@ impl CodeFlow {
         let discovery = Discovery::fetch(&*self.exchange, &self.client.issuer).await?;
         let unusable = || ProviderError::of(&self.client.issuer, ProviderErrorKind::Content(NO_ENDPOINTS));
         let endpoint = |address: Option<&str>| discovery.endpoint(address.unwrap_or_default()).ok_or_else(unusable);
-        let supports = |wanted| discovery.token_endpoint_auth_methods_supported.iter().flatten().any(|m| m == wanted);
+        let supports =
+            |wanted| discovery.token_endpoint_auth_methods_supported.iter().flatten().any(|method| method == wanted);
+
         Ok(Endpoints {
             authorization: endpoint(discovery.authorization_endpoint.as_deref())?,
             token: endpoint(discovery.token_endpoint.as_deref())?,
@@ -196,10 +205,12 @@ impl CodeFlow {
     async fn id_token(&self, attempt: &Attempt, code: &str) -> Result<Secret, SignInError> {
         let Endpoints { token: url, takes_secret_in_form, .. } = self.endpoints().await?;
         let (headers, form) = token_request(&self.client, takes_secret_in_form, attempt, code);
+
         let Ok(Ok(_permit)) = tokio::time::timeout(limits::IDENTITY_TIMEOUT, self.token_requests.acquire()).await
         else {
             return Err(SignInError::Unavailable("too many sign-ins wait for the token endpoint".to_owned()));
         };
+
         let response = request::send(&*self.exchange, &url, headers, Some(form)).await?;
         let TokenResponse { id_token, error } = serde_json::from_slice(&response.body).unwrap_or_default();
         let failed = |kind| Err(ProviderError::new(&url, kind).into());
@@ -226,6 +237,7 @@ fn token_request(client: &OidcClient, is_secret_in_form: bool, attempt: &Attempt
         .append_pair("code", code)
         .append_pair("redirect_uri", &attempt.redirect_uri)
         .append_pair("code_verifier", &attempt.verifier);
+
     match &client.secret {
         Some(secret) if !is_secret_in_form => {
             // RFC 6749 section 2.3.1: the client id and the secret are form-encoded first.
@@ -250,16 +262,19 @@ fn token_request(client: &OidcClient, is_secret_in_form: bool, attempt: &Attempt
 fn person<'a>(claims: &'a Claims, nonce: &str, client_id: &str) -> Result<(&'a str, String), SignInError> {
     let text = |name: &str| claims.get(name).and_then(Value::as_str).filter(|text| !text.is_empty());
     let refused = |reason: &str| SignInError::IdToken(reason.to_owned());
+
     if text("nonce") != Some(nonce) {
         return Err(refused("its nonce is not that of this sign-in"));
     }
     if text("azp").is_some_and(|party| party != client_id) {
         return Err(refused("it was issued to another client"));
     }
+
     let subject = text("sub").filter(|sub| sub.len() <= SUB_MAX && !sub.contains(char::is_control));
     let subject = subject.ok_or_else(|| refused("it has no valid subject"))?;
+
     let is_unverified = claims.get("email_verified").is_some_and(|value| value == false || value == "false");
-    let email = text("email").filter(|_| !is_unverified);
+    let email = if is_unverified { None } else { text("email") };
     Ok((subject, displayed(email.or_else(|| text("preferred_username")).unwrap_or(subject))))
 }
 
@@ -274,6 +289,7 @@ fn listed(claims: &Claims) -> Vec<(String, String)> {
         Value::Array(elements) => elements.iter().map(text).collect::<Vec<_>>().join(", "),
         value => text(value),
     };
+
     let about_person = claims.iter().filter(|(name, _)| !PROTOCOL_CLAIMS.contains(&name.as_str()));
     about_person.map(|(name, value)| (name.clone(), values(value))).collect()
 }

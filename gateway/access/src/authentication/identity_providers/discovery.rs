@@ -28,6 +28,7 @@ impl Discovery {
         let document = request::get_ok(exchange, &url).await?;
         let unusable = |reason| ProviderError::new(&url, ProviderErrorKind::Content(reason));
         let discovery: Self = serde_json::from_slice(&document).map_err(|_| unusable(NOT_A_CONFIGURATION))?;
+
         // The document's issuer must equal the configured one (OpenID Connect Discovery section 4.3). Otherwise one
         // provider could impersonate another.
         if discovery.issuer == issuer.as_str() { Ok(discovery) } else { Err(unusable(OTHER_ISSUER)) }

@@ -88,6 +88,7 @@ impl GitLabJobs {
         let job = self.look_up(&instance.url, token, client, now).await;
         let job = job.map_err(|error| AuthError::Unavailable(error.to_string()))?;
         let RunningJob { project, id } = job.ok_or(AuthError::Unknown)?;
+
         // This only identifies the job. The caller checks whether a rule gives the job's project access. `ends_at` is
         // `None`, because GitLab does not report when the job will end.
         let name = format!("{project} job {id}").into();
@@ -108,6 +109,7 @@ impl GitLabJobs {
         {
             return Ok(job.clone());
         }
+
         let exchange = Arc::clone(&self.exchange);
         let limits = self.limits.clone();
         let cache = self.cache.clone();
@@ -124,12 +126,14 @@ impl GitLabJobs {
             {
                 return Ok(job);
             }
+
             let job = request_limited(&limits, &client, &*exchange, &cache_key.0, &token).await?;
             let (answers, others) = if job.is_some() { (cache, unknown) } else { (unknown, cache) };
             others.remove(&cache_key);
             answers.insert(cache_key, (job.clone(), now));
             Ok(job)
         };
+
         let stale = cached.filter(|(job, at)| job.is_some() && now.since(*at) < JOB_STALE_IF_ERROR);
         let lookup = self.lookups.run(key, request);
         let lookup = async {
@@ -140,6 +144,7 @@ impl GitLabJobs {
             lookup.await.map_or_else(|_| Err(cancelled()), |(job, _)| job)
         };
         let Some((stale, _)) = stale else { return lookup.await };
+
         // The cached answer is still usable, so the client waits only briefly for GitLab.
         match tokio::time::timeout(limits::UPSTREAM_STALE_DEADLINE, lookup).await {
             Ok(Ok(job)) => Ok(job),
@@ -174,6 +179,7 @@ async fn request_limited(
         }
         request_job(exchange, instance, token).await
     };
+
     let timeout = limits::IDENTITY_TIMEOUT;
     tokio::time::timeout(timeout, response)
         .await
@@ -188,10 +194,12 @@ async fn request_job(
     // A token that is not a valid header value is not a job token.
     let Ok(mut value) = HeaderValue::from_str(token.expose()) else { return Ok(None) };
     value.set_sensitive(true);
+
     let base = request::parse(instance)?;
     let url = request::below(base.clone(), &["api", "v4", "job"]);
     let ProviderResponse { status, body } =
         request::send(exchange, &url, HeaderMap::from_iter([(JOB_TOKEN, value)]), None).await?;
+
     match status {
         StatusCode::OK => {
             parse(&base, &body).map_err(|reason| ProviderError::new(&url, ProviderErrorKind::Content(reason)))
@@ -224,6 +232,7 @@ fn parse(base: &Url, body: &[u8]) -> Result<JobLookup, &'static str> {
     if !matches!(job.status.as_str(), "running" | "canceling") {
         return Ok(None);
     }
+
     let url = Url::parse(&job.web_url).map_err(|_| NOT_A_JOB)?;
     if url.host() != base.host() {
         return Err(OTHER_URL);
@@ -231,6 +240,7 @@ fn parse(base: &Url, body: &[u8]) -> Result<JobLookup, &'static str> {
     let prefix = base.path().trim_end_matches('/');
     let path = url.path().strip_prefix(prefix).and_then(|path| path.strip_prefix('/')).ok_or(OTHER_URL)?;
     let project = path.strip_suffix(&format!("/-/jobs/{}", job.id)).ok_or(NOT_A_JOB)?;
+
     // Only the characters that GitLab allows in project paths are accepted, so that access rules are never matched
     // against anything but a real project path.
     let is_valid = |segment: &str| {

@@ -84,6 +84,7 @@ impl CachedKeys {
         if required == KeyFreshness::Valid && usable.is_some_and(|(_, is_old)| !is_old) {
             return false;
         }
+
         let (count, last) = self.fetches;
         // Without usable keys every sign-in fails, so a shorter interval between fetches applies.
         let interval = if usable.is_some() { PROVIDER_KEYS_FETCH_INTERVAL } else { limits::FAULT_TTL };
@@ -94,8 +95,13 @@ impl CachedKeys {
     fn outcome(&self, required: KeyFreshness, now: Monotonic) -> Option<Result<Arc<KeySet>, ProviderError>> {
         // If the caller needs newer keys and the last fetch failed, the error is returned instead of the cached keys.
         // The provider may have newer keys that could not be fetched.
-        let usable = self.usable(now).filter(|_| required == KeyFreshness::Valid || self.error.is_none());
-        usable.map(|(keys, _)| Ok(Arc::clone(keys))).or_else(|| self.error.clone().map(Err))
+        if let Some((keys, _)) = self.usable(now)
+            && (required == KeyFreshness::Valid || self.error.is_none())
+        {
+            return Some(Ok(Arc::clone(keys)));
+        }
+
+        self.error.clone().map(Err)
     }
 }
 
@@ -120,6 +126,7 @@ impl ProviderKeys {
             let cached = cached.lock();
             (cached.is_due(required, now), cached.usable(now).is_some(), cached.fetches.0)
         };
+
         if is_due {
             let exchange = Arc::clone(&self.exchange);
             let key = source.clone();
@@ -128,12 +135,13 @@ impl ProviderKeys {
                 // The fetch is skipped if another request has fetched the keys since this one read the fetch counter.
                 if shared.lock().fetches.0 == count {
                     let timeout = limits::IDENTITY_TIMEOUT;
-                    let fetched = tokio::time::timeout(timeout, fetch(&*exchange, &key)).await;
-                    let timed_out = || Err(ProviderError::of(&key.issuer, ProviderErrorKind::Timeout(timeout)));
-                    let fetched = fetched.unwrap_or_else(|_| timed_out());
+                    let fetched = tokio::time::timeout(timeout, fetch(&*exchange, &key))
+                        .await
+                        .unwrap_or_else(|_| Err(ProviderError::of(&key.issuer, ProviderErrorKind::Timeout(timeout))));
                     record(&mut shared.lock(), &key, fetched, now);
                 }
             };
+
             let fetch = self.fetches.run(source.clone(), update);
             if has_keys && required == KeyFreshness::Valid {
                 // The cached keys are still usable, so the client waits only briefly for the provider.
@@ -142,6 +150,7 @@ impl ProviderKeys {
                 fetch.await.map_err(|_| cancelled())?;
             }
         }
+
         cached.lock().outcome(required, now).ok_or_else(cancelled)?
     }
 }

@@ -46,6 +46,7 @@ impl KeySet {
         if candidates.peek().is_none() {
             return Err(KeyNotFound::Unknown);
         }
+
         let mut matching = candidates.filter(|key| key.algorithms.contains(&algorithm));
         match (matching.next(), matching.next()) {
             (Some(only), None) => Ok(&only.key),
@@ -64,6 +65,7 @@ impl ProviderKey {
         if !is_for_signatures {
             return None;
         }
+
         let possible = algorithms_of(&jwk.algorithm);
         let is_allowed = |algorithm: &&Algorithm| {
             common.key_algorithm.is_none_or(|declared| declared == KeyAlgorithm::from(**algorithm))
@@ -72,6 +74,7 @@ impl ProviderKey {
         if algorithms.is_empty() {
             return None;
         }
+
         Some(Self { algorithms, key: DecodingKey::from_jwk(&jwk).ok()?, id: jwk.common.key_id })
     }
 }

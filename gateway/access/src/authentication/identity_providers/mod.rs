@@ -62,6 +62,7 @@ impl IdentityProviders {
         if secret.expose().len() > limits::PASSWORD_MAX {
             return Err(AuthError::Unknown);
         }
+
         match kind {
             CredentialKind::GitLabJob => self.gitlab.verify(secret, snapshot, client, self.clock.monotonic()).await,
             CredentialKind::Jwt => self.id_tokens.verify(secret, snapshot, now).await,

@@ -121,6 +121,7 @@ impl IdTokens {
         now: Timestamp,
     ) -> Result<ExternalIdentity, IdTokenError> {
         header(token)?;
+
         // The token's claims are decoded here without verification. They only select the providers whose keys are
         // tried.
         let unverified = jsonwebtoken::dangerous::insecure_decode_claims::<Claims>(token.expose());
@@ -130,6 +131,7 @@ impl IdTokens {
         if providers.peek().is_none() {
             return Err(IdTokenRefusal::Issuer.into());
         }
+
         let mut error = IdTokenError::from(IdTokenRefusal::Audience);
         // Several providers may have the same issuer: for different audiences, or because several clusters use the same
         // issuer with different keys.
@@ -155,6 +157,7 @@ impl IdTokens {
         if self.web_client.as_ref().is_some_and(|client| client.is_audience_of(&provider.settings)) {
             return Err(IdTokenRefusal::WebClient.into());
         }
+
         let (claims, ends_at) = self.claims(token, provider, now).await?;
         let name = claims::job_name(provider.settings.kind, &claims);
         let rules = snapshot.claim_rules.values().filter(|rule| rule.settings.provider == provider.id);
@@ -192,6 +195,7 @@ impl IdTokens {
             }
             result => result,
         }?;
+
         let ends_at = check(&claims, provider, now)?;
         Ok((claims, ends_at))
     }
@@ -212,6 +216,7 @@ fn verified_claims(token: &Secret, header: &Header, keys: &KeySet) -> Result<Cla
         KeyNotFound::Unknown => IdTokenRefusal::Key,
         KeyNotFound::Unsuitable => IdTokenRefusal::Algorithm,
     })?;
+
     let mut validation = Validation::new(header.alg);
     // The library checks only the signature. The function `check` validates the audience, and checks the times against
     // Roadstead's own clock.
@@ -219,6 +224,7 @@ fn verified_claims(token: &Secret, header: &Header, keys: &KeySet) -> Result<Cla
     validation.validate_nbf = false;
     validation.validate_aud = false;
     validation.required_spec_claims.clear();
+
     match jsonwebtoken::decode::<Claims>(token.expose(), key, &validation) {
         Ok(data) => Ok(data.claims),
         // Without a key id in the token, a bad signature may just mean that the provider has replaced its key. The
@@ -240,6 +246,7 @@ fn check(claims: &Claims, provider: &IdentityProvider, now: Timestamp) -> Result
     if !claims::has_audience(claims, provider.settings.audience.as_str()) {
         return Err(IdTokenRefusal::Audience);
     }
+
     let expiry = time(claims, "exp").ok().flatten().map(|expiry| expiry.after(limits::CLOCK_LEEWAY));
     let expiry = expiry.filter(|expiry| now < *expiry).ok_or(IdTokenRefusal::Expired)?;
     for name in ["nbf", "iat"] {

@@ -68,6 +68,7 @@ pub(super) async fn send(
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/x-www-form-urlencoded"));
     }
     headers.entry(ACCEPT).or_insert(HeaderValue::from_static("application/json"));
+
     let timeout = limits::IDENTITY_TIMEOUT;
     let request = HttpRequest {
         method: if is_post { Method::POST } else { Method::GET },
@@ -80,6 +81,7 @@ pub(super) async fn send(
         group: None,
         ca: None,
     };
+
     let response = async {
         let response = exchange.send(request).await?;
         let status = response.status;

@@ -53,10 +53,12 @@ async fn put(call: &Call, id: Option<ClaimRuleId>, fields: &ClaimRuleSpec) -> Re
     if let Some(id) = id {
         find(&configuration, id.0)?;
     }
+
     let provider = configuration.identity_providers.iter().find(|provider| provider.id.0 == fields.provider_id);
     let provider = provider.ok_or(ApiError::NotFound)?;
     let claims = fields.claims.iter().map(|(name, pattern)| (&**name, &**pattern));
     check_owner(provider.settings.issuer.as_str(), claims).map_err(|problem| ApiError::field("claims", problem))?;
+
     let settings = ClaimRuleSettings {
         provider: provider.id,
         group: find_group(&configuration, &fields.group_id)?.id,

@@ -28,10 +28,12 @@ async fn list(call: AccessCall) -> Result<Reply, ApiError> {
             caller.token().is_some_and(|own| own.name == *name && own.group == *group)
         }
     };
+
     let mut all = [call.services.expiries.files(), expiry_watch::tokens(&snapshot)].concat();
     all.retain(|(expiring, _)| is_visible(expiring));
     all.extend(expiry_watch::authorities(&snapshot, is_visible));
     all.sort_by_cached_key(|(expiring, at)| (*at, expiring.name(), kind_and_group(expiring)));
+
     call.page_of(all, |(expiring, at)| {
         let (kind, group) = kind_and_group(&expiring);
         Expiry {

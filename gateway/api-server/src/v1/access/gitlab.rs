@@ -31,6 +31,7 @@ async fn replace(call: AccessCall, GitLabChange { settings, if_updated_at }: Git
     let configuration = call.configuration().await?;
     let stored = configuration.gitlab.as_ref();
     let (url, rules) = settings.parsed(|name| find_group(&configuration, name).map(|group| group.id))?;
+
     let before = stored.map(|instance| instance.rules.as_slice()).unwrap_or_default();
     let changes = RuleChanges::between(
         before,
@@ -41,6 +42,7 @@ async fn replace(call: AccessCall, GitLabChange { settings, if_updated_at }: Git
             format!("{} as {} in group {group}", rule.project, api::Role::from(rule.role))
         },
     );
+
     let command = Command::PutGitLab { url, rules };
     call.refuse_if_changed(&command, if_updated_at.as_ref(), stored.map(|instance| instance.updated_at)).await?;
     let (_, configuration) = call.change_with(command, ChangeOptions { rules: changes, ..Default::default() }).await?;

@@ -58,6 +58,7 @@ async fn list_teams(call: Call) -> Result<Reply, ApiError> {
 
 async fn change_teams(call: Call, Teams { teams }: Teams) -> Result<Reply, ApiError> {
     let group = call.group(&call.configuration().await?)?;
+
     let parse = |(name, members): (String, Vec<String>)| {
         if !name.parse::<TeamPattern>().is_ok_and(|pattern| pattern.as_str() == name) || name.contains(['*', ':']) {
             return Err(ApiError::field("teams", "must have names without `*`, `:` and `,`"));
@@ -69,10 +70,12 @@ async fn change_teams(call: Call, Teams { teams }: Teams) -> Result<Reply, ApiEr
             name,
         })
     };
+
     let teams: Vec<_> = teams.into_iter().map(parse).collect::<Result<_, _>>()?;
     if group.teams.with(&teams).as_slice().iter().map(|team| team.members.len()).sum::<usize>() > TEAM_PATTERNS_MAX {
         return Err(ApiError::field("teams", format_args!("may have at most {TEAM_PATTERNS_MAX} patterns together")));
     }
+
     let (_, configuration) = call.change(Command::ChangeTeams { group: group.id, teams }).await?;
     Reply::json(&Teams::from(&call.group(&configuration)?))
 }

@@ -38,6 +38,7 @@ async fn show(call: AccessCall) -> Result<Reply, ApiError> {
     for secret in sealed(&configuration) {
         *counts.entry(KeyId(secret.key_id)).or_default() += 1;
     }
+
     let sealed_under = counts.into_iter().map(|(key, count)| SealedUnder { key: key.to_string(), count });
     let current_key = call.services.keyring.current().to_string();
     Reply::json(&Secrets { current_key, sealed_under: sealed_under.collect() })
@@ -51,6 +52,7 @@ fn password(call: &AccessCall, upstream: &Upstream) -> Result<Option<Command>, S
     let Some(credentials) = credentials.filter(|stored| KeyId(stored.password.key_id) != keyring.current()) else {
         return Ok(None);
     };
+
     let opened = keyring.open(Purpose::UpstreamPassword, &credentials.password)?;
     Ok(Some(Command::ResealCredentials {
         upstream: upstream.id,
@@ -66,6 +68,7 @@ fn signing_key(call: &AccessCall, key: &SigningKey) -> Result<Option<Command>, S
     if KeyId(key.sealed.key_id) == keyring.current() {
         return Ok(None);
     }
+
     let opened = keyring.open(Purpose::SigningKey, &key.sealed)?;
     Ok(Some(Command::ResealSigningKey { id: key.id, sealed: keyring.seal(Purpose::SigningKey, &opened)? }))
 }
@@ -75,6 +78,7 @@ fn webhook(call: &AccessCall, group: GroupId, webhook: &Webhook) -> Result<Optio
     if KeyId(webhook.sealed.key_id) == keyring.current() {
         return Ok(None);
     }
+
     let sealed = keyring.seal(Purpose::Webhook, &keyring.open(Purpose::Webhook, &webhook.sealed)?)?;
     Ok(Some(Command::ChangeWebhook {
         group,
@@ -89,8 +93,9 @@ async fn reseal(call: AccessCall) -> Result<Reply, ApiError> {
     let keys = configuration.signing_keys.iter().map(|key| signing_key(&call, key));
     let mut commands: Vec<_> = passwords.chain(keys).collect();
     for group in &configuration.groups {
-        commands.extend(group.webhooks.iter().map(|one| webhook(&call, group.id, one)));
+        commands.extend(group.webhooks.iter().map(|hook| webhook(&call, group.id, hook)));
     }
+
     let mut result = Resealed { resealed: 0, left: 0 };
     for command in commands {
         match command {
@@ -108,5 +113,6 @@ async fn reseal(call: AccessCall) -> Result<Reply, ApiError> {
             }
         }
     }
+
     Reply::json(&result)
 }

@@ -44,6 +44,7 @@ async fn list(call: AccessCall) -> Result<Reply, ApiError> {
 async fn add(call: &AccessCall) -> Result<(u64, Configuration), ApiError> {
     let made = jwt_crypto::make().map_err(ApiError::internal)?;
     let sealed = call.services.keyring.seal(Purpose::SigningKey, &made.private).map_err(ApiError::internal)?;
+
     let mut is_first = true;
     loop {
         let newest = call.configuration().await?.signing_keys.iter().map(|key| key.id).max();
@@ -65,6 +66,7 @@ async fn retire(call: AccessCall) -> Result<Reply, ApiError> {
     let id = SigningKeyId(call.id());
     let configuration = call.configuration().await?;
     configuration.signing_keys.iter().find(|key| key.id == id).ok_or(ApiError::NotFound)?;
+
     // A new key is added before the last active key is retired, because all sign-ins fail without an active key.
     if active(&configuration).eq([id]) {
         add(&call).await?;

@@ -87,6 +87,7 @@ async fn create(call: Call, fields: TokenSpec) -> Result<Reply, ApiError> {
         expires_at: expiry(&fields, now)?,
         check: fields.parsed_check()?,
     };
+
     let mut tokens = configuration.tokens.iter();
     let same_name = tokens.find(|token| token.group == create.group && token.name == create.name.as_str());
     // An expired token with the same name is revoked, so that the name can be used again.
@@ -96,6 +97,7 @@ async fn create(call: Call, fields: TokenSpec) -> Result<Reply, ApiError> {
             Err(error) => return Err(error),
         }
     }
+
     store(&call, Command::CreateToken(create), &secret).await
 }
 
@@ -124,11 +126,13 @@ pub(crate) async fn login_token(call: &Call) -> Result<LoginToken, ApiError> {
     let caller = &call.caller;
     let now = call.now();
     call.common.snapshots.wait_for_signing_key().await;
+
     // A JWT should not outlive the CI job that it is issued to, but a GitLab job token does not say when the job ends.
     // Such a caller therefore gets the short `JWT_LIFETIME` instead of `LOGIN_TOKEN_LIFETIME`.
     let is_endless_job = caller.token().is_none() && caller.ends_at().is_none();
     let longest = if is_endless_job { limits::JWT_LIFETIME } else { limits::LOGIN_TOKEN_LIFETIME };
     let lifetime = jwt::lifetime(longest, caller.ends_at(), now);
+
     let grant = JwtGrant {
         subject: caller.subject(),
         admission: caller.admission(),

@@ -26,9 +26,11 @@ async fn show(call: DiagnosisCall) -> Result<Reply, ApiError> {
     names.push(call.common.region.clone());
     names.sort_by_cached_key(|name| (*name != call.common.region, name.to_string()));
     names.dedup();
+
     let (regions, nodes) = tokio::join!(join_all(names.into_iter().map(|name| region(&call, name))), nodes(&call));
     let mut gateways: Vec<ClusterGateway> = fleet.gateways.iter().map(gateway).collect();
-    gateways.sort_by(|one, other| one.name.cmp(&other.name));
+    gateways.sort_by(|a, b| a.name.cmp(&b.name));
+
     Reply::json(&Cluster {
         gateway: call.services.session.gateway().0.clone(),
         has_leader: !call.services.session.is_unavailable(),
@@ -45,6 +47,7 @@ async fn region(call: &DiagnosisCall, name: RegionId) -> Region {
     let store = (query.region == call.common.region).then_some(&call.services.objects);
     let limit = store.and_then(|store| store.limit());
     let backups = &call.services.backups;
+
     Region {
         name: query.region.to_string(),
         used_bytes: usage.map(|usage| usage.bytes()),
@@ -116,6 +119,7 @@ fn member(status: &NodeStatus, probe: Option<Result<NodeProbe, String>>, newest:
         version: Some(status.version.clone()).filter(|version| !version.is_empty()),
         ..ClusterNode::default()
     };
+
     let problem = Some(status.error.clone()).filter(|error| !error.is_empty());
     match probe.transpose() {
         Err(error) => ClusterNode { error: Some(error), ..node },

@@ -47,6 +47,7 @@ async fn pulled(
     let repositories = Vec::from_iter(image.repository.official().into_iter().chain([image.repository.clone()]));
     let registry = call.registry(&call.configuration().await?, registry_id)?;
     let now = call.now();
+
     let mut pulled = false;
     if let Some(since) = since_ms {
         let filter = AuditFilter {
@@ -57,17 +58,19 @@ async fn pulled(
         };
         let records =
             search(&call, filter, Timestamp(since).max(now.before(SUCCESSES_OF))).await.map_err(read_error)?;
+
         // Only successful requests show that the image was pulled through this cache. After a refused request, the
         // client may have got the image from another registry.
         pulled = records.iter().any(|record| {
             let RecordBody::Pull(pull) = &record.body else { return false };
             let is_requested = |name: &RepositoryName| match &pull.requested {
-                Some(requested) => requested.parse().is_ok_and(|one: ImageReference| one.repository == *name),
+                Some(requested) => requested.parse().is_ok_and(|parsed: ImageReference| parsed.repository == *name),
                 None => pull.image == name.as_str(),
             };
             pull.status < 400 && repositories.iter().any(is_requested)
         });
     }
+
     let session = &call.services.session;
     let is_alone = session.neighbours(&session.fleet()).next().is_none();
     let delay_seconds = if is_alone { 0 } else { limits::AUDIT_SEGMENT_AGE.as_secs() };
@@ -93,6 +96,7 @@ pub(super) async fn last_failure(
         ..StoryQuery::default()
     };
     let (found, _) = tokio::time::timeout(LOOK_FOR, why::search(call, query)).await.ok()?;
+
     let story = found.stories.into_iter().find(|story| {
         let is_of_image = story.reference.as_ref().is_some_and(|reference| references.contains(reference));
         story.has_failed
@@ -115,8 +119,12 @@ pub(super) async fn last_deletion(
         AuditFilter { kind: Some(RecordKind::Change), group: Some(view.registry.group.0), ..AuditFilter::default() };
     let read =
         tokio::time::timeout(LOOK_FOR, search(call, filter, call.now().before(limits::FAILURES_SHOWN_FOR))).await;
-    let names: Vec<_> =
-        view.upstreams.iter().map(|one| with_reference(&one.full_name(repository), &reference.to_string())).collect();
+
+    let names: Vec<_> = view
+        .upstreams
+        .iter()
+        .map(|upstream| with_reference(&upstream.full_name(repository), &reference.to_string()))
+        .collect();
     let record = read.ok()?.ok()?.into_iter().find(|record| {
         matches!(&record.body, RecordBody::Change(change)
             if change.action == "cache_entry.delete" && change.outcome == "ok" && change.object.name.as_ref().is_some_and(|name| names.contains(name)))

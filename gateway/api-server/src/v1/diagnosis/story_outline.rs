@@ -15,6 +15,7 @@ pub(super) fn outline(story: &Story) -> Vec<Stage> {
     let mut results: Vec<_> =
         topics.into_iter().filter_map(|topic| Some((topic, result(story, topic, &about(topic))?))).collect();
     results.sort_by_key(|(_, result)| story.steps.iter().rposition(|step| step == *result));
+
     // Upstreams are selected only after a pull is authorised. If the record has routing steps but no step about access,
     // access was therefore granted.
     let has_access = about(Topic::Access).is_empty() && !about(Topic::Routing).is_empty();
@@ -40,6 +41,7 @@ fn stage(story: &Story, result: &Step, all: &[&Step]) -> Stage {
     let text = result.text.as_str();
     let end = [": ", "; ", ". "].into_iter().filter_map(|separator| text.find(separator)).min();
     let (fact, rest) = end.map_or((text, None), |end| (&text[..end], Some(&text[end + 2..])));
+
     let mut reasons: Vec<String> = rest.into_iter().chain(new_detail(result)).map(sentence).collect();
     let repeats_result = |step: &Step| step.text.ends_with(rest.unwrap_or(text));
     for step in all.iter().filter(|step| !steps::is_asked(step) && !repeats_result(step)) {
@@ -52,6 +54,7 @@ fn stage(story: &Story, result: &Step, all: &[&Step]) -> Stage {
     if reasons.is_empty() {
         reasons.extend(usual_reason(story, result).map(str::to_owned));
     }
+
     Stage {
         after_ms: millis(result.after),
         fact: fact.trim_end_matches('.').to_owned(),

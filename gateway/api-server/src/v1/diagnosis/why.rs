@@ -55,6 +55,7 @@ fn query_of(common: &Common, WhyQuery { text, cause, limit }: WhyQuery) -> Resul
     if terms.is_empty() && !text.trim().is_empty() {
         return Err(ApiError::field("text", "has no request ID, no image and no known message of a client"));
     }
+
     let limit = limit.map_or(STORIES_DEFAULT, |limit| usize::try_from(limit).unwrap_or(STORIES_FOUND_MAX));
     Ok(StoryQuery { terms, cause: cause.map(Into::into), now, limit, ..StoryQuery::default() })
 }
@@ -67,6 +68,7 @@ pub(super) async fn search(call: &DiagnosisCall, mut query: StoryQuery) -> (Foun
     if caller.role == Role::Reader && !query.terms.is_specific() {
         query.account = Some(account(caller));
     }
+
     let _slot = call.services.story_searches.take(&Some(caller.group)).await;
     call.services.stories.search(&query).await
 }
@@ -83,6 +85,7 @@ async fn why_without_token(call: AnonymousCall, query: WhyQuery) -> Result<Reply
     if !terms.is_specific() && !needs_no_story {
         return Err(ApiError::Unauthorized);
     }
+
     Reply::json(&find_cause(query, None, |query| search_anonymous(&call, query)).await)
 }
 
@@ -95,13 +98,16 @@ async fn find_cause<F: Future<Output = (FoundStories, bool)>>(
     search: impl Fn(StoryQuery) -> F,
 ) -> Why {
     let (found, is_complete) = search(query.clone()).await;
+
     // The user's error text may not come from Roadstead: if a mirror fails, the client tries the next registry and
     // prints only that registry's error. So recent failures of the same image are searched too.
     let since = query.now.before(limits::RECENT_FAILURE_AGE);
     let is_from_hub = query.terms.is_from_docker_hub();
     let hint = if is_from_hub { NAME_THE_IMAGE } else { "" };
     let has_recent = found.stories.iter().any(|story| story.at >= since);
-    if let Some(terms) = query.terms.at_mirror().filter(|_| is_from_hub || !has_recent) {
+    if let Some(terms) = query.terms.at_mirror()
+        && (is_from_hub || !has_recent)
+    {
         // An error text from Docker Hub suggests that Docker tried this cache as a mirror, failed, and fell back to
         // Docker Hub. Docker sends no token to a mirror, so only anonymous pulls are searched.
         let account = is_from_hub.then(|| ANONYMOUS.to_owned());
@@ -113,6 +119,7 @@ async fn find_cause<F: Future<Output = (FoundStories, bool)>>(
             return Why { is_certain: false, advice: why.advice + WENT_ON + hint, ..why };
         }
     }
+
     let why = answer(&query.terms, found, is_complete, caller);
     Why { is_certain: why.is_certain && !is_from_hub, advice: why.advice + hint, ..why }
 }
@@ -126,10 +133,12 @@ async fn search_anonymous(call: &AnonymousCall, query: StoryQuery) -> (FoundStor
     if !query.terms.is_specific() || !snapshot.registries.keys().copied().any(is_open) {
         return (FoundStories::default(), true);
     }
+
     let query = StoryQuery { account: Some(ANONYMOUS.to_owned()), client: Some(client), ..query };
     let _slot = call.services.story_searches.take(&None).await;
     tokio::time::sleep(ANONYMOUS_SEARCH_PAUSE).await;
     let (FoundStories { mut stories, .. }, is_complete) = call.services.stories.search(&query).await;
+
     // An anonymous caller gets only the failed pulls from its own IP address, but clients behind a proxy can share that
     // address. The result is therefore also limited to registries that allow anonymous pulls.
     stories.retain(|story| story.registry.map_or(is_anonymous_pull_on, is_open));
@@ -139,7 +148,7 @@ async fn search_anonymous(call: &AnonymousCall, query: StoryQuery) -> (FoundStor
 fn answer(terms: &SearchTerms, found: FoundStories, is_complete: bool, caller: Option<&AuthenticatedPrincipal>) -> Why {
     let FoundStories { mut stories, causes } = found;
     let is_named = stories.first().is_some_and(|story| terms.names(story));
-    let at_client = terms.cause_at_client().filter(|_| !is_named);
+    let at_client = if is_named { None } else { terms.cause_at_client() };
     let (cause, summary) = match (at_client, stories.first()) {
         (Some(cause), _) => (Some(cause), summary_at_client(cause)),
         (None, Some(story)) => (Some(story.cause), &*story.summary),
@@ -150,8 +159,12 @@ fn answer(terms: &SearchTerms, found: FoundStories, is_complete: bool, caller: O
     let summary = summary.to_owned();
     let cause = cause.map(api::Cause::from);
     let without_cause = if terms.shows_no_failure() { SURVIVED } else { NO_STORY };
-    stories.retain(|_| at_client.is_none());
+
+    if at_client.is_some() {
+        stories.clear();
+    }
     let is_certain = stories.first().map_or(at_client.is_some() || terms.is_specific(), |story| terms.identify(story));
+
     let count = |(cause, count): (Cause, story::search::CauseCount)| CauseCount {
         cause: cause.into(),
         requests: count.requests,
@@ -159,6 +172,7 @@ fn answer(terms: &SearchTerms, found: FoundStories, is_complete: bool, caller: O
     };
     let registry = stories.first().and_then(|story| story.registry).map(|id| id.0);
     let advice = cause.map_or_else(|| without_cause.to_owned(), |cause| cause.advice(&summary, registry));
+
     Why {
         cause,
         advice: stories.first().and_then(unknown_prefix).unwrap_or_default() + &advice,
@@ -202,6 +216,7 @@ pub(super) fn shown(mut story: story::Story, caller: Option<&AuthenticatedPrinci
             step.detail = None;
         }
     }
+
     let step = |step: story::Step| Step {
         after_ms: Some(millis(step.after)),
         detail: step.detail.clone(),
@@ -215,7 +230,7 @@ pub(super) fn shown(mut story: story::Story, caller: Option<&AuthenticatedPrinci
         registry_id: story.registry.map(|id| id.0),
         repository: story.repository.map(|name| name.to_string()),
         // The host of an upstream may be an internal address.
-        name: story.name.filter(|_| caller.is_some()),
+        name: if caller.is_some() { story.name } else { None },
         reference: story.reference.map(|reference| reference.to_string()),
         operation: story.operation,
         principal: Some(story.principal).filter(|name| sees_names && !name.is_empty()),

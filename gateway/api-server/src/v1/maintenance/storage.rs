@@ -48,6 +48,7 @@ async fn back_up(call: MaintenanceCall) -> Result<Reply, ApiError> {
             return Err(ApiError::Unavailable("the backup could not be stored; the gateway's log says why"));
         }
     };
+
     let name = name.to_string();
     call.record(backed_up(&name), "ok".to_owned()).await;
     Reply::json(&Backup { name, bytes: bytes as u64 })
@@ -86,9 +87,11 @@ async fn find_garbage(
         young_bytes: listed.young_bytes,
         ..Garbage::default()
     };
+
     let listed = call.services.scrubber.find_unknown(age, !is_dry_run, |listed| progress.report(&found(listed)));
     let mut garbage = found(listed.await?);
     garbage.reclaimable_bytes = call.common.store_usage().await?.retired_bytes;
+
     let end = tokio::time::Instant::now() + DELETION_WAIT;
     while !is_dry_run && garbage.reclaimable_bytes > 0 && tokio::time::Instant::now() < end {
         progress.report(&garbage);
@@ -116,6 +119,7 @@ async fn verify_all(call: &MaintenanceCall, progress: &Progress) -> Result<Scrub
         let verified = call.services.scrubber.verify(after, SCRUB_RATE).await?;
         scrub.verified_objects += verified.objects;
         scrub.verified_bytes += verified.bytes;
+
         for (object, is_repaired) in verified.damaged {
             scrub.damaged_objects += 1;
             scrub.repaired_objects += u64::from(is_repaired);
@@ -127,10 +131,12 @@ async fn verify_all(call: &MaintenanceCall, progress: &Progress) -> Result<Scrub
             let damaged = Some(DamagedObject { digest: object.object.digest.to_string(), image, is_repaired });
             progress.send(&Scrub { damaged, ..scrub.clone() }).await;
         }
+
         if let Some(error) = verified.unread {
             scrub.error = Some(format!("not all objects could be read: {error}"));
         }
         progress.report(&scrub);
+
         after = verified.next;
         if after.is_none() {
             return Ok(scrub);

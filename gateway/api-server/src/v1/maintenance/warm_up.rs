@@ -28,6 +28,7 @@ async fn download(call: MaintenanceCall, fields: WarmUpFields) -> Result<Reply, 
     let registry = call.registry(&configuration, call.id())?.id;
     call.common.snapshots.wait_for(configuration.revision).await;
     let platforms = fields.checked_platforms()?;
+
     Ok(progress::reply(call.until_end(), move |progress| async move {
         let warm_up = &call.services.warm_up;
         let request = WarmUpRequest {
@@ -36,6 +37,7 @@ async fn download(call: MaintenanceCall, fields: WarmUpFields) -> Result<Reply, 
             registry,
             platforms: &platforms,
         };
+
         let mut failures = 0;
         let mut failed = |image: String, error: &WarmUpError| {
             failures += 1;
@@ -44,11 +46,13 @@ async fn download(call: MaintenanceCall, fields: WarmUpFields) -> Result<Reply, 
             }
             WarmedImage::failed(image, if call.is_admin() { error.detail() } else { error.to_string() })
         };
+
         let mut stored = Vec::new();
         for name in fields.image_names() {
             let turn = call.services.warm_up_turns.take(&call.caller.group).await;
             let result = warm_up.image(request, &name, |state| progress.report(&warmed(&name, &state, false))).await;
             drop(turn);
+
             match result {
                 Ok(image) => {
                     let (repository, source) = (image.permit.repository(), image.permit.registry().upstreams.first());
@@ -64,6 +68,7 @@ async fn download(call: MaintenanceCall, fields: WarmUpFields) -> Result<Reply, 
                 Err(error) => progress.send(&failed(name, &error)).await,
             }
         }
+
         for (name, image) in stored {
             if warm_up.is_deleted(&image).await {
                 progress.send(&failed(name, &WarmUpError::Deleted)).await;

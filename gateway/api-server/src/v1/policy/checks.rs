@@ -38,6 +38,7 @@ async fn claim(call: Call, CheckClaim { check: name }: CheckClaim) -> Result<Rep
     if name != check.as_str() {
         return Err(ApiError::field("check", format_args!("must be `{check}`, for which the token was created")));
     }
+
     // An idle worker causes no writes.
     let query = ChecksQuery { group: Some(group.0), next_of: name, now: call.now().0, ..ChecksQuery::default() };
     let mut runs = call.common.meta.checks(&query, Consistency::Local).await?.runs;
@@ -47,9 +48,11 @@ async fn claim(call: Call, CheckClaim { check: name }: CheckClaim) -> Result<Rep
             other => return Err(ApiError::unexpected(&other)),
         };
     }
+
     let snapshot = call.snapshot();
     let claimed = runs.pop().and_then(|run| Some((snapshot.registries.get(&RegistryId(run.registry))?, run)));
     let Some((registry, run)) = claimed else { return Reply::json(&None::<CheckTask>) };
+
     let (reference, password) = (reference(registry, &run), login_token(&call).await?.token);
     Reply::json(&CheckTask { name: run.name, digest: run.digest, reference, password })
 }
@@ -70,6 +73,7 @@ async fn report(call: Call, report: CheckReport) -> Result<Reply, ApiError> {
         is_cut: ids.len() > FINDINGS_MAX,
         ids: ids.iter().take(FINDINGS_MAX).map(|id| shown(id).replace('\n', " ")).collect(),
     });
+
     let report = checks::CheckReport {
         group: call.caller.group.0,
         check: call.caller.check().ok_or(ApiError::Forbidden)?.to_string(),
@@ -80,6 +84,7 @@ async fn report(call: Call, report: CheckReport) -> Result<Reply, ApiError> {
         findings,
         again_ms: again_in_seconds.map_or(millis(DAY), |seconds| u64::from(seconds.max(1)) * 1000),
     };
+
     let (quota, command) = (ConfigurationQuota::AUTOMATIC, Box::new(Command::ReportCheck(report)));
     call.common.meta.propose(Command::Within { quota, open_shared_upstreams: false, command }).await?;
     Ok(Reply::empty())

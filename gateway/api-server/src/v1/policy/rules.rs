@@ -36,6 +36,7 @@ async fn replace(call: Call, RuleList { rules, if_updated_at }: RuleList) -> Res
     let rules = Rule::parse(&rules).map_err(|error| ApiError::field("rules", error))?;
     let attempt = Command::UpdateUpstream { id: upstream.id, settings: upstream.settings.clone(), if_updated_at: None };
     call.refuse_if_changed(&attempt, if_updated_at.as_ref(), Some(upstream.updated_at)).await?;
+
     let with_rules = |upstream: &Upstream| {
         // After a conflict with a concurrent change, `amend` calls this closure again with the newer upstream. The
         // client's `if_updated_at` must then be checked again. A failure is not written to the audit log, because the
@@ -62,6 +63,7 @@ async fn change(call: Call, change: RuleChange) -> Result<Reply, ApiError> {
         let rules = changed(before.clone(), &change, call.now())?;
         let after = rules.to_vec();
         after.iter().try_for_each(|rule| check_registry(&configuration, group.id, rule))?;
+
         let options = ChangeOptions { rules: rule_changes(&before, &after), ..Default::default() };
         let [before, after] = [before, after].map(HashSet::<_>::from_iter);
         let command = Command::ChangeRules {
@@ -70,6 +72,7 @@ async fn change(call: Call, change: RuleChange) -> Result<Reply, ApiError> {
             unpinned: group.rules.filtered(|rule| rule.effect == Effect::Pin && !after.contains(rule)),
             if_rules: group.rules.filtered(|rule| rule.effect != Effect::Pin),
         };
+
         match call.change_with(command, options).await {
             Err(ApiError::Changed) => {}
             result => return result.and_then(|_| Reply::json(&Rule::of_group(&rules))),
@@ -91,6 +94,7 @@ pub(crate) fn check_registry(all: &Configuration, group: GroupId, rule: &domain:
 fn changed(mut rules: Vec<domain::Rule>, change: &RuleChange, now: Timestamp) -> Result<GroupRules, ApiError> {
     let is_manual = |rule: &domain::Rule| rule.effect == Effect::Pin;
     let parse = |field, rules| Rule::parse_for_group(rules).map_err(|error| ApiError::field(field, error));
+
     // A rule that is removed and added in one change is edited, and keeps its number.
     let mut position = usize::MAX;
     for text in &change.remove {
@@ -100,12 +104,14 @@ fn changed(mut rules: Vec<domain::Rule>, change: &RuleChange, now: Timestamp) ->
         position = rules.iter().position(|rule| [text, &normal].contains(&&rule.to_string())).ok_or_else(absent)?;
         rules.remove(position);
     }
+
     rules.retain(|rule| !(is_manual(rule) && rule.has_ended(now)));
     if let Some(declared) = &change.declared.rules {
         let declared = parse("rules", declared)?.to_vec();
         rules.retain(|rule| is_manual(rule) && !declared.iter().any(|other| other.has_subject_of(rule)));
         rules.splice(..0, declared);
     }
+
     for rule in parse("add", &change.add)?.to_vec() {
         if rule.has_ended(now) {
             return Err(ApiError::field("until", "must be in the future"));
@@ -113,5 +119,6 @@ fn changed(mut rules: Vec<domain::Rule>, change: &RuleChange, now: Timestamp) ->
         rules.retain(|other| !other.has_subject_of(&rule));
         rules.insert(std::mem::replace(&mut position, usize::MAX).min(rules.len()), rule);
     }
+
     GroupRules::new(rules).map_err(|error| ApiError::field("rules", error))
 }

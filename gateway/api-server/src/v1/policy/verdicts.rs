@@ -41,25 +41,32 @@ async fn list(call: Call) -> Result<Reply, ApiError> {
     let configuration = call.configuration().await?;
     let mut all: Vec<_> = verdicts(&configuration, Some(call.group(&configuration)?.id)).collect();
     // A recall for all groups may have taken the indexes of other groups with it.
-    all.retain(|one| call.is_admin() || one.group.is_some() || one.cause.is_none());
-    all.sort_by_key(|one| (std::cmp::Reverse(one.at), one.cause));
+    all.retain(|verdict| call.is_admin() || verdict.group.is_some() || verdict.cause.is_none());
+    all.sort_by_key(|verdict| (std::cmp::Reverse(verdict.at), verdict.cause));
     call.page_of(all, DigestVerdict::from)
 }
 
 async fn change(call: ReportCall, change: VerdictChange) -> Result<Reply, ApiError> {
     let configuration = call.configuration().await?;
-    let group = Some(call.group(&configuration)?.id).filter(|_| !change.all_groups);
+    let own_group = call.group(&configuration)?.id;
+    let group = if change.all_groups { None } else { Some(own_group) };
     if change.all_groups && !call.is_admin() {
         return Err(ApiError::Forbidden);
     }
+
     let (add, remove) = parse(&call, &change)?;
-    let has_verdict =
-        |digest: &Digest| verdicts(&configuration, None).any(|one| (&one.digest, one.group) == (digest, group));
-    if let Some(digest) = remove.first().filter(|_| !remove.iter().any(has_verdict)) {
+    let has_verdict = |digest: &Digest| {
+        verdicts(&configuration, None).any(|verdict| (&verdict.digest, verdict.group) == (digest, group))
+    };
+    if let Some(digest) = remove.first()
+        && !remove.iter().any(has_verdict)
+    {
         let scope = if change.all_groups { "for all groups" } else { "of this group alone" };
         return Err(ApiError::field("undo", format_args!("has {digest}, on which there is no verdict {scope}")));
     }
-    let recalled: Vec<_> = add.iter().filter(|one| one.kind == VerdictKind::Recalled).map(|one| one.digest).collect();
+
+    let recalled: Vec<_> =
+        add.iter().filter(|verdict| verdict.kind == VerdictKind::Recalled).map(|verdict| verdict.digest).collect();
     let (_, configuration) = call.change(Command::ChangeVerdicts { group, add, remove }).await?;
     let mut unconfirmed_gateways = wait_for_gateways(&call, &configuration).await;
 
@@ -71,20 +78,23 @@ async fn change(call: ReportCall, change: VerdictChange) -> Result<Reply, ApiErr
     let caused = configuration
         .verdicts
         .iter()
-        .filter(|one| one.group == group && one.cause.is_some_and(|cause| roots.contains(&cause)));
-    let all: BTreeSet<_> = caused.map(|one| one.digest).chain(recalled.iter().copied()).collect();
+        .filter(|verdict| verdict.group == group && verdict.cause.is_some_and(|cause| roots.contains(&cause)));
+    let all: BTreeSet<_> = caused.map(|verdict| verdict.digest).chain(recalled.iter().copied()).collect();
     let digests = Vec::from_iter(all.iter().copied());
     let images = newest_available(|consistency| call.common.meta.images(group, &digests, consistency)).await?;
+
     let lost = images
         .lost_gateways
         .into_iter()
         .filter(|lost| !lost.is_back && call.now().since(Timestamp(lost.at)) < LOST_GATEWAY_SERVES);
     unconfirmed_gateways.extend(lost.map(|lost| lost.gateway));
+
     let named = newest_available(|consistency| call.common.meta.images(group, &recalled, consistency)).await?;
     let mut spared = BTreeSet::from_iter(named.platforms);
-    for recall in verdicts(&configuration, group).filter(|one| one.kind == VerdictKind::Recalled) {
+    for recall in verdicts(&configuration, group).filter(|verdict| verdict.kind == VerdictKind::Recalled) {
         spared.remove(&recall.digest);
     }
+
     let mut effects = VerdictEffects {
         also_recalled: all.iter().filter(|digest| !roots.contains(digest)).map(Digest::to_string).collect(),
         spared: spared.iter().map(Digest::to_string).collect(),
@@ -106,11 +116,13 @@ fn parse(call: &Call, change: &VerdictChange) -> Result<(Vec<Verdict>, Vec<Diges
     if !(1..=limits::DIGESTS_MAX).contains(&(recall.len() + release.len() + undo.len())) {
         return Err(ApiError::field("base", format_args!("a change must have 1 to {} digests", limits::DIGESTS_MAX)));
     }
+
     let reason: Option<Note> =
         reason.as_deref().map(str::parse).transpose().map_err(|error| ApiError::field("reason", error))?;
     if reason.is_none() && !recall.is_empty() {
         return Err(ApiError::field("reason", "is required for a recall"));
     }
+
     let author = call.caller.name().with_kind(call.caller.name().name);
     let verdict =
         |kind, digest| Verdict { author: author.clone(), reason: reason.clone(), ..Verdict::new(kind, digest) };
@@ -121,12 +133,17 @@ fn parse(call: &Call, change: &VerdictChange) -> Result<(Vec<Verdict>, Vec<Diges
     for text in release {
         let is_full = |(name, _): &(&str, _)| split_host(name).is_some() && name.parse::<ImageReference>().is_ok();
         let expected = || ApiError::field("release", "must have full names with a digest, and be for one group");
-        let (name, digest) = text.split_once('@').filter(is_full).filter(|_| !all_groups).ok_or_else(expected)?;
+        if *all_groups {
+            return Err(expected());
+        }
+
+        let (name, digest) = text.split_once('@').filter(is_full).ok_or_else(expected)?;
         add.push(Verdict {
             name: Some(name.to_owned()),
             ..verdict(VerdictKind::Released, parse_digest("release", digest)?)
         });
     }
+
     Ok((add, undo.iter().map(|text| parse_digest("undo", text)).collect::<Result<_, _>>()?))
 }
 
@@ -139,6 +156,7 @@ async fn wait_for_gateways(call: &ReportCall, configuration: &Configuration) -> 
     let has_sent = |member: &FleetMember| {
         member.report.iter().all(|report| report.unsent_since.is_none_or(|since| since > changed_at))
     };
+
     loop {
         let fleet = session.fleet();
         let others = || fleet.gateways.iter().filter(|member| member.registration.gateway != *session.gateway());
@@ -168,13 +186,14 @@ fn fallbacks(
         let rules = registry.rules_for(String::new, call.now());
         let without = rules.clone().with_verdicts(registry.verdicts.without_recalls());
         for TagView { entry, history } in tags {
-            let Some((view, tag)) = registry.upstream(entry.upstream).zip(entry.reference.tag()) else { continue };
+            let (Some(view), Some(tag)) = (registry.upstream(entry.upstream), entry.reference.tag()) else { continue };
             let name = view.full_name(&entry.repository);
             // The cache of a shared upstream would reveal what other groups pull.
-            let is_own = |one: &Puller| one.name == name && one.tags.contains(tag.as_str());
+            let is_own = |puller: &Puller| puller.name == name && puller.tags.contains(tag.as_str());
             if !call.caller.can_see(view.upstream.group) && !pulled.pullers.iter().any(is_own) {
                 continue;
             }
+
             let digest = |rules: &ClientRules| match rules.of_image(&name).choose(tag, history, &[]).ok()? {
                 Some(choice) => Some(choice.digest),
                 None => history.first().map(|seen| seen.digest),

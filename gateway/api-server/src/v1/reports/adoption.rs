@@ -55,10 +55,12 @@ async fn show(call: ReportCall, query: AdoptionQuery) -> Result<Reply, ApiError>
             return Err(ApiError::NotFound);
         }
     }
+
     let days = within("weeks", query.weeks, WEEKS_DEFAULT, WEEKS_MAX)? * WEEK_DAYS;
     let count = || count(call.clone(), configuration, group, registry, days);
     let key = (group, registry, days);
     let adoption = call.services.adoption_reports.get(key, source, call.caller.group, count, call.until_end()).await?;
+
     if query.format == Some(UsageFormat::Csv) {
         return Ok(Reply::new(to_csv(&adoption), csv::MEDIA_TYPE));
     }
@@ -74,6 +76,7 @@ async fn count(
 ) -> Result<Count<Adoption>, ApiError> {
     call.common.snapshots.wait_for(configuration.revision).await;
     let mut report = AdoptionReport::new(&call.services.hardened_tags, &configuration, &call.snapshot(), group);
+
     let mut weeks = read_weeks(&call, Series::Images, group, registry, days).await;
     let mut rows_read = 0;
     while let Some(week) = weeks.next().await {
@@ -81,12 +84,14 @@ async fn count(
         rows_read += week.pulls.len();
         report.add(week).await;
     }
+
     let mut refused = read_weeks(&call, Series::RefusedImages, group, registry, days).await.enumerate();
     while let Some((position, week)) = refused.next().await {
         let week = week?;
         rows_read += week.pulls.len();
         report.add_refused(position, week).await;
     }
+
     let mut adoption = report.finish();
     rules::add(&mut adoption, &call.snapshot(), call.now()).await;
     let principals: usize = adoption.images.iter().map(|image| 1 + image.principals.len()).sum();
@@ -108,18 +113,25 @@ async fn try_group_rule(call: ReportCall, query: RuleTrialQuery) -> Result<Reply
     let group = call.group(&configuration)?;
     let rule = parse_rule(&query)?;
     check_registry(&configuration, group.id, &rule)?;
+
     call.common.snapshots.wait_for(configuration.revision).await;
     let snapshot = call.snapshot();
-    let holds_in =
-        |one: &&Registry| one.group == group.id && rule.registry.as_ref().is_none_or(|only| *only == one.name);
-    let registries =
-        configuration.registries.iter().filter(holds_in).filter_map(|one| snapshot.registries.get(&one.id));
+    let holds_in = |registry_row: &&Registry| {
+        registry_row.group == group.id && rule.registry.as_ref().is_none_or(|only| *only == registry_row.name)
+    };
+    let registries = configuration
+        .registries
+        .iter()
+        .filter(holds_in)
+        .filter_map(|registry_row| snapshot.registries.get(&registry_row.id));
     let check = RuleCheck { call: &call, snapshot: &snapshot, registries: registries.collect() };
     let rule = check.complete(rule).await?;
+
     let unchecked = unchecked_tags(&call, &configuration, group.id, &rule).await?;
     let report = RuleTrialReport::of_group(&configuration, &group, &rule, unchecked, call.now());
     let mut trial = run_trial(&call, &query, Some(group.id), report).await?;
     trial.doubts.extend(check.doubts(&rule, &trial.refused).await);
+
     if trial.images > 0 && rule.is_in_force(call.now()) {
         trial.doubts.extend(images_refused(&rule, &trial));
         trial.doubts.extend(images_held(&call, &configuration, &group, &rule, &trial).await);
@@ -135,7 +147,11 @@ fn images_refused(rule: &Rule, trial: &RuleTrial) -> Option<String> {
             counted(trial.images, "image")
         ));
     }
-    let example = trial.refused.first().filter(|_| rule.effect == Effect::Deny && rule.image.as_str().contains('*'))?;
+    if rule.effect != Effect::Deny || !rule.image.as_str().contains('*') {
+        return None;
+    }
+
+    let example = trial.refused.first()?;
     Some(refusal(trial.images, &example.image))
 }
 
@@ -152,9 +168,13 @@ async fn unchecked_tags(
     rule: &Rule,
 ) -> Result<HashSet<(String, Option<String>)>, ApiError> {
     let Some(check) = &rule.check else { return Ok(HashSet::new()) };
-    let passes =
-        configuration.verdicts.iter().filter(|one| one.group == Some(group) && one.check.as_ref() == Some(check));
-    let passes: HashSet<_> = passes.map(|one| (one.name.clone().unwrap_or_default(), one.digest.to_string())).collect();
+    let passes = configuration
+        .verdicts
+        .iter()
+        .filter(|verdict| verdict.group == Some(group) && verdict.check.as_ref() == Some(check));
+    let passes: HashSet<_> =
+        passes.map(|verdict| (verdict.name.clone().unwrap_or_default(), verdict.digest.to_string())).collect();
+
     let is_unchecked = |last: &Puller| !passes.contains(&(last.name.clone(), last.digest.clone()));
     let pulled = pulls_by_tag(call, configuration, group).await?.into_iter();
     Ok(pulled.filter(|(_, pulls)| pulls.last().is_some_and(is_unchecked)).map(|(image, _)| image).collect())
@@ -172,16 +192,19 @@ async fn images_held(
     let Some(delay) = rule.delay else { return Vec::new() };
     let as_long = group.rules.filtered(|old| old.has_subject_of(rule) && old.delay >= rule.delay).to_vec();
     let begins_to_refuse = rule.strict && !as_long.iter().any(|old| old.strict);
+
     let pulled = pulls_by_tag(call, configuration, group.id).await.unwrap_or_default();
     let (mut refused, mut set_back) = (BTreeSet::new(), BTreeSet::new());
     for DeniedImage { image, tag, .. } in &trial.refused {
         let Some(pulls @ [.., last]) = pulled.get(&(image.clone(), tag.clone())).map(Vec::as_slice) else { continue };
         let is_new = |time: &_| *time >= call.now().before(delay);
+
         let [first_of_last, first_of_others] = [true, false].map(|is_last| {
-            let pulls = pulls.iter().filter(|one| (one.digest == last.digest) == is_last);
-            pulls.filter_map(|one| Time::parse(one.first_at.as_str())).min()
+            let pulls = pulls.iter().filter(|puller| (puller.digest == last.digest) == is_last);
+            pulls.filter_map(|puller| Time::parse(puller.first_at.as_str())).min()
         });
         let Some(first_of_last) = first_of_last.filter(is_new) else { continue };
+
         let name = tag.as_ref().map_or_else(|| format!("{image}@{}", last.digest), |tag| format!("{image}:{tag}"));
         if begins_to_refuse && (tag.is_none() || first_of_others.as_ref().is_none_or(is_new)) {
             refused.insert(name);
@@ -189,6 +212,7 @@ async fn images_held(
             set_back.insert(name);
         }
     }
+
     let refused = refused.first().map(|example| refusal(refused.len() as u64, example));
     let set_back = set_back.first().map(|example| {
         let tags = counted(set_back.len() as u64, "tag");
@@ -206,7 +230,8 @@ async fn pulls_by_tag(
     let from = call.now().before(CHECKS_KEPT).0;
     let search = PullersQuery { group: Some(group.0), from, to: u64::MAX, ..PullersQuery::default() };
     let mut pulled = pullers(call, configuration, &[], search).await?.pullers;
-    pulled.sort_by(|one, other| one.last_at.as_str().cmp(other.last_at.as_str()));
+    pulled.sort_by(|a, b| a.last_at.as_str().cmp(b.last_at.as_str()));
+
     let mut by_tag = HashMap::<_, Vec<_>>::new();
     for puller in pulled {
         let by_digest = puller.tags.is_empty().then_some(None);
@@ -230,6 +255,7 @@ async fn run_trial(
 ) -> Result<RuleTrial, ApiError> {
     let days = within("days", query.days, WEEKS_DEFAULT * WEEK_DAYS, WEEKS_MAX * WEEK_DAYS)?;
     let mut report = report.map_err(|error| ApiError::field("rules", error))?;
+
     let _slot = call.services.usage_reports.take(&call.caller.group).await;
     let mut weeks = read_weeks(call, Series::Images, group, None, days).await;
     while let Some(week) = weeks.next().await {
@@ -254,6 +280,7 @@ pub(super) async fn read_weeks(
 ) -> impl Stream<Item = Result<WeekOfPulls, ApiError>> + Unpin {
     let statistics = &call.services.statistics;
     statistics.flush().await;
+
     let read_week = move |(from, to): (Day, Day)| async move {
         let query = StatisticsQuery {
             group: group.map(|group| group.0),
@@ -268,6 +295,7 @@ pub(super) async fn read_weeks(
         };
         Ok(WeekOfPulls::new(from, to, statistics.read(call.caller.group, &query).await?))
     };
+
     let weeks = weeks::weeks(Day::of(call.now()), days);
     futures::stream::iter(weeks).map(read_week).buffered(QUERIES_AT_ONCE).boxed()
 }
@@ -277,7 +305,7 @@ fn to_csv(adoption: &Adoption) -> String {
                     last_pulled_at,refused,registry_id,counterpart_is_newer,rule,rule_from,name,counterpart_name\r\n"
         .to_owned();
     for image in &adoption.images {
-        for one in &image.principals {
+        for puller in &image.principals {
             text += &csv::line(&[
                 &image.group_id,
                 &image.upstream_id,
@@ -286,15 +314,15 @@ fn to_csv(adoption: &Adoption) -> String {
                 &image.counterpart.upstream_id,
                 &image.counterpart.image,
                 &image.counterpart.tag,
-                &one.team,
-                &one.principal,
-                &one.pulls,
-                &one.last_pulled_at,
-                &one.refused,
+                &puller.team,
+                &puller.principal,
+                &puller.pulls,
+                &puller.last_pulled_at,
+                &puller.refused,
                 &image.registry_id,
                 &image.counterpart.is_newer,
-                &one.rule.as_ref().map(|rule| rule.effect.to_string()).unwrap_or_default(),
-                &one.rule.as_ref().and_then(|rule| Some(rule.from.as_ref()?.to_string())).unwrap_or_default(),
+                &puller.rule.as_ref().map(|rule| rule.effect.to_string()).unwrap_or_default(),
+                &puller.rule.as_ref().and_then(|rule| Some(rule.from.as_ref()?.to_string())).unwrap_or_default(),
                 &image.name,
                 &image.counterpart.name,
             ]);

@@ -25,6 +25,7 @@ async fn list(call: ReportCall, query: AuditQuery) -> Result<Reply, ApiError> {
     let configuration = call.configuration().await?;
     let group = call.listed_group(&configuration, query.group_id.as_ref())?;
     authorise(&call, &configuration, query.registry_id, query.upstream_id)?;
+
     let (from, to) = span(&call, query.from.as_deref(), query.to.as_deref())?;
     let page = call.page;
     let size = usize::try_from(page.per_page).unwrap_or(limits::PER_PAGE_MAX);
@@ -38,6 +39,7 @@ async fn list(call: ReportCall, query: AuditQuery) -> Result<Reply, ApiError> {
         teams: configuration.groups.iter().map(|group| (group.id.0, group.teams.clone())).collect(),
         error: query.error,
     };
+
     let skip = usize::try_from(page.page - 1).unwrap_or(usize::MAX).saturating_mul(size);
     if skip.saturating_add(size) > limits::AUDIT_RECORDS_MAX {
         let most = limits::AUDIT_RECORDS_MAX;
@@ -45,8 +47,10 @@ async fn list(call: ReportCall, query: AuditQuery) -> Result<Reply, ApiError> {
             "page is too far down: after {most} records, ask for an earlier `to`"
         )));
     }
+
     let search = AuditSearch { from, to, filter, skip, take: size };
     let found = call.services.audit_reader.read(call.caller.group, &search).await.map_err(read_error)?;
+
     let reply = call.paged(&found.records, ListExtent { has_next: found.has_next, total: None })?;
     let time = found.looked_back_to.and_then(|at| HeaderValue::from_str(&iso8601::format(at)).ok());
     Ok(reply.with(time.into_iter().map(|time| (LOOKED_BACK_TO, time)).collect()))

@@ -46,6 +46,7 @@ pub(super) fn image(call: &ReportCall, text: Option<&str>) -> Result<Option<Imag
         Some((view.host.to_string(), if ["", "/"].contains(&rest) { "**" } else { rest.strip_prefix('/')? }))
     });
     let (host, path) = splits.max_by_key(|(host, _)| host.len()).unzip();
+
     let path = path.unwrap_or(without_registry(text));
     let filter = (!path.is_empty()).then(|| path.parse::<ImageFilter>().map_err(|_| ApiError::invalid("image")));
     Ok(filter.transpose()?.map(|filter| filter.at_host(host)))

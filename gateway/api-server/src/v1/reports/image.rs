@@ -33,23 +33,27 @@ async fn show(call: ReportCall, ImageDetailsQuery { image }: ImageDetailsQuery) 
     let registry = call.registry(&configuration, call.id())?;
     let group = call.listed_group(&configuration, None)?;
     let listing = listing(&call, &configuration, group).await?;
+
     let mut details = ImageDetails { is_complete: true, ..ImageDetails::default() };
     let mut teams = BTreeMap::<&str, u64>::new();
     for link in configuration.links_of(registry.id) {
         let Some(upstream) = configuration.upstream(link.upstream) else { continue };
         let path = image.strip_prefix(&upstream.full_name(registry.group, "")).unwrap_or(&image);
         let Ok(repository) = path.parse::<RepositoryName>() else { continue };
+
         let key = (repository.clone(), link.upstream);
         let pulls = listing.pulls.get(&key);
         for (team, count) in pulls.into_iter().flat_map(|pulls| &pulls.teams) {
             let sum = teams.entry(team).or_default();
             *sum = sum.saturating_add(*count);
         }
+
         // Upstreams of other groups are skipped, because their cache entries would reveal which images those groups
         // use.
         if group.is_some_and(|group| upstream.group != group) {
             continue;
         }
+
         let listed = listing.images.get(&key);
         details.stored.extend(listed.map(|listed| shown(&call, &configuration, &listing, &key, listed)));
         let (mut manifests, is_complete) = entries(&call, link.upstream, &repository, EntryKind::Manifests).await?;
@@ -58,6 +62,7 @@ async fn show(call: ReportCall, ImageDetailsQuery { image }: ImageDetailsQuery) 
         details.newest_digest = details.newest_digest.or(manifests.first().map(|cached| cached.digest.to_string()));
         details.tags.extend(manifests.iter().filter_map(|cached| tag(&call, cached, pulls)));
     }
+
     details.tags.sort_by_key(|tag| Reverse(tag.pulls));
     details.teams = teams.into_iter().map(|(team, pulls)| TeamPulls { team: team.to_owned(), pulls }).collect();
     details.teams.sort_by_key(|team| Reverse(team.pulls));
@@ -103,6 +108,7 @@ async fn entries(
         page: 1,
         per_page: limits::PER_PAGE_MAX,
     };
+
     let mut entries = Vec::new();
     loop {
         let page = newest_available(|read| call.common.meta.entries(&query, read)).await?;
@@ -120,10 +126,12 @@ async fn purge(call: ReportCall, ImagePurgeFields { image, reference }: ImagePur
     let path = image.strip_prefix(&upstream.full_name(upstream.group, "")).unwrap_or(&image);
     let repository: RepositoryName = path.parse().map_err(|_| ApiError::invalid("image"))?;
     let upstream = upstream.id;
+
     if let Some(reference) = reference {
         let entries = u64::from(call.purge_entry(EntryRef { upstream, repository, reference }).await?);
         return Reply::json(&PurgedImage { entries, is_complete: true });
     }
+
     let mut purged = PurgedImage { entries: 0, is_complete: true };
     for kind in [EntryKind::Manifests, EntryKind::Blobs, EntryKind::ReservedTags] {
         let (mut entries, is_complete) = entries(&call, upstream, &repository, kind).await?;

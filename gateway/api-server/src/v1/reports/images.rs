@@ -40,10 +40,12 @@ async fn list(call: ReportCall, query: ImageQuery) -> Result<Reply, ApiError> {
     let configuration = call.configuration().await?;
     let group = call.listed_group(&configuration, query.group_id.as_ref())?;
     let listing = listing(&call, &configuration, group).await?;
+
     let search = query.search.map(|text| text.to_ascii_lowercase());
     let digests = query.digest.map(|text| if text.contains(':') { text } else { format!("sha256:{text}") });
     let digests = digests.map(|start| listing.with_digest(&start.to_ascii_lowercase()));
-    let hosts: HashMap<_, _> = configuration.upstreams.iter().map(|one| (one.id, one.settings.host())).collect();
+    let hosts: HashMap<_, _> =
+        configuration.upstreams.iter().map(|upstream| (upstream.id, upstream.settings.host())).collect();
     let name = |key: &ImageKey| format!("{}/{}", hosts.get(&key.1).map_or("", String::as_str), key.0);
     // A plain word is not searched in hosts, or `docker` would find all images of Docker Hub.
     let contains = |key: &ImageKey, text: &str| {
@@ -55,9 +57,11 @@ async fn list(call: ReportCall, query: ImageQuery) -> Result<Reply, ApiError> {
             && digests.as_ref().is_none_or(|digests| digests.contains_key(key))
     };
     let mut images: Vec<_> = listing.images.iter().filter(|(key, _)| matches(key)).collect();
+
     let used_since = Day::of(call.now()).before(IMAGE_USE_DAYS - 1).start();
     let matching = counts(&call, images.iter().map(|(_, image)| *image), used_since);
     images.retain(|(_, image)| query.only.is_none_or(|kind| is_of_kind(&call, image, kind, used_since)));
+
     // The sort is stable, so ties stay in the order of their names.
     images.sort_by_key(|(_, image)| match query.order_by.unwrap_or(ImageOrder::Pulls) {
         ImageOrder::Pulls => Reverse(image.pulls),
@@ -68,7 +72,8 @@ async fn list(call: ReportCall, query: ImageQuery) -> Result<Reply, ApiError> {
         digest: digests.as_ref().and_then(|digests| digests.get(key)).map(ToString::to_string),
         ..shown(&call, &configuration, &listing, key, image)
     });
-    let similar = search.filter(|_| matching.all == 0).and_then(|text| listing.similar(&text));
+
+    let similar = if matching.all == 0 { search.and_then(|text| listing.similar(&text)) } else { None };
     let body = Images {
         images,
         matching,
@@ -83,7 +88,7 @@ async fn list(call: ReportCall, query: ImageQuery) -> Result<Reply, ApiError> {
 /// When a pull of the image last failed. Hidden from callers with the reader role, who may not see the failed pulls of
 /// others.
 fn failed_at(call: &ReportCall, image: &ListedImage) -> Option<Timestamp> {
-    image.failed_at.filter(|_| call.caller.role > Role::Reader)
+    if call.caller.role > Role::Reader { image.failed_at } else { None }
 }
 
 fn is_of_kind(call: &ReportCall, image: &ListedImage, kind: ImageKind, used_since: Timestamp) -> bool {
@@ -119,21 +124,27 @@ pub(super) fn shown(
 ) -> Image {
     let (repository, id) = key;
     let upstream = configuration.upstream(*id);
-    let registries: Vec<_> = configuration.registries_using(*id).filter(|one| call.caller.can_see(one.group)).collect();
+    let registries: Vec<_> =
+        configuration.registries_using(*id).filter(|registry| call.caller.can_see(registry.group)).collect();
     let snapshot = call.snapshot();
     let is_denied_by_registries = !registries.is_empty()
-        && registries.iter().filter_map(|one| snapshot.registries.get(&one.id)).all(|view| {
+        && registries.iter().filter_map(|registry| snapshot.registries.get(&registry.id)).all(|view| {
             let rules = view.rules_for(String::new, call.now());
             view.upstream(*id).is_some_and(|at| rules.of_image(&at.full_name(repository)).denial(None).is_some())
         });
+
     // Another group may know the upstream under another host.
-    let first = registries.iter().min_by_key(|one| (upstream.is_some_and(|own| own.group != one.group), one.id.0));
+    let first = registries
+        .iter()
+        .min_by_key(|registry| (upstream.is_some_and(|own| own.group != registry.group), registry.id.0));
+
     Image {
         image: repository.to_string(),
-        name: upstream.map_or_else(|| repository.to_string(), |one| one.full_name(one.group, repository)),
+        name: upstream
+            .map_or_else(|| repository.to_string(), |upstream| upstream.full_name(upstream.group, repository)),
         upstream_id: id.0,
         upstream_name: upstream.map(|upstream| upstream.settings.name.clone()).unwrap_or_default(),
-        registry_id: first.map(|one| one.id.0),
+        registry_id: first.map(|registry| registry.id.0),
         bytes: image.bytes,
         shared_bytes: image.shared_bytes,
         pulls: image.pulls,
@@ -141,7 +152,7 @@ pub(super) fn shown(
         last_used_at: image.last_used().into(),
         failed_at: failed_at(call, image).map(Into::into),
         denied: is_denied_by_registries
-            || upstream.is_some_and(|one| !one.settings.policy().decide(repository, None).allowed),
+            || upstream.is_some_and(|upstream| !upstream.settings.policy().decide(repository, None).allowed),
         hardened: image.is_hardened,
         replaceable: image.is_replaceable,
         digest: None,
@@ -156,6 +167,7 @@ pub(super) async fn listing(
 ) -> Result<Arc<ImageListing>, ApiError> {
     let owned = configuration.upstreams.iter().filter(|upstream| group.is_none_or(|group| upstream.group == group));
     let hardened: HashMap<_, _> = owned.map(|upstream| (upstream.id, upstream.settings.hardened)).collect();
+
     let changes = call.common.changes.load(Ordering::Relaxed);
     let counts = call.common.meta.entry_counts(Consistency::Local).await?.0.into_iter();
     let counts = counts.filter(|(id, _)| hardened.contains_key(id));
@@ -173,6 +185,7 @@ async fn count(
     let mut listing = ImageListing::default();
     let is_complete = for_each_object(&call, |object| listing.add_object(object, &hardened)).await?;
     listing.is_cut |= !is_complete;
+
     let mut report =
         AdoptionReport::new(&call.services.hardened_tags, &configuration, &call.snapshot(), group).without_waiting();
     let mut weeks = read_weeks(&call, Series::Images, group, None, IMAGE_USE_DAYS).await;
@@ -184,11 +197,13 @@ async fn count(
         }
         report.add(week).await;
     }
+
     for replaceable in report.finish().images {
         let Ok(repository) = replaceable.image.parse() else { continue };
         let key = (repository, UpstreamId(replaceable.upstream_id));
         listing.add_counterpart(&key, replaceable.tag.unwrap_or_default(), replaceable.counterpart.tagged());
     }
+
     add_failures(&call, &configuration, group, &mut listing).await;
     Ok(Count { rows_read: listing.rows_read, rows: listing.rows(), is_provisional: false, result: Arc::new(listing) })
 }
@@ -207,10 +222,15 @@ async fn add_failures(
     let Ok((found, _)) = tokio::time::timeout(FAILURES_TIMEOUT, call.services.stories.search(&query)).await else {
         return;
     };
+
     for story in found.stories {
         // A 401, 403 or 404 is the correct response to a bad request, so it does not mark the image as failing.
         let is_fault = story.reference.is_some() && !matches!(story.status, 401 | 403 | 404);
-        let Some(repository) = story.repository.filter(|_| is_fault) else { continue };
+        if !is_fault {
+            continue;
+        }
+
+        let Some(repository) = story.repository else { continue };
         for link in configuration.links.iter().filter(|link| Some(link.registry) == story.registry) {
             listing.add_failure(&(repository.clone(), link.upstream), story.at);
         }

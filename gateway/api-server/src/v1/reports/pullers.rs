@@ -43,15 +43,19 @@ async fn show(call: ReportCall, query: api::PullersQuery) -> Result<Reply, ApiEr
         to,
         ..Default::default()
     };
+
     let finding = query.image.as_deref().map(str::trim).filter(|text| is_finding(text));
-    let (digest, image) =
-        query.image.as_deref().filter(|_| finding.is_none()).map(subject).transpose()?.unwrap_or_default();
+    let (digest, image) = match query.image.as_deref() {
+        Some(text) if finding.is_none() => subject(text)?,
+        _ => (None, None),
+    };
     // The host of an upstream may have a path, so the repository may be any end of the name.
     if let Some(image) = &image {
         let path = image.repository.as_str();
         let ends = path.match_indices('/').map(|(at, _)| &path[at + 1..]).chain([path]).map(str::to_owned);
         search.repositories = ends.chain(image.repository.official().map(|name| name.to_string())).collect();
     }
+
     let mut answer = match finding {
         Some(finding) => with_finding(&call, &configuration, finding, search).await?,
         None => pullers(&call, &configuration, digest.as_slice(), search).await?,
@@ -59,9 +63,12 @@ async fn show(call: ReportCall, query: api::PullersQuery) -> Result<Reply, ApiEr
     if let Some(image) = &image {
         answer.pullers.retain(is_of(image));
     }
-    let verdicts = verdicts(&configuration, group).filter(|one| Some(one.digest) == digest);
-    answer.verdict =
-        verdicts.min_by_key(|one| (one.kind != VerdictKind::Recalled, one.group, one.cause)).map(Into::into);
+
+    let verdicts = verdicts(&configuration, group).filter(|verdict| Some(verdict.digest) == digest);
+    answer.verdict = verdicts
+        .min_by_key(|verdict| (verdict.kind != VerdictKind::Recalled, verdict.group, verdict.cause))
+        .map(Into::into);
+
     if query.format != Some(UsageFormat::Csv) {
         return Ok(Reply::new(to_json(&answer).map_err(ApiError::internal)?, "application/json"));
     }
@@ -71,7 +78,11 @@ async fn show(call: ReportCall, query: api::PullersQuery) -> Result<Reply, ApiEr
 
 /// Whether the text is an ID such as `CVE-2027-1234`. The name of an image has no capitals.
 fn is_finding(text: &str) -> bool {
-    let Some((kind, _)) = text.split_once('-').filter(|_| !text.contains('/')) else { return false };
+    if text.contains('/') {
+        return false;
+    }
+
+    let Some((kind, _)) = text.split_once('-') else { return false };
     kind == "cve" || kind == "ghsa" || (!kind.is_empty() && kind.bytes().all(|byte| byte.is_ascii_uppercase()))
 }
 
@@ -86,6 +97,7 @@ async fn with_finding(
     let slot = call.services.usage_reports.take(&call.caller.group).await;
     let page = newest_available(|consistency| call.common.meta.checks(&query, consistency)).await?;
     drop(slot);
+
     let digests: Vec<Digest> = page.runs.iter().filter_map(|run| run.digest.parse().ok()).collect();
     let mut answer =
         if digests.is_empty() { Pullers::default() } else { pullers(call, configuration, &digests, search).await? };
@@ -102,6 +114,7 @@ fn subject(text: &str) -> Result<(Option<Digest>, Option<ImageReference>), ApiEr
     if digest.starts_with("sha256:") || digest.starts_with("sha512:") {
         return Ok((Some(parse_digest("image", digest)?), None));
     }
+
     // Tables show the first 12 digits of a digest. Taken for a name, they would find no client.
     if digest.len() >= 12 && digest.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return Ok((Some(parse_digest("image", &format!("sha256:{digest}"))?), None));
@@ -131,9 +144,9 @@ fn is_of(image: &ImageReference) -> impl Fn(&Puller) -> bool {
 
 /// The verdicts that hold in a group, or in any, without the passes of checks.
 pub(crate) fn verdicts(all: &Configuration, group: Option<GroupId>) -> impl Iterator<Item = &Verdict> {
-    all.verdicts
-        .iter()
-        .filter(move |one| one.check.is_none() && (group.is_none() || one.group.is_none() || one.group == group))
+    all.verdicts.iter().filter(move |verdict| {
+        verdict.check.is_none() && (group.is_none() || verdict.group.is_none() || verdict.group == group)
+    })
 }
 
 /// Who has got one of `digests`, or a digest that was recalled with one. Without digests, `search` alone decides.
@@ -145,20 +158,24 @@ pub(crate) async fn pullers(
 ) -> Result<Pullers, ApiError> {
     let wanted = BTreeSet::from_iter(digests.iter().copied());
     let caused = verdicts(configuration, search.group.map(GroupId))
-        .filter(|one| one.cause.is_some_and(|cause| wanted.contains(&cause)));
+        .filter(|verdict| verdict.cause.is_some_and(|cause| wanted.contains(&cause)));
     search.recalled_too =
-        caused.filter(|one| !wanted.contains(&one.digest)).map(|one| one.digest.to_string()).collect();
+        caused.filter(|verdict| !wanted.contains(&verdict.digest)).map(|verdict| verdict.digest.to_string()).collect();
     search.digests = wanted.iter().map(Digest::to_string).collect();
+
     let _slot = call.services.usage_reports.take(&call.caller.group).await;
     call.services.statistics.flush().await;
     let page = newest_available(|consistency| call.common.meta.pullers(&search, consistency)).await?;
+
     // No gateway has served a digest since its recall.
     let recalled_at = |digest: &Digest| {
-        let mut recalls =
-            configuration.verdicts.iter().filter(|one| one.digest == *digest && one.kind == VerdictKind::Recalled);
+        let mut recalls = configuration
+            .verdicts
+            .iter()
+            .filter(|verdict| verdict.digest == *digest && verdict.kind == VerdictKind::Recalled);
         recalls
-            .find(|one| one.group.is_none_or(|group| Some(group.0) == search.group))
-            .map_or(search.to, |one| one.at.0)
+            .find(|recall| recall.group.is_none_or(|group| Some(group.0) == search.group))
+            .map_or(search.to, |recall| recall.at.0)
     };
     let until = digests.iter().map(recalled_at).max().unwrap_or(search.to);
     let missing = missing(call, &page, search.from, until);
@@ -169,6 +186,7 @@ pub(crate) async fn pullers(
 fn missing(call: &ReportCall, page: &PullersPage, from: u64, until: u64) -> Vec<String> {
     let oldest = call.now().before(limits::PULLERS_KEPT).0;
     let is_in_period = |at: u64| at > from.max(oldest);
+
     let mut missing = Vec::new();
     if (1..oldest).contains(&from) {
         missing.push("Pulls are remembered for only 90 days.".to_owned());
@@ -186,6 +204,7 @@ fn missing(call: &ReportCall, page: &PullersPage, from: u64, until: u64) -> Vec<
         let at = time_text(Timestamp(page.restored_at));
         missing.push(format!("A backup was restored at {at}. The pulls just before that are only in the audit log."));
     }
+
     let first_pull = page.rows.iter().map(|row| row.counts().first_pulled_at).min().unwrap_or_default();
     if let Some(lost) = page
         .lost_gateways
@@ -199,6 +218,7 @@ fn missing(call: &ReportCall, page: &PullersPage, from: u64, until: u64) -> Vec<
             lost.gateway
         ));
     }
+
     let session = &call.services.session;
     let fleet = session.fleet();
     if session.is_unavailable() {

@@ -26,6 +26,7 @@ pub(super) fn calculate(
             parts.entry(owner(sum, by)).or_default().push(sum);
         }
     }
+
     let saved = |sums: Vec<&StatisticsRow>| {
         let mut counts = Counts::default();
         for sum in &sums {
@@ -42,6 +43,7 @@ pub(super) fn calculate(
             saved_seconds: sums.into_iter().filter_map(seconds).reduce(|sum, seconds| sum + seconds),
         }
     };
+
     let parts = parts.into_iter().map(|(owner, sums)| SavingsPart { owner, saved: saved(sums) });
     let mut parts: Vec<_> =
         parts.filter(|part| part.saved.served_bytes > 0 || part.saved.downloaded_bytes > 0).collect();

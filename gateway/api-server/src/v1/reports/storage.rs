@@ -26,10 +26,12 @@ async fn show(call: ReportCall, query: StorageQuery) -> Result<Reply, ApiError> 
     let configuration = call.configuration().await?;
     let group = call.listed_group(&configuration, query.group_id.as_ref())?;
     let grouping = query.group_by.unwrap_or(StorageGrouping::Upstream);
+
     let _slot = call.services.storage_counts.take(&call.caller.group).await;
     let mut counts = Counts::new(&configuration, group, grouping, call.is_admin());
     let is_complete = for_each_object(&call, |object| counts.add(object)).await?;
     let usage = call.common.store_usage().await?;
+
     let of_admin = |bytes: u64| call.is_admin().then_some(bytes);
     Reply::json(&Storage {
         region: call.common.region.to_string(),
@@ -114,6 +116,7 @@ impl Counts {
                 has_others = self.knows_others;
                 continue;
             };
+
             // Takes the time at which the object was last used through this upstream and repository, if that is known.
             // The object's overall `last_used` is only a fallback, because it includes uses by other groups.
             let used = object.last_uses.get(at).copied().unwrap_or(object.stored.last_used);
@@ -121,6 +124,7 @@ impl Counts {
                 let last_used: &mut Timestamp = users.entry(user).or_default();
                 *last_used = used.max(*last_used);
             };
+
             let user = User { group: *group, registry: None, upstream: None, repository: None };
             match self.grouping {
                 StorageGrouping::Group => add(user),
@@ -135,6 +139,7 @@ impl Counts {
                 }
             }
         }
+
         let is_shared = has_others || users.len() > 1;
         for (user, last_used) in users {
             let count = self.users.entry(user).or_default();
@@ -165,8 +170,9 @@ impl Counts {
                 last_used_at: count.last_used.1.into(),
             })
             .collect();
+
         let order =
-            |one: &StorageUse| (std::cmp::Reverse(one.bytes), one.upstream_id, one.registry_id, one.image.clone());
+            |row: &StorageUse| (std::cmp::Reverse(row.bytes), row.upstream_id, row.registry_id, row.image.clone());
         uses.sort_by_cached_key(order);
         uses.truncate(STORAGE_USES_MAX);
         uses

@@ -62,6 +62,7 @@ async fn pull_limit(call: ReportCall, filter: TrafficFilter) -> Result<Reply, Ap
     if filter.from.is_none() {
         totals.from = Timestamp(totals.to).before(limits::RATE_WINDOW_DEFAULT).0;
     }
+
     let by_account = StatisticsQuery { series: Series::Accounts.into(), by_account: true, ..totals.clone() };
     let (mut span, sums) = read(&call, &by_account).await?;
     let account = |sum: StatisticsRow| ManifestDownloads {
@@ -71,11 +72,13 @@ async fn pull_limit(call: ReportCall, filter: TrafficFilter) -> Result<Reply, Ap
         principal: Some(sum.account).filter(|name| !name.is_empty()),
     };
     let mut accounts: Vec<_> = sums.into_iter().map(account).collect();
+
     if let (Some(owner), None) = (totals.group, totals.registry) {
         let (of_all, sums) = read(&call, &StatisticsQuery { group: None, ..totals }).await?;
         span.is_complete &= of_all.is_complete;
         accounts.extend(of_other_groups(&sums, GroupId(owner), &configuration));
     }
+
     accounts.sort_by_key(|account| Reverse(account.manifest_downloads));
     Reply::json(&PullLimitUse { span, accounts })
 }
@@ -89,6 +92,7 @@ fn of_other_groups(sums: &[StatisticsRow], owner: GroupId, configuration: &Confi
             *count = count.saturating_add(sum.counts().manifest_downloads);
         }
     }
+
     let unnamed = |(upstream, manifest_downloads): (UpstreamId, u64)| ManifestDownloads {
         upstream_id: Some(upstream.0),
         group_id: None,
@@ -122,10 +126,12 @@ async fn select(
     let unshared =
         filter.upstream_id.filter(|id| !used_by(configuration, call.caller.group).contains(&UpstreamId(*id)));
     filters::authorise(call, configuration, filter.registry_id, unshared)?;
+
     let (from, to) = filters::span(call, filter.from.as_deref(), filter.to.as_deref())?;
     if filter.from.is_some() && from >= to {
         return Err(ApiError::field("from", "must be before the end of the time span"));
     }
+
     call.services.statistics.flush().await;
     Ok(StatisticsQuery {
         group: group.map(|group| group.0),

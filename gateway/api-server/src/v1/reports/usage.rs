@@ -48,12 +48,14 @@ async fn usage(call: ReportCall, query: UsageQuery) -> Result<Reply, ApiError> {
     let group = call.listed_group(&configuration, query.group_id.as_ref())?;
     authorise(&call, &configuration, query.registry_id, None)?;
     let (from, to) = span(&call, query.from.as_deref(), query.to.as_deref())?;
+
     let is_csv = query.format == Some(UsageFormat::Csv);
     let mut page = call.page;
     if is_csv && !call.fields.iter().any(|name| name == "per_page") {
         // A CSV export is not paginated, so the largest page size is used.
         page.per_page = limits::STATISTICS_PER_PAGE_MAX;
     }
+
     let keeps = |field| query.group_by.is_none_or(|group_by| group_by == field);
     let by_day = keeps(UsageGrouping::Day);
     let snapshot = call.snapshot();
@@ -78,15 +80,18 @@ async fn usage(call: ReportCall, query: UsageQuery) -> Result<Reply, ApiError> {
         limit: page.per_page,
         ..StatisticsQuery::total(Series::Images, from, to)
     };
+
     call.services.statistics.flush().await;
     let StatisticsPage { rows, has_next, is_cut } =
         call.services.statistics.read(call.caller.group, &statistics_query).await?;
+
     let full_name = |row: &Usage| {
         let view = snapshot.registries.get(&RegistryId(row.registry_id?))?.upstream(UpstreamId(row.upstream_id?))?;
         Some(format!("{}/{}", view.host, row.image.as_ref()?))
     };
     let named = |row: Usage| Usage { name: full_name(&row).or(row.image.clone()), ..row };
     let rows: Vec<_> = rows.into_iter().map(|row| named(Usage::new(row, by_day))).collect();
+
     let mut headers = page.headers(ListExtent { has_next, total: None }, &call.base, &call.uri);
     if is_cut {
         headers.insert(INCOMPLETE, HeaderValue::from_static("true"));

@@ -71,6 +71,7 @@ async fn update(call: SettingsCall, fields: FullRegistryFields) -> Result<Reply,
     if let Some(new) = prefix.as_ref().filter(|new| **new != registry.chosen_prefix) {
         check_prefix(&call, new.as_ref())?;
     }
+
     let command = Command::UpdateRegistry(UpdateRegistry {
         anonymous_pull,
         prefix,

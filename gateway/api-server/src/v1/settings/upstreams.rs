@@ -36,6 +36,7 @@ async fn list(call: SettingsCall, query: GroupQuery) -> Result<Reply, ApiError> 
     let matches =
         |upstream: &&Upstream| group.is_none_or(|group| upstream.group == group || used.contains(&upstream.id));
     let upstreams = configuration.upstreams.iter().filter(matches);
+
     let failing = call.services.failures.sources();
     let limits = pull_limits(&call);
     call.page_of(upstreams, |upstream| shown(&call, &configuration, &failing, &limits, upstream))
@@ -64,6 +65,7 @@ fn shown(
     shown.failure = failure(call, configuration, failing, upstream);
     shown.pull_limit = limits.get(&upstream.id).cloned();
     shown.common = call.shown_upstream(upstream);
+
     let is_visible = |position: &UpstreamPosition| {
         let registry = configuration.registry(RegistryId(position.registry_id));
         registry.is_some_and(|registry| call.caller.can_see(registry.group))
@@ -88,6 +90,7 @@ fn pull_limits(call: &SettingsCall) -> HashMap<UpstreamId, PullLimit> {
     let mut budgets: Vec<_> =
         views.filter_map(|view| Some((view.upstream.id, call.services.client.rate_budget(view)?))).collect();
     budgets.sort_by_key(|(_, budget)| budget.at);
+
     let now = call.now();
     let monotonic = call.common.clock.monotonic();
     let limits = budgets.into_iter().map(|(upstream, budget)| {

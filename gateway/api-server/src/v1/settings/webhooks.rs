@@ -44,13 +44,14 @@ async fn list(call: SettingsCall) -> Result<Reply, ApiError> {
 async fn put(call: SettingsCall, spec: WebhookSpec) -> Result<Reply, ApiError> {
     let group = call.group(&call.configuration().await?)?;
     let name = api::spec::name(&spec.name.name)?.as_str().to_owned();
-    let former = group.webhooks.iter().find(|one| one.name == name);
+    let former = group.webhooks.iter().find(|webhook| webhook.name == name);
     if former.is_none() && group.webhooks.len() >= WEBHOOKS_MAX {
         return Err(ApiError::field(
             "base",
             format_args!("the group has reached the limit of {WEBHOOKS_MAX} webhooks"),
         ));
     }
+
     let teams = spec.teams.iter().map(|team| team.parse()).collect::<Result<_, _>>();
     let address = spec.address.ok_or_else(|| ApiError::missing("address"))?;
     let sealed = call.services.webhooks.seal(&address).await;
@@ -64,13 +65,14 @@ async fn put(call: SettingsCall, spec: WebhookSpec) -> Result<Reply, ApiError> {
         own_url: call.base.clone(),
         created_at: former.map_or(call.now(), |former| former.created_at),
     };
+
     call.change(Command::ChangeWebhook { group: group.id, name, webhook: Some(webhook) }).await?;
     Reply::json(&WebhookSecret { secret: secret.expose().to_owned() })
 }
 
 async fn find(call: &SettingsCall, name: &str) -> Result<(GroupId, Webhook), ApiError> {
     let group = call.group(&call.configuration().await?)?;
-    let webhook = group.webhooks.into_iter().find(|one| one.name == name);
+    let webhook = group.webhooks.into_iter().find(|hook| hook.name == name);
     Ok((group.id, webhook.ok_or_else(|| ApiError::field("name", "is not that of a webhook of the group"))?))
 }
 

@@ -59,10 +59,12 @@ impl FarRanges {
         if !(1..=SMALL_BYTES).contains(&length) || range.start < received + FAR_BYTES {
             return None;
         }
+
         let size = source.size?;
         let view = permit.registry().upstream(source.upstream)?;
         let digest = download.digest();
         let blob = permit.entry(source.upstream, Reference::Digest(digest));
+
         // Ranges are served unverified, so none is fetched if a download of this blob has just failed. After a failed
         // digest check, the client has all but the last bytes of a damaged blob, and retries with a range for them.
         // Serving that range would complete the damaged blob. If the retry reaches another gateway, only the client's
@@ -73,6 +75,7 @@ impl FarRanges {
         {
             return None;
         }
+
         let share = Arc::clone(&self.memory).try_acquire_many_owned(length as u32).ok()?;
         let deadline = Deadline::of_one(permit.requester(), limits::SMALL_REQUEST_TIMEOUT);
         let read = blob_ranges::read(&self.client, view, (permit.repository(), &digest), range, size, &deadline);

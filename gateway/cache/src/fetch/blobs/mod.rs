@@ -79,6 +79,7 @@ impl Blobs {
         {
             return Ok(source);
         }
+
         // If the metadata store is unavailable, a stored copy cannot be located, but the blob can still be downloaded.
         let mut looked_up = metadata.look_up(permit, digest).await.unwrap_or_else(|error| {
             warn!(%error, %digest, "the metadata cannot tell whether a blob is stored: it is downloaded");
@@ -86,6 +87,7 @@ impl Blobs {
         });
         looked_up.unreadable = unreadable.last().map(|object| object.token).or(looked_up.unreadable);
         let looked_up = &looked_up;
+
         let shared_by = if unreadable.len() > 1 { SharedBy::Gateway } else { SharedBy::Region };
         let candidates = self.candidates(permit, digest, looked_up);
         if looked_up.unreadable.is_none()
@@ -94,12 +96,14 @@ impl Blobs {
         {
             return Ok(source);
         }
+
         trace::step(steps::not_cached);
         if self.objects.has_other_owner() {
             trace::step(steps::other_owner);
         } else if self.objects.is_failing() {
             trace::step(steps::store_fails);
         }
+
         ask_in_order(NamedBy::Digest, &candidates.in_order(), |_, view| async move {
             let target = candidates.target(view);
             if !candidates.has_copy(view)
@@ -107,6 +111,7 @@ impl Blobs {
             {
                 return Ok(UpstreamAnswer::NotHere(miss));
             }
+
             let answer = self.open_from(&target, candidates, shared_by).await;
             if let Ok(UpstreamAnswer::NotHere(miss)) = &answer {
                 debug!(upstream = %view.label, %digest, reason = miss.reason(), "an upstream does not have a blob");
@@ -150,6 +155,7 @@ impl Blobs {
                 UpstreamAnswer::NotHere(not_here) => return Ok(UpstreamAnswer::NotHere(not_here)),
             }
         }
+
         let bypasses_store = shared_by == SharedBy::Gateway;
         for _ in 0..JOIN_ATTEMPTS {
             let joined = self.downloads.join_or_start(
@@ -162,6 +168,7 @@ impl Blobs {
             if shared_by == SharedBy::Repository {
                 joined.download.began_at(looked_up.revision);
             }
+
             match self.access.admit(target, looked_up, &joined.download).await {
                 Admission::NotHere(not_here) => return Ok(UpstreamAnswer::NotHere(not_here)),
                 Admission::Admitted => {}
@@ -170,6 +177,7 @@ impl Blobs {
                     continue;
                 }
             }
+
             let JoinedDownload { download, reader, is_first } = joined;
             // A download that is buffered only in memory may have discarded its first bytes by now. This client then
             // cannot join it, and the loop tries again.
@@ -215,11 +223,13 @@ impl Blobs {
                 return Ok((Some(content.access.size), CacheStatus::Hit));
             }
         }
+
         let looked_up = &self.metadata.look_up(permit, digest).await.unwrap_or_default();
         let candidates = self.candidates(permit, digest, looked_up);
         if let Some((_, content)) = candidates.stored() {
             return Ok((Some(content.access.size), CacheStatus::Hit));
         }
+
         let views = candidates.in_order();
         let size = ask_in_order(NamedBy::Digest, &views, |_, view| async move {
             let target = candidates.target(view);
@@ -230,6 +240,7 @@ impl Blobs {
             if let Some(Ok(miss)) = failures.get(view, &target.request_key()) {
                 return Ok(UpstreamAnswer::NotHere(miss));
             }
+
             let deadline = Deadline::of_one(permit.requester(), self.timeouts.answer);
             let answer = match probe(&self.client, view, repository, digest, target.size, &deadline).await {
                 // The blob is downloaded if the upstream states no size, or if the blob may really be a manifest: it is
@@ -242,11 +253,13 @@ impl Blobs {
                 }
                 answer => answer,
             };
+
             if let UpstreamAnswer::NotHere(miss) = answer {
                 failures.insert(view, target.request_key(), Ok(miss));
             }
             Ok(answer)
         });
+
         Ok((size.await?, CacheStatus::Miss))
     }
 }

@@ -75,12 +75,14 @@ impl BlobReader {
                 return None;
             }
         };
+
         // Checks that the object exists and has the right size, because the gateway cannot help a client after
         // redirecting it.
         let stat = self.store.stat(&location.key).await.ok()?;
         if stat.size != location.size {
             return None;
         }
+
         self.objects.redirected(location.key, expiry);
         Some(signed)
     }

@@ -38,6 +38,7 @@ impl<'a> BlobCandidates<'a> {
         let Self { metadata, permit, digest, looked_up, .. } = *self;
         let mut views = metadata.likely_first(permit, digest, looked_up);
         views.retain(|view| !self.is_manifest(view));
+
         let failed_at = |view: &UpstreamView| {
             metadata.failures.download_failed_at(&permit.entry(view.upstream.id, Reference::Digest(*digest)))
         };

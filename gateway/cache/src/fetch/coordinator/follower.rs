@@ -58,6 +58,7 @@ impl Follower {
         let address = &holder.address;
         let key = &lease_key(&self.session, download);
         let offset = writer.received_bytes();
+
         let followed = match PeerFollower::begin(&self.dialer, address, key, offset, self.session.gateway()).await {
             Ok(events) => {
                 self.metrics.followed.add("began", 1);
@@ -66,6 +67,7 @@ impl Follower {
             }
             Err(error) => Err(error),
         };
+
         let outcome = match followed {
             Ok(next) => {
                 self.metrics.followed.add(if matches!(next, State::Ended) { "ended" } else { "handed_over" }, 1);
@@ -81,6 +83,7 @@ impl Follower {
             }
         };
         self.metrics.followed.add(outcome, 1);
+
         if lost_at.is_none() {
             changes.add(writer.received_bytes());
         }
@@ -114,6 +117,7 @@ impl Follower {
                             break;
                         }
                     }
+
                     download.began_at(began);
                     *lost_at = None;
                     if let Err(failure) = open(download, size, writer) {
@@ -167,6 +171,7 @@ impl Follower {
                 }
             }
         }
+
         Ok(State::Ended)
     }
 
@@ -183,12 +188,14 @@ impl Follower {
         if target.is_of(*upstream, repository) {
             return Admission::Admitted;
         }
+
         let view = self.snapshots.current().upstream(*upstream);
         if !view.is_some_and(|view| target.may_share(&view, repository))
             || !self.access.group_rules_allow_reuse(target, repository)
         {
             return Admission::MustDownload;
         }
+
         if is_begun { Admission::Admitted } else { self.access.confirms(target, size).await }
     }
 
@@ -203,6 +210,7 @@ impl Follower {
         if let Some(event) = poll_immediate(pin!(events.next())).await {
             return event.map(Some);
         }
+
         writer.publish();
         tokio::select! {
             event = events.next() => event.map(Some),
@@ -257,9 +265,9 @@ fn open(download: &Download, size: Option<u64>, writer: &mut VerifyingWriter<'_>
 /// Writes bytes from the other gateway, unless they would exceed the blob's size or the limit for blobs of unknown
 /// size.
 async fn take(piece: Bytes, target: &BlobTarget, writer: &mut VerifyingWriter<'_>) -> Result<(), FetchError> {
-    let most = writer.size().or(target.size).unwrap_or(limits::UNSIZED_BLOB_MAX_BYTES);
-    if writer.received_bytes() + piece.len() as u64 > most {
-        return Err(FetchError::TooLarge(most));
+    let max_bytes = writer.size().or(target.size).unwrap_or(limits::UNSIZED_BLOB_MAX_BYTES);
+    if writer.received_bytes() + piece.len() as u64 > max_bytes {
+        return Err(FetchError::TooLarge(max_bytes));
     }
     writer.write(piece).await
 }

@@ -108,6 +108,7 @@ impl Interruption {
 /// rest from that gateway.
 async fn hand_over(download: &Download, coordination: Coordination) -> State {
     info!(digest = %download.digest(), "handing a download over to another gateway");
+
     // Other gateways are streaming this download. The download lease is released before they are told to stop, so that
     // one of them can acquire it.
     let released = if let Coordination::Leased(lease) = coordination { Some(lease.release()) } else { None };
@@ -116,6 +117,7 @@ async fn hand_over(download: &Download, coordination: Coordination) -> State {
         download.enter(DownloadState::Failed(FetchError::Abandoned));
         return State::Ended;
     }
+
     if let Some(released) = released {
         released.await;
     }

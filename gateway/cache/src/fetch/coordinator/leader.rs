@@ -78,7 +78,7 @@ struct Destination {
 impl Destination {
     /// The key of the object to write. `None` if the bytes are served and not stored.
     fn object(&self) -> Option<ObjectKey> {
-        self.key.filter(|_| self.reservation.is_some())
+        if self.reservation.is_some() { self.key } else { None }
     }
 
     /// Adjusts the reserved space in the object store to `size`. If the store has no room for that, the reservation is
@@ -102,7 +102,7 @@ impl Leader {
         let reservation = self.objects.reserve(
             download.target.requester.group,
             download.target.size,
-            download.replaces().map_or(StoreAs::New, |_| StoreAs::Replacement),
+            if download.replaces().is_some() { StoreAs::Replacement } else { StoreAs::New },
         );
         if reservation.is_none() && download.priority.is_prefetch() {
             return State::failed(download, FetchError::Spool(SpoolError::Unread));
@@ -110,6 +110,7 @@ impl Leader {
         if reservation.is_none() && !self.objects.has_other_owner() {
             trace::step(|| steps::not_stored("the store or the group has reached its limit"));
         }
+
         let mut destination = Destination { key: coordination.object(download), reservation };
         let _held = destination.object().map(|object| self.objects.hold(object));
         let unrecorded = self.metrics.unrecorded.begin();
@@ -143,7 +144,7 @@ impl Leader {
         drop(running);
 
         // Record the object in the metadata.
-        if let Some(object) = object.filter(|_| is_stored) {
+        if is_stored && let Some(object) = object {
             self.record(download, coordination, object, size).await;
             if let Some(reservation) = destination.reservation {
                 reservation.stored();
@@ -172,15 +173,18 @@ impl Leader {
         };
 
         // If the blob is written directly to a temporary file of the object store, no separate upload is needed.
-        let upload = self.upload(download, destination.object().filter(|_| !writer.has_temp_file()));
+        let object = if writer.has_temp_file() { None } else { destination.object() };
+        let upload = self.upload(download, object);
         let stop_upload = CancellationToken::new();
-        let growing = destination.reservation.as_mut().filter(|_| writer.size().or(download.target.size).is_none());
+        let is_size_known = writer.size().or(download.target.size).is_some();
+        let growing = if is_size_known { None } else { destination.reservation.as_mut() };
         let receive = async {
             tokio::select! {
                 received = self.receive(turn, body, writer, &mut budget, &stop_upload) => received,
                 never = reserve_received(download, growing, &stop_upload) => match never {},
             }
         };
+
         let (received, is_uploaded) = tokio::join!(receive, stop_upload.run_until_cancelled(upload));
         received.map(|()| is_uploaded == Some(true))
     }
@@ -205,13 +209,13 @@ impl Leader {
             Ok(()) => writer.finish().await,
             Err(failure) => Err(failure),
         };
+
         // Publishes the result to all readers of the download. The upload to the object store is one of them, so a
         // failure also ends the upload.
-        download.enter(
-            verified
-                .clone()
-                .map_or_else(DownloadState::Failed, |()| DownloadState::Verified { size: writer.received_bytes() }),
-        );
+        download.enter(match &verified {
+            Ok(()) => DownloadState::Verified { size: writer.received_bytes() },
+            Err(failure) => DownloadState::Failed(failure.clone()),
+        });
         verified.map_err(Interruption::Failed)
     }
 
@@ -235,6 +239,7 @@ impl Leader {
                 None => upstream.take_over(offset, writer.size(), budget).await.map(UpstreamAnswer::Here),
             };
         }
+
         let body = match copy_from(0).await {
             Some(body) => body,
             None => match upstream.open().await? {
@@ -242,8 +247,10 @@ impl Leader {
                 not_here @ UpstreamAnswer::NotHere(_) => return Ok(not_here),
             },
         };
+
         download.enter(DownloadState::Receiving { size: body.size });
         destination.resize(body.size);
+
         // If the temporary file cannot be created, a client's download continues without it, but a prefetch fails here.
         // The only purpose of a prefetch is to store the blob.
         let temp_file = self.create_temp_file(download, destination.object().as_ref(), body.size).await;
@@ -284,8 +291,11 @@ impl Leader {
         object: Option<&ObjectKey>,
         size: Option<u64>,
     ) -> Result<Option<TempFile>, StorageError> {
-        let object = object.filter(|_| size.is_none_or(|size| size > limits::SPOOL_MEMORY_PER_DOWNLOAD));
         let Some(object) = object else { return Ok(None) };
+        if size.is_some_and(|size| size <= limits::SPOOL_MEMORY_PER_DOWNLOAD) {
+            return Ok(None);
+        }
+
         match self.store.create_temp_file(object).await {
             Err(error) if download.priority.is_prefetch() => Err(error),
             Err(error) => {
@@ -310,6 +320,7 @@ impl Leader {
         let Some(object) = object else { return false };
         let Some(reader) = download.spool.attach() else { return false };
         reader.set_upload();
+
         let size = download.size().or(download.target.size);
         let bytes = download.stream(reader, 0..u64::MAX, ReadLimit::Parts(size));
         let body = bytes.map(|item| item.map_err(FetchError::into_body_error)).boxed();
@@ -328,6 +339,7 @@ impl Leader {
         };
         let began = download.began().unwrap_or_default();
         let target = RecordTarget { entry: target.entry(), upstream_epoch: target.view.upstream.epoch, began };
+
         let recorded = match coordination {
             Coordination::Leased(lease) => self.recorder.record(lease, target, content, None).await,
             Coordination::Deferred(_) => {

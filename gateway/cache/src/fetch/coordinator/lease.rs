@@ -54,11 +54,9 @@ impl LeaseAcquirer {
         let until = Instant::now() + self.access.answer_timeout;
         while !self.session.is_unavailable() {
             let key = lease_key(&self.session, download);
-            let next = match self
-                .session
-                .acquire(key, target.entry(), target.view.upstream.epoch, download.replaces())
-                .await
-            {
+            let response =
+                self.session.acquire(key, target.entry(), target.view.upstream.epoch, download.replaces()).await;
+            let next = match response {
                 Ok(LeaseResponse::Held(lease)) => Some(self.with_lease(download, lease, has_bytes).await),
                 Ok(LeaseResponse::HeldElsewhere(holder)) => self.behind_holder(download, holder, lost, until).await,
                 Ok(LeaseResponse::Stored(stored)) => self.with_stored(download, *stored),
@@ -78,6 +76,7 @@ impl LeaseAcquirer {
                 return next;
             }
         }
+
         self.without_metadata(download)
     }
 
@@ -89,6 +88,7 @@ impl LeaseAcquirer {
         if download.priority.is_prefetch() {
             return end(download, DownloadState::Failed(FetchError::Abandoned));
         }
+
         // Notes the metadata revision at which the download began, so that a later purge of the cache also discards its
         // result. The revision normally comes with the download lease. There is no lease here, so the latest revision
         // known to this gateway is used.
@@ -105,6 +105,7 @@ impl LeaseAcquirer {
                 UpstreamAnswer::NotHere(miss) => return end(download, DownloadState::NotHere(miss)),
             }
         }
+
         download.began_at(Revision(lease.token.0));
         State::Lead(Coordination::Leased(lease))
     }
@@ -125,11 +126,13 @@ impl LeaseAcquirer {
         if download.priority.is_prefetch() || (has_no_listener && Instant::now() >= until) {
             return Some(end(download, DownloadState::Failed(FetchError::Elsewhere)));
         }
+
         let key = lease_key(&self.session, download);
         if has_no_listener {
             self.session.ended(&key, &holder, HOLDER_TIMEOUT).await;
             return None;
         }
+
         match lost.filter(|lost| lost.token == holder.token).map(|lost| lost.at) {
             // Another gateway holds the download lease and still renews it, but cannot be reached from here. The
             // network between the two is partitioned, so this gateway downloads the blob too.
@@ -166,6 +169,7 @@ impl LeaseAcquirer {
         let views = std::slice::from_ref(&target.view);
         let read = self.metadata.look_up_among(views, &target.repository, &target.digest, Consistency::Linearizable);
         let Ok(looked_up) = read.await else { return UpstreamAnswer::Here(None) };
+
         // Another request has meanwhile recorded that this repository may use the stored blob, so the upstream need not
         // confirm that with a HEAD request.
         if let Some((_, content)) = looked_up.known.first() {
@@ -174,6 +178,7 @@ impl LeaseAcquirer {
         if !self.access.may_reuse_stored(target, &looked_up) {
             return UpstreamAnswer::Here(None);
         }
+
         self.access.obtain(target, &looked_up).await
     }
 }

@@ -65,6 +65,7 @@ impl Coordinator {
         let mut slot = Some(self.limits.lead(&download.requesters, source).await);
         let mut writer = VerifyingWriter::new(download, self.leader.disk.as_ref(), self.leader.timeouts.standstill);
         let mut changes = LeaderChanges::default();
+
         loop {
             state = match state {
                 State::AcquireLease(lost) => {
@@ -75,7 +76,11 @@ impl Coordinator {
                     if slot.is_none() {
                         slot = Some(self.limits.lead(&download.requesters, source).await);
                     }
-                    download.set_followable(coordination.lease().map_or(Followable::No, |_| Followable::Yes));
+                    download.set_followable(if coordination.lease().is_some() {
+                        Followable::Yes
+                    } else {
+                        Followable::No
+                    });
                     self.leader.lead(download, coordination, &mut changes, &mut writer).await
                 }
                 State::Follow { holder, lost_at } => {

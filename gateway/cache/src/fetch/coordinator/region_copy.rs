@@ -24,6 +24,7 @@ pub(super) async fn open_copy(
     if regions.is_empty() {
         return None;
     }
+
     let target = &download.target;
     let views = std::slice::from_ref(&target.view);
     let read = metadata.look_up_among(views, &target.repository, &target.digest, Consistency::Local);
@@ -32,9 +33,11 @@ pub(super) async fn open_copy(
     if download.priority.required_size().is_some_and(|size| size != access.size) {
         return None;
     }
+
     let copy = regions.open(&looked_up.elsewhere.copies, offset).await?;
     debug!(digest = %download.digest(), object = %copy.location.key, offset, "copying from another region");
     download.copies_under(access);
+
     let size = Some(copy.location.size);
     let body =
         copy.split(ranges, offset).map(|item| item.map_err(|error| ExchangeError::Connection(error.to_string())));

@@ -23,6 +23,7 @@ pub(super) async fn stalled(download: &Download, client: &UpstreamClient, limit:
     loop {
         download.followed().await;
         let progress = download.transferred();
+
         // A pause does not count as a stall if another gateway would have to wait too. The download may be waiting for
         // slow clients because it cannot buffer on disk, or for a rate limit to end, or for the upstream to prepare the
         // blob.
@@ -33,6 +34,7 @@ pub(super) async fn stalled(download: &Download, client: &UpstreamClient, limit:
         if checks >= STALL_CHECKS && changes.allows_another(progress.0) {
             return;
         }
+
         tokio::time::sleep(limit / STALL_CHECKS).await;
     }
 }

@@ -28,6 +28,7 @@ pub(super) async fn read_from_store(
         access.record_readers(download).await;
         return State::Ended;
     }
+
     if !writer.is_verified() {
         let Some(location) = content.location else { return State::failed(download, FetchError::Abandoned) };
         match read_rest(store, location, writer).await {
@@ -45,6 +46,7 @@ pub(super) async fn read_from_store(
             }
         }
     }
+
     access.stored(download, content).await;
     State::Ended
 }

@@ -67,7 +67,7 @@ impl FollowerGuard {
     /// Completes when this gateway stops offering the download to other gateways.
     pub(super) async fn dismissed(&self) {
         // The error is ignored: `wait_for` fails only if the sender is dropped, and this guard keeps the sender alive.
-        drop(self.0.followable.subscribe().wait_for(|now| *now != Followable::Yes).await);
+        drop(self.0.followable.subscribe().wait_for(|state| *state != Followable::Yes).await);
     }
 }
 
@@ -156,10 +156,12 @@ impl Download {
     /// The `Cache-Status` of a request that reads this download. `is_first` is true if that request started the
     /// download, and false if it joined later.
     pub(super) fn cache_status(&self, is_first: bool) -> CacheStatus {
-        match is_first {
-            false => CacheStatus::Collapsed,
-            true if self.copied.get().is_some() => CacheStatus::Copied,
-            true => CacheStatus::Miss,
+        if !is_first {
+            CacheStatus::Collapsed
+        } else if self.copied.get().is_some() {
+            CacheStatus::Copied
+        } else {
+            CacheStatus::Miss
         }
     }
 
@@ -206,7 +208,7 @@ impl Download {
     /// Returns whether other gateways can read the blob from this download. Waits until that is decided.
     pub(super) async fn decided_to_be_followed(&self) -> bool {
         let mut followable = self.followable.subscribe();
-        followable.wait_for(|now| *now != Followable::Undecided).await.is_ok_and(|now| *now == Followable::Yes)
+        followable.wait_for(|state| *state != Followable::Undecided).await.is_ok_and(|state| *state == Followable::Yes)
     }
 
     /// Registers another gateway as a reader of this download, until the returned guard is dropped.
@@ -312,12 +314,14 @@ impl Download {
     /// Fails a download whose task ended without a result. A download that already has a result keeps it.
     pub(super) fn abandon(&self) {
         self.set_storage_result(StorageResult::NotStored);
+
         // Wakes the requests of other gateways that are still waiting to learn whether they can read this download.
         self.followable.send_modify(|followable| {
             if *followable == Followable::Undecided {
                 *followable = Followable::No;
             }
         });
+
         self.progress.send_if_modified(|progress| {
             let is_running = matches!(progress.state, DownloadState::Pending | DownloadState::Receiving { .. });
             if is_running {
@@ -347,11 +351,13 @@ impl Download {
     ) -> BoxStream<'static, Result<Bytes, FetchError>> {
         let progress = self.progress.subscribe();
         reader.borrow().skip_to(range.start);
+
         futures::stream::try_unfold((reader, progress, range), move |(reader, mut progress, range)| async move {
             loop {
                 if range.is_empty() {
                     return Ok(None);
                 }
+
                 let current = progress.borrow_and_update().clone();
                 // The stream ends only after the digest is verified, so that an upload to the object store never
                 // completes with wrong bytes.
@@ -362,12 +368,14 @@ impl Download {
                     ReadLimit::Parts(size) => current.whole_parts(size),
                     ReadLimit::Released(promised) => current.released_under(promised)?,
                 };
+
                 if range.start < end {
                     let read = reader.borrow().read(range.start, end.min(range.end));
                     let bytes = read.await.map_err(FetchError::Spool)?;
                     let rest = range.start + bytes.len() as u64..range.end;
                     return Ok(Some((bytes, (reader, progress, rest))));
                 }
+
                 match current.state {
                     _ if may_end => return Ok(None),
                     DownloadState::Failed(failure) => return Err(failure),

@@ -41,7 +41,7 @@ impl DownloadPriority {
     /// size, so that a manifest cannot trigger a huge download by stating a small size. `None` once a client has
     /// requested the blob.
     pub(crate) fn required_size(&self) -> Option<u64> {
-        self.prefetch.filter(|_| self.is_prefetch())
+        if self.is_prefetch() { self.prefetch } else { None }
     }
 
     /// Turns a prefetch into a client download.

@@ -53,9 +53,11 @@ impl RetryBudget {
             let earned = u32::try_from(earned).unwrap_or(u32::MAX);
             self.left = self.left.saturating_add(earned).min(RESUMES_MAX);
         }
+
         self.left = self.left.checked_sub(1)?;
         self.without_progress = if taken > self.last { 0 } else { self.without_progress + 1 };
         self.last = taken;
+
         let (first, longest) = self.pauses;
         let pause = first.saturating_mul(1 << self.without_progress.min(16)).min(longest);
         // The upstream's `Retry-After` is capped, because clients are waiting for the body and would time out.

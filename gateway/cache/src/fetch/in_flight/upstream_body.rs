@@ -54,6 +54,7 @@ impl UpstreamDownload<'_> {
             answer => answer,
         };
         let answer = answer.map_err(|fault| self.upstream_failed(fault))?;
+
         if let UpstreamAnswer::Here(body) = &answer
             && body.size.is_some_and(|size| size > limits::BLOB_MAX_BYTES)
         {
@@ -64,6 +65,7 @@ impl UpstreamDownload<'_> {
         {
             return Err(FetchError::SizeChanged { before, now });
         }
+
         Ok(answer)
     }
 
@@ -74,6 +76,7 @@ impl UpstreamDownload<'_> {
             self.download.is_awaited()
         };
         let preparation = Preparation { longest: self.timeouts.preparation, keeps_waiting };
+
         let answer = blob_requests::get(self.client, view, repository, digest, offset, deadline, preparation).await;
         self.download.is_being_prepared.store(false, Ordering::Relaxed);
         answer.map(|answer| answer.map(|body| self.split(body)))
@@ -126,6 +129,7 @@ impl UpstreamDownload<'_> {
             writer.publish();
             body = self.resume(fault, writer.received_bytes(), writer.size(), budget).await?;
         }
+
         if let Some(began) = began {
             self.client.metrics().downloaded(self.download.target.view.upstream.id, began.elapsed());
         }
@@ -143,7 +147,8 @@ impl UpstreamDownload<'_> {
         // Number of bytes at the start of `body` that were already received. An upstream that ignores `Range` sends
         // them again.
         let mut skip = writer.received_bytes().saturating_sub(body.offset);
-        let most = size.or(stated).unwrap_or(limits::UNSIZED_BLOB_MAX_BYTES).min(limits::BLOB_MAX_BYTES);
+        let max_bytes = size.or(stated).unwrap_or(limits::UNSIZED_BLOB_MAX_BYTES).min(limits::BLOB_MAX_BYTES);
+
         loop {
             let next = match poll_immediate(body.body.next()).await {
                 Some(next) => next,
@@ -162,6 +167,7 @@ impl UpstreamDownload<'_> {
             if body.is_from_upstream {
                 self.client.metrics().received(self.download.target.view.upstream.id, piece.len() as u64);
             }
+
             let repeated = skip.min(piece.len() as u64);
             skip -= repeated;
             let piece = piece.split_off(usize::try_from(repeated).unwrap_or(usize::MAX).min(piece.len()));
@@ -169,11 +175,13 @@ impl UpstreamDownload<'_> {
                 self.download.repeated.fetch_add(repeated, Ordering::Relaxed);
                 continue;
             }
-            if writer.received_bytes() + piece.len() as u64 > most {
-                return Err(FetchError::TooLarge(most));
+
+            if writer.received_bytes() + piece.len() as u64 > max_bytes {
+                return Err(FetchError::TooLarge(max_bytes));
             }
             writer.write(piece).await?;
         }
+
         let is_short = size.is_some_and(|size| writer.received_bytes() != size);
         Ok(is_short.then(|| UpstreamFault::Connection("the body ended before its length".to_owned())))
     }
@@ -191,9 +199,11 @@ impl UpstreamDownload<'_> {
             let Some(pause) = budget.spend(offset, fault.retry_after()) else {
                 return Err(self.upstream_failed(fault));
             };
+
             let cause = fault.detail();
             tracing::info!(digest = %self.download.digest(), offset, cause, ?pause, "a download broke off and is resumed");
             tokio::time::sleep(pause).await;
+
             let from = if refusals < RANGE_REFUSALS_MAX { offset } else { 0 };
             match self.continued(from, offset, size, budget).await? {
                 Ok(body) => return Ok(body),

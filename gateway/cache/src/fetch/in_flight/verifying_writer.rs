@@ -201,6 +201,7 @@ impl<'a> VerifyingWriter<'a> {
             }
             self.download.spool.room(self.standstill).await.map_err(FetchError::Spool)?;
         }
+
         self.received_bytes += piece.len() as u64;
         self.batch_bytes += piece.len();
         self.batch.push(piece.clone());
@@ -208,8 +209,9 @@ impl<'a> VerifyingWriter<'a> {
         if self.received_bytes - self.published >= PUBLISH_BYTES {
             self.publish();
         }
-        let full = if self.download.spool.is_roomy() { BATCH_BYTES } else { SMALL_BATCH_BYTES };
-        if self.batch_bytes >= full {
+
+        let batch_limit = if self.download.spool.is_roomy() { BATCH_BYTES } else { SMALL_BATCH_BYTES };
+        if self.batch_bytes >= batch_limit {
             self.submit_batch().await?;
         }
         Ok(())
@@ -229,16 +231,19 @@ impl<'a> VerifyingWriter<'a> {
         if self.batch_bytes > SMALL_BATCH_BYTES || self.download.spool.unwritten().is_some() {
             self.submit_batch().await?;
         }
+
         let mut worker = self.ready().await?;
         worker.hash(&self.batch);
         let HashWorker { verifier, target, written, tags, .. } = worker;
         verifier.finish().map_err(FetchError::Corrupt)?;
+
         self.copy = tags.and_then(|tags| match &target {
             SpoolTarget::Unnamed(Some(unnamed)) if written == self.received_bytes => {
                 Some(LocalCopy::File(Arc::clone(&unnamed.file), tags))
             }
             _ => self.download.spool.in_memory().map(LocalCopy::Memory),
         });
+
         let temp_file = match target {
             // The temporary file is used only if it holds the whole blob. It is still empty if the blob fitted in
             // memory.
@@ -261,6 +266,7 @@ impl<'a> VerifyingWriter<'a> {
         let (Some(disk), Some(copy), Some(object)) = (self.disk, self.copy, self.download.spool.kept_object()) else {
             return;
         };
+
         if !self.download.priority.is_prefetch() {
             disk.note_use(&object);
         }
@@ -277,6 +283,7 @@ impl<'a> VerifyingWriter<'a> {
         let unwritten = self.download.spool.unwritten();
         let spool = Arc::clone(&self.download.spool);
         let size = self.size.unwrap_or(self.received_bytes);
+
         self.job = Some(offload(move || {
             worker.hash(&batch);
             if let Some(pieces) = unwritten {
@@ -325,6 +332,7 @@ impl HashWorker {
                 Err(error) => self.target = self.next_target(&error),
             }
         }
+
         spool.unback();
     }
 

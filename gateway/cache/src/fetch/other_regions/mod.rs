@@ -136,14 +136,14 @@ impl Regions {
                 metrics.region_copies.add_with(label(region), outcome, 0);
             }
         }
-        let other = |(region, store): (RegionId, _)| {
-            (
-                region.clone(),
-                Arc::new(OtherRegion { region, store, host: Arc::default(), away_until: Mutex::default() }),
-            )
-        };
+
+        let others = stores.into_iter().map(|(region, store)| {
+            let other =
+                OtherRegion { region: region.clone(), store, host: Arc::default(), away_until: Mutex::default() };
+            (region, Arc::new(other))
+        });
         let unreadable = Cache::new(limits::TOKENS_IN_MEMORY);
-        Self { others: stores.into_iter().map(other).collect(), unreadable, metrics }
+        Self { others: others.collect(), unreadable, metrics }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -172,6 +172,7 @@ impl Regions {
             if offset > location.size {
                 continue;
             }
+
             let ranges = CopyRanges { regions: Arc::clone(self), other: Arc::clone(other), location: *location };
             match ranges.open_until(offset..location.size, until).await {
                 Ok(bytes) => {
@@ -195,8 +196,8 @@ impl Regions {
     }
 
     fn missed(&self, other: &OtherRegion, location: &BlobLocation, why: &CopyError) {
-        let is_of_the_object = matches!(why, CopyError::Store { source, .. } if source.is_miss());
-        if is_of_the_object {
+        let is_missing = matches!(why, CopyError::Store { source, .. } if source.is_miss());
+        if is_missing {
             info!(object = %location.key, %why, "another region has no copy after all");
             self.metrics.region_copies.add_with(label(&other.region), "lost", 1);
             self.unreadable.insert(location.key, ());
@@ -229,6 +230,7 @@ impl Regions {
                 Ok(Some(Err(source))) => CopyError::Store { region: other.region.clone(), source },
                 Err(_) => CopyError::Silent(other.region.clone()),
             };
+
             regions.missed(&other, &location, &why);
             Some((Err(why), None))
         })

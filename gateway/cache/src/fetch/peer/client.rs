@@ -66,11 +66,13 @@ impl PeerFollower {
         let channel = dialer.channel(&address, ProcessRole::Gateway).map_err(|error| unreachable(error.to_string()))?;
         let mut peer = PeerClient::new(channel).max_decoding_message_size(limits::RPC_MESSAGE_MAX);
         let request = pb::FollowRequest { key: Some(key.to_message()), offset, gateway: gateway.0.clone() };
+
         let mut span = client_span(FOLLOW_METHOD);
         span.text("server.address", &address);
         let request = traced_request(request, span.context());
         let answered = tokio::time::timeout(PEER_ANSWER_TIMEOUT, peer.follow(request)).await;
         span.end((!matches!(answered, Ok(Ok(_)))).then_some("unreachable"));
+
         match answered {
             Ok(Ok(response)) => Ok(Self { events: response.into_inner(), address }),
             Ok(Err(status)) => Err(unreachable(status.message().to_owned())),

@@ -30,11 +30,11 @@ pub(crate) fn not_here_to(not_here: UpstreamMiss, upstream: UpstreamId, reposito
     pb::NotHere { reason: not_here.reason().to_owned(), upstream, repository }
 }
 
-fn not_here_from(m: &pb::NotHere) -> Result<FollowEvent, DecodeError> {
+fn not_here_from(message: &pb::NotHere) -> Result<FollowEvent, DecodeError> {
     let all = [UpstreamMiss::NotFound, UpstreamMiss::Denied, UpstreamMiss::TokenDenied, UpstreamMiss::Forbidden];
-    let not_here = all.into_iter().find(|not_here| not_here.reason() == m.reason);
+    let not_here = all.into_iter().find(|not_here| not_here.reason() == message.reason);
     let not_here = not_here.ok_or(field("NotHere", "reason"))?;
-    Ok(FollowEvent::NotHere(not_here, on_behalf(m.upstream, &m.repository)?))
+    Ok(FollowEvent::NotHere(not_here, on_behalf(message.upstream, &message.repository)?))
 }
 
 /// Encodes a failed download for the other gateways that read it. `None` if the cause lies in this gateway and not in
@@ -54,6 +54,7 @@ fn fault_to(fault: &UpstreamFault) -> pb::Failed {
         UpstreamFault::Denied(denial) => Some(u32::from(denial.status.as_u16())),
         _ => None,
     };
+
     let message = match fault {
         UpstreamFault::Connection(text)
         | UpstreamFault::Timeout(text)
@@ -69,32 +70,34 @@ fn fault_to(fault: &UpstreamFault) -> pb::Failed {
         UpstreamFault::Paused { fault, .. } => fault.exact_reason().to_owned(),
         other => other.to_string(),
     };
+
     let wait = fault.retry_after();
     pb::Failed { reason: fault.exact_reason().to_owned(), message, status, retry_after_ms: wait.map(millis) }
 }
 
 /// Decodes the upstream failure that another gateway has reported. An unknown reason, as a newer version may send,
 /// becomes `UpstreamFault::BadAnswer`.
-fn fault_from(m: pb::Failed) -> UpstreamFault {
-    let wait = m.retry_after_ms.map(Duration::from_millis);
-    let status = m.status.and_then(|status| StatusCode::from_u16(u16::try_from(status).ok()?).ok());
-    match (m.reason.as_str(), status) {
-        ("connection", _) => UpstreamFault::Connection(m.message),
-        ("forbidden_address", _) => UpstreamFault::ForbiddenAddress(m.message),
-        ("timeout", _) => UpstreamFault::Timeout(m.message),
+fn fault_from(failed: pb::Failed) -> UpstreamFault {
+    let wait = failed.retry_after_ms.map(Duration::from_millis);
+    let status = failed.status.and_then(|status| StatusCode::from_u16(u16::try_from(status).ok()?).ok());
+
+    match (failed.reason.as_str(), status) {
+        ("connection", _) => UpstreamFault::Connection(failed.message),
+        ("forbidden_address", _) => UpstreamFault::ForbiddenAddress(failed.message),
+        ("timeout", _) => UpstreamFault::Timeout(failed.message),
         ("rate_limited", _) => UpstreamFault::RateLimited { retry_after: wait },
         ("server_error" | "unauthorized" | "forbidden" | "status", Some(status)) => {
             UpstreamFault::Status { status, retry_after: wait }
         }
         ("credentials_refused", Some(status)) => UpstreamFault::CredentialsRefused(status),
-        ("credentials_sealed", _) => UpstreamFault::CredentialsSealed(m.message),
-        ("credentials_not_renewed", _) => UpstreamFault::NotRenewed(m.message),
-        ("foreign_realm", _) => UpstreamFault::ForeignRealm(m.message),
-        ("redirect_target", Some(status)) => UpstreamFault::RedirectTarget(status, m.message),
-        ("redirect", _) => UpstreamFault::Redirect(m.message),
-        ("damaged", _) => UpstreamFault::Damaged(m.message),
+        ("credentials_sealed", _) => UpstreamFault::CredentialsSealed(failed.message),
+        ("credentials_not_renewed", _) => UpstreamFault::NotRenewed(failed.message),
+        ("foreign_realm", _) => UpstreamFault::ForeignRealm(failed.message),
+        ("redirect_target", Some(status)) => UpstreamFault::RedirectTarget(status, failed.message),
+        ("redirect", _) => UpstreamFault::Redirect(failed.message),
+        ("damaged", _) => UpstreamFault::Damaged(failed.message),
         ("refused", Some(status)) => {
-            let (code, message) = m.message.split_once(": ").unwrap_or(("DENIED", &m.message));
+            let (code, message) = failed.message.split_once(": ").unwrap_or(("DENIED", &failed.message));
             UpstreamFault::Denied(Box::new(UpstreamDenial {
                 status,
                 code: code.to_owned(),
@@ -102,7 +105,7 @@ fn fault_from(m: pb::Failed) -> UpstreamFault {
             }))
         }
         (reason, _) if reason.starts_with("breaker_") => {
-            let fault = match m.message.as_str() {
+            let fault = match failed.message.as_str() {
                 "rate_limited" => UpstreamFault::RateLimited { retry_after: wait },
                 "timeout" => UpstreamFault::Timeout("it gave no response a moment ago".to_owned()),
                 "connection" => UpstreamFault::Connection("it failed a moment ago".to_owned()),
@@ -111,13 +114,13 @@ fn fault_from(m: pb::Failed) -> UpstreamFault {
             };
             UpstreamFault::Paused { fault: Box::new(fault), retry_in: wait.unwrap_or_default() }
         }
-        _ => UpstreamFault::BadAnswer(m.message),
+        _ => UpstreamFault::BadAnswer(failed.message),
     }
 }
 
-pub(crate) fn event_from(m: pb::FollowEvent) -> Result<FollowEvent, DecodeError> {
+pub(crate) fn event_from(message: pb::FollowEvent) -> Result<FollowEvent, DecodeError> {
     use pb::follow_event::Event as Pb;
-    Ok(match m.event.ok_or(field("FollowEvent", "event"))? {
+    Ok(match message.event.ok_or(field("FollowEvent", "event"))? {
         Pb::Opened(opened) => FollowEvent::Opened {
             size: opened.size,
             from: on_behalf(opened.upstream, &opened.repository)?,

@@ -164,15 +164,17 @@ impl Prefetcher {
     /// Called when a manifest is served. Queues its blobs for prefetching, unless that was done before. Never waits.
     pub fn manifest_served(self: &Arc<Self>, permit: &Permit, upstream: UpstreamId, manifest: &Manifest, scope: Scope) {
         let entry = permit.entry(upstream, Reference::Digest(manifest.digest));
-        if self
+        let is_started = self
             .started
             .get(&entry)
-            .is_some_and(|(created_at, started)| created_at == manifest.created_at && started >= scope)
-        {
+            .is_some_and(|(created_at, started)| created_at == manifest.created_at && started >= scope);
+        if is_started {
             return;
         }
+
         let started = (manifest.created_at, scope);
         self.started.insert(entry.clone(), started, CHECK_AGAIN_AFTER);
+
         let Some(view) = permit.registry().upstream(upstream) else { return };
         let permit = permit.at(view);
         let since = self.clock.monotonic();
@@ -181,6 +183,7 @@ impl Prefetcher {
                 self.finish(Outcome::Failed("full"), entry.clone(), started);
                 continue;
             };
+
             let queued = QueuedBlob { permit: permit.clone(), view: Arc::clone(view), blob, scope, since };
             let prefetcher = Arc::clone(self);
             let entry = entry.clone();
@@ -206,6 +209,7 @@ impl Prefetcher {
         if !matches!(outcome, Outcome::Done(_)) {
             self.started.insert(manifest, started, limits::REFETCH_PAUSE);
         }
+
         let (Outcome::Done(label) | Outcome::Later(label) | Outcome::Failed(label)) = outcome;
         self.metrics.prefetches.add(label, 1);
     }
@@ -224,6 +228,7 @@ impl Prefetcher {
             if !matches!(outcome, Outcome::Later(_)) || pause > PREFETCH_WAIT_MAX / 2 {
                 return outcome;
             }
+
             drop(slot);
             tokio::time::sleep(pause).await;
             pause *= 2;
@@ -237,10 +242,12 @@ impl Prefetcher {
         if metadata.cached(view, repository, &blob.digest).is_some() {
             return Outcome::Done("stored");
         }
+
         let now = self.clock.monotonic();
         if now.since(*since) > PREFETCH_WAIT_MAX {
             return Outcome::Failed("late");
         }
+
         // The prefetch is skipped if the metadata is unavailable. The blob could not be recorded there, and would have
         // to be downloaded again.
         let Ok(looked_up) = metadata.look_up(permit, &blob.digest).await else {
@@ -249,6 +256,7 @@ impl Prefetcher {
         if !looked_up.known.is_empty() {
             return Outcome::Done("stored");
         }
+
         let target = BlobTarget {
             view: Arc::clone(view),
             repository: repository.clone(),
@@ -260,6 +268,7 @@ impl Prefetcher {
         if *scope == Scope::StoredBlobs && !may_share {
             return Outcome::Done("not_needed");
         }
+
         // Prefetches are skipped while an upstream is failing. Only client requests test whether it has recovered.
         if !client.is_available(view, Circuit::Blobs) || self.is_paused(PrefetchPause::Upstream(view.upstream.id), now)
         {
@@ -271,6 +280,7 @@ impl Prefetcher {
         if metadata.failures.get(view, &target.request_key()).is_some() {
             return Outcome::Done("not_here");
         }
+
         if may_share {
             match access.obtain(&target, &looked_up).await {
                 UpstreamAnswer::Here(Some(_)) => return Outcome::Done("shared"),
@@ -281,6 +291,7 @@ impl Prefetcher {
                 UpstreamAnswer::Here(None) => {}
             }
         }
+
         let Some(speed_up) = client.speed_up(view) else { return Outcome::Later("limited") };
         if let Some(download) = downloads.prefetch(&target, blob.size, looked_up.unreadable) {
             return self.await_download(&download, speed_up).await;
@@ -294,10 +305,12 @@ impl Prefetcher {
     /// Waits until a prefetch download ends, or until a client requests the blob and so takes the download over.
     async fn await_download(&self, download: &Arc<Download>, speed_up: SpeedUp) -> Outcome {
         let BlobTarget { view, repository, digest, .. } = &download.target;
+
         // `unused` lets a metric count the prefetched blobs that clients go on to request. The blob is added before its
         // download ends, because a client may request it in the meantime.
         self.unused.insert(*digest, ());
         let _running = self.metrics.prefetches_running.begin();
+
         let ended = || download.priority.ended_as_prefetch();
         if speed_up.run(ended()).await.is_none() {
             self.pause(PrefetchPause::Upstream(view.upstream.id), limits::FAULT_TTL);
@@ -307,12 +320,14 @@ impl Prefetcher {
         if !ended().await {
             return Outcome::Done("promoted");
         }
+
         let is_kept = self.blobs.metadata.cached(view, repository, digest).is_some();
         let ended = download.answered().await;
-        if let (DownloadState::Verified { size }, true) = (&ended, is_kept) {
+        if is_kept && let DownloadState::Verified { size } = &ended {
             self.metrics.prefetch_bytes.add(*size);
             return Outcome::Done("fetched");
         }
+
         self.unused.remove(digest);
         match ended {
             DownloadState::AlreadyStored(_) => Outcome::Done("stored"),

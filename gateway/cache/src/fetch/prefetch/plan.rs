@@ -76,6 +76,7 @@ pub(super) fn plan(manifest: &[u8]) -> Vec<PlannedBlob> {
     if !config.is_configuration() || !layers.iter().any(PlanDescriptor::is_layer) {
         return Vec::new();
     }
+
     let mut seen = HashSet::new();
     let mut bytes = 0u64;
     std::iter::once(&config)

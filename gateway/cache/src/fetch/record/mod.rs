@@ -163,9 +163,11 @@ impl Recorder {
             self.objects.note_write(false);
             return true;
         };
+
         if UNSTORED.allows() {
             warn!(%object, %error, "an object could not be stored");
         }
+
         let has_download_failed =
             matches!(error, StorageError::Aborted { .. } | StorageError::Rejected { source: Rejection::Digest(_), .. });
         if !has_download_failed {
@@ -197,6 +199,7 @@ impl Recorder {
         let key = lease.key().cloned();
         let build =
             |key, token| target.completion(key, token, Some(content.clone()), tag.clone().map(|(verdict, _)| verdict));
+
         match lease.complete(build).await {
             Ok(CompletionResult::Live(Some(location))) => Some(AccessibleContent { access, location: Some(location) }),
             Ok(CompletionResult::Live(None)) => None,
@@ -254,13 +257,15 @@ impl Recorder {
         let supersedes = supersedes == Supersedes::Answer;
         let is_full = self.is_full_for(content.group);
         let size = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
-        let storing = Arc::clone(&self.storing).try_acquire_many_owned(size).ok().filter(|_| !is_full);
+        let storing = if is_full { None } else { Arc::clone(&self.storing).try_acquire_many_owned(size).ok() };
+
         let recorder = Arc::clone(self);
         let unrecorded = self.metrics.unrecorded.begin();
         let running = self.running.begin(&target.entry);
         self.tasks.spawn(trace::in_background(async move {
             let _guards = (unrecorded, running);
             let _held = recorder.objects.hold(content.object);
+
             let object = content.object;
             let body = whole(bytes.clone());
             let upload = async { storing.is_some() && recorder.upload(&object, body).await }.shared();
@@ -271,12 +276,14 @@ impl Recorder {
             {
                 recorder.confirm_tag(lease.take(), target.clone(), verdict);
             }
+
             if !upload.await {
                 if !is_full {
                     recorder.store_later(UnstoredManifest { target, content, bytes, tag });
                 }
                 return;
             }
+
             let repository = target.entry.repository.clone();
             let digest = content.object.digest;
             let recorded = match lease {
@@ -330,12 +337,14 @@ impl Recorder {
             let key = LeaseKey::Manifest(target.entry.clone());
             let acquired = recorder.session.acquire(key, target.entry.clone(), target.upstream_epoch, None).await;
             let Ok(LeaseResponse::Held(lease)) = acquired else { return };
+
             content.object.token = lease.token;
             target.began = Revision(lease.token.0);
             let _held = recorder.objects.hold(content.object);
             if !recorder.upload(&content.object, whole(bytes)).await {
                 return;
             }
+
             let repository = target.entry.repository.clone();
             let digest = content.object.digest;
             if let Some(recorded) = recorder.record(lease, target, content, None).await {
@@ -356,6 +365,7 @@ impl Recorder {
             _unrecorded: self.metrics.unrecorded.begin(),
         };
         let Some(lease) = lease else { return self.pending.push(record) };
+
         let recorder = Arc::clone(self);
         let running = self.running.begin(&record.target.entry);
         self.tasks.spawn(async move {

@@ -69,6 +69,7 @@ impl PendingWriter {
             }
             self.write_pending().await;
         }
+
         // Last attempt before the process ends.
         self.write_pending().await;
         let left = self.records.lock().len();
@@ -92,6 +93,7 @@ impl PendingWriter {
                 RecordAttempt::Pending => self.records.lock().push_back(record),
             }
         }
+
         if recorded > 0 {
             info!(recorded, "pending records were written to the metadata");
         }
@@ -103,6 +105,7 @@ impl PendingWriter {
         // If this content replaces a damaged copy in the object store, the lease request must identify that copy.
         // Otherwise the metadata store would grant no lease, and would answer that the blob is already stored.
         let unreadable = record.content.as_ref().and_then(|content| content.unreadable);
+
         match self.session.acquire(record.key.clone(), entry.clone(), *upstream_epoch, unreadable).await {
             Ok(LeaseResponse::Held(lease)) => {
                 match lease.complete(|key, token| record.completion(key, token, self.clock.monotonic())).await {
@@ -148,11 +151,13 @@ impl PendingWriter {
     /// Removes `object` from the in-memory metadata cache if the metadata store has not accepted it. `recorded` is the
     /// object that the metadata store has for the same digest, if any. Returns true if `object` was removed.
     fn forget_unless(&self, object: Option<SizedObject>, recorded: Option<ObjectKey>) -> bool {
-        let superfluous = object.filter(|object| recorded != Some(object.object));
-        if let Some(object) = &superfluous {
+        if let Some(object) = object
+            && recorded != Some(object.object)
+        {
             self.metadata.forget_object(object.object);
+            return true;
         }
-        superfluous.is_some()
+        false
     }
 
     /// Schedules the deletion of an uploaded object that will never be recorded in the metadata. Do not call this after

@@ -70,6 +70,7 @@ impl UnnamedFile {
             let message = format!("{error} (including {of_group} bytes, as much as the group's downloads take)");
             io::Error::new(error.kind(), message)
         })?;
+
         self.count(length);
         self.file.write_all_at(bytes, offset)
     }

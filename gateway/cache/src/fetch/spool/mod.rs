@@ -137,6 +137,7 @@ impl Spool {
         if !state.has_beginning() {
             return None;
         }
+
         state.last_reader += 1;
         let id = state.last_reader;
         state.readers.insert(id, ReaderPosition::default());
@@ -151,6 +152,7 @@ impl Spool {
         let length = bytes.len() as u64;
         state.recent.push_back((offset, bytes));
         state.len += length;
+
         if !state.outgrown {
             state.outgrown = !self.reserve(&mut state);
         }
@@ -160,13 +162,14 @@ impl Spool {
     /// if no file can be written.
     pub fn unwritten(&self) -> Option<Vec<Bytes>> {
         let state = self.state.lock();
-        let from = state.in_file;
-        (state.outgrown && !state.unbacked).then(|| {
-            let fresh = state.recent.iter().rev().take_while(|(offset, _)| *offset >= from);
-            let mut pieces: Vec<Bytes> = fresh.map(|(_, piece)| piece.clone()).collect();
-            pieces.reverse();
-            pieces
-        })
+        if !state.outgrown || state.unbacked {
+            return None;
+        }
+
+        let fresh = state.recent.iter().rev().take_while(|(offset, _)| *offset >= state.in_file);
+        let mut pieces: Vec<Bytes> = fresh.map(|(_, piece)| piece.clone()).collect();
+        pieces.reverse();
+        Some(pieces)
     }
 
     /// All bytes, if they fit in memory.
@@ -188,12 +191,11 @@ impl Spool {
     /// # Errors
     /// If writing fails, or the disk has no room.
     pub fn write(&self, file: &UnnamedFile, pieces: &[Bytes], mut at: u64) -> Result<(), SpoolError> {
-        let mut write = |piece: &Bytes| {
-            file.write(piece, at)?;
+        for piece in pieces {
+            file.write(piece, at).map_err(failed("writing the spool file"))?;
             at += piece.len() as u64;
-            Ok(())
-        };
-        pieces.iter().try_for_each(&mut write).map_err(failed("writing the spool file"))
+        }
+        Ok(())
     }
 
     /// Notes that the first `in_file` bytes of the blob are now on disk, and that the latest of them went to `file`.
@@ -204,6 +206,7 @@ impl Spool {
         if state.files.last().is_none_or(|(_, last)| !Arc::ptr_eq(last, &file)) {
             state.files.push((from, file));
         }
+
         state.in_file = in_file;
         state.settle();
     }
@@ -247,6 +250,7 @@ impl Spool {
                 if !state.unbacked {
                     return Ok(());
                 }
+
                 state.trim();
                 if state.readers.is_empty() && !state.has_beginning() {
                     return Err(SpoolError::Unread);
@@ -255,12 +259,14 @@ impl Spool {
                     return Ok(());
                 }
             }
+
             let begun = Instant::now();
             let stood_still = tokio::time::timeout(timeout, moved).await.is_err();
             let mut state = self.state.lock();
             if stood_still && state.readers.is_empty() {
                 return Err(SpoolError::Unread);
             }
+
             state.charge(begun.elapsed());
             state.leave_behind(timeout, stood_still);
         }
@@ -279,6 +285,7 @@ impl Spool {
         if state.len > limits::SPOOL_MEMORY_PER_DOWNLOAD {
             return false;
         }
+
         while state.memory_bytes < state.len {
             match Arc::clone(&self.space.memory).try_acquire_many_owned((SHARE_BYTES / 1024) as u32) {
                 Ok(permit) => {
@@ -344,6 +351,7 @@ impl SpoolReader {
             self.stand_at(&mut state, offset);
             (file, end.min(file_end))
         };
+
         // The buffer is allocated here and not on the blocking thread, because allocators cache memory per thread and
         // there may be hundreds of blocking threads.
         let mut buffer = vec![0; usize::try_from((end - offset).min(most)).unwrap_or_default()];
@@ -352,14 +360,15 @@ impl SpoolReader {
             Ok(Bytes::from(buffer))
         });
         let bytes: Bytes = read.await.map_err(|error| failed("reading the spool file")(error.into()))??;
+
         self.skip_to(offset + bytes.len() as u64);
         Ok(bytes)
     }
 
     /// Moves this reader to `offset`. Does nothing if the reader was detached for being too slow.
     fn stand_at(&self, state: &mut SpoolState, offset: u64) {
-        if let Some(stand) = state.readers.get_mut(&self.id) {
-            stand.position = offset;
+        if let Some(reader) = state.readers.get_mut(&self.id) {
+            reader.position = offset;
             if state.unbacked {
                 self.spool.room.notify_one();
             }

@@ -93,7 +93,7 @@ impl SpoolState {
 
     /// Position of the slowest reader.
     pub(super) fn slowest(&self) -> Option<u64> {
-        self.readers.values().map(|stand| self.len.min(stand.position)).min()
+        self.readers.values().map(|reader| self.len.min(reader.position)).min()
     }
 
     /// Frees the older pieces in memory, and keeps the last `window()` bytes. A piece is freed only if it is on disk
@@ -109,8 +109,8 @@ impl SpoolState {
         }
     }
 
-    fn is_behind(&self, stand: ReaderPosition) -> bool {
-        self.len.saturating_sub(stand.position) >= self.window()
+    fn is_behind(&self, reader: ReaderPosition) -> bool {
+        self.len.saturating_sub(reader.position) >= self.window()
     }
 
     /// Adds `waited`, the time for which the download was paused, to the `cost` of every reader that lags behind. A
@@ -123,9 +123,10 @@ impl SpoolState {
         let len = self.len;
         let window = self.window();
         let in_file = self.in_file;
-        for stand in self.readers.values_mut().filter(|stand| len.saturating_sub(stand.position) >= window) {
-            if !(stand.is_upload && in_file > 0 && stand.position >= in_file) {
-                stand.cost += waited;
+
+        for reader in self.readers.values_mut().filter(|reader| len.saturating_sub(reader.position) >= window) {
+            if !(reader.is_upload && in_file > 0 && reader.position >= in_file) {
+                reader.cost += waited;
             }
         }
     }
@@ -134,12 +135,13 @@ impl SpoolState {
     /// reader is detached. Otherwise a lagging reader is detached only if it has delayed the download by `timeout` in
     /// total and some other reader keeps up.
     pub(super) fn leave_behind(&mut self, timeout: Duration, stood_still: bool) {
-        let others_keep_up = self.readers.values().any(|stand| !self.is_behind(*stand));
+        let others_keep_up = self.readers.values().any(|reader| !self.is_behind(*reader));
         let len = self.len;
         let window = self.window();
-        self.readers.retain(|_, stand| {
-            let is_behind = len.saturating_sub(stand.position) >= window;
-            !(is_behind && (stood_still || others_keep_up && stand.cost >= timeout))
+
+        self.readers.retain(|_, reader| {
+            let is_behind = len.saturating_sub(reader.position) >= window;
+            !(is_behind && (stood_still || others_keep_up && reader.cost >= timeout))
         });
     }
 

@@ -84,10 +84,12 @@ async fn show(visit: Visit) -> Result {
     } else {
         Ok(None)
     };
+
     let has_groups = adoption.teams.windows(2).any(|pair| pair[0].group_id != pair[1].group_id);
     let groups = if has_groups { visit.groups().await? } else { Vec::new() };
     let has_registries = adoption.images.windows(2).any(|pair| pair[0].registry_id != pair[1].registry_id);
     let registries = if has_registries { visit.registries().await? } else { Vec::new() };
+
     let (headline, detail) = headline(&adoption, weeks);
     let page = AdoptionPage {
         visit: &visit,
@@ -112,7 +114,7 @@ impl AdoptionPage<'_> {
     }
 
     fn registry(&self, id: &u64) -> Option<&str> {
-        self.registries.iter().find(|one| one.common.id == *id).map(|one| one.common.name.as_str())
+        self.registries.iter().find(|registry| registry.common.id == *id).map(|registry| registry.common.name.as_str())
     }
 
     fn page_of(&self, team: &TeamAdoption) -> String {
@@ -122,9 +124,10 @@ impl AdoptionPage<'_> {
     /// Describes the rules that apply to an image, such as "refused for 2 teams". `None` if no rule applies.
     fn rules_of(&self, image: &ReplaceableImage) -> Option<String> {
         let mut teams = BTreeMap::<String, BTreeSet<&str>>::new();
-        for (rule, team) in image.principals.iter().filter_map(|one| Some((one.rule.as_ref()?, &one.team))) {
+        for (rule, team) in image.principals.iter().filter_map(|pulls| Some((pulls.rule.as_ref()?, &pulls.team))) {
             teams.entry(rule_text(self.visit, rule)).or_default().insert(team);
         }
+
         let parts = teams.iter().map(|(rule, teams)| format!("{rule} for {}", counted(teams.len() as u64, "team")));
         parts.reduce(|first, next| format!("{first}, {next}"))
     }
@@ -183,10 +186,12 @@ fn headline(adoption: &Adoption, weeks: u64) -> (String, String) {
             "With one, this page shows how many pulls use hardened images, and which teams could change to them.";
         return ("No upstream of your registries is marked as hardened.".to_owned(), detail.to_owned());
     }
+
     if pulls == 0 {
         let detail = "The shares appear with the first pull.";
         return (format!("Nothing was pulled in the last {period}."), detail.to_owned());
     }
+
     let could = percent(replaceable_pulls, pulls);
     let headline = match (hardened_pulls, replaceable_pulls) {
         (0, 0) => "No pull uses a hardened image.".to_owned(),
@@ -194,6 +199,7 @@ fn headline(adoption: &Adoption, weeks: u64) -> (String, String) {
         (_, 0) => format!("{} of pulls use hardened images.", percent(hardened_pulls, pulls)),
         _ => format!("{} of pulls use hardened images. Another {could} could.", percent(hardened_pulls, pulls)),
     };
+
     let teams = adoption.teams.iter().filter(|team| team.total.replaceable_pulls > 0).count() as u64;
     let by = format!(
         "in the last {period}, by {} of {}",
@@ -205,6 +211,7 @@ fn headline(adoption: &Adoption, weeks: u64) -> (String, String) {
         1 => format!("1 image has a hardened counterpart and was still requested {by}."),
         images => format!("{} have a hardened counterpart and were still requested {by}.", counted(images, "image")),
     };
+
     (headline, detail)
 }
 
@@ -227,6 +234,7 @@ fn gaps(adoption: &Adoption) -> Vec<State> {
             format!("The search for counterparts of {images} is still running. Load the page again in a minute.");
         gaps.push(State::new(Sign::Waiting, text));
     }
+
     gaps
 }
 

@@ -43,25 +43,29 @@ struct Replacement<'a> {
 
 impl<'a> Replacement<'a> {
     fn of(image: &'a ReplaceableImage, team: &str) -> Option<Self> {
-        let own: Vec<&PrincipalPulls> = image.principals.iter().filter(|one| one.team == team).collect();
-        let last = own.iter().map(|one| &one.last_pulled_at).max_by_key(|at| timestamp(at))?;
+        let own: Vec<&PrincipalPulls> = image.principals.iter().filter(|pulls| pulls.team == team).collect();
+        let last = own.iter().map(|pulls| &pulls.last_pulled_at).max_by_key(|at| timestamp(at))?;
+
         let mut projects: Vec<String> = own
             .iter()
             .take(PROJECTS_MAX)
-            .map(|one| format::account(one.principal.trim_start_matches("job:")))
+            .map(|pulls| format::account(pulls.principal.trim_start_matches("job:")))
             .collect();
         if own.len() > PROJECTS_MAX {
             projects.push(format!("and {} more", own.len() - PROJECTS_MAX));
         }
-        let rules = || own.iter().filter_map(|one| one.rule.as_ref());
+
+        let rules = || own.iter().filter_map(|pulls| pulls.rule.as_ref());
         let open = rules().filter(|rule| !replaces_now(rule));
         let urgent = open.min_by_key(|rule| (rule.effect == Effect::Warn, rule.from.as_ref().map(timestamp)));
+        let common_rule = if rules().count() == own.len() { rules().next() } else { None };
+
         Some(Self {
-            rule: urgent.or(rules().next().filter(|_| rules().count() == own.len())),
+            rule: urgent.or(common_rule),
             image,
             projects: projects.join(", "),
-            pulls: own.iter().map(|one| one.pulls).sum(),
-            refused: own.iter().map(|one| one.refused).sum(),
+            pulls: own.iter().map(|entry| entry.pulls).sum(),
+            refused: own.iter().map(|entry| entry.refused).sum(),
             last,
         })
     }
@@ -80,22 +84,30 @@ pub async fn show(visit: Visit) -> Result {
     let group = visit.query.parsed("group").unwrap_or(visit.caller.group_id);
     let weeks = chosen_weeks(&visit);
     let adoption = visit.api.call(report(weeks, UsageFormat::Json)).await?;
+
     let of_group = adoption.images.iter().filter(|image| image.group_id == group);
     let mut replacements: Vec<_> = of_group.filter_map(|image| Replacement::of(image, name)).collect();
-    replacements.sort_by_key(|one| (one.is_done(), std::cmp::Reverse(one.pulls + one.refused)));
+    replacements.sort_by_key(|row| (row.is_done(), std::cmp::Reverse(row.pulls + row.refused)));
+
     let dates =
-        replacements.iter().filter_map(|one| one.rule.filter(|rule| rule.effect != Effect::Warn)?.from.as_ref());
+        replacements.iter().filter_map(|row| row.rule.filter(|rule| rule.effect != Effect::Warn)?.from.as_ref());
     let dated = dates.clone().count() as u64;
     let first_date = dates.min_by_key(|at| timestamp(at)).map(|at| visit.clock.text(at));
+
     let team = adoption.teams.iter().find(|team| team.group_id == group && team.name == name);
     let subject = name
         .strip_prefix("token:")
         .map_or_else(|| format!("“{}”", format::account(name)), |token| format!("The token “{token}”"));
+
     let registries = visit.registries().await?;
-    let mut links =
-        registries.iter().filter(|one| one.common.group_id == group).flat_map(|one| &one.registry_upstreams);
-    let has_hardened = links.any(|link| adoption.hardened_upstreams.iter().any(|one| one.id == link.upstream_id));
-    let headline = match (team, replacements.iter().filter(|one| !one.is_done()).count() as u64) {
+    let mut links = registries
+        .iter()
+        .filter(|registry| registry.common.group_id == group)
+        .flat_map(|registry| &registry.registry_upstreams);
+    let has_hardened =
+        links.any(|link| adoption.hardened_upstreams.iter().any(|upstream| upstream.id == link.upstream_id));
+
+    let headline = match (team, replacements.iter().filter(|row| !row.is_done()).count() as u64) {
         (None, _) => format!("No pull of this team was counted in the last {}.", period(weeks)),
         (_, 0) if !has_hardened => format!("{subject} has no hardened upstream in its group."),
         (_, 0) => format!("{subject} has no image to replace."),
@@ -112,6 +124,7 @@ pub async fn show(visit: Visit) -> Result {
             format!("{share} of its pulls in the last {} used hardened images.", period(weeks))
         },
     );
+
     let page = TeamPage {
         visit: &visit,
         name,
@@ -139,21 +152,22 @@ impl TeamPage<'_> {
     /// Finds a registry through which the hardened replacement of `image` can be pulled. The registry that the team
     /// already uses is preferred.
     fn registry_of_counterpart(&self, image: &ReplaceableImage) -> Option<&FullRegistry> {
-        let has_it = |registry: &&FullRegistry| {
+        let has_counterpart = |registry: &&FullRegistry| {
             registry.common.group_id == image.group_id && registry.link_to(image.counterpart.upstream_id).is_some()
         };
-        self.registries.iter().filter(has_it).min_by_key(|registry| registry.common.id != image.registry_id)
+        self.registries.iter().filter(has_counterpart).min_by_key(|registry| registry.common.id != image.registry_id)
     }
 
     /// The image that the team should switch to. A rule's recommendation comes first. Otherwise it is the hardened
     /// equivalent found by the adoption report.
     fn counterpart(&self, row: &Replacement<'_>) -> ImageName {
         let image = row.image;
-        if let Some(instead) =
-            row.rule.and_then(|rule| rule.instead.as_ref()).filter(|_| self.is_other_than_counterpart(row))
+        if self.is_other_than_counterpart(row)
+            && let Some(instead) = row.rule.and_then(|rule| rule.instead.as_ref())
         {
             return ImageName::new(instead);
         }
+
         let name = ImageName::new(image.counterpart.tagged());
         name.linked(self.registry_of_counterpart(image).map(|registry| registry.common.id))
     }

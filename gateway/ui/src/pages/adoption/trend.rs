@@ -14,6 +14,7 @@ const DATED_WEEKS_MAX: usize = 10;
 pub fn chart(adoption: &Adoption) -> Option<Chart> {
     let weeks: Vec<&AdoptionWeek> = adoption.weeks.iter().filter(|week| week.counts.pulls > 0).collect();
     let [first, .., last] = weeks[..] else { return None };
+
     let axis = if weeks.len() > DATED_WEEKS_MAX { "%B" } else { "%-d %b" };
     let times = weeks.iter().map(|week| (day(&week.to, axis), format!("Week until {}", day(&week.to, "%-d %B"))));
     let series = |name, fill, line, part: fn(&AdoptionCounts) -> u64| {
@@ -22,6 +23,7 @@ pub fn chart(adoption: &Adoption) -> Option<Chart> {
     };
     let [before, now] = [first, last].map(|week| percent(week.counts.hardened_pulls, week.counts.pulls));
     let could = percent(last.counts.replaceable_pulls, last.counts.pulls);
+
     Some(Chart {
         title: "Share of pulls by week".to_owned(),
         summary: format!(

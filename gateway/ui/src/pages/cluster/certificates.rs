@@ -46,14 +46,17 @@ pub async fn read(visit: &Visit, cluster: Option<&Cluster>) -> Result<Vec<Certif
         ends: visit.clock.format(timestamp(end), "%-d %B %Y"),
         days_left: visit.clock.now.days_until(timestamp(end)),
     };
+
     let expiries = visit.list(v1::LIST_EXPIRIES).await?;
     let certificates = expiries.iter().filter(|expiry| expiry.kind == "certificate");
     let mut rows: Vec<Certificate> =
         certificates.map(|expiry| row(purpose(&expiry.name, visit.host()), &expiry.expires_at)).collect();
+
     let others =
         cluster.into_iter().flat_map(|cluster| cluster.gateways.iter().filter(|other| other.name != cluster.gateway));
     let ends = others.filter_map(|other| Some((&other.name, other.certificate_expires_at.as_ref()?)));
     rows.extend(ends.map(|(name, end)| row(format!("the gateway “{name}”"), end)));
+
     rows.sort_by_key(|row| row.days_left);
     rows.truncate(ROWS_MAX);
     Ok(rows)

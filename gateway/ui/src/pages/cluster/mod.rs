@@ -43,6 +43,7 @@ struct Page {
 async fn show(visit: Visit, space: Option<Space>) -> Result {
     let cluster = if visit.is_admin() { Some(visit.api.call(v1::SHOW_CLUSTER).await?) } else { None };
     let certificates = certificates::read(&visit, cluster.as_ref()).await;
+
     let next_to_end = certificates.as_ref().ok().and_then(|certificates| certificates.first());
     let (headline, details) = headline(cluster.as_ref(), next_to_end, visit.clock.now);
     let problems = cluster.iter().flat_map(|cluster| summary(cluster).problems).skip(1).collect();
@@ -63,6 +64,7 @@ fn headline(cluster: Option<&Cluster>, next_to_end: Option<&Certificate>, now: T
             "You can see the certificates and the space of your group. The rest takes the role admin.".to_owned(),
         );
     };
+
     let summary = summary(cluster);
     match (summary.problems.into_iter().next(), certificate) {
         (Some(problem), _) => (problem.fact, format!("{} {}.", problem.consequence, summary.sentence)),
@@ -85,7 +87,10 @@ fn what_may_fail(cluster: &Cluster) -> &'static str {
 }
 
 fn region_without_spare(cluster: &Cluster) -> Option<&Region> {
-    cluster.regions.iter().find(|region| gateways_of(cluster, region).iter().filter(|one| !one.is_draining).count() < 2)
+    cluster
+        .regions
+        .iter()
+        .find(|region| gateways_of(cluster, region).iter().filter(|gateway| !gateway.is_draining).count() < 2)
 }
 
 fn voting(cluster: &Cluster) -> String {
@@ -130,7 +135,11 @@ struct Gauge {
 
 fn gauge(region: &Region) -> Option<Gauge> {
     let (used, limit, eviction) = (region.used_bytes?, region.limit_bytes?, region.eviction_bytes?);
-    (limit > 0).then(|| Gauge {
+    if limit == 0 {
+        return None;
+    }
+
+    Some(Gauge {
         used_share: format!("{:.1}", format::share(used, limit) * 100.0),
         eviction_share: format!("{:.0}", format::share(eviction, limit) * 100.0),
         used: format::bytes(used),

@@ -45,6 +45,7 @@ async fn usage(visit: &Visit) -> Result<Usage> {
     let query = StorageQuery { group_id: None, group_by: Some(StorageGrouping::Upstream) };
     let storage = visit.api.call(v1::SHOW_STORAGE.fields(&query)).await?;
     let upstreams = visit.upstreams().await?;
+
     let largest = storage.uses.first().map_or(0, |largest| largest.bytes);
     let rows = storage.uses.iter().take(ROWS_MAX).filter_map(|used| {
         let id = used.upstream_id?;
@@ -52,6 +53,7 @@ async fn usage(visit: &Visit) -> Result<Usage> {
         let name = upstream.map_or_else(|| format!("upstream {id}"), |upstream| upstream.common.name.clone());
         Some(Row { upstream: id, name, bytes: used.bytes, bar: Bar::compared(used.bytes, largest) })
     });
+
     let further = storage.uses.len().saturating_sub(ROWS_MAX) as u64;
     let has_shared = upstreams.iter().any(|upstream| visit.is_foreign(upstream));
     Ok(Usage { has_shared, rows: rows.collect(), further, is_complete: storage.is_complete })

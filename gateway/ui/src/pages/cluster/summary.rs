@@ -41,6 +41,7 @@ pub fn summary(cluster: &Cluster) -> ClusterSummary {
         _ if !cluster.has_leader => "This gateway answers".to_owned(),
         _ => format!("{gateways} and {} answer", counted(nodes, "node")),
     };
+
     let clocks = cluster.wrong_clocks.iter().map(|clock| {
         ClusterProblem::warning(format::sentence(clock), "Check the time synchronisation (NTP) of both machines.")
     });
@@ -65,6 +66,7 @@ fn of_nodes(cluster: &Cluster) -> Vec<ClusterProblem> {
             "Pulls work for now. Changes are refused until a majority of the voting nodes answers and can write.",
         ));
     }
+
     let silent: Vec<&str> =
         cluster.nodes.iter().filter(|node| node.error.is_some()).map(|node| &*node.address).collect();
     let advice = match spare_voters(cluster) {
@@ -80,6 +82,7 @@ fn of_nodes(cluster: &Cluster) -> Vec<ClusterProblem> {
             format!("They are {}. {advice}", format::list(&silent)),
         )),
     }
+
     for node in &cluster.nodes {
         if let Some(problem) = &node.problem {
             let fact = format!("The node {} reports a problem.", node.address);
@@ -92,6 +95,7 @@ fn of_nodes(cluster: &Cluster) -> Vec<ClusterProblem> {
             ));
         }
     }
+
     problems
 }
 
@@ -130,6 +134,7 @@ fn of_versions(cluster: &Cluster) -> Vec<ClusterProblem> {
     let newest = newest_version(cluster);
     let gateways = cluster.gateways.iter().filter(|gateway| gateway.version != newest).count();
     let nodes = cluster.nodes.iter().filter(|node| node.version.as_deref().is_some_and(|own| own != newest)).count();
+
     let problems = [(nodes, "node"), (gateways, "gateway")].into_iter().filter_map(|(older, noun)| {
         let fact = match older {
             0 => return None,
@@ -147,6 +152,7 @@ pub fn newest_version(cluster: &Cluster) -> &str {
         // A release is newer than its release candidates.
         (numbers, !version.contains('-'))
     };
+
     let of_nodes = cluster.nodes.iter().filter_map(|node| node.version.as_deref());
     cluster
         .gateways

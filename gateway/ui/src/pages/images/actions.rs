@@ -60,6 +60,7 @@ pub async fn change_chosen(visit: Visit) -> Result {
     if !visit.is_maintainer() {
         return Err(PageError::new(StatusCode::FORBIDDEN, ""));
     }
+
     let address = |name: &str| visit.form.has(name).then(|| local_target(visit.form.text(name)));
     let next = address("next").unwrap_or("/ui/images");
     let chosen = chosen(&visit).await?;
@@ -91,7 +92,7 @@ async fn chosen(visit: &Visit) -> Result<Vec<Chosen<'_>>> {
 /// Names the selected images in a message: by name if there is one, and otherwise by their number, such as "3 images".
 fn subject(chosen: &[Chosen<'_>]) -> String {
     match chosen {
-        [one] => one.name(),
+        [image] => image.name(),
         _ => counted(chosen.len() as u64, "image"),
     }
 }
@@ -101,14 +102,16 @@ fn question(chosen: &[Chosen<'_>], back: &str) -> Question {
     if chosen.len() > NAMES_MAX {
         names.push(format!("{} more", chosen.len() - NAMES_MAX));
     }
-    let own: u64 = chosen.iter().map(|one| one.stored.bytes.saturating_sub(one.stored.shared_bytes)).sum();
-    let goes = if chosen.iter().any(|one| one.reference.is_some()) {
+
+    let own: u64 = chosen.iter().map(|image| image.stored.bytes.saturating_sub(image.stored.shared_bytes)).sum();
+    let goes = if chosen.iter().any(|image| image.reference.is_some()) {
         "Layers that other tags or images use stay.".to_owned()
-    } else if chosen.iter().any(|one| one.stored.shared_bytes > 0) {
+    } else if chosen.iter().any(|image| image.stored.shared_bytes > 0) {
         format!("All tags of {} go. This frees {}. Layers that other images use stay.", list(&names), bytes(own))
     } else {
         format!("All tags of {} go. This frees {}.", list(&names), bytes(own))
     };
+
     let (them, keep) = if chosen.len() == 1 { ("it", "Keep it") } else { ("them", "Keep them") };
     Question::new(
         format!("Purge {}?", subject(chosen)),
@@ -124,6 +127,7 @@ async fn purge(visit: &Visit, chosen: &[Chosen<'_>], next: &str) -> Result {
         let fields = ImagePurgeFields { image: stored.image.clone(), reference: reference.map(str::to_owned) };
         is_complete &= visit.api.call(v1::PURGE_IMAGE.id(stored.upstream_id).fields(&fields)).await?.is_complete;
     }
+
     let subject = subject(chosen);
     if is_complete {
         visit.done(next, format!("Purged {subject}."))
@@ -140,10 +144,11 @@ async fn download_again(visit: &Visit, chosen: &[Chosen<'_>], next: &str) -> Res
         let details = visit.api.call(v1::SHOW_IMAGE.id(id).fields(&query)).await?;
         let tags =
             details.tags.iter().filter(|tag| tag.upstream_id == stored.upstream_id).take(TAGS_MAX).map(|tag| &tag.tag);
-        let references = tags.chain(details.newest_digest.iter().filter(|_| details.tags.is_empty()));
-        let names = references.map(|reference| with_reference(&stored.name, reference));
+        let untagged = if details.tags.is_empty() { details.newest_digest.as_ref() } else { None };
+        let names = tags.chain(untagged).map(|reference| with_reference(&stored.name, reference));
         by_registry.entry(id).or_default().extend(names);
     }
+
     download(visit, by_registry, next).await
 }
 
@@ -156,6 +161,7 @@ pub async fn download_one(visit: Visit, Path(name): Path<String>) -> Result {
 async fn download(visit: &Visit, by_registry: BTreeMap<u64, Vec<String>>, next: &str) -> Result {
     let busy = |_| PageError::new(StatusCode::SERVICE_UNAVAILABLE, "too many downloads of your group are running");
     let permit = downloads_of(visit.caller.group_id).try_acquire_owned().map_err(busy)?;
+
     let api = visit.api.clone();
     let running = tokio::spawn(async move {
         let _permit = permit;
@@ -165,10 +171,12 @@ async fn download(visit: &Visit, by_registry: BTreeMap<u64, Vec<String>>, next: 
         }
         Ok::<_, PageError>(results)
     });
+
     let Ok(ended) = tokio::time::timeout(DOWNLOAD_WAIT, running).await else {
         return visit.done(next, "The download goes on in the background. Load this page again to see its result.");
     };
     let results = ended.map_err(PageError::internal)??;
+
     let failed: Vec<_> = results.iter().filter(|(_, line)| !line.is_complete).collect();
     match &results[..] {
         _ if !failed.is_empty() => visit.page("Download failed", &FailedPage { failed, all: results.len(), next }),
@@ -193,10 +201,12 @@ fn downloads_of(group: u64) -> Arc<Semaphore> {
 async fn warm_up(api: &Api, registry: u64, names: Vec<String>) -> Result<Vec<(String, WarmedImage)>> {
     let fields = WarmUpFields { images: names.clone(), platforms: None };
     let mut lines = api.lines(v1::WARM_UP.id(registry).fields(&fields)).await?;
+
     let mut last = BTreeMap::new();
     while let Ok(Some(line)) = lines.next().await {
         last.insert(line.image.clone(), line);
     }
+
     let result = |name: String| {
         let unreported = || WarmedImage::failed(name.clone(), "the download was interrupted".to_owned());
         let line = last.get(&name).cloned().unwrap_or_else(unreported);

@@ -32,6 +32,7 @@ pub fn reasons(explained: &Explanation, clock: &LocalClock) -> Vec<Reason> {
     if explained.refused.is_some() && explained.upstreams.iter().all(|upstream| upstream.verdict != Verdict::Denied) {
         return Vec::new();
     }
+
     let last = explained.upstreams.iter().position(|upstream| Some(upstream.id) == explained.answered_by);
     let upstreams = explained.upstreams.iter().take(last.map_or(usize::MAX, |last| last + 1));
     let mut reasons: Vec<Reason> = upstreams.map(|upstream| reason(explained, upstream, clock)).collect();
@@ -42,6 +43,7 @@ pub fn reasons(explained: &Explanation, clock: &LocalClock) -> Vec<Reason> {
         };
         reasons.push(Reason { sign: Sign::Well, title: "From the cache".to_owned(), text });
     }
+
     reasons
 }
 
@@ -66,5 +68,6 @@ fn reason(explained: &Explanation, upstream: &ExplainedUpstream, clock: &LocalCl
         _ if Some(upstream.id) == explained.asked_first => plain(Sign::Waiting, "is asked first."),
         _ => plain(Sign::Waiting, "is asked if no upstream before it has the image."),
     };
+
     Reason { sign, title: upstream.name.clone(), text }
 }

@@ -29,16 +29,18 @@ impl<'a> History<'a> {
     /// The history of the page's tag. `None` if the page is for a digest, or if the tag has never been pulled.
     pub fn of(visit: &'a Visit, registry: &FullRegistry, page: &'a str, explained: &'a Explanation) -> Option<Self> {
         let count = explained.by_rules.history.len();
-        let rows = Pager::first(5, visit.uri.path(), &visit.query, "history", count);
-        let may_change = visit.may_change(registry.common.group_id);
-        (count > 0).then_some(Self {
+        if count == 0 {
+            return None;
+        }
+
+        Some(Self {
             visit,
             registry: registry.common.id,
             group: registry.common.group_id,
             page,
             explained,
-            rows,
-            may_change,
+            rows: Pager::first(5, visit.uri.path(), &visit.query, "history", count),
+            may_change: visit.may_change(registry.common.group_id),
         })
     }
 
@@ -66,6 +68,7 @@ impl<'a> History<'a> {
             false if seen == &self.explained.by_rules.history[0] => return None,
             false => "Roll back",
         };
+
         let values =
             Fields::of("effect", "pin").with("image", format!("{name}:{reference}")).with("digest", &seen.digest);
         self.may_change.then(|| (label, rule_form::address(self.registry, &values.with("page", self.page))))

@@ -64,21 +64,25 @@ pub async fn show(visit: Visit, Path(name): Path<String>) -> Result {
     let image: ImageReference = name.parse().map_err(|_| PageError::not_found())?;
     let (written, reference) = (image.name(), image.reference.as_ref().map(ToString::to_string));
     let (repository, reference) = (written.as_str(), reference.as_deref());
+
     let registries = visit.registries().await?;
     let registry = choose_registry(&visit, &registries, repository).await?;
     let id = registry.common.id;
-    let details_of = async |repository: &str| match visit
-        .api
-        .call(v1::SHOW_IMAGE.id(id).fields(&ImageDetailsQuery { image: repository.to_owned() }))
-        .await
-    {
-        Ok(details) => (details, None),
-        Err(error) => (ImageDetails::default(), Some(error)),
+
+    let details_of = async |repository: &str| {
+        let request = v1::SHOW_IMAGE.id(id).fields(&ImageDetailsQuery { image: repository.to_owned() });
+        match visit.api.call(request).await {
+            Ok(details) => (details, None),
+            Err(error) => (ImageDetails::default(), Some(error)),
+        }
     };
     let (mut details, mut failure) = details_of(repository).await;
+
     let mut shared = SharedImages::read(&visit, repository.rsplit('/').next().unwrap_or(repository)).await?;
-    let is_of_image = |usage: &Usage| [&usage.name, &usage.image].iter().any(|one| one.as_deref() == Some(repository));
+    let is_of_image =
+        |usage: &Usage| [&usage.name, &usage.image].iter().any(|name| name.as_deref() == Some(repository));
     shared.rows.retain(|row| row.usage.registry_id == Some(id) && is_of_image(&row.usage));
+
     let explain = |details: &ImageDetails| {
         let most_pulled = details.tags.first().map(|tag| tag.tag.as_str());
         let most_pulled = most_pulled.or_else(|| shared.rows.iter().find_map(|row| row.usage.tag.as_deref()));
@@ -93,6 +97,7 @@ pub async fn show(visit: Visit, Path(name): Path<String>) -> Result {
     if explained.repository != repository && explained.name != repository && explained.by_rules.replaces.is_none() {
         (details, failure) = details_of(&explained.repository).await;
     }
+
     // Upstreams that mirror different hosts may have unrelated repositories with the same name. So the page shows
     // cached copies and tags only from the upstreams that a pull of this image would ask.
     let is_asked =
@@ -102,10 +107,12 @@ pub async fn show(visit: Visit, Path(name): Path<String>) -> Result {
     if reference.is_none() {
         explained = visit.api.call(explain(&details)).await?;
     }
+
     let name = explained.requested();
     let measured = details.tags.iter().take(if visit.query.has("tags") { 0 } else { TAGS_SHOWN });
     let served = measured.map(|tag| served_digest(&explained, tag));
     let contents = join_all(served.map(|digest| content(&visit, id, split_reference(&name).0, digest))).await;
+
     let of_group = registries.iter().filter(|other| other.common.group_id == registry.common.group_id);
     let page = ImagePage {
         visit: &visit,
@@ -142,7 +149,10 @@ fn is_explained(explained: &Explanation, tag: &ImageTag) -> bool {
 /// The digest that a pull of `tag` gets. It differs from the upstream's digest if a rule pins the tag or delays its
 /// updates.
 fn served_digest<'a>(explained: &'a Explanation, tag: &'a ImageTag) -> &'a str {
-    explained.digest.as_deref().filter(|_| is_explained(explained, tag)).unwrap_or(&tag.digest)
+    match explained.digest.as_deref() {
+        Some(digest) if is_explained(explained, tag) => digest,
+        _ => &tag.digest,
+    }
 }
 
 /// Chooses the registry for which the image is shown: the one in the URL's query, or else one that has cached the
@@ -157,6 +167,7 @@ async fn choose_registry<'a>(
         let cached = super::named(visit, repository, 20).await;
         wanted = cached.ok().and_then(|cached| cached.images.iter().find_map(|image| image.registry_id));
     }
+
     let mut registries = registries.iter();
     registries.find(|registry| wanted.is_none_or(|id| registry.common.id == id)).ok_or_else(PageError::not_found)
 }
@@ -239,6 +250,7 @@ impl ImagePage<'_> {
         let name =
             self.explained.by_rules.replaces.as_deref().map_or(&*self.explained.name, |name| split_reference(name).0);
         let tag = split_reference(self.name).1.and_then(|text| text.parse::<Tag>().ok());
+
         let text_if_matching = |rule: &Rule| {
             let of_teams = rule.to_domain().ok().filter(|rule| !rule.teams.is_empty())?;
             let rules = GroupRules::new(vec![of_teams]).ok()?;
@@ -304,8 +316,10 @@ impl ImagePage<'_> {
     /// The cached copies of the shown tag or digest, each as `<upstream ID>/<repository>:<tag>`. The form that removes
     /// them from the cache submits these values.
     fn cached_copies(&self) -> Vec<String> {
-        let cached = self.explained.upstreams.iter().filter(|one| one.cached || one.reserved || one.evicted);
-        let own = cached.filter_map(|one| self.details.stored.iter().find(|stored| stored.upstream_id == one.id));
+        let cached =
+            self.explained.upstreams.iter().filter(|upstream| upstream.cached || upstream.reserved || upstream.evicted);
+        let own =
+            cached.filter_map(|upstream| self.details.stored.iter().find(|stored| stored.upstream_id == upstream.id));
         let reference = &self.name[self.repository().len()..];
         own.map(|stored| format!("{}/{}{reference}", stored.upstream_id, stored.image)).collect()
     }

@@ -38,12 +38,14 @@ pub async fn show(visit: Visit) -> Result {
     if !text.is_empty() && !matches!(search, SearchText::Word(_)) {
         return Ok(Redirect::to(&Fields::of("q", text).link("/ui/search")).into_response());
     }
+
     let only = visit.query.parsed("only");
     let order = visit.query.parsed("order").unwrap_or(ImageOrder::Pulls);
     let query = ImageQuery { search: visit.query.optional("q"), only, order_by: Some(order), ..ImageQuery::default() };
     let number = visit.query.parsed("page").unwrap_or(1_u32).max(1) as usize;
     let found = visit.api.call(v1::LIST_IMAGES.fields(&query).page(number, Pager::ROWS)).await?;
     let shared = SharedImages::read(&visit, text).await?;
+
     let headline = match headline(&found, text) {
         _ if shared.has_upstreams && found.matching.all == 0 => headline_of_shared(&shared, text),
         (answer, detail) if !shared.rows.is_empty() => {
@@ -72,6 +74,7 @@ fn headline(found: &Images, text: &str) -> (String, String) {
     let at_least = if found.is_complete { "" } else { "at least " };
     let total = format!("{} {take} {at_least}{}.", counted(found.total_images, "image"), bytes(found.total_bytes));
     let frees = bytes(unused_bytes);
+
     match (found.total_images, all, unused) {
         (0, ..) if text.is_empty() => ("No image is cached yet.".to_owned(), String::new()),
         (0, ..) => (format!("No image matches “{text}”."), "Nothing is cached yet.".to_owned()),
@@ -118,6 +121,7 @@ fn filters(query: &Fields, counts: &ImageCounts, current: Option<ImageKind>) -> 
         ("Unused for 30 days", Some(ImageKind::Unused)),
         ("Failing", Some(ImageKind::Failing)),
     ];
+
     let filter = |(label, kind): (&str, Option<ImageKind>)| {
         let link = query.clone().with("only", kind.map_or("", ImageKind::name)).with("page", "").link(PATH);
         match number_of(counts, kind) {

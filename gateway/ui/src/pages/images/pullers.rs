@@ -55,6 +55,7 @@ async fn page(visit: &Visit, form: Form, effects: Option<VerdictEffects>) -> Res
             .download(v1::SHOW_PULLERS.fields(&PullersQuery { format: Some(UsageFormat::Csv), ..query }), "pulls.csv")
             .await;
     }
+
     let answer = visit.api.call(v1::SHOW_PULLERS.fields(&query)).await?;
     let digest = digest(visit);
     let subject = if digest == Some(image) { short_id(image) } else { image.to_owned() };
@@ -74,6 +75,7 @@ pub async fn change(visit: Visit) -> Result {
         "release" => change.release = vec![visit.query.text("image").to_owned()],
         _ => change.recall = digests,
     }
+
     match visit.api.call(v1::CHANGE_VERDICTS.id(group(&visit)).fields(&change)).await {
         Ok(effects) => page(&visit, Form::default(), Some(effects)).await,
         Err(error) => page(&visit, Form::refused(&visit.form, error)?, None).await,

@@ -41,12 +41,14 @@ impl<'a> SharedImages<'a> {
         let mut upstreams = if visit.is_admin() { Vec::new() } else { visit.upstreams().await? };
         upstreams.retain(|upstream| visit.is_foreign(upstream));
         let has_upstreams = !upstreams.is_empty();
+
         let image = (!text.is_empty()).then(|| text.to_ascii_lowercase());
         let mut usage = Vec::new();
         if has_upstreams && image.as_ref().is_none_or(|text| text.parse::<ImageFilter>().is_ok()) {
             let query = UsageQuery { image, group_by: Some(UsageGrouping::Image), ..UsageQuery::default() };
             usage = visit.api.list(v1::LIST_USAGE.fields(&query), USAGE_ROWS_MAX).await?.entries;
         }
+
         let is_cut = usage.len() >= USAGE_ROWS_MAX;
         let pulled = usage.into_iter().filter(|usage| usage.pulls > 0);
         Ok(Self {

@@ -49,6 +49,7 @@ async fn show(visit: Visit) -> Result {
     let registries = visit.registries().await?;
     let mut problems = problems::find(&visit, &upstreams).await;
     problems.extend(registries.iter().filter_map(problems::of_warm_up));
+
     let with_sign = |sign| upstreams.iter().filter(|health| health.state.sign == sign).count() as u64;
     let healthy = with_sign(Sign::Well);
     let unproven = with_sign(Sign::Waiting);
@@ -61,6 +62,7 @@ async fn show(visit: Visit) -> Result {
         problems.extend(summary.problems.into_iter().map(Problem::from));
     }
     problems.sort_by_key(|problem| problem.sign);
+
     if healthy > 0 {
         well += &format!("{} answered without a problem in the last 24 hours. ", counted(healthy, "upstream"));
     }
@@ -74,6 +76,7 @@ async fn show(visit: Visit) -> Result {
     if matches!(savings, Ok(None)) {
         registry = registries.into_iter().min_by_key(|registry| registry.registry_upstreams.is_empty());
     }
+
     let (headline, remark) = match (problems.first(), &savings, &registry) {
         (Some(worst), ..) => (worst.headline.clone(), visit.clock.format(visit.clock.now, "%A %-d %B, %H:%M.")),
         (None, Ok(Some(savings)), _) if healthy > 0 && unproven == 0 => {
@@ -95,6 +98,7 @@ async fn show(visit: Visit) -> Result {
             "A registry gives clients one address, and asks its upstreams for images.".to_owned(),
         ),
     };
+
     let upstream_count = upstreams.len();
     upstreams.truncate(UPSTREAMS_SHOWN);
     let upstreams = UpstreamTable { rows: upstreams };

@@ -29,6 +29,7 @@ impl From<ClusterProblem> for Problem {
 pub async fn find(visit: &Visit, upstreams: &[UpstreamHealth]) -> Vec<Problem> {
     let failing = upstreams.iter().filter_map(|health| Some((&health.upstream, health.upstream.failure.as_ref()?)));
     let failing: Vec<_> = failing.collect();
+
     // Failed pulls are looked up only if exactly one upstream is failing. The query is expensive, and its result does
     // not say which upstream caused the failures.
     let newest = WhyQuery { limit: Some(1), ..WhyQuery::default() };
@@ -36,6 +37,7 @@ pub async fn find(visit: &Visit, upstreams: &[UpstreamHealth]) -> Vec<Problem> {
     let mut problems: Vec<_> =
         failing.into_iter().map(|(upstream, failure)| of_upstream(visit, upstream, failure, why.as_ref())).collect();
     problems.extend(upstreams.iter().filter_map(of_pull_limit));
+
     let expiries = visit.api.call(v1::LIST_EXPIRIES.page(1, 100)).await.unwrap_or_default();
     // A token or certificate is still listed for a week after it has expired.
     let near = expiries.iter().filter(|expiry| (-7..=EXPIRY_WARNING_DAYS).contains(&expiry.days_left));
@@ -53,6 +55,7 @@ fn of_upstream(visit: &Visit, upstream: &FullUpstream, failure: &UpstreamFailure
         ("does not answer as it should", &[Cause::UpstreamUnavailable, Cause::UpstreamTimeout, Cause::RateLimit])
     };
     let failed = why.and_then(|why| why.last_hour.iter().find(|count| causes.contains(&count.cause)));
+
     let mut actions = Vec::new();
     actions.extend(failed.map(|count| ("See one of them", format!("/ui/why?cause={}", count.cause))));
     let label = match (visit.may_change(upstream.common.group_id), failure.refuses_credentials) {
@@ -61,6 +64,7 @@ fn of_upstream(visit: &Visit, upstream: &FullUpstream, failure: &UpstreamFailure
         (false, _) => "See the upstream",
     };
     actions.push((label, format!("/ui/upstreams/{}", upstream.common.id)));
+
     let fact = match failed {
         Some(count) => {
             format!(
@@ -82,6 +86,7 @@ fn of_upstream(visit: &Visit, upstream: &FullUpstream, failure: &UpstreamFailure
         group if group == visit.caller.group_id => " Tell a maintainer of your group.",
         _ => " The upstream belongs to another group: tell an admin.",
     };
+
     Problem {
         sign: Sign::Bad,
         headline: format!(
@@ -97,7 +102,11 @@ fn of_upstream(visit: &Visit, upstream: &FullUpstream, failure: &UpstreamFailure
 /// Returns a problem for the overview page if the registry's last warm-up (a scheduled download of images) could not
 /// download all images.
 pub fn of_warm_up(registry: &FullRegistry) -> Option<Problem> {
-    let failed = Some(registry.warm_up_failures).filter(|failed| *failed > 0)?;
+    let failed = registry.warm_up_failures;
+    if failed == 0 {
+        return None;
+    }
+
     let fact = format!("The warm-up of “{}” could not download {}", registry.common.name, counted(failed, "image"));
     Some(Problem {
         sign: Sign::Warn,
@@ -112,13 +121,18 @@ pub fn of_warm_up(registry: &FullRegistry) -> Option<Problem> {
 /// reported as its own problem.
 fn of_pull_limit(health: &UpstreamHealth) -> Option<Problem> {
     let FullUpstream { common, failure, pull_limit, .. } = &health.upstream;
-    let limit = pull_limit.as_ref().filter(|limit| limit.is_low && failure.is_none())?;
+    if failure.is_some() {
+        return None;
+    }
+
+    let limit = pull_limit.as_ref().filter(|limit| limit.is_low)?;
     let (pulls, consequence) = match limit.remaining {
         0 => ("no more pulls".to_owned(), "Cached images are still served. Pulls of other images fail."),
         left => {
             (counted(left, "more pull"), "Tags stay valid for longer until then. Images that are not cached count.")
         }
     };
+
     let fact = format!("“{}” allows {pulls} until {}", common.name, health.pulls_left.as_ref()?.until);
     Some(Problem {
         sign: Sign::Warn,
@@ -137,6 +151,7 @@ fn of_expiry(visit: &Visit, expiry: &Expiry) -> Problem {
         Err(_) => "has ended".to_owned(),
     };
     let fact = format!("The {} “{}” {when}", expiry.kind, expiry.name);
+
     let (consequence, action) = if is_token {
         (
             "Clients that use it need a new one, which an admin can create.",
@@ -145,6 +160,7 @@ fn of_expiry(visit: &Visit, expiry: &Expiry) -> Problem {
     } else {
         ("Connections that depend on it fail then.", Some(("Certificates", "/ui/cluster#certificates")))
     };
+
     Problem {
         sign: if expiry.days_left < 0 && !is_token { Sign::Bad } else { Sign::Warn },
         headline: format!("{fact}."),

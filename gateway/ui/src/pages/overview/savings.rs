@@ -38,6 +38,7 @@ impl SavingsSection {
         let price = visit.cookie(PRICE).map(|text| Fields::parse(text.as_bytes()));
         let default = || Fields::of("price", DEFAULT_PRICE_PER_GB).with("currency", "$");
         let price = price.filter(|price| price_of(price).is_some()).unwrap_or_else(default);
+
         let saved_since = async |from: Time| {
             let query =
                 SavingsQuery { filter: TrafficFilter::since(from), group_by: None, price_per_gb: price_of(&price) };
@@ -51,6 +52,7 @@ impl SavingsSection {
             saved_since(visit.clock.midnight(visit.clock.now).into()),
             visit.api.call(v1::SHOW_TRAFFIC.fields(&by_hour)),
         )?;
+
         let chart = chart(&traffic.periods, visit.clock);
         Ok((month.pulls > 0).then(|| Self { chart, today, month, price: Form::new(price) }))
     }
@@ -86,6 +88,7 @@ fn price_of(fields: &Fields) -> Option<f64> {
 pub async fn set_price(visit: Visit) -> Result {
     let refusal = "the price has to be a number such as 0.05, and the currency may have three characters";
     let price = price_of(&visit.form).ok_or_else(|| PageError::field("price", refusal))?;
+
     let value = Fields::of("price", price).with("currency", visit.form.text("currency")).link("");
     let cookie = visit.set_cookie(PRICE, value.trim_start_matches('?'), PREFERENCE_LIFETIME);
     Ok(([(SET_COOKIE, cookie)], Redirect::to("/ui/")).into_response())
@@ -105,9 +108,11 @@ fn chart(periods: &[TrafficPeriod], clock: LocalClock) -> Chart {
         }
         values
     };
+
     let axis = if last - first > 72 { "%a %-d" } else { "%H:%M" };
     let time = |hour| Timestamp(hour * HOUR_MS);
     let sum = |bytes: fn(&TrafficPeriod) -> u64| format::bytes(periods.iter().map(bytes).sum::<u64>());
+
     Chart {
         title: "What the cache saved".to_owned(),
         summary: format!(

@@ -42,6 +42,7 @@ impl Clients {
                 "\n\n[{mirror}.header]\n  # printf 'ci:%s' TOKEN | base64 -w0\n  authorization = \"Basic BASE64\""
             );
         }
+
         let itself = if insecure.is_empty() {
             String::new()
         } else {
@@ -49,6 +50,7 @@ impl Clients {
         };
         let podman =
             format!("{itself}[[registry]]\nprefix = \"docker.io\"\nlocation = \"{host}/{path}/docker.io\"{insecure}");
+
         let gitlab = format!(
             "build:\n  image: docker:28\n  services: [docker:28-dind]\n  script:\n    \
              - echo \"$CI_JOB_TOKEN\" | docker login -u gitlab-ci-token --password-stdin {word}\n    - {pull}"
@@ -84,6 +86,7 @@ impl Clients {
             tab("github", "GitHub Actions", github_text, [Some(github), None]),
             tab("kubernetes", "Kubernetes", secret_text, [Some(secret), None]),
         ];
+
         Self { tabs, note: visit.plain_http_advice().map(Prose::new) }
     }
 }

@@ -45,16 +45,19 @@ pub async fn create(visit: Visit) -> Result {
     let group = form.parsed("group_id").unwrap_or(visit.caller.group_id);
     let mut existing = visit.upstreams().await?;
     existing.retain(|upstream| upstream.common.group_id == group);
+
     let registry = match create_registry(&visit, group, &existing).await {
         Ok(registry) => registry,
         Err(error) => return render(&visit, Form::refused(form, error)?).await,
     };
+
     let mut notice = format!("“{}” was created.", registry.name);
     for public in public_upstreams().filter(|public| form.has(public.name)) {
         if let Err(error) = add(&visit, registry.id, public, &existing).await {
             notice += &format!(" {} could not be added: {}.", public.name, error.message);
         }
     }
+
     visit.done(&address(registry.id), notice)
 }
 
@@ -68,6 +71,7 @@ async fn create_registry(visit: &Visit, group: u64, existing: &[FullUpstream]) -
             "dhi.io answers only with the user name and token of a Docker account",
         ));
     }
+
     let fields = RegistryFields { name: Some(form.text("name").to_owned()), description: form.optional("description") };
     visit.api.call(v4::CREATE_REGISTRY.id(GroupName::Id(group)).fields(&fields)).await
 }
@@ -82,12 +86,14 @@ async fn add(visit: &Visit, registry_id: u64, public: &KnownRegistry, existing: 
     if let Some(upstream_id) = among(public, existing) {
         return visit.link_upstream(registry_id, upstream_id).await;
     }
-    let credential = |name| visit.form.optional(name).filter(|_| public.hardened);
+
+    let credential = |name| if public.hardened { visit.form.optional(name) } else { None };
     let connection = ConnectionFields {
         url: Some(public.url.to_owned()),
         username: credential("username"),
         password: credential("password").map(Secret::new),
     };
+
     // The form has no field for the name, so the host is used if a mirror already has the usual one.
     let is_taken = existing.iter().any(|upstream| upstream.common.name == public.name);
     let name = if is_taken { public.url.trim_start_matches("https://") } else { public.name };

@@ -42,6 +42,7 @@ pub async fn save(visit: Visit, Path(id): Path<u64>) -> Result {
     {
         return Ok(page);
     }
+
     if let Err(error) = change(&visit, &registry).await {
         let form = Form::refused(&visit.form, error)?;
         return visit.page("Edit the registry", &EditRegistry { visit: &visit, registry: &registry, form });
@@ -57,7 +58,11 @@ async fn change(visit: &Visit, registry: &FullRegistry) -> Result<()> {
         description: Some(form.text("description").to_owned()),
     };
     visit.api.call(v4::UPDATE_REGISTRY.id(id).fields(&fields)).await?;
-    let changed = |name, before| Some(form.has(name)).filter(|now| *now != before);
+
+    let changed = |name, before: bool| {
+        let now = form.has(name);
+        (now != before).then_some(now)
+    };
     let fields = FullRegistryFields {
         anonymous_pull: changed("anonymous_pull", registry.anonymous_pull),
         official_images: changed("official_images", registry.official_images),
@@ -65,6 +70,7 @@ async fn change(visit: &Visit, registry: &FullRegistry) -> Result<()> {
             .then(|| form.text("prefix").to_owned()),
         open_shared_upstreams: form.parsed("open_shared_upstreams"),
     };
+
     if fields != FullRegistryFields::default() {
         visit.api.call(v1::UPDATE_REGISTRY.id(id).fields(&fields)).await?;
     }

@@ -113,11 +113,13 @@ async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
     let filter = TrafficFilter { registry_id: Some(id), ..TrafficFilter::default() };
     let query = SavingsQuery { filter, ..SavingsQuery::default() };
     let pulls = visit.api.call(v1::SHOW_SAVINGS.fields(&query)).await.map_or(0, |saved| saved.total.pulls);
+
     let mut remark = registry.common.description.as_deref().map(format::sentence).into_iter().collect::<Vec<_>>();
     if pulls > 0 {
         remark.push(format!("{} in 30 days.", counted(pulls, "pull")));
     }
     remark.push(if registry.needs_token { "Pulls need a token." } else { "Pulls need no token." }.to_owned());
+
     let page = RegistryPage {
         visit: &visit,
         registry,
@@ -137,9 +139,11 @@ async fn places(visit: &Visit, registry: &FullRegistry) -> Result<Vec<Place>> {
     let of_its_group = GroupQuery { group_id: Some(GroupName::Id(registry.common.group_id)) };
     let mut upstreams = visit.list(v1::LIST_UPSTREAMS.fields(&of_its_group)).await?;
     upstreams.retain(|upstream| registry.link_to(upstream.common.id).is_some());
+
     let place = |health: UpstreamHealth| {
         let link = registry.link_to(health.upstream.common.id)?.clone();
-        let moved_from = visit.query.parsed("from").filter(|_| visit.query.parsed("moved") == Some(link.id));
+        let was_moved = visit.query.parsed("moved") == Some(link.id);
+        let moved_from = if was_moved { visit.query.parsed("from") } else { None };
         Some(Place { link, health, moved_from })
     };
     let mut order: Vec<Place> = UpstreamHealth::of(visit, upstreams).await.into_iter().filter_map(place).collect();
@@ -157,7 +161,7 @@ fn headline(registry: &FullRegistry, order: &[Place]) -> String {
             format!("{asks} Its warm-up failed for {}.", counted(registry.warm_up_failures, "image"))
         }
         [] => asks,
-        [one] => format!("{asks} One {}.", one.health.state.text),
+        [place] => format!("{asks} One {}.", place.health.state.text),
         _ => format!("{asks} {} of them fail.", failing.len()),
     }
 }
@@ -167,10 +171,12 @@ async fn rule_rows(visit: &Visit, registry: &FullRegistry, rules: Vec<Rule>, ord
     if rules.is_empty() && upstreams().all(|upstream| upstream.rules.is_empty()) {
         return Vec::new();
     }
+
     let filter =
         TrafficFilter { registry_id: Some(registry.common.id), ..TrafficFilter::since(visit.clock.before(7 * DAY)) };
     let refusals =
         visit.api.call(v1::SHOW_REFUSALS.fields(&filter)).await.map(|refusals| refusals.rules).unwrap_or_default();
+
     let of_group = |rule: &Rule| {
         let text = Some(format!("{REFUSED_BY_GROUP}{rule}"));
         let state = match rule.to_domain() {
@@ -182,6 +188,7 @@ async fn rule_rows(visit: &Visit, registry: &FullRegistry, rules: Vec<Rule>, ord
         RuleRow { rule: rule.clone(), upstream: None, state, refused }
     };
     let mut rows: Vec<_> = rules.iter().map(of_group).collect();
+
     for upstream in upstreams() {
         for rule in &upstream.rules {
             let text = Some(rule.to_string());
@@ -195,6 +202,7 @@ async fn rule_rows(visit: &Visit, registry: &FullRegistry, rules: Vec<Rule>, ord
             });
         }
     }
+
     rows
 }
 
@@ -204,6 +212,7 @@ async fn move_upstream(visit: Visit, Path(id): Path<u64>) -> Result {
     let link: u64 = visit.form.parsed("link").ok_or_else(PageError::not_found)?;
     let position = LinkPosition { position: visit.form.parsed("position").unwrap_or_default() };
     visit.api.call(v4::MOVE_LINK.id(link).fields(&position)).await?;
+
     let next = match visit.form.parsed::<u32>("from") {
         Some(from) => Fields::of("moved", link).with("from", from),
         None => Fields::default(),

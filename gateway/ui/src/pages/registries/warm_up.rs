@@ -52,6 +52,7 @@ pub async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
             .with("every_hours", warm_up.every_hours),
         None => Fields::of("every_hours", WARM_UP_HOURS_DEFAULT),
     };
+
     visit.page("Warm-up", &WarmUpPage { registry: &registry, is_scheduled: warm_up.is_some(), form: Form::new(values) })
 }
 
@@ -61,6 +62,7 @@ pub async fn submit(visit: Visit, Path(id): Path<u64>) -> Result {
         Ok(response) => return Ok(response),
         Err(error) => error,
     };
+
     let is_scheduled = scheduled(&visit, id).await?.is_some();
     visit.page("Warm-up", &WarmUpPage { registry: &registry, is_scheduled, form: Form::refused(&visit.form, error)? })
 }
@@ -71,6 +73,7 @@ async fn carry_out(visit: &Visit, id: u64) -> Result {
         images: form.words("images"),
         platforms: form.has("platforms").then(|| form.words("platforms")),
     };
+
     match form.text("action") {
         "stop" => {
             visit.api.call(v1::DELETE_WARM_UP.id(id)).await?;
@@ -92,6 +95,7 @@ async fn carry_out(visit: &Visit, id: u64) -> Result {
                 let has_ended = image.is_complete || image.error.is_some();
                 Some((if has_ended { Finished(image).to_string() } else { "\n".to_owned() }, lines))
             });
+
             let page = visit.page("Warm-up", &Downloads { registry: id, images: warm_up.images.len() as u64 })?;
             progress::growing(page, results).await
         }

@@ -46,6 +46,7 @@ async fn page(visit: &Visit, provider_id: u64, id: Option<u64>, form: &Form) -> 
         IdentityProviderKind::Generic => ("groups = platform", "The documentation of the provider lists its claims."),
     };
     let headline = Headline::new(format!("Which tokens of “{}” does this rule accept?", provider.name), advice);
+
     let groups = Groups::read(visit).await?;
     PROVIDERS.form_page(
         visit,
@@ -108,11 +109,13 @@ async fn save(visit: &Visit, provider_id: u64, id: Option<u64>) -> Result {
 async fn ask_and_send(visit: &Visit, provider_id: u64, id: Option<u64>) -> Result {
     let (group_id, role) = group_and_role(visit)?;
     let claims = parse_claims(&visit.form.lines("claims"))?;
+
     let kind = providers::read(visit, provider_id).await?.settings.kind;
     let back = providers::address(provider_id);
     if let Some(page) = ask_about_access(visit, kind, &claims, &back)? {
         return Ok(page);
     }
+
     let fields = ClaimRuleSpec { provider_id, claims, group_id, role };
     match id {
         Some(id) => visit.api.call(v1::REPLACE_CLAIM_RULE.id(id).fields(&fields)).await?,
@@ -134,12 +137,14 @@ pub(super) fn ask_about_access(
     if consequences.is_empty() || claims.values().all(String::is_empty) {
         return Ok(None);
     }
+
     visit.ask(Question::new("Save the rule?", consequences, back).cancel_label("Cancel"))
 }
 
 pub async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
     let rule = read(&visit, id).await?;
     let back = providers::address(rule.provider_id);
+
     let claims = format::list(&write_claims(&rule.claims));
     let question = Question::new(
         "Delete the claim rule?",

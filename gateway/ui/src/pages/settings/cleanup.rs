@@ -46,6 +46,7 @@ fn address(group: &Group) -> String {
 pub async fn show(visit: Visit) -> Result {
     let group = read_group(&visit).await?;
     let policy = read_policy(&visit, &group).await?;
+
     let defaults = CleanupSettings::default();
     let values = match &policy {
         Some(policy) => Fields::of("enabled", policy.enabled)
@@ -54,6 +55,7 @@ pub async fn show(visit: Visit) -> Result {
             .with("notify_on_success", policy.notify_on_success),
         None => Fields::of("enabled", true).with(KEEP, defaults.keep.days()).with("cadence", defaults.cadence.days()),
     };
+
     page(&visit, &group, policy, &Form::new(values))
 }
 
@@ -67,6 +69,7 @@ fn headline(group: &str, policy: Option<&CleanupPolicy>, clock: &LocalClock) -> 
     let purpose =
         "A cleanup deletes cached images that were not pulled for some time. The next pull downloads them again.";
     let Some(policy) = policy else { return Headline::new(format!("“{group}” has no cleanup policy."), purpose) };
+
     let next = policy.next_run_at.as_ref().map(|at| clock.format(format::timestamp(at), "%-d %B at %H:%M"));
     let next = next.map(|at| format!("The next run is on {at}.")).unwrap_or_default();
     let days = counted(u64::from(policy.keep_n_days_after_download), "day");
@@ -80,6 +83,7 @@ fn headline(group: &str, policy: Option<&CleanupPolicy>, clock: &LocalClock) -> 
 pub async fn save(visit: Visit) -> Result {
     let group = read_group(&visit).await?;
     let policy = read_policy(&visit, &group).await?;
+
     let form = &visit.form;
     // A number that cannot be parsed is sent as 0. The API refuses 0 with a message that names the allowed values.
     let fields = CleanupPolicySpec {
@@ -89,6 +93,7 @@ pub async fn save(visit: Visit) -> Result {
         notify_on_success: Some(form.has("notify_on_success")),
         notify_on_failure: None,
     };
+
     let endpoint = if policy.is_some() { v4::UPDATE_CLEANUP_POLICY } else { v4::CREATE_CLEANUP_POLICY };
     match visit.api.call(endpoint.id(GroupName::Id(group.id)).fields(&fields)).await {
         Ok(_) => visit.done(&address(&group), "The cleanup policy is saved."),

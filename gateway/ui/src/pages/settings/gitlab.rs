@@ -43,15 +43,19 @@ pub async fn show(visit: Visit) -> Result {
 
 async fn page(visit: &Visit, mut form: Form) -> Result {
     let instance = optional(read(visit).await)?.map(|stored| stored.settings);
-    if let Some(instance) = instance.as_ref().filter(|_| !form.values.has("url")) {
+    if let Some(instance) = &instance
+        && !form.values.has("url")
+    {
         form.values = form.values.with("url", &instance.url);
     }
+
     let groups = Groups::read(visit).await?;
     let rules = instance.as_ref().map_or(0, |instance| instance.rules.len());
     let login = format!(
         "echo \"$CI_JOB_TOKEN\" | docker login {} --username gitlab-ci-token --password-stdin",
         visit.quoted_host()
     );
+
     let page = GitLabPage {
         headline: headline(instance.as_ref().map(|instance| instance.url.as_str()), rules as u64),
         instance,
@@ -93,16 +97,19 @@ pub async fn set_rule(visit: Visit) -> Result {
     if let Some(page) = ask_about_access(&visit, IdentityProviderKind::GitLab, &claims, GITLAB.path)? {
         return Ok(page);
     }
+
     let rule = ProjectRule { project: project.to_owned(), group_id, role };
     let mut instance = read(&visit).await?;
     match instance.settings.rules.iter_mut().find(|other| other.project == project) {
         Some(other) => *other = rule,
         None => instance.settings.rules.push(rule),
     }
+
     let mut error = match write(&visit, &instance, &format!("The rule for {project} is saved.")).await {
         Ok(response) => return Ok(response),
         Err(error) => error,
     };
+
     // An API error such as `rule 3: project can't be blank` is shown at the form's `project` field, without the rule's
     // number.
     if let Some((_, reason)) = error.message.split_once(": project ") {
@@ -116,6 +123,7 @@ pub async fn delete_rule(visit: Visit) -> Result {
     let project = visit.form.text("project");
     let rules = &mut instance.settings.rules;
     let index = rules.iter().position(|rule| rule.project == project).ok_or_else(PageError::not_found)?;
+
     let question = Question::new(
         "Delete the rule?",
         format!("Jobs of {project} are then refused, unless another rule matches their project."),
@@ -124,6 +132,7 @@ pub async fn delete_rule(visit: Visit) -> Result {
     if let Some(page) = visit.ask(question)? {
         return Ok(page);
     }
+
     rules.remove(index);
     write(&visit, &instance, &format!("The rule for {project} is deleted.")).await
 }
@@ -147,6 +156,7 @@ pub async fn delete(visit: Visit) -> Result {
         )
         .cancel_label("Keep accepting them")
     };
+
     let notice = format!("Job tokens of {url} are no longer accepted.");
     visit.ask_and_call(question, v1::DELETE_GITLAB, GITLAB.path, &notice).await
 }

@@ -40,6 +40,7 @@ async fn list(visit: &Visit, form: &Form) -> Result {
     let upstreams = visit.upstreams().await?;
     let tokens: Vec<Token> =
         if visit.is_admin() { visit.list(v1::LIST_TOKENS.unfiltered()).await? } else { Vec::new() };
+
     let rows = Pager::page(GROUPS.path, &visit.query, "groups", list.total);
     let shown = list.rows(&visit.api, rows.range()).await?;
     let all = Groups(list.entries);
@@ -56,6 +57,7 @@ async fn list(visit: &Visit, form: &Form) -> Result {
         GroupRow { group, contents: format::list(&parts), is_open, may_delete }
     });
     let groups = groups.collect();
+
     let own = (!visit.is_admin()).then(|| all.path(&visit.caller.group_id));
     let headline = headline(&all.0, list.total, own);
     GROUPS.form_page(visit, form, &GroupsPage { visit, headline, groups, rows, form })
@@ -81,6 +83,7 @@ pub async fn create(visit: Visit) -> Result {
         Ok(group) => group,
         Err(error) => return list(&visit, &Form::refused(&visit.form, error)?).await,
     };
+
     let name = visit.form.optional("registry").unwrap_or_else(|| path.clone());
     let fields = RegistryFields { name: Some(name), description: None };
     match visit.api.call(v4::CREATE_REGISTRY.id(GroupName::Id(id)).fields(&fields)).await {
@@ -96,6 +99,7 @@ pub async fn create(visit: Visit) -> Result {
 pub async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
     visit.check_admin()?;
     let group = visit.api.call(v1::SHOW_GROUP.id(GroupName::Id(id))).await?;
+
     let question = Question::new(
         format!("Delete the group “{}”?", group.path),
         "Its cleanup policy is deleted with it. A new group can have the same path, but gets another ID.",
@@ -104,6 +108,7 @@ pub async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
     if let Some(page) = visit.ask(question)? {
         return Ok(page);
     }
+
     visit.api.call(v1::DELETE_GROUP.id(GroupName::Id(id))).await.map_err(|error| match error.field.as_deref() {
         Some("group") => PageError::new(error.status, format!("the group “{}” {}", group.path, error.message)),
         _ => error,

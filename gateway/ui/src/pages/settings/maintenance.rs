@@ -29,6 +29,7 @@ pub async fn show(visit: Visit) -> Result {
     let keys = keys.map(|keys| keys.into_iter().rev().collect::<Vec<_>>());
     let rows = Pager::page(MAINTENANCE.path, &visit.query, "keys", keys.as_ref().map_or(0, Vec::len));
     let backups = visit.api.call(v1::SHOW_CLUSTER).await.map(|cluster| cluster.regions.into_iter().next()?.backups);
+
     MAINTENANCE
         .page(&visit, &MaintenancePage { visit: &visit, headline: headline(&secrets), backups, secrets, keys, rows })
 }
@@ -72,6 +73,7 @@ pub async fn retire_key(visit: Visit, Path(id): Path<u64>) -> Result {
 
 pub async fn reseal(visit: Visit) -> Result {
     let Resealed { resealed, left } = visit.api.call(v1::RESEAL_SECRETS).await?;
+
     let next = match left {
         0 => "Once every gateway has the new key first in its key file, the old key can be removed.".to_owned(),
         _ => format!(

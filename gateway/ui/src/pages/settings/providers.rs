@@ -70,6 +70,7 @@ pub async fn show_all(visit: Visit) -> Result {
 async fn list(visit: &Visit, form: &Form) -> Result {
     let rules = read_rules(visit).await?;
     let providers = visit.api.call(v1::LIST_IDENTITY_PROVIDERS).await?;
+
     let row = |IdentityProvider { id, settings, .. }| ProviderRow {
         id,
         name: settings.name,
@@ -77,6 +78,7 @@ async fn list(visit: &Visit, form: &Form) -> Result {
         rules: count_rules(&rules, id),
     };
     let providers: Vec<ProviderRow> = providers.into_iter().map(row).collect();
+
     let rows = Pager::page(PROVIDERS.path, &visit.query, "providers", providers.len());
     PROVIDERS.form_page(visit, form, &ProvidersPage { headline: headline(&providers), providers, rows, form })
 }
@@ -110,11 +112,13 @@ async fn one(visit: &Visit, provider: &IdentityProvider, form: &Form) -> Result 
     let IdentityProvider { id, settings, .. } = provider;
     let mut rules = read_rules(visit).await?;
     rules.retain(|rule| rule.settings.provider_id == *id);
+
     let text = match rules.len() as u64 {
         0 => without_rules(&settings.name),
         count => format!("Tokens of “{}” are accepted by {}.", settings.name, counted(count, "claim rule")),
     };
     let detail = format!("A token must have the issuer {} and the audience {}.", settings.issuer, settings.audience);
+
     let groups = Groups::read(visit).await?;
     let rows = Pager::page(&address(*id), &visit.query, "rules", rules.len());
     PROVIDERS.form_page(
@@ -159,6 +163,7 @@ pub async fn change(visit: Visit, Path(id): Path<u64>) -> Result {
 pub async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
     let name = read(&visit, id).await?.settings.name;
     let rules = count_rules(&read_rules(&visit).await?, id);
+
     let question = Question {
         typed: (rules > 0).then(|| name.clone()),
         ..Question::new(
@@ -173,6 +178,7 @@ pub async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
             address(id),
         )
     };
+
     let notice = format!("“{name}” is deleted.");
     visit.ask_and_call(question, v1::DELETE_IDENTITY_PROVIDER.id(id), PROVIDERS.path, &notice).await
 }

@@ -69,16 +69,19 @@ fn garbage_report(garbage: &Garbage, is_dry_run: bool) -> Report {
     if let Some(error) = &garbage.error {
         return Report::interrupted(error);
     }
+
     let compared = format!("Compared {} with the metadata", counted(garbage.listed_objects, "stored object"));
     if !garbage.is_complete {
         return Report::running(format!("{compared} so far."));
     }
+
     let found = format!("{} in {}", bytes(garbage.unknown_bytes), counted(garbage.unknown_objects, "object"));
     let text = match garbage.unknown_objects {
         0 => "The store has no garbage to delete.".to_owned(),
         _ if is_dry_run => format!("{found} can be deleted. Nothing was deleted yet."),
         _ => format!("Deleted {found} that nothing referred to."),
     };
+
     let mut detail = Vec::new();
     if garbage.listed_objects > 0 {
         detail.push(format!("{compared}."));
@@ -91,6 +94,7 @@ fn garbage_report(garbage: &Garbage, is_dry_run: bool) -> Report {
     if garbage.reclaimable_bytes > 0 {
         detail.push(format!("{} are deleted as soon as no client reads them.", bytes(garbage.reclaimable_bytes)));
     }
+
     Report::ended(text, detail.join(" "))
 }
 
@@ -112,6 +116,7 @@ fn scrub_report(scrub: &Scrub) -> Report {
         format!("Verified {} in {}.", bytes(scrub.verified_bytes), counted(scrub.verified_objects, "object"));
     let left = scrub.damaged_objects.saturating_sub(scrub.repaired_objects);
     let damaged = counted(scrub.damaged_objects, "missing or damaged object");
+
     match &scrub.error {
         Some(error) => Report::interrupted(error),
         None if !scrub.is_complete => Report {
@@ -172,6 +177,7 @@ impl<T: DeserializeOwned> Work<T> {
                 return report;
             }
         }
+
         self.result
             .take()
             .unwrap_or_else(|| Report::interrupted("the gateway is stopping, or you have lost the role admin"))

@@ -75,6 +75,7 @@ pub async fn show(visit: Visit) -> Result {
         let group = Groups::read(&visit).await?.path(&visit.caller.group_id);
         return TOKENS.page(&visit, &OwnTokenPage { visit: &visit, group });
     }
+
     let values = Fields::of("days", limits::TOKEN_DAYS_DEFAULT).with("group_id", visit.query.text("group"));
     list(&visit, &Form::new(values)).await
 }
@@ -84,6 +85,7 @@ async fn list(visit: &Visit, form: &Form) -> Result {
     let mut all = List::read(&visit.api, v1::LIST_TOKENS.fields(&query)).await?;
     let now = visit.clock.now;
     all.entries.sort_by_cached_key(|token| (!expires_soon(token, now), token.name.clone()));
+
     let headline = if all.is_complete() {
         headline(&all.entries, now)
     } else {
@@ -91,6 +93,7 @@ async fn list(visit: &Visit, form: &Form) -> Result {
             format!("The first {} are sorted, and the others follow.", counted(all.entries.len() as u64, "token"));
         Headline::new(format!("There are {}.", counted(all.total as u64, "token")), order)
     };
+
     let groups = Groups::read(visit).await?;
     let rows = Pager::page(TOKENS.path, &visit.query, "tokens", all.total);
     let tokens = all.rows(&visit.api, rows.range()).await?;
@@ -132,6 +135,7 @@ pub async fn create(visit: Visit) -> Result {
         Ok(created) => created,
         Err(error) => return list(&visit, &Form::refused(&visit.form, error)?).await,
     };
+
     let end = token.expires_at.map_or("never expires".to_owned(), |end| {
         format!("expires on {}", visit.clock.format(timestamp(&end), "%-d %B %Y"))
     });
@@ -145,6 +149,7 @@ async fn send(visit: &Visit) -> Result<NewToken> {
     if days.is_none() && visit.form.has("days") {
         return Err(PageError::field("days", "must be 1 to 65,535, or empty"));
     }
+
     let fields = TokenSpec {
         check: None,
         name: visit.form.text("name").to_owned(),
@@ -166,6 +171,7 @@ pub async fn create_login(visit: Visit) -> Result {
 
 pub async fn revoke(visit: Visit, Path(id): Path<u64>) -> Result {
     let token = visit.api.call(v1::SHOW_TOKEN.id(id)).await?;
+
     let is_own = visit.caller.token_id == Some(id);
     let last_use = match &token.last_used_at {
         _ if is_own => "You are signed in with it, and need another token to sign in again.".to_owned(),
@@ -178,6 +184,7 @@ pub async fn revoke(visit: Visit, Path(id): Path<u64>) -> Result {
         TOKENS.path,
     )
     .must_type(&token.name);
+
     let notice = format!("The token “{}” is revoked.", token.name);
     visit.ask_and_call(question, v1::REVOKE_TOKEN.id(id), TOKENS.path, &notice).await
 }
@@ -194,10 +201,12 @@ pub async fn replace_admin(visit: Visit) -> Result {
     if let Some(page) = visit.ask(question)? {
         return Ok(page);
     }
+
     let new = visit.api.call(v1::ROTATE_ADMIN_TOKEN).await?;
     // The visitor may be signed in with the token that was just replaced, so the API is not called again from here on.
     let detail = "Its value is not shown again. Write it to the file or the secret that holds the previous one: Roadstead does not change those.";
     let mut page = value_page(&visit, Headline::new("The admin token is replaced. Copy it now.", detail), &new.token)?;
+
     let caller = &visit.caller;
     if caller.token_id.is_some() && caller.name == new.common.name && caller.group_id == new.common.group_id {
         page.headers_mut().append(SET_COOKIE, session_cookie(&visit, Some(new.common.id), &Secret::new(new.token))?);

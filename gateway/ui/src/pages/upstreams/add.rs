@@ -34,17 +34,20 @@ pub async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
 
 async fn render(visit: &Visit, registry: &FullRegistry, form: Form, test: TestResult) -> Result {
     visit.check_may_change(registry.common.group_id)?;
+
     let mut upstreams = visit.upstreams().await?;
     upstreams.retain(|upstream| {
         let is_used = registry.link_to(upstream.common.id).is_some();
         !is_used && visit.may_change(upstream.common.group_id)
     });
+
     let groups = visit.groups().await?;
     let other_group = |id: u64| groups.iter().find(|group| group.id == id && id != registry.common.group_id);
     let existing = upstreams.iter().map(|upstream| {
         let owner = other_group(upstream.common.group_id).map(|group| format!(", of the group {}", group.path));
         (upstream.common.id, format!("{} ({}{})", upstream.common.name, upstream.common.url, owner.unwrap_or_default()))
     });
+
     let page = AddUpstream {
         registry,
         headline: test
@@ -62,6 +65,7 @@ async fn render(visit: &Visit, registry: &FullRegistry, form: Form, test: TestRe
 pub async fn submit(visit: Visit, Path(id): Path<u64>) -> Result {
     let registry = visit.registry(id).await?;
     let form = &visit.form;
+
     if form.text("action") != "force" {
         let endpoint = v4::TEST_NEW_UPSTREAM.id(GroupName::Id(registry.common.group_id));
         let test = TestResult::run(&visit, endpoint, &settings::connection(form, None)).await?;
@@ -72,6 +76,7 @@ pub async fn submit(visit: Visit, Path(id): Path<u64>) -> Result {
             return render(&visit, &registry, test.form(form), test).await;
         }
     }
+
     match create(&visit, &registry).await {
         Ok(notice) => visit.done(&format!("/ui/registries/{id}"), notice),
         Err(error) => render(&visit, &registry, Form::refused(form, error)?, TestResult::default()).await,
@@ -84,8 +89,10 @@ async fn create(visit: &Visit, registry: &FullRegistry) -> Result<String> {
     let fields = settings::fields(&visit.form, None)?;
     let registry_id = registry.common.id;
     let name = visit.form.text("name");
+
     let published = (registry.is_public && fields.has_account()).then(|| publication(&registry.common.name, name));
     settings::check_publication(&visit.form, published)?;
+
     let all = visit.upstreams().await?;
     // An upstream that owns names says itself which pulls change.
     let new = fields.naming().filter(|new| new.owns.patterns().is_empty() && !visit.form.has("changes_pulls"));
@@ -95,6 +102,7 @@ async fn create(visit: &Visit, registry: &FullRegistry) -> Result<String> {
             format!("{change}. Confirm that, or ask it only for names with its host"),
         ));
     }
+
     let duplicate = match visit.api.call(v1::CREATE_UPSTREAM.id(registry_id).fields(&fields)).await {
         Err(error) if error.message.contains(DUPLICATE_UPSTREAM) => error,
         created => {
@@ -105,6 +113,7 @@ async fn create(visit: &Visit, registry: &FullRegistry) -> Result<String> {
             return Ok(format!("“{}” was added, and is asked last.", created.name));
         }
     };
+
     let existing = fields.duplicate_in(&all, registry.common.group_id).ok_or(duplicate)?;
     let upstream_id = existing.common.id;
     let name = &existing.common.name;
@@ -115,6 +124,7 @@ async fn create(visit: &Visit, registry: &FullRegistry) -> Result<String> {
             format!("the group has this upstream as “{name}”, with other settings: {differences}"),
         ));
     }
+
     if registry.link_to(upstream_id).is_none() {
         visit.link_upstream(registry_id, upstream_id).await?;
     }
@@ -125,6 +135,7 @@ pub async fn share(visit: Visit, Path(registry_id): Path<u64>) -> Result {
     let upstream_id = visit.form.parsed("upstream_id").ok_or_else(PageError::not_found)?;
     let (new, registry, all) =
         (visit.upstream(upstream_id).await?, visit.registry(registry_id).await?, visit.upstreams().await?);
+
     let change = new.naming().and_then(|new| pulls_changed_by(&new, &registry, &all)).map(|change| sentence(&change));
     let consequences = Vec::from_iter(change.into_iter().chain(registry.published_by_linking(&new)));
     if !consequences.is_empty() {
@@ -134,6 +145,7 @@ pub async fn share(visit: Visit, Path(registry_id): Path<u64>) -> Result {
             return Ok(page);
         }
     }
+
     visit.link_upstream(registry_id, upstream_id).await?;
     visit.done(&format!("/ui/registries/{registry_id}"), "The upstream was added, and is asked last.")
 }

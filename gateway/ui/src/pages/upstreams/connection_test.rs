@@ -73,6 +73,7 @@ impl TestResult {
             Ok(test) => test,
             Err(error) => return Ok(Self { refusal: Form::refused(&visit.form, error)?.error, ..Self::default() }),
         };
+
         let error = test.result.map(|text| text.trim_start_matches("Error: ").to_owned());
         if let Some(reason) = error.as_deref().and_then(|text| text.strip_prefix("not tested: ")) {
             return Ok(Self {
@@ -80,6 +81,7 @@ impl TestResult {
                 ..Self::default()
             });
         }
+
         Ok(Self {
             passed: Some(error.as_deref().map_or(STEPS.len(), steps_before)),
             is_plain_http: visit.form.text("url").to_ascii_lowercase().starts_with("http://"),

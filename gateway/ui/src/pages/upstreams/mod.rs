@@ -55,6 +55,7 @@ async fn list(visit: Visit) -> Result {
     let mut all = List::read(&visit.api, v1::LIST_UPSTREAMS.unfiltered()).await?;
     all.entries.sort_by_key(|upstream| upstream.failure.is_none());
     let failing = all.entries.iter().filter(|upstream| upstream.failure.is_some()).count();
+
     let rows = Pager::page("/ui/upstreams", &visit.query, "page", all.total);
     let shown = all.rows(&visit.api, rows.range()).await?;
     let upstreams = UpstreamTable { rows: UpstreamHealth::of(&visit, shown).await };
@@ -114,6 +115,7 @@ async fn render(visit: &Visit, upstream: &FullUpstream, form: Form, test: TestRe
             (format!("“{name}” has no known problem."), remark.to_owned())
         }
     };
+
     let used_by = |registry: FullRegistry| {
         let may_change = visit.may_change(registry.common.group_id);
         let is_used = registry.link_to(upstream.common.id).is_some();
@@ -132,6 +134,7 @@ async fn submit(visit: Visit, Path(id): Path<u64>) -> Result {
     let form = &visit.form;
     let connection = settings::connection(form, Some(&upstream));
     let action = form.text("action");
+
     if action == "test" || visit.is_partial() || (action == "save" && connection != Default::default()) {
         let test = TestResult::run(&visit, v4::TEST_UPSTREAM.id(id), &connection).await?;
         if visit.is_partial() {
@@ -141,6 +144,7 @@ async fn submit(visit: Visit, Path(id): Path<u64>) -> Result {
             return render(&visit, &upstream, test.form(form), test).await;
         }
     }
+
     let save = async {
         let fields = settings::fields(form, Some(&upstream))?;
         settings::check_publication(form, upstream.published_by_update(&fields, &visit.registries().await?))?;
@@ -156,6 +160,7 @@ async fn submit(visit: Visit, Path(id): Path<u64>) -> Result {
     if saved.is_ok() && action == "force" {
         test_saved(&visit, id).await;
     }
+
     match saved {
         Ok(_) => visit.done(&address(id), format!("“{}” was saved.", form.text("name"))),
         Err(error) => render(&visit, &upstream, Form::refused(form, error)?, TestResult::default()).await,

@@ -14,6 +14,7 @@ pub async fn remove(visit: Visit, Path(id): Path<u64>) -> Result {
     let name = &upstream.common.name;
     let registry = visit.changeable_registry(visit.form.parsed("registry").ok_or_else(PageError::not_found)?).await?;
     let link = registry.link_to(id).ok_or_else(PageError::not_found)?;
+
     let undo = if visit.is_foreign(&upstream) {
         "It belongs to another group, so only an admin can add it again."
     } else {
@@ -36,9 +37,13 @@ pub async fn remove(visit: Visit, Path(id): Path<u64>) -> Result {
 async fn changeable(visit: &Visit, id: u64) -> Result<(Upstream, &'static str)> {
     let upstream = visit.upstream(id).await?;
     visit.check_may_change(upstream.common.group_id)?;
+
     let registries = visit.registries().await?;
-    let is_own =
-        |id| registries.iter().any(|one| one.common.id == id && one.common.group_id == upstream.common.group_id);
+    let is_own = |id| {
+        registries
+            .iter()
+            .any(|registry| registry.common.id == id && registry.common.group_id == upstream.common.group_id)
+    };
     let is_shared = upstream.registry_upstreams.iter().any(|link| !is_own(link.registry_id));
     let warning = if is_shared { " Other groups use this upstream too, and their pulls are affected." } else { "" };
     Ok((upstream.common, warning))
@@ -46,11 +51,13 @@ async fn changeable(visit: &Visit, id: u64) -> Result<(Upstream, &'static str)> 
 
 pub async fn purge(visit: Visit, Path(id): Path<u64>) -> Result {
     let (upstream, others) = changeable(&visit, id).await?;
+
     let query = StorageQuery { group_id: Some(GroupName::Id(upstream.group_id)), group_by: None };
     let storage = visit.api.call(v1::SHOW_STORAGE.fields(&query)).await;
     let used = storage.ok().and_then(|storage| storage.uses.into_iter().find(|used| used.upstream_id == Some(id)));
     let freed =
         used.map(|used| format!("This frees {}. ", format::bytes(used.bytes.saturating_sub(used.shared_bytes))));
+
     let question = Question::new(
         format!("Purge the images of “{}”?", upstream.name),
         format!("{}The next pulls download them again.{others}", freed.unwrap_or_default()),

@@ -23,7 +23,7 @@ pub struct RuleText {
 impl RuleText {
     pub fn of(rule: &Rule) -> Self {
         let tag = rule.tag.as_ref().map(|tag| format!(":{tag}")).unwrap_or_default();
-        let instead = rule.instead.as_ref().filter(|_| rule.effect != Effect::Replace);
+        let instead = if rule.effect == Effect::Replace { None } else { rule.instead.as_ref() };
         let message = [rule.reason.as_deref().map(sentence), instead.map(|image| format!("Use {image}."))];
         Self {
             effect: sentence(&rule.effect.to_string()).trim_end_matches('.').to_owned(),
@@ -41,6 +41,7 @@ impl RuleText {
 pub async fn add(visit: Visit, Path(id): Path<u64>) -> Result {
     let upstream = visit.upstream(id).await?;
     visit.check_may_change(upstream.common.group_id)?;
+
     let form = &visit.form;
     // If only an image name was entered, the rule denies that image. The confirmation page shows the complete rule.
     let text = if form.text("rule").contains(' ') {
@@ -54,12 +55,14 @@ pub async fn add(visit: Visit, Path(id): Path<u64>) -> Result {
         reason: form.optional("message").map(|text| text.replace("\r\n", " ")),
         ..Rule::from(&parsed)
     };
+
     let question =
         Question::new(format!("Add the rule “{rule}”?"), consequence(&visit, &upstream, &rule).await, address(id))
             .cancel_label("Add no rule");
     if let Some(page) = visit.ask(question)? {
         return Ok(page);
     }
+
     let notice = format!("The rule “{rule}” applies now.");
     let mut rules = without(&upstream.rules, &rule.to_string());
     rules.push(rule);
@@ -69,6 +72,7 @@ pub async fn add(visit: Visit, Path(id): Path<u64>) -> Result {
 async fn consequence(visit: &Visit, upstream: &FullUpstream, rule: &Rule) -> String {
     let query = RuleTrialQuery { rule: rule.to_string(), days: Some(7) };
     let trial = visit.api.call(v1::TRY_RULE.id(upstream.common.id).fields(&query)).await;
+
     let scope = match &trial {
         Ok(trial) if trial.has_other_groups => "That counts only your group, and other groups use this upstream too. ",
         _ => "",
@@ -82,6 +86,7 @@ async fn consequence(visit: &Visit, upstream: &FullUpstream, rule: &Rule) -> Str
     let is_first_allow =
         rule.effect == Effect::Allow && upstream.rules.iter().all(|other| other.effect == Effect::Deny);
     let others = if is_first_allow { " Images that no rule allows are refused then." } else { "" };
+
     format!(
         "{past}{scope}It applies at once in every registry that asks “{}”, also to cached images.{others} {MIRRORS_GO_PAST}",
         upstream.common.name
@@ -91,6 +96,7 @@ async fn consequence(visit: &Visit, upstream: &FullUpstream, rule: &Rule) -> Str
 pub async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
     let upstream = visit.upstream(id).await?;
     visit.check_may_change(upstream.common.group_id)?;
+
     let rule = visit.form.text("rule");
     let question = Question::new(
         format!("Delete the rule “{rule}”?"),
@@ -100,6 +106,7 @@ pub async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
     if let Some(page) = visit.ask(question)? {
         return Ok(page);
     }
+
     save(&visit, &upstream, without(&upstream.rules, rule), format!("The rule “{rule}” was deleted.")).await
 }
 

@@ -94,7 +94,11 @@ fn text(field: &Field, value: &Value) -> String {
 /// Refuses a form that publishes an account, unless its checkbox confirms that. A page with a question would have to
 /// carry the password.
 pub fn check_publication(form: &Fields, sentences: impl IntoIterator<Item = String>) -> Result<()> {
-    match sentences.into_iter().next().filter(|_| !form.has("publishes")) {
+    if form.has("publishes") {
+        return Ok(());
+    }
+
+    match sentences.into_iter().next() {
         Some(sentence) => {
             Err(PageError::field("publishes", format!("{sentence} Confirm that, or require a token there")))
         }
@@ -128,12 +132,14 @@ pub fn connection(form: &Fields, stored: Option<&FullUpstream>) -> ConnectionFie
         url if url.is_empty() || url.contains("://") => url.to_owned(),
         host => format!("https://{host}"),
     };
+
     let token_host = form.optional("token_host");
     let has_moved = stored
         .is_none_or(|stored| stored.common.url != url || (token_host.is_some() && token_host != stored.token_host));
     // A new password is always sent to the API together with the form's URL. Otherwise, if someone else had changed the
     // URL in the meantime, the password would be stored for the wrong server.
-    let url = Some(url).filter(|_| form.has("password") || has_moved);
+    let url = (form.has("password") || has_moved).then_some(url);
+
     let username = form.optional("username");
     let stored_username = stored.and_then(|stored| Some(stored.common.username.as_ref()?.trim().replace("\r\n", "\n")));
     // The stored password is never sent to a new URL, so a change of the URL needs both user name and password again.
@@ -141,6 +147,7 @@ pub fn connection(form: &Fields, stored: Option<&FullUpstream>) -> ConnectionFie
     if !form.has("password") && url.is_none() && username == stored_username {
         return ConnectionFields::default();
     }
+
     let password = (!keeps_password).then(|| Secret::new(form.text("password")));
     ConnectionFields { url, username: Some(username.unwrap_or_default()), password }
 }
@@ -158,7 +165,7 @@ pub fn fields(form: &Fields, stored: Option<&FullUpstream>) -> Result<UpstreamSp
             FieldKind::Number | FieldKind::Seconds => {
                 json!(form.parsed::<i64>(name).ok_or_else(|| PageError::field(name, "is not a number"))?)
             }
-            FieldKind::OneOf(names) => json!(names.iter().find(|one| *one == form.text(name))),
+            FieldKind::OneOf(names) => json!(names.iter().find(|option| *option == form.text(name))),
             FieldKind::Texts => json!(if name == OWNS { form.words(name) } else { form.lines(name) }),
             FieldKind::Text | FieldKind::TextsByName | FieldKind::Objects(_) => json!(form.text(name)),
         };
@@ -166,6 +173,7 @@ pub fn fields(form: &Fields, stored: Option<&FullUpstream>) -> Result<UpstreamSp
             changes.insert(name.clone(), value);
         }
     }
+
     let mut spec = UpstreamSpec::from_values(changes).map_err(PageError::internal)?;
     spec.common.connection = connection(form, stored);
     if spec.auth.auth.is_some() {

@@ -190,6 +190,7 @@ impl Deadline {
             queued.since = Some(Instant::now());
             QUEUE_TIMEOUT.saturating_sub(queued.past)
         };
+
         let _guard = QueuedGuard(self);
         timeout(left, self.requesters.first(take)).await.map_err(|_| UpstreamFault::QueueFull)
     }

@@ -129,9 +129,11 @@ impl FromStr for ConnectionHost {
         if text.contains(|c: char| c.is_whitespace() || c.is_control() || matches!(c, '/' | '\\' | '@')) {
             return Err(ConnectionHostError);
         }
+
         let http = Url::parse(&format!("http://{text}/"));
         let https = Url::parse(&format!("https://{text}/"));
         let (Ok(http), Ok(https)) = (http, https) else { return Err(ConnectionHostError) };
+
         let is_authority = http.path() == "/" && http.username().is_empty() && http.password().is_none();
         let is_host_and_port = is_authority && http.query().is_none() && http.fragment().is_none();
         match http.host_str() {

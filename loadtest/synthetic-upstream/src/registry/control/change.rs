@@ -77,6 +77,7 @@ impl Recipe {
         if self.repository.is_empty() || self.tag.is_empty() {
             return Err(InvalidChange::MissingName);
         }
+
         let sum = self.layers.iter().try_fold(0_u64, |sum, size| sum.checked_add(*size));
         let fits = self.layers.len() <= MAX_LAYERS && sum.is_some_and(|sum| sum <= MAX_IMAGE_BYTES);
         if fits {

@@ -55,6 +55,7 @@ async fn handle(control: &Control, method: &str, name: &str, body: Incoming) -> 
         ("POST", "images", _) => {
             let recipes: Vec<Recipe> = read_json(body).await?;
             recipes.iter().try_for_each(Recipe::check).map_err(|error| error.to_string())?;
+
             let mut created = Vec::new();
             for recipe in recipes {
                 created.push(Arc::clone(server).push_recipe(recipe).await);
@@ -72,6 +73,7 @@ async fn handle(control: &Control, method: &str, name: &str, body: Incoming) -> 
         }
         _ => return Ok(text(StatusCode::NOT_FOUND, format!("unknown endpoint: {method} /_control/{name}"))),
     }
+
     Ok(text(StatusCode::NO_CONTENT, String::new()))
 }
 

@@ -16,6 +16,7 @@ pub(crate) fn distort(answer: &mut Answer, plan: &Plan, has_no_body: bool) {
     if plan.omit_digest {
         answer.headers.remove(DOCKER_CONTENT_DIGEST);
     }
+
     if let Some(by) = plan.wrong_range
         && answer.headers.contains_key(CONTENT_RANGE)
         && len > 0
@@ -27,15 +28,18 @@ pub(crate) fn distort(answer: &mut Answer, plan: &Plan, has_no_body: bool) {
         let stated = HeaderValue::from_str(&format!("bytes {first}-{last}/{}", answer.content.len()));
         answer.headers.insert(CONTENT_RANGE, stated.expect("digits are ASCII"));
     }
+
     if plan.endless {
         let rest = u64::MAX - answer.content.len();
         answer.content = Content::concat([answer.content.clone(), Content::noise(1, rest)]);
         answer.range.end = u64::MAX;
     }
+
     if !plan.chunked && !plan.endless && !has_no_body {
         let stated = len.saturating_add_signed(plan.wrong_length.unwrap_or(0));
         answer.headers.insert(CONTENT_LENGTH, HeaderValue::from(stated));
     }
+
     replace(&mut answer.headers, &plan.headers);
 }
 

@@ -132,6 +132,7 @@ impl ActiveFaults {
             if !fault.matches(kind, repository, reference) {
                 continue;
             }
+
             *matched += 1;
             if *matched > fault.skip && fault.times.is_none_or(|times| *matched - fault.skip <= times) {
                 plan.add(&fault.effect);

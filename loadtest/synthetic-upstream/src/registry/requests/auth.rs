@@ -25,6 +25,7 @@ pub(crate) fn authenticate(
             let action = if matches!(route, Route::Tags { .. }) { &auth.list_action } else { "pull" };
             let access = route.repository().map(|name| format!("{name}:{action}"));
             let access = access.as_deref();
+
             let error = match after_scheme(headers, "bearer").map(|token| tokens.verify(token, access)) {
                 _ if auth.refuses_blob_head && matches!(route, Route::Blob { head: true, .. }) => None,
                 Some(TokenStatus::Valid(caller)) => return Ok(caller),
@@ -53,6 +54,7 @@ fn challenge(auth: &TokenAuth, headers: &HeaderMap, scheme: &str, access: Option
         None => name.clone(),
     });
     let host = realm_host.as_deref().unwrap_or(host);
+
     let path = &auth.realm;
     let mut challenge = format!("Bearer realm=\"{scheme}://{host}{path}\",service=\"{}\"", auth.service);
     let scope = auth.challenge_scope.clone().or_else(|| access.map(|access| format!("repository:{access}")));

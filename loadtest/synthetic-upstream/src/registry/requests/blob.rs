@@ -55,6 +55,7 @@ pub(crate) fn redirect(
     if repository.blob(digest).is_none() {
         return unknown();
     }
+
     let status = StatusCode::from_u16(redirect.status).unwrap_or(StatusCode::TEMPORARY_REDIRECT);
     let location = format!("{}/blobs/{digest}?signature={}", cdn.base(host(headers)), cdn.signature);
     Answer::empty(status).with(LOCATION, &location)
@@ -70,6 +71,7 @@ pub(crate) fn presigned(blob: Option<&Blob>, head: &Parts, signature: u64, ignor
     if head.method == Method::HEAD || head.uri.query().unwrap_or_default() != format!("signature={signature}") {
         return s3_error(StatusCode::FORBIDDEN, "SignatureDoesNotMatch", "The signature does not match");
     }
+
     match blob {
         Some(blob) => content(blob, &head.headers, ignore_range),
         None => s3_error(StatusCode::NOT_FOUND, "NoSuchKey", "The specified key does not exist"),
@@ -78,7 +80,8 @@ pub(crate) fn presigned(blob: Option<&Blob>, head: &Parts, signature: u64, ignor
 
 fn content(blob: &Blob, headers: &HeaderMap, ignore_range: bool) -> Answer {
     let len = blob.size();
-    let range_header = headers.get(RANGE).filter(|_| !ignore_range).and_then(|value| value.to_str().ok());
+    let range_header = if ignore_range { None } else { headers.get(RANGE).and_then(|value| value.to_str().ok()) };
+
     let whole = |status| Answer::new(status, MEDIA_TYPE, blob.content().clone()).counted_as(blob.digest());
     let answer = match range::parse(range_header, len) {
         RequestedRange::Whole => whole(StatusCode::OK),
@@ -92,6 +95,7 @@ fn content(blob: &Blob, headers: &HeaderMap, ignore_range: bool) -> Answer {
                 .with(CONTENT_RANGE, &format!("bytes */{len}"))
         }
     };
+
     if ignore_range { answer } else { answer.with(ACCEPT_RANGES, "bytes") }
 }
 

@@ -16,6 +16,7 @@ pub(crate) fn answer(repository: &Repository, reference: &str, headers: &HeaderM
     if plan.strict_accept && !accepts(headers, manifest.media_type()) {
         return unknown(&format!("{} found, but Accept header does not support it", manifest.media_type()));
     }
+
     let tag = match plan.etag {
         Etag::Missing => return found(manifest),
         Etag::Digest => format!("\"{}\"", manifest.digest()),
@@ -44,14 +45,15 @@ fn unknown(message: &str) -> Answer {
 }
 
 fn etag_matches(header: &[u8], tag: &str) -> bool {
-    std::str::from_utf8(header).is_ok_and(|text| text.split(',').any(|one| one.trim() == tag || one.trim() == "*"))
+    std::str::from_utf8(header)
+        .is_ok_and(|text| text.split(',').any(|candidate| candidate.trim() == tag || candidate.trim() == "*"))
 }
 
 fn accepts(headers: &HeaderMap, media_type: &str) -> bool {
     headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok()).flat_map(|value| value.split(',')).any(
-        |one| {
-            let one = one.split(';').next().unwrap_or_default().trim();
-            one.eq_ignore_ascii_case(media_type) || one == "*/*"
+        |accepted| {
+            let accepted = accepted.split(';').next().unwrap_or_default().trim();
+            accepted.eq_ignore_ascii_case(media_type) || accepted == "*/*"
         },
     )
 }

@@ -25,6 +25,7 @@ pub(super) fn parse(header: Option<&str>, len: u64) -> RequestedRange {
     let Some((first, last)) = spec.split_once('-') else {
         return RequestedRange::Whole;
     };
+
     let range = match (first.parse::<u64>(), last.parse::<u64>()) {
         (Ok(first), Ok(last)) if first <= last => first..last.saturating_add(1).min(len),
         (Ok(first), Err(_)) if last.is_empty() => first..len,

@@ -59,6 +59,7 @@ impl Route {
         if !head && method != Method::GET {
             return Route::Unsupported { path: path.to_owned() };
         }
+
         let route = match origin {
             Origin::Registry => Self::registry(path, head),
             Origin::Control => None,
@@ -71,16 +72,18 @@ impl Route {
         if let "/v2/" | "/v2" = path {
             return Some(Route::Ping);
         }
+
         let rest = path.strip_prefix("/v2/")?;
         if let Some(repository) = rest.strip_suffix("/tags/list") {
             return named(repository).map(|repository| Route::Tags { repository });
         }
+
         // Split from the right: a repository may be called `manifests/blobs`.
         let (rest, reference) = rest.rsplit_once('/')?;
-        let (repository, what) = rest.rsplit_once('/')?;
+        let (repository, endpoint) = rest.rsplit_once('/')?;
         let repository = named(repository)?;
         let reference = named(reference)?;
-        match what {
+        match endpoint {
             "manifests" => Some(Route::Manifest { repository, reference, head }),
             "blobs" => Some(Route::Blob { repository, digest: reference, head }),
             "referrers" => Some(Route::Referrers { repository, digest: reference }),

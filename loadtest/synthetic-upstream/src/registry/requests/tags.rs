@@ -19,6 +19,7 @@ pub(crate) fn answer(repository: &Repository, name: &str, query: &str) -> Answer
             _ => {}
         }
     }
+
     let mut rest = repository.tags().filter(|tag| *tag > last.as_str());
     let page: Vec<&str> = rest.by_ref().take(limit).collect();
     let answer = Answer::json(StatusCode::OK, &json!({ "name": name, "tags": page }));
@@ -39,6 +40,7 @@ pub(crate) fn referrers(repository: &Repository, subject: &str) -> Answer {
         entry
     };
     let entries: Vec<Value> = repository.referrers(subject).into_iter().map(entry).collect();
+
     let media_type = Form::Oci.index();
     let index = json!({ "schemaVersion": 2, "mediaType": media_type, "manifests": entries });
     Answer::new(StatusCode::OK, media_type, Content::literal(index.to_string()))

@@ -125,18 +125,20 @@ pub(crate) fn answer(
     exists: &dyn Fn(&str) -> bool,
 ) -> Answer {
     let post = head.method == Method::POST;
-    if let Some(status) = auth.post.filter(|_| post) {
+    if post && let Some(status) = auth.post {
         let status = StatusCode::from_u16(status).unwrap_or(StatusCode::METHOD_NOT_ALLOWED);
         return Answer::error(status, "UNSUPPORTED", "the token endpoint does not support POST");
     }
     if params.service.as_deref() != Some(&auth.service) {
         return Answer::error(StatusCode::BAD_REQUEST, "UNSUPPORTED", "unknown service");
     }
-    let credentials = basic(&head.headers).or_else(|| params.credentials().filter(|_| post));
+
+    let credentials = basic(&head.headers).or_else(|| if post { params.credentials() } else { None });
     let is_user = credentials.is_some() && credentials == auth.credentials;
     if !is_user && (credentials.is_some() || !auth.anonymous) {
         return Answer::refused(401);
     }
+
     let is_allowed = |(name, _): &(&str, &str)| {
         let is_hidden = auth.missing_is_private && !exists(name);
         !is_hidden && (is_user || !auth.private.contains(*name))
@@ -147,6 +149,7 @@ pub(crate) fn answer(
         TokenRefusal::Forbidden if !refused.is_empty() => return Answer::refused(403),
         _ => {}
     }
+
     let lifetime = Duration::from_secs(auth.expires_in.unwrap_or(DEFAULT_LIFETIME));
     let caller = if is_user { Caller::SignedIn } else { Caller::Anonymous };
     let token = issued_tokens.issue(
@@ -154,6 +157,7 @@ pub(crate) fn answer(
         granted.iter().map(|(name, action)| format!("{name}:{action}")).collect(),
         lifetime,
     );
+
     let mut body = json!({});
     // A `POST` request (the OAuth 2 flow) gets the token only as `access_token`, whatever `auth.field` says.
     if auth.field != TokenField::AccessToken && !post {

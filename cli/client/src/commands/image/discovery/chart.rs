@@ -12,6 +12,7 @@ const ELSEWHERE: &str =
 pub(super) fn artifact(node: &Node) -> Option<Result<String, (String, &'static str)>> {
     let first = |keys: &[&str]| keys.iter().map(|key| node.text_of(key)).find(|text| !text.is_empty());
     let chart = first(&["chart"]);
+
     // Most tools put the repository URL and the chart name in separate keys, which become `address` and `name`. For a
     // Flux artifact or a complete `oci://` URL, the address already includes the name, and `name` is `None`.
     let (address, name) = match (first(&["repoURL"]), first(&["repository", "repo"])) {
@@ -25,13 +26,19 @@ pub(super) fn artifact(node: &Node) -> Option<Result<String, (String, &'static s
         }
         _ => (first(&["chart", "url"])?.to_owned(), None),
     };
+
     let Some(path) = address.strip_prefix("oci://").map(|path| path.trim_end_matches('/')) else {
         // A `chart` key may be just a Kubernetes label. It counts as a reference to a Helm chart only if the mapping
         // also names a source or a version.
         let has_source = name.is_some() || node.get("sourceRef").or(node.get("version")).is_some();
-        let name = name.or(chart).filter(|_| has_source && !address.starts_with("file:"))?;
+        if !has_source || address.starts_with("file:") {
+            return None;
+        }
+
+        let name = name.or(chart)?;
         return Some(Err((format!("the chart {name}"), ELSEWHERE)));
     };
+
     let path = name.map_or_else(|| path.to_owned(), |name| format!("{path}/{name}"));
     let of_flux = |key| node.get("ref").map(|of_flux| of_flux.text_of(key)).filter(|text| !text.is_empty());
     Some(match (of_flux("digest"), of_flux("semver"), of_flux("tag"), first(&["version", "targetRevision"])) {

@@ -10,12 +10,14 @@ pub(super) fn mentions(text: &str) -> Vec<Mention> {
     let directives = text.lines().map_while(|line| assignment(line.strip_prefix('#')?));
     let escape = directives.clone().find(|(name, _)| name == "escape").map_or("\\".to_owned(), |(_, escape)| escape);
     let mut images: Vec<_> = directives.filter(|(name, _)| name == "syntax").map(|(_, frontend)| frontend).collect();
+
     let lines: Vec<_> = text
         .lines()
         .map(str::trim_end)
         .filter(|line| !line.trim_start().starts_with('#') && !line.is_empty())
         .collect();
     let joined = lines.join("\n").replace(&format!("{escape}\n"), "");
+
     let mut lines = joined.lines();
     let mut arguments = Variables::new();
     let mut stages = Vec::new();
@@ -24,6 +26,7 @@ pub(super) fn mentions(text: &str) -> Vec<Mention> {
         let instruction = words.next().unwrap_or_default().to_uppercase();
         let words: Vec<_> = words.collect();
         let (options, operands) = words.split_at(words.iter().take_while(|word| word.starts_with("--")).count());
+
         let source = match (instruction.as_str(), operands) {
             ("FROM", [image, ..]) => Some(*image),
             // Only `ARG` instructions before the first `FROM` can be used in `FROM` lines.
@@ -33,6 +36,7 @@ pub(super) fn mentions(text: &str) -> Vec<Mention> {
             }
             _ => None,
         };
+
         // Options can name images too: `COPY --from=IMAGE` and `RUN --mount=type=bind,from=IMAGE`.
         let parts = options.iter().flat_map(|option| option.trim_start_matches("--mount=").split(','));
         let sources =
@@ -43,6 +47,7 @@ pub(super) fn mentions(text: &str) -> Vec<Mention> {
         if source.is_some() {
             stages.push(operands.get(2).unwrap_or(&"").to_lowercase());
         }
+
         // Skips the bodies of here-documents, whose lines are not instructions.
         for end in delimiters(line) {
             let mut after = lines.clone();
@@ -51,14 +56,16 @@ pub(super) fn mentions(text: &str) -> Vec<Mention> {
             }
         }
     }
+
     images.into_iter().map(mention).collect()
 }
 
 /// The delimiters of the here-documents that an instruction opens.
 fn delimiters(line: &str) -> impl Iterator<Item = &str> {
     let open_quote = |open: Option<char>, char: char| match open {
-        None => Some(char).filter(|char| matches!(char, '"' | '\'')),
-        Some(quote) => open.filter(|_| char != quote),
+        None if matches!(char, '"' | '\'') => Some(char),
+        Some(quote) if char == quote => None,
+        _ => open,
     };
     line.match_indices("<<")
         .filter(move |(at, _)| line[..*at].chars().fold(None, open_quote).is_none())

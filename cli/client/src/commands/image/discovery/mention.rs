@@ -24,6 +24,7 @@ pub(super) fn expand(text: &str, variables: &Variables) -> String {
         let (inner, after) =
             rest.strip_prefix('{').map_or(Some(rest.split_at(end_of_name(rest))), |rest| rest.split_once('}'))?;
         let (name, modifier) = inner.split_at(end_of_name(inner));
+
         let value =
             variables.get(name).map(String::as_str).filter(|value| !value.is_empty() || !modifier.starts_with(':'));
         let value = match modifier.strip_prefix(':').unwrap_or(modifier).split_at_checked(1) {
@@ -34,6 +35,7 @@ pub(super) fn expand(text: &str, variables: &Variables) -> String {
         };
         Some(format!("{before}{value}{after}"))
     };
+
     let mut steps = std::iter::successors(Some(text.to_owned()), |text| expand_last(text)).take(EXPANSIONS_MAX);
     steps.find(|text| !text.contains('$')).unwrap_or_else(|| text.to_owned())
 }

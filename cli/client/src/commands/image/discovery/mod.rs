@@ -42,6 +42,7 @@ pub(crate) fn without_pull_command(arguments: &[String]) -> &[String] {
     if let Some(source) = arguments.iter().position(|word| word.starts_with("docker://")) {
         return &arguments[source..=source];
     }
+
     let pull = arguments.iter().position(|word| word == "pull").filter(|pull| pull + 1 < arguments.len());
     pull.map_or(arguments, |pull| &arguments[pull + 1..])
 }
@@ -68,6 +69,7 @@ impl ImageList {
                 list.add_image(argument);
             }
         }
+
         list.skipped.retain(|(text, _)| !list.images.contains(text));
         if list.images.is_empty() && list.unreadable.is_empty() && !arguments.is_empty() {
             let reason = if list.skipped.is_empty() { "it names no image" } else { "all that it names is skipped" };
@@ -88,6 +90,7 @@ impl ImageList {
             Err(error) => return self.add_file(folder, Err(error)),
         };
         paths.sort();
+
         for path in paths {
             if path.is_dir() && !path.ends_with(".git") {
                 if path.is_symlink() || IGNORED_FOLDERS.iter().any(|name| path.ends_with(name)) {
@@ -128,6 +131,7 @@ impl ImageList {
             Ok(text) => text,
             Err(error) => return self.unreadable.push((name(), format!("it cannot be read: {error}"))),
         };
+
         // Byte order marks are removed everywhere, not only at the start, because the input may be several files joined
         // by `cat`.
         let text = &text.replace('\u{feff}', "");
@@ -136,6 +140,7 @@ impl ImageList {
         let is_of_yaml = |line: &str| {
             line.starts_with("---") || line.ends_with(':') || line.contains(": ") || line.starts_with(['{', '['])
         };
+
         let mut mentions = Vec::new();
         if is_dockerfile(path)
             || lines().next().is_some_and(|line| line.starts_with("FROM ") || line.starts_with("ARG "))
@@ -156,6 +161,7 @@ impl ImageList {
                 self.add_image(line);
             }
         }
+
         for mention in mentions {
             match mention {
                 // Docker and Kubernetes treat a name without a slash as an official image of Docker Hub, and request it
@@ -188,7 +194,7 @@ fn looks_like_list(path: &Path) -> bool {
 }
 
 fn has_ending(path: &Path, endings: &[&str]) -> bool {
-    path.extension().is_some_and(|ending| endings.iter().any(|one| ending == *one))
+    path.extension().is_some_and(|ending| endings.iter().any(|wanted| ending == *wanted))
 }
 
 fn is_dockerfile(path: &Path) -> bool {

@@ -46,13 +46,15 @@ pub(super) fn mentions(root: &Node, path: &Path) -> Vec<Mention> {
     };
     let is_unknown = format == Format::GitLab && !path.to_string_lossy().contains("gitlab-ci");
     let mut search = Search { format, is_unknown, ..Search::default() };
+
     if root.get("include").is_some() {
         search.skip(&format!("`include` of {}", path.display()), "pass the included files too");
     }
-    match root.get("services").filter(|_| format == Format::Compose) {
-        Some(services) => search.compose(services, path),
-        None => search.below(root, "", &Variables::new()),
+    match root.get("services") {
+        Some(services) if format == Format::Compose => search.compose(services, path),
+        _ => search.below(root, "", &Variables::new()),
     }
+
     for template in std::mem::take(&mut search.templates) {
         if template
             .split(['$', '{', '}', '-', '/', ':', '.'])
@@ -84,6 +86,7 @@ impl Search {
         if image != text {
             self.templates.push(text.to_owned());
         }
+
         // A name with an unresolved variable or a wildcard is skipped, except in a compose file. A compose service
         // cannot run without its image, so there the name is kept and later reported as invalid.
         if self.format != Format::Compose && image.contains(['$', '{', '<', '*', '?', '!', '|']) {
@@ -98,9 +101,10 @@ impl Search {
     fn compose(&mut self, services: &Node, path: &Path) {
         let of_file = text_file::open(&path.with_file_name(".env")).unwrap_or_default();
         let of_process =
-            std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+            std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
         let variables =
             of_file.trim_start_matches('\u{feff}').lines().filter_map(assignment).chain(of_process).collect();
+
         for (name, service) in &services.entries {
             match service.get("image") {
                 _ if service.get("build").is_some_and(|build| !build.is_empty()) => {
@@ -112,6 +116,7 @@ impl Search {
                 }
                 None => {}
             }
+
             for (_, volume) in service.get("volumes").into_iter().flat_map(|volumes| &volumes.entries) {
                 if volume.text_of("type") == "image" {
                     self.image(volume.text_of("source"), &variables);
@@ -125,6 +130,7 @@ impl Search {
         if !self.seen.insert((node, parent.to_owned())) {
             return;
         }
+
         let with_own = node.get("variables").map(|own| {
             let own = own
                 .entries
@@ -132,10 +138,18 @@ impl Search {
                 .map(|(name, value)| (name.clone(), value.get("value").unwrap_or(value).text.clone()));
             variables.clone().into_iter().chain(own).collect()
         });
+
         let inherits = !parent.is_empty() && node.get("image").is_none();
-        let of_job = if parent == "matrix" { Some(node) } else { node.get("variables").filter(|_| inherits) };
+        let of_job = if parent == "matrix" {
+            Some(node)
+        } else if inherits {
+            node.get("variables")
+        } else {
+            None
+        };
         let names = of_job.into_iter().flat_map(|own| &own.entries).map(|(name, _)| name.clone());
         self.set_by_jobs.extend(names.filter(|name| !name.is_empty()));
+
         let variables = with_own.as_ref().unwrap_or(variables);
         let artifact = chart::artifact(node);
         match &artifact {
@@ -146,6 +160,7 @@ impl Search {
             Some(Err((text, reason))) => self.skip(text, reason),
             None => {}
         }
+
         for (key, value) in &node.entries {
             let text = value.text.as_str();
             match (self.format, parent, key.as_str()) {
@@ -186,6 +201,7 @@ impl Search {
                 }
                 _ => {}
             }
+
             self.below(value, if key.is_empty() { parent } else { key }, variables);
         }
     }

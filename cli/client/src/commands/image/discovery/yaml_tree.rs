@@ -71,6 +71,7 @@ fn split(text: &str) -> Vec<String> {
     if let Ok(documents) = objects.map(|object| object.map(|object| object.to_string())).collect() {
         return documents;
     }
+
     let text = ONLY_IN_GO.iter().fold(text.to_owned(), |text, (from, to)| text.replace(from, to));
     let mut documents = Vec::new();
     let mut document = String::new();
@@ -79,6 +80,7 @@ fn split(text: &str) -> Vec<String> {
         if matches!(marker, "---" | "...") && !document.is_empty() {
             documents.push(std::mem::take(&mut document));
         }
+
         // libyaml refuses a tab before a comment, and in an empty line.
         let (indent, content) = line.split_at(line.len() - line.trim_start().len());
         let is_blank = indent.contains('\t') && (content.is_empty() || content.starts_with('#'));
@@ -104,6 +106,7 @@ impl Reader {
     fn parse(&mut self, document: &str) -> Result<Rc<Node>, String> {
         let mut parser = Parser::new();
         parser.set_input(document.as_bytes());
+
         // A stack of the mappings and sequences that have started but not yet ended, each with its anchor, its YAML tag
         // and its children so far.
         let mut open = Vec::new();
@@ -133,6 +136,7 @@ impl Reader {
             if open.len() + node.depth > DEPTH_MAX {
                 return Err("it is nested too deeply".to_owned());
             }
+
             let node = if matches!(tag.as_deref(), Some("!reset" | "!reference")) { Rc::default() } else { node };
             self.anchors.extend(anchor.map(|anchor| (anchor, Rc::clone(&node))));
             match open.last_mut() {
@@ -154,11 +158,13 @@ impl Reader {
         {
             return Ok(Node::scalar(&format!("{{{{ {placeholder} }}}}")));
         }
+
         let pairs = keys_and_values.chunks_exact(2).map(|pair| (&pair[0].text, &pair[1]));
         let (merged, own): (Vec<_>, Vec<_>) = pairs.partition(|(key, _)| *key == "<<");
         let mut keys = HashSet::new();
         let mut entries: Vec<_> = own.into_iter().rev().filter(|(key, _)| keys.insert(*key)).collect();
         entries.reverse();
+
         for entry in merged.iter().flat_map(|(_, value)| &value.entries) {
             let copied = if entry.0.is_empty() { &entry.1.entries[..] } else { std::slice::from_ref(entry) };
             self.merged += copied.len().max(1);

@@ -90,7 +90,7 @@ impl Findings<'_> {
     /// pulls.
     pub(super) fn explained(&self, call: &DiagnosisCall, steps: Vec<Step>) -> Explanation {
         let access = self.access();
-        let stored_at = access.filter(|_| is_in_a_region(&self.content)).map(|(upstream, _)| upstream);
+        let stored_at = if is_in_a_region(&self.content) { access.map(|(upstream, _)| upstream) } else { None };
         let first = self.allowed().first().map(|view| view.upstream.id);
         let (freshness, answered_by, asked_first) = match &self.foreseen.copy {
             // The content of a digest never changes, so a stored copy is always fresh.
@@ -102,7 +102,8 @@ impl Findings<'_> {
             Some((freshness, upstream, _)) => (freshness_name(*freshness), Some(*upstream), self.foreseen.asks),
             None => (api::Freshness::Absent, None, self.foreseen.asks),
         };
-        let entry = self.foreseen.copy.as_ref().map(|(_, _, entry)| entry).filter(|_| !self.by_rules.is_pinned);
+        let entry = if self.by_rules.is_pinned { None } else { self.foreseen.copy.as_ref().map(|(_, _, entry)| entry) };
+
         Explanation {
             registry_id: self.registry.registry.id.0,
             image: String::new(),
@@ -137,6 +138,7 @@ impl Findings<'_> {
         if let Some(denial) = self.denial() {
             return vec![api::Step::foreseen(steps::denied(denial))];
         }
+
         all.extend(self.by_rules.steps.iter().cloned());
         let allowed = || self.allowed().iter().map(|view| &view.upstream);
         match (freshness, asked_first) {
@@ -150,6 +152,7 @@ impl Findings<'_> {
             }
             _ => all.push(steps::unconfirmed()),
         }
+
         if freshness != api::Freshness::Fresh {
             let before = allowed().take_while(|upstream| Some(upstream.id) != asked_first);
             let missing = before.filter(|upstream| self.foreseen.not_here.contains(&upstream.id));
@@ -169,6 +172,7 @@ impl Findings<'_> {
     ) -> Option<Time> {
         let view = self.registry.upstream(upstream)?;
         let validity = call.services.client.validity(view, self.reference.tag()?, entry.checked_at, call.now());
+
         // A cached tag is normally fresh until its validity period ends. If the upstream has deleted the tag, the copy
         // stopped being fresh when the gateway noticed the deletion (`gone_since`).
         let until = entry.gone_since.or_else(|| (!validity.is_zero()).then(|| entry.checked_at.after(validity)))?;
@@ -184,6 +188,7 @@ impl Findings<'_> {
             |at: usize| Some(DecidingRule { index: at + 1, rule: Rule::from(settings.rules.as_slice().get(at)?) });
         let has_access = self.content.upstreams.iter().any(|at| at.upstream == *id && at.access.is_some());
         let copy = self.tagged.iter().find(|(upstream, _)| upstream == id).map(|(_, copy)| *copy);
+
         ExplainedUpstream {
             id: id.0,
             name: settings.name.clone(),

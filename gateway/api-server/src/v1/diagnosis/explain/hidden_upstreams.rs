@@ -29,6 +29,7 @@ pub(super) async fn hidden_upstreams(
     if hidden.is_empty() {
         return Ok(hidden);
     }
+
     // For a digest, all upstreams of other groups stay hidden. The statistics do not record which digest was pulled, so
     // they cannot prove that the caller's group has pulled this one.
     let Some(tag) = reference.tag() else { return Ok(hidden) };
@@ -41,6 +42,7 @@ pub(super) async fn hidden_upstreams(
         ..StatisticsQuery::total(Series::Images, today.before(OWN_PULLS_OF_DAYS).start(), today.after(2).start())
     };
     let mut rows = call.common.meta.statistics(&query, Consistency::Local).await?.rows;
+
     // The query also matches repositories whose name merely ends with the requested name, so those rows are removed.
     rows.retain(|row| row.repository == repository.as_str());
     hidden.retain(|upstream| rows.iter().all(|row| row.upstream != Some(upstream.0)));

@@ -50,15 +50,18 @@ async fn explain(
     let reference = named.reference_or_latest();
     let configuration = call.configuration().await?;
     let registry = call.registry(&configuration, registry_id)?;
+
     // Pulls use this gateway's in-memory copy of the configuration. Wait until that copy is as recent as the
     // configuration that this handler has just read.
     call.common.snapshots.wait_for(configuration.revision).await;
     let snapshot = call.snapshot();
     let view = snapshot.registries.get(&registry.id).ok_or(ApiError::NotFound)?;
+
     // Rules match account names such as `job:platform/web`. If the parameter `team` is a bare team or project name, it
     // is converted to that form.
     let account = team.map(|team| if team.contains(':') || team == ANONYMOUS { team } else { format!("job:{team}") });
     let (repository, explained, digests) = explain_name(&call, &snapshot, view, named, account.as_deref()).await?;
+
     let may_see = call.caller.has_role(Role::Maintainer, registry.group);
     let references: Vec<_> = digests.into_iter().map(Reference::Digest).chain([reference.clone()]).collect();
     let last_failure =
@@ -73,6 +76,7 @@ async fn explain(
     if may_see && body.upstreams.iter().all(|upstream| !upstream.cached && !upstream.evicted) {
         body.deletion = last_deletion(&call, view, &repository, &reference).await;
     }
+
     let failing = call.services.failures.sources();
     for explained in &mut body.upstreams {
         let upstream = view.upstream(UpstreamId(explained.id));
@@ -111,6 +115,7 @@ async fn explain_name(
             return Ok((repository.clone(), findings.explained(call, vec![]), Vec::new()));
         }
     };
+
     let position = call.services.resolver.candidates.recorded(&candidates).await;
     let mut candidate = candidates.all()[position].clone();
     let mut steps = candidates.steps(position);
@@ -118,20 +123,23 @@ async fn explain_name(
     loop {
         let (permit, reference) = (&candidate.permit, candidate.reference.as_ref().unwrap_or(&requested));
         // The explanation also lists the upstreams that their own settings leave out.
-        let host = permit.registry().upstreams.first().filter(|_| permit.registry().is_narrowed);
-        let named = host.and_then(|one| view.hosts.get(&*one.host)).unwrap_or(view.search(permit.repository()));
+        let host = if permit.registry().is_narrowed { permit.registry().upstreams.first() } else { None };
+        let named =
+            host.and_then(|upstream| view.hosts.get(&*upstream.host)).unwrap_or(view.search(permit.repository()));
         let mut findings = find(call, named, permit.repository(), reference, Ok((&candidates, &candidate))).await?;
-        if let Some(previous) = findings.previous.clone().filter(|_| !is_previous) {
+        if !is_previous && let Some(previous) = findings.previous.clone() {
             steps.push(steps::taken_over(&previous.full_name()));
             (candidate, is_previous) = (previous, true);
             continue;
         }
+
         if let Some(source) = findings.source.and_then(|id| named.upstream(id)) {
             findings
                 .by_rules
                 .add_checks(call, permit.group(), &source.full_name(permit.repository()), findings.digest)
                 .await?;
         }
+
         let mut explained = findings.explained(call, steps);
         let replaced = candidate.replaced.as_ref();
         explained.by_rules.replaces =
@@ -156,6 +164,7 @@ async fn find<'a>(
     let shown = |views: &[Arc<UpstreamView>]| -> Vec<_> {
         views.iter().filter(|view| !hidden.contains(&view.upstream.id)).cloned().collect()
     };
+
     let mut foreseen = PullForecast::default();
     let mut tagged = Vec::new();
     let mut histories = Vec::new();
@@ -171,6 +180,7 @@ async fn find<'a>(
                 foreseen.asks = allowed.find(|upstream| hidden.contains(upstream) || foreseen.asks == Some(*upstream));
             }
         }
+
         for view in shown(&registry.upstreams) {
             let id = view.upstream.id;
             let Some(entry) = meta.tag_entry(id, repository, tag, Consistency::Local).await? else { continue };
@@ -179,6 +189,7 @@ async fn find<'a>(
             // If a pull would be served from this upstream's cached copy, the tag counts as cached. Its manifest may
             // still be only in memory, and not yet in the object store.
             let is_served = matches!(foreseen.copy, Some((Freshness::Fresh | Freshness::Stale, by, _)) if by == id);
+
             let copy = if entry.upstream_epoch != view.upstream.epoch {
                 TagCopy::Reserved
             } else if is_stored || is_served {
@@ -191,9 +202,11 @@ async fn find<'a>(
                 histories.push((id, entry.history));
             }
         }
+
         foreseen.copy.take_if(|(_, upstream, _)| tagged.contains(&(*upstream, TagCopy::Evicted)));
         foreseen.not_here.retain(|upstream| !hidden.contains(upstream));
     }
+
     // The fallback for the digest to show: the first cached copy at any allowed upstream. It is needed if a pull would
     // first ask an earlier upstream, so that no cached copy is predicted (`foreseen.copy` is `None`).
     let first_cached = tagged.iter().find_map(|(upstream, copy)| match copy {
@@ -205,6 +218,7 @@ async fn find<'a>(
     let history = history.unwrap_or_default();
     let first = permit.map_or(registry, Permit::registry).upstreams.first().map(|view| view.upstream.id);
     let mut source = source.or(first);
+
     let entry = |upstream| EntryRef { upstream, repository: repository.clone(), reference: reference.clone() };
     let mut by_rules = ByRules::default();
     let mut previous = None;
@@ -215,6 +229,7 @@ async fn find<'a>(
             previous = found.map(|(previous, _)| previous);
         }
     }
+
     let digest = match reference {
         Reference::Digest(digest) => Some(*digest),
         Reference::Tag(_) => {
@@ -225,10 +240,11 @@ async fn find<'a>(
         Some(digest) => stored_content(call, &shown(&registry.upstreams), repository, digest).await?,
         None => ContentView::default(),
     };
+
     if let (Ok((candidates, candidate)), Reference::Digest(digest)) = (allowed, reference) {
         let mut cached = content.upstreams.iter().filter_map(|at| Some((at.upstream, at.access.as_ref()?.created_at)));
         let now = call.now();
-        if let Some((upstream, first_seen_at)) = cached.next().or(source.zip(Some(now))) {
+        if let Some((upstream, first_seen_at)) = cached.next().or(source.map(|upstream| (upstream, now))) {
             let mut tags = None;
             if hidden.is_empty()
                 && candidate.rules_at(upstream).is_some_and(|rules| rules.has_cooldown() || rules.has_checks())
@@ -243,12 +259,14 @@ async fn find<'a>(
             source = Some(upstream);
         }
     }
+
     let image = match (&permit, digest) {
         (Ok(permit), Some(digest)) => {
             stored_images::look_up(call, permit, &shown(&permit.registry().upstreams), digest).await?
         }
         _ => ImageContent::default(),
     };
+
     Ok(Findings {
         registry,
         repository,

@@ -36,20 +36,28 @@ impl ByRules {
         let chosen = rules.choose(tag, history, &[]);
         let choice = chosen.ok().flatten();
         let digest = choice.map(|choice| choice.digest);
-        let held_until =
-            |seen: &SeenDigest| rules.end_of_hold(rules.cooldown(tag)?, seen).filter(|_| Some(seen.digest) != digest);
+        let held_until = |seen: &SeenDigest| {
+            let until = rules.end_of_hold(rules.cooldown(tag)?, seen)?;
+            (Some(seen.digest) != digest).then_some(until)
+        };
         let rule = choice.and_then(|choice| choice.rule).or_else(|| rules.cooldown(tag));
         let notice = candidate.notice(upstream, choice.and_then(|choice| choice.notice()));
+
         let missing_check = |seen: &SeenDigest| rules.missing_check(Some(tag), seen.digest, None)?.rule.check.as_ref();
         let shown = |seen: &SeenDigest| TagDigest {
             digest: seen.digest.to_string(),
             first_seen_at: seen.first_seen_at.into(),
-            held_until: held_until(seen).filter(|_| rules.blocking(seen.digest).is_none()).map(Into::into),
+            held_until: if rules.blocking(seen.digest).is_none() { held_until(seen).map(Into::into) } else { None },
             verdict: rules.verdict_on(seen.digest).map(|verdict| verdict.kind.into()),
-            missing_check: missing_check(seen).filter(|_| Some(seen.digest) != digest).map(ToString::to_string),
+            missing_check: if Some(seen.digest) == digest {
+                None
+            } else {
+                missing_check(seen).map(ToString::to_string)
+            },
         };
-        let newer = history.iter().take_while(|seen| Some(seen.digest) != digest);
-        let held = newer.filter(|_| choice.is_some()).filter_map(|seen| match rules.blocking(seen.digest) {
+
+        let newer = history.iter().take_while(|seen| choice.is_some() && Some(seen.digest) != digest);
+        let held = newer.filter_map(|seen| match rules.blocking(seen.digest) {
             Some(verdict) => Some(Step::new(format!("The newer image {verdict}."))),
             None if let Some(check) = missing_check(seen) => {
                 Some(Step::new(format!("The newer image {} has not passed the check `{check}`.", seen.digest)))
@@ -58,17 +66,19 @@ impl ByRules {
         });
         let unconfirmed =
             choice.filter(|choice| choice.is_unconfirmed).map(|choice| steps::held_is_unconfirmed(choice.digest));
+
         Self {
             outcome: RuleOutcome {
                 replaces: None,
-                selected_by: rule.map(|one| DecidingRule { index: one.number, rule: Rule::from(&one.rule) }),
+                selected_by: rule
+                    .map(|deciding| DecidingRule { index: deciding.number, rule: Rule::from(&deciding.rule) }),
                 warning: notice.map(|notice| notice.text().to_owned()),
                 history: history.iter().map(shown).collect(),
                 checks: Vec::new(),
             },
             digest,
-            is_pinned: rule.is_some_and(|one| one.rule.effect == Effect::Pin),
-            denial: (candidate.denial_at(upstream).filter(|_| !history.is_empty()))
+            is_pinned: rule.is_some_and(|deciding| deciding.rule.effect == Effect::Pin),
+            denial: (if history.is_empty() { None } else { candidate.denial_at(upstream) })
                 .or(chosen.err().map(|why| Denial::of_choice(why, upstream))),
             steps: choice
                 .map(|choice| steps::chosen(choice.reason(), choice.digest))
@@ -95,6 +105,7 @@ impl ByRules {
             }
             Err(why) => explained.denial = explained.denial.or(Some(Denial::of_choice(why, upstream))),
         }
+
         explained.outcome.warning = candidate.notice(upstream, warning).map(|notice| notice.text().to_owned());
         explained
     }
@@ -110,18 +121,24 @@ impl ByRules {
         const NEWEST: usize = 3;
         let unchecked = self.denial.as_mut().and_then(|denial| denial.unchecked.as_deref_mut());
         let served = served.map(|digest| digest.to_string());
-        let newer =
-            self.outcome.history.iter().map(|seen| seen.digest.clone()).take_while(|one| Some(one) != served.as_ref());
+        let newer = self
+            .outcome
+            .history
+            .iter()
+            .map(|seen| seen.digest.clone())
+            .take_while(|digest| Some(digest) != served.as_ref());
         let digests =
-            newer.take(NEWEST).chain(served.clone()).chain(unchecked.as_ref().map(|one| one.digest.to_string()));
+            newer.take(NEWEST).chain(served.clone()).chain(unchecked.as_ref().map(|missed| missed.digest.to_string()));
         let mut known = HashSet::new();
         let digests = digests.filter(|digest| known.insert(digest.clone())).collect();
+
         let query = ChecksQuery { group: Some(group.0), digests, ..ChecksQuery::default() };
         let mut runs = call.common.meta.checks(&query, Consistency::Local).await?.runs;
         runs.retain(|run| run.name == name);
-        if let Some(one) = unchecked {
-            let is_missed = |run: &&CheckRun| run.digest == one.digest.to_string() && run.check == one.check.as_str();
-            one.failure = runs.iter().find(is_missed).filter(|run| run.failures > 0).map(CheckRun::last_line);
+        if let Some(missed) = unchecked {
+            let is_missed =
+                |run: &&CheckRun| run.digest == missed.digest.to_string() && run.check == missed.check.as_str();
+            missed.failure = runs.iter().find(is_missed).filter(|run| run.failures > 0).map(CheckRun::last_line);
         }
         self.outcome.checks = runs.into_iter().map(|run| CheckResult::new(run, call.now())).collect();
         Ok(())

@@ -51,6 +51,7 @@ pub(super) async fn look_up(
         let with_access = content.upstreams.iter().find(|at| at.access.is_some() && content.location.is_some());
         Ok::<_, ApiError>(with_access.and_then(|at| upstreams.iter().find(|view| view.upstream.id == at.upstream)))
     };
+
     let mut content = ImageContent::default();
     let mut manifests = VecDeque::from([(root, None)]);
     while content.digests.len() < DIGESTS_MAX
@@ -59,13 +60,16 @@ pub(super) async fn look_up(
         content.digests.push(digest);
         let Some(view) = stored_for(digest).await? else { continue };
         let Some(manifest) = call.services.resolver.cached_manifest(permit, view, &digest).await else { continue };
+
         let entries = manifest::index_entries(&manifest.bytes).into_iter();
         manifests.extend(entries.map(|entry| (entry.digest, entry.platform.map(platform_name))));
         manifests.truncate(DIGESTS_MAX);
+
         let blobs = manifest::remote_blobs(&manifest.bytes);
         if blobs.is_empty() || blobs.len() > DIGESTS_MAX {
             continue;
         }
+
         let mut image = StoredImage { platform, blobs: blobs.len(), stored_blobs: 0, bytes: 0 };
         for blob in blobs {
             content.digests.push(blob.digest);
