@@ -8,7 +8,7 @@ use clap_complete::Shell;
 use roadstead_client::{self, credential_helper};
 
 use crate::settings::{Overrides, PullOptions, without_empty_variables};
-use crate::startup::restore::Wanted;
+use crate::startup::restore::BackupSelector;
 use crate::{cluster, gateway, healthcheck, help, kubernetes, node, serve, tls};
 
 const AFTER_HELP: &str = "\
@@ -40,7 +40,7 @@ pub(crate) enum Command {
         options: Overrides<PullOptions>,
         /// Start from a backup in the object store, unless the data directory has metadata: the newest one, or the one with this name
         #[arg(long, value_name = "BACKUP", env = "ROADSTEAD_RESTORE", num_args = 0..=1, default_missing_value = "newest", hide_short_help = true)]
-        restore: Option<Wanted>,
+        restore: Option<BackupSelector>,
     },
     /// Serve pulls as one of several gateways of a cluster
     #[command(long_about = with_precedence(gateway::LONG_ABOUT), after_long_help = gateway::AFTER_LONG_HELP)]

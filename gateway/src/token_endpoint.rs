@@ -14,7 +14,7 @@ use axum::response::{IntoResponse as _, Response};
 use http::header::{AUTHORIZATION, CACHE_CONTROL, RETRY_AFTER, WWW_AUTHENTICATE};
 use http::request::Parts;
 use http::{HeaderValue, Method, StatusCode};
-use roadstead_access::authentication::credentials::Presented;
+use roadstead_access::authentication::credentials::PresentedCredentials;
 use roadstead_access::authentication::error::AuthError;
 use roadstead_access::authentication::grace_period::is_disconnected_too_long;
 use roadstead_access::authentication::jwt::{self, JwtGrant, Subject};
@@ -269,7 +269,7 @@ fn by_prefix(snapshot: &Snapshot, address: &RepositoryAddress, mirror: Option<Re
 }
 
 fn header_password(head: &Parts) -> Option<Result<Secret, AuthError>> {
-    let presented = head.headers.get(AUTHORIZATION)?.to_str().ok().and_then(Presented::parse);
+    let presented = head.headers.get(AUTHORIZATION)?.to_str().ok().and_then(PresentedCredentials::parse);
     Some(presented.map(|presented| presented.secret().clone()).ok_or(AuthError::Malformed))
 }
 

@@ -32,7 +32,7 @@ use crate::raft::config::raft_config;
 use crate::raft::group_name::GroupName;
 use crate::raft::log::LogStore;
 use crate::raft::log_file::LogFile;
-use crate::raft::log_writer::Writer;
+use crate::raft::log_writer::LogWriter;
 use crate::raft::machine::Machine;
 use crate::raft::network::{MembershipWatch, Peers};
 use crate::raft::slow_members::SlowMembers;
@@ -77,7 +77,7 @@ pub struct Node {
 pub(crate) struct OpenLog {
     pub(crate) file: Arc<LogFile>,
     closed: Closed,
-    writer: Writer,
+    writer: LogWriter,
     disk_waits: WaitPermit,
     _lock: DirectoryLock,
 }
@@ -130,7 +130,7 @@ impl Node {
         let compactor = Arc::clone(log.compactor());
         let machine = Machine::new(state.clone(), snapshots.clone(), feed.clone(), compactor).map_err(storage_error)?;
 
-        let writer = Writer::start(Arc::clone(&log));
+        let writer = LogWriter::start(Arc::clone(&log));
         let store = LogStore::new(Arc::clone(&log), writer.clone(), Arc::clone(&state));
 
         let name = Arc::new(GroupName::new(config.data_dir.clone(), &marker));

@@ -85,7 +85,7 @@ impl CloudError {
 
 /// The opened storage.
 #[derive(Debug, Clone)]
-pub struct Opened {
+pub struct OpenedStorage {
     /// The blob store, with its caches and metrics.
     pub store: Arc<dyn BlobStore>,
     /// The local disk cache that `store` reads through. Downloads also write to it directly.
@@ -103,11 +103,11 @@ pub fn open<'a>(
     config: &'a Config,
     keys: &'a ChecksumKeys,
     meter: &'a Meter,
-) -> BoxFuture<'a, Result<Opened, OpenError>> {
+) -> BoxFuture<'a, Result<OpenedStorage, OpenError>> {
     Box::pin(open_backend(config, keys, meter))
 }
 
-async fn open_backend(config: &Config, keys: &ChecksumKeys, meter: &Meter) -> Result<Opened, OpenError> {
+async fn open_backend(config: &Config, keys: &ChecksumKeys, meter: &Meter) -> Result<OpenedStorage, OpenError> {
     config.validate()?;
 
     let upload_bytes = config.upload_bytes;
@@ -124,7 +124,7 @@ async fn open_backend(config: &Config, keys: &ChecksumKeys, meter: &Meter) -> Re
             let opened = open_bucket(cloud, keys, options, meter).await;
             let (objects, capabilities) =
                 opened.map_err(|source| OpenError::Cloud { bucket: cloud.to_string(), source: Box::new(source) })?;
-            Ok(Opened { capabilities, ..stack(objects, config, meter).await })
+            Ok(OpenedStorage { capabilities, ..stack(objects, config, meter).await })
         }
     }
 }
@@ -240,7 +240,7 @@ impl BucketCheck {
 }
 
 /// Adds the disk cache, the in-memory cache and the metrics to an opened directory or bucket.
-pub async fn stack(objects: ObjectTier, config: &Config, meter: &Meter) -> Opened {
+pub async fn stack(objects: ObjectTier, config: &Config, meter: &Meter) -> OpenedStorage {
     let segments = objects.segments();
     let cluster_objects = objects.cluster_objects();
     observe_checksums(meter, objects.checksum_memory());
@@ -257,5 +257,5 @@ pub async fn stack(objects: ObjectTier, config: &Config, meter: &Meter) -> Opene
     let memory = Memory { memory_bytes: config.chunk_bytes(), reader_bytes: config.reader_bytes };
     let tiered = Arc::new(TieredStore::new(objects, files, disk.clone(), memory, meter));
     let store = Arc::new(MeteredStore::new(tiered, "store", meter));
-    Opened { store, disk, segments, cluster_objects, capabilities: None }
+    OpenedStorage { store, disk, segments, cluster_objects, capabilities: None }
 }

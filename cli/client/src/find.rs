@@ -38,24 +38,24 @@ pub(super) async fn number<T: Named>(api: &Api, name: Option<String>) -> Result<
 
 /// The registry or upstream that a command acts on. Requests use its ID, and messages show its name.
 #[derive(Debug)]
-pub(super) struct Identified {
+pub(super) struct ResolvedObject {
     pub(super) id: u64,
     pub(super) name: String,
 }
 
-impl fmt::Display for Identified {
+impl fmt::Display for ResolvedObject {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "`{}`", self.name)
     }
 }
 
 /// Returns both the ID and the display name of an object that the user gave by ID or by name.
-pub(super) async fn identify<T: Named>(api: &Api, name: &str) -> Result<Identified> {
+pub(super) async fn identify<T: Named>(api: &Api, name: &str) -> Result<ResolvedObject> {
     let Ok(id) = name.parse() else {
-        return Ok(Identified { id: find::<T>(api, name).await?.id(), name: shown(name) });
+        return Ok(ResolvedObject { id: find::<T>(api, name).await?.id(), name: shown(name) });
     };
     let labels = Names::of_groups(api).await?.labels(&names::all::<T>(api).await?);
-    Ok(Identified { id, name: names::name(&labels, id) })
+    Ok(ResolvedObject { id, name: names::name(&labels, id) })
 }
 
 /// The given group, or else that of the default registry.

@@ -44,73 +44,73 @@ Exit codes: 0 success; 1 failure; 64 the command line, a file or the environment
 #[allow(clippy::large_enum_variant, reason = "a process has one")]
 pub enum Command {
     /// Show the pulls of the last day, the registries, and the upstreams that fail
-    Status(Flat<NoFlags>),
+    Status(WithFlags<NoFlags>),
     /// Print a link that signs in to the web interface
-    Ui(Flat<NoFlags>),
+    Ui(WithFlags<NoFlags>),
     /// List, explain, download, recall and delete images, and show who pulled them
-    Image(Of<image::Command>),
+    Image(WithSubcommand<image::Command>),
     /// Show who pulled and changed what
     #[command(long_about = audit::LONG_ABOUT)]
-    Audit(Flat<audit::Flags>),
+    Audit(WithFlags<audit::Flags>),
     /// List, create and delete groups, which keep tenants apart
     #[command(long_about = group::LONG_ABOUT)]
-    Group(Of<group::Command>),
+    Group(WithSubcommand<group::Command>),
     /// List teams, or say which clients belong to one
     #[command(long_about = team::LONG_ABOUT)]
-    Team(Flat<team::Flags>),
+    Team(WithFlags<team::Flags>),
     /// Create, show, change and delete virtual registries
-    Registry(Of<registry::Command>),
+    Registry(WithSubcommand<registry::Command>),
     /// Create, show, change, test, order and delete upstreams
-    Upstream(Of<upstream::Command>),
+    Upstream(WithSubcommand<upstream::Command>),
     /// Add, list, remove and try rules, which warn of images, or replace, refuse or hold them
-    Rule(Of<rule::Command>),
+    Rule(WithSubcommand<rule::Command>),
     /// Run the worker of a check, such as cosign or a scanner, and list its results
-    Check(Of<check::Command>),
+    Check(WithSubcommand<check::Command>),
     /// Add, list, test and delete the webhooks that are told about images in use
-    Webhook(Of<webhook::Command>),
+    Webhook(WithSubcommand<webhook::Command>),
     /// Show the history of a tag, roll it back, or release a digest from its cooldown
-    Tag(Of<tag::Command>),
+    Tag(WithSubcommand<tag::Command>),
     /// Show how many pulls use hardened images, and which teams and images are left
     #[command(long_about = adoption::LONG_ABOUT)]
-    Adoption(Flat<adoption::Flags>),
+    Adoption(WithFlags<adoption::Flags>),
     /// Create, list and revoke tokens, and replace the admin token
-    Token(Of<token::Command>),
+    Token(WithSubcommand<token::Command>),
     /// Let CI jobs, pods and people sign in with their own identity
-    SignIn(Of<sign_in::Command>),
+    SignIn(WithSubcommand<sign_in::Command>),
     /// Write a backup of the metadata now
     #[command(long_about = backup::LONG_ABOUT)]
-    Backup(Flat<NoFlags>),
+    Backup(WithFlags<NoFlags>),
     /// Manage the keys that encrypt secrets, and those that sign tokens
-    Key(Of<key::Command>),
+    Key(WithSubcommand<key::Command>),
     /// Show the entries of the cache and their space, verify them, and clean up
-    Cache(Of<cache::Command>),
+    Cache(WithSubcommand<cache::Command>),
     /// Find out why a pull failed or was slow, from what the client printed
     #[command(long_about = why::LONG_ABOUT)]
-    Why(Flat<why::Flags>),
+    Why(WithFlags<why::Flags>),
     /// Show what the cache has saved, its use over time, who used a pull limit, and faults of upstreams
-    Usage(Of<usage::Command>),
+    Usage(WithSubcommand<usage::Command>),
     /// Apply registries and upstreams from a file
     #[command(long_about = apply::LONG_ABOUT)]
-    Apply(Flat<apply::Flags>),
+    Apply(WithFlags<apply::Flags>),
     /// Print registries and upstreams as a file for `apply`, or everything as Terraform code
-    Export(Flat<export::Flags>),
+    Export(WithFlags<export::Flags>),
     /// Print the configuration of a client, such as docker or containerd, for pulls through the server
     #[command(long_about = client_config::LONG_ABOUT)]
-    ClientConfig(Flat<client_config::Flags>),
+    ClientConfig(WithFlags<client_config::Flags>),
     /// Sign in to the server, so that docker, podman, buildah and skopeo can pull from it
     #[command(long_about = login::LONG_ABOUT)]
-    Login(Flat<NoFlags>),
+    Login(WithFlags<NoFlags>),
     /// Remove the login of the server
-    Logout(Flat<NoFlags>),
+    Logout(WithFlags<NoFlags>),
     /// Check a server, and whether this machine's docker, containerd and podman pull through it
     #[command(long_about = doctor::LONG_ABOUT)]
-    Doctor(Flat<doctor::Flags>),
+    Doctor(WithFlags<doctor::Flags>),
 }
 
 // A command with subcommands. Not a doc comment: clap would print it.
 #[derive(Debug, clap::Args)]
 #[command(after_help = AFTER_HELP)]
-pub struct Of<C: clap::Subcommand> {
+pub struct WithSubcommand<C: clap::Subcommand> {
     #[command(flatten)]
     access: ServerAccess,
     #[command(subcommand)]
@@ -120,7 +120,7 @@ pub struct Of<C: clap::Subcommand> {
 // A command without subcommands.
 #[derive(Debug, clap::Args)]
 #[command(after_help = AFTER_HELP)]
-pub struct Flat<F: clap::Args> {
+pub struct WithFlags<F: clap::Args> {
     #[command(flatten)]
     access: ServerAccess,
     #[command(flatten)]
@@ -133,32 +133,32 @@ pub struct NoFlags {}
 impl Command {
     fn access(&self) -> &ServerAccess {
         match self {
-            Self::Status(Flat { access, .. })
-            | Self::Ui(Flat { access, .. })
-            | Self::Image(Of { access, .. })
-            | Self::Audit(Flat { access, .. })
-            | Self::Group(Of { access, .. })
-            | Self::Team(Flat { access, .. })
-            | Self::Registry(Of { access, .. })
-            | Self::Upstream(Of { access, .. })
-            | Self::Rule(Of { access, .. })
-            | Self::Check(Of { access, .. })
-            | Self::Webhook(Of { access, .. })
-            | Self::Tag(Of { access, .. })
-            | Self::Adoption(Flat { access, .. })
-            | Self::Token(Of { access, .. })
-            | Self::SignIn(Of { access, .. })
-            | Self::Backup(Flat { access, .. })
-            | Self::Key(Of { access, .. })
-            | Self::Cache(Of { access, .. })
-            | Self::Why(Flat { access, .. })
-            | Self::Usage(Of { access, .. })
-            | Self::Apply(Flat { access, .. })
-            | Self::Export(Flat { access, .. })
-            | Self::ClientConfig(Flat { access, .. })
-            | Self::Login(Flat { access, .. })
-            | Self::Logout(Flat { access, .. })
-            | Self::Doctor(Flat { access, .. }) => access,
+            Self::Status(WithFlags { access, .. })
+            | Self::Ui(WithFlags { access, .. })
+            | Self::Image(WithSubcommand { access, .. })
+            | Self::Audit(WithFlags { access, .. })
+            | Self::Group(WithSubcommand { access, .. })
+            | Self::Team(WithFlags { access, .. })
+            | Self::Registry(WithSubcommand { access, .. })
+            | Self::Upstream(WithSubcommand { access, .. })
+            | Self::Rule(WithSubcommand { access, .. })
+            | Self::Check(WithSubcommand { access, .. })
+            | Self::Webhook(WithSubcommand { access, .. })
+            | Self::Tag(WithSubcommand { access, .. })
+            | Self::Adoption(WithFlags { access, .. })
+            | Self::Token(WithSubcommand { access, .. })
+            | Self::SignIn(WithSubcommand { access, .. })
+            | Self::Backup(WithFlags { access, .. })
+            | Self::Key(WithSubcommand { access, .. })
+            | Self::Cache(WithSubcommand { access, .. })
+            | Self::Why(WithFlags { access, .. })
+            | Self::Usage(WithSubcommand { access, .. })
+            | Self::Apply(WithFlags { access, .. })
+            | Self::Export(WithFlags { access, .. })
+            | Self::ClientConfig(WithFlags { access, .. })
+            | Self::Login(WithFlags { access, .. })
+            | Self::Logout(WithFlags { access, .. })
+            | Self::Doctor(WithFlags { access, .. }) => access,
         }
     }
 }
@@ -178,36 +178,36 @@ pub async fn run(command: Command, variable: impl Fn(&str) -> Option<OsString>) 
     match command {
         Command::Status(_) => say(status::run(&api()?).await?),
         Command::Ui(_) => say(login::ui::run(&api()?).await?),
-        Command::Image(Of { command, .. }) => image::run(&api()?, command, say).await?,
-        Command::Audit(Flat { flags, .. }) => say(audit::run(&api()?, flags).await?),
-        Command::Group(Of { command, .. }) => say(group::run(&api()?, command).await?),
-        Command::Team(Flat { flags, .. }) => say(team::run(&api()?, flags).await?),
-        Command::Registry(Of { command, .. }) => say(registry::run(&api()?, command).await?),
-        Command::Upstream(Of { command, .. }) => {
+        Command::Image(WithSubcommand { command, .. }) => image::run(&api()?, command, say).await?,
+        Command::Audit(WithFlags { flags, .. }) => say(audit::run(&api()?, flags).await?),
+        Command::Group(WithSubcommand { command, .. }) => say(group::run(&api()?, command).await?),
+        Command::Team(WithFlags { flags, .. }) => say(team::run(&api()?, flags).await?),
+        Command::Registry(WithSubcommand { command, .. }) => say(registry::run(&api()?, command).await?),
+        Command::Upstream(WithSubcommand { command, .. }) => {
             upstream::check_url_flag(&command, &access, &variable)?;
             upstream::run(&api()?, command, &variable, say).await?;
         }
-        Command::Rule(Of { command, .. }) => say(rule::run(&api()?, command).await?),
-        Command::Check(Of { command, .. }) => {
+        Command::Rule(WithSubcommand { command, .. }) => say(rule::run(&api()?, command).await?),
+        Command::Check(WithSubcommand { command, .. }) => {
             let authorities = access.ca.clone().or_else(|| variable(CA_VARIABLE).map(Into::into));
             say(check::run(&api()?, command, authorities.as_deref()).await?);
         }
-        Command::Webhook(Of { command, .. }) => say(webhook::run(&api()?, command).await?),
-        Command::Tag(Of { command, .. }) => say(tag::run(&api()?, command).await?),
-        Command::Adoption(Flat { flags, .. }) => say(adoption::run(&api()?, flags).await?),
-        Command::Token(Of { command, .. }) => say(token::run(&api()?, command).await?),
-        Command::SignIn(Of { command, .. }) => say(sign_in::run(&api()?, command).await?),
+        Command::Webhook(WithSubcommand { command, .. }) => say(webhook::run(&api()?, command).await?),
+        Command::Tag(WithSubcommand { command, .. }) => say(tag::run(&api()?, command).await?),
+        Command::Adoption(WithFlags { flags, .. }) => say(adoption::run(&api()?, flags).await?),
+        Command::Token(WithSubcommand { command, .. }) => say(token::run(&api()?, command).await?),
+        Command::SignIn(WithSubcommand { command, .. }) => say(sign_in::run(&api()?, command).await?),
         Command::Backup(_) => say(backup::run(&api()?).await?),
-        Command::Key(Of { command, .. }) => say(key::run(&api()?, command).await?),
-        Command::Cache(Of { command, .. }) => cache::run(&api()?, command, say).await?,
-        Command::Why(Flat { flags, .. }) => why::run(&api()?, flags, say).await?,
-        Command::Usage(Of { command, .. }) => say(usage::run(&api()?, command).await?),
-        Command::Apply(Flat { flags, .. }) => apply::run(&api()?, flags, &variable, say).await?,
-        Command::Export(Flat { flags, .. }) => say(export::run(&api()?, &flags).await?),
-        Command::ClientConfig(Flat { flags, .. }) => say(client_config::run(&api()?, flags).await?),
+        Command::Key(WithSubcommand { command, .. }) => say(key::run(&api()?, command).await?),
+        Command::Cache(WithSubcommand { command, .. }) => cache::run(&api()?, command, say).await?,
+        Command::Why(WithFlags { flags, .. }) => why::run(&api()?, flags, say).await?,
+        Command::Usage(WithSubcommand { command, .. }) => say(usage::run(&api()?, command).await?),
+        Command::Apply(WithFlags { flags, .. }) => apply::run(&api()?, flags, &variable, say).await?,
+        Command::Export(WithFlags { flags, .. }) => say(export::run(&api()?, &flags).await?),
+        Command::ClientConfig(WithFlags { flags, .. }) => say(client_config::run(&api()?, flags).await?),
         Command::Login(_) => say(login::run(&access, &variable).await?),
         Command::Logout(_) => say(login::logout(&access, &variable)?),
-        Command::Doctor(Flat { flags, .. }) => doctor::run(&api()?, flags, &variable, say).await?,
+        Command::Doctor(WithFlags { flags, .. }) => doctor::run(&api()?, flags, &variable, say).await?,
     }
 
     unprinted.take().map_or(Ok(()), |error| Err(error.into()))

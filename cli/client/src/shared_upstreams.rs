@@ -6,7 +6,7 @@ use roadstead_api::{FullUpstream, Role, v1};
 use roadstead_cli_common::api::Api;
 
 use crate::error::Result;
-use crate::find::{Identified, Named as _, identify};
+use crate::find::{Named as _, ResolvedObject, identify};
 use crate::names::{self, Names};
 
 /// Lists the upstreams that other groups share with the caller's group. Each item is the upstream's ID, its name and
@@ -27,7 +27,7 @@ pub(super) async fn of_other_groups(api: &Api) -> Result<Vec<(u64, String, Strin
 }
 
 /// Looks up an upstream, and fails with an explanation if another group owns it.
-pub(super) async fn own_upstream(api: &Api, name: &str) -> Result<Identified> {
+pub(super) async fn own_upstream(api: &Api, name: &str) -> Result<ResolvedObject> {
     let upstream = identify::<FullUpstream>(api, name).await?;
     match of_other_groups(api).await?.into_iter().find(|(id, ..)| *id == upstream.id) {
         Some((_, name, group)) => {

@@ -19,7 +19,7 @@ use roadstead_rpc::pb::admin::v1::SnapshotRequest;
 
 use super::call::Admin;
 use super::flags::Restore;
-use crate::startup::restore::{Source, UNWRITABLE};
+use crate::startup::restore::{BackupSource, UNWRITABLE};
 
 /// Interval of progress messages.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
@@ -76,7 +76,7 @@ pub(super) async fn snapshot(admin: &Admin, out: &Path, local: bool) -> Result<S
 #[derive(Debug)]
 pub(crate) enum Origin {
     File(PathBuf),
-    Store(Box<Source>),
+    Store(Box<BackupSource>),
 }
 
 /// Creates the data directory for the first node of a new cluster.

@@ -6,7 +6,7 @@ use roadstead_cli_common::arguments::Format;
 use roadstead_cli_common::text_forms::HostPort;
 
 use crate::settings::tls::ClusterTlsOptions;
-use crate::startup::restore::Wanted;
+use crate::startup::restore::BackupSelector;
 
 /// The introduction that `roadstead cluster --help` prints. `command.rs` sets it on the subcommand. If it were set on
 /// the `Flags` struct, clap would overwrite it with the description of a flattened struct.
@@ -157,7 +157,7 @@ pub(crate) struct Restore {
 
     /// The backup in the bucket, such as 2027-01-15T080000Z
     #[arg(long, value_name = "NAME", default_value = "newest")]
-    pub(crate) backup: Wanted,
+    pub(crate) backup: BackupSelector,
 
     /// A file from `roadstead cluster snapshot`, to use instead of a backup
     #[arg(long, value_name = "FILE", conflicts_with_all = ["config", "backup"])]

@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use crate::settings::{Overrides, SECRET_KEY_VARIABLE, Variable, resolve_storage};
 use crate::startup::http_clients::HttpClients;
 use crate::startup::process;
-use crate::startup::restore::Source;
+use crate::startup::restore::BackupSource;
 pub(crate) use help::{AFTER_LONG_HELP, LONG_ABOUT};
 pub(crate) use settings::GatewayOptions;
 pub(crate) use start::Plan;
@@ -43,7 +43,7 @@ pub(crate) fn plan(options: Overrides<GatewayOptions>, variable: impl Fn(&str) -
 /// Reads a gateway's configuration file and the environment to find the store with the metadata backups, and the key
 /// that decrypts them. Only these settings are validated: the restore may run on a machine where the gateway's other
 /// settings are not valid.
-pub(crate) fn backup_source(config: Option<&Path>, variable: Variable<'_>) -> Result<Source> {
+pub(crate) fn backup_source(config: Option<&Path>, variable: Variable<'_>) -> Result<BackupSource> {
     let options = Overrides::<GatewayOptions>::of_environment(config)
         .context("an environment variable is not valid; `roadstead gateway --check-config` names it")?;
     let GatewayOptions { cluster, pulls, .. } = options.merge()?;
@@ -57,7 +57,7 @@ pub(crate) fn backup_source(config: Option<&Path>, variable: Variable<'_>) -> Re
     let key = variable(SECRET_KEY_VARIABLE).map(|key| Secret::new(key.to_string_lossy()));
     let data_dir = pulls.data_dir.unwrap_or_else(|| settings::DEFAULTS.data_dir.into());
     let key_file = cluster.secret_key_file.unwrap_or_else(|| data_dir.join("secret-key"));
-    Source::new(storage.bucket, cluster.shared_directory.unwrap_or_default(), key.as_ref(), key_file)
+    BackupSource::new(storage.bucket, cluster.shared_directory.unwrap_or_default(), key.as_ref(), key_file)
 }
 
 /// Serves until a signal ends it.

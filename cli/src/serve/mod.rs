@@ -21,7 +21,7 @@ use crate::startup::error::CLOSE_FAILED;
 use crate::startup::http_clients::HttpClients;
 use crate::startup::listen::Listeners;
 use crate::startup::process;
-use crate::startup::restore::Wanted;
+use crate::startup::restore::BackupSelector;
 pub(crate) use help::{AFTER_LONG_HELP, LONG_ABOUT};
 pub(crate) use start::Plan;
 use start::Started;
@@ -39,7 +39,7 @@ impl fmt::Display for Plan {
 /// Validates the settings. Reads files and the environment, writes nothing.
 pub(crate) fn plan(
     options: Overrides<PullOptions>,
-    restore: Option<Wanted>,
+    restore: Option<BackupSelector>,
     variable: impl Fn(&str) -> Option<OsString>,
 ) -> Result<Plan> {
     let settings = settings::resolve(options.merge()?, DEFAULTS, &variable)?;

@@ -29,7 +29,7 @@ use crate::startup::certificate_reload::Certificates;
 use crate::startup::error::{GATEWAY_FAILED, NODE_FAILED};
 use crate::startup::http_clients::HttpClients;
 use crate::startup::listen::Listeners;
-use crate::startup::restore::{Wanted, ensure_first_start, ensure_no_backup, restore_if_new};
+use crate::startup::restore::{BackupSelector, ensure_first_start, ensure_no_backup, restore_if_new};
 use crate::startup::{blob_stores, gateway_config, process_metrics};
 
 /// The validated settings and the HTTP clients from which `roadstead serve` is started.
@@ -37,7 +37,7 @@ use crate::startup::{blob_stores, gateway_config, process_metrics};
 pub(crate) struct Plan {
     pub(super) settings: Settings,
     /// The metadata backup that `--restore` selects, if that flag is set.
-    pub(super) restore: Option<Wanted>,
+    pub(super) restore: Option<BackupSelector>,
     pub(super) clients: HttpClients,
 }
 

@@ -12,7 +12,7 @@ use roadstead_storage::ChecksumKeys;
 use roadstead_storage::blob::BlobStore;
 use roadstead_storage::cloud::capabilities::CapabilityAnswer;
 use roadstead_storage::config::{Backend, DiskConfig};
-use roadstead_storage::open::{Opened, open_for_reading};
+use roadstead_storage::open::{OpenedStorage, open_for_reading};
 
 use super::default_blob_memory::default_blob_memory;
 use crate::directory::Directory;
@@ -41,7 +41,7 @@ pub(crate) async fn open(
     own: &RegionId,
     keyring: &Keyring,
     meter: &Meter,
-) -> Result<(Opened, HashMap<RegionId, Arc<dyn BlobStore>>)> {
+) -> Result<(OpenedStorage, HashMap<RegionId, Arc<dyn BlobStore>>)> {
     let keys = &checksum_keys(keyring);
     let mut config = roadstead_storage::config::Config {
         memory_bytes: settings.options.blob_memory.map_or_else(default_blob_memory, |size| size.0),
@@ -75,6 +75,6 @@ pub(crate) async fn open(
 }
 
 /// Whether the object store rejects signed URLs, so that redirected clients would fail.
-fn signs_no_urls(storage: &Opened) -> bool {
+fn signs_no_urls(storage: &OpenedStorage) -> bool {
     storage.capabilities.is_some_and(|capabilities| capabilities.signed_urls != CapabilityAnswer::Yes)
 }

@@ -23,12 +23,12 @@ pub(crate) const UNWRITABLE: &str = "cannot write to the data directory";
 
 /// Which metadata backup to restore: the newest, or the one with a given name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Wanted {
+pub(crate) enum BackupSelector {
     Newest,
     Named(BackupName),
 }
 
-impl FromStr for Wanted {
+impl FromStr for BackupSelector {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
@@ -38,14 +38,14 @@ impl FromStr for Wanted {
 
 /// An object store or directory with backups, and the secret key that decrypts them.
 #[derive(Debug)]
-pub(crate) struct Source {
+pub(crate) struct BackupSource {
     /// The name of the bucket or directory, for messages.
     name: String,
     store: ClusterObjects,
     keyring: Keyring,
 }
 
-impl Source {
+impl BackupSource {
     /// Opens the backups in `bucket`, or in `directory` if there is no bucket. The decryption key is `key`, or else the
     /// content of `key_file`. No request is sent to the bucket yet.
     pub(crate) fn new(
@@ -90,14 +90,14 @@ impl Source {
 
     /// Downloads and decrypts a backup into an unnamed temporary file in `directory`. Returns the file and the name of
     /// the backup.
-    pub(crate) async fn download(&self, wanted: Wanted, directory: &Path) -> Result<(File, BackupName)> {
+    pub(crate) async fn download(&self, wanted: BackupSelector, directory: &Path) -> Result<(File, BackupName)> {
         let mut all = self.store.backups().await.context(format!("cannot list the backups in {}", self.name))?;
         all.retain(|backup| backup.is_complete());
         let existing = all.iter().map(|backup| backup.name.to_string()).collect::<Vec<_>>().join(", ");
         let backup = match wanted {
             _ if all.is_empty() => bail!("{} has no backup: check the bucket and its prefix", self.name),
-            Wanted::Newest => self.newest(&all).await,
-            Wanted::Named(wanted) => {
+            BackupSelector::Newest => self.newest(&all).await,
+            BackupSelector::Named(wanted) => {
                 let found = all.iter().find(|backup| backup.name == wanted);
                 found.context(format!("there is no backup {wanted}; these exist: {existing}"))?
             }
@@ -119,7 +119,7 @@ impl Source {
 /// Restores the metadata from a backup, unless the data directory already has metadata. Returns a message for the
 /// operator that says which of the two happened.
 pub(crate) async fn restore_if_new(
-    wanted: Wanted,
+    wanted: BackupSelector,
     settings: &Settings,
     directory: &Directory,
     node: &roadstead_node::Config,
@@ -132,7 +132,7 @@ pub(crate) async fn restore_if_new(
     }
 
     let key = settings.secret_key.as_ref();
-    let source = Source::new(settings.storage.bucket.clone(), directory.blobs(), key, directory.secret_key())?;
+    let source = BackupSource::new(settings.storage.bucket.clone(), directory.blobs(), key, directory.secret_key())?;
     let (snapshot, backup) = source.download(wanted, directory.path()).await?;
     roadstead_node::restore(&node.data_dir, &snapshot, node.node_id, &node.address, SystemClock.now())?;
     tracing::info!(%backup, "restored a backup of the metadata");
@@ -149,7 +149,7 @@ pub(crate) async fn ensure_first_start(settings: &Settings, directory: &Director
         return Ok(());
     };
 
-    let source = Source::with_keyring(settings.storage.bucket.clone(), directory.blobs(), key.keyring)?;
+    let source = BackupSource::with_keyring(settings.storage.bucket.clone(), directory.blobs(), key.keyring)?;
     ensure_no_backup(&source.store, &source.keyring, "start again with --restore, or ROADSTEAD_RESTORE=newest").await
 }
 

@@ -6,13 +6,13 @@ use roadstead_testkit::documentation::page;
 use roadstead_testkit::{POLL_INTERVAL, Process, Roadstead, TIMEOUT, command, files};
 
 use crate::cluster::world::Cluster;
-use crate::world::{REPOSITORY, TAG, World};
+use crate::world::{REPOSITORY, ServerFixture, TAG};
 
 const OFTEN: [&str; 2] = ["--backup-interval", "1s"];
 const ADMIN: &str = "rst_0123456789abcdef0123456789abcdef";
 
 /// Runs a command of the client. Returns whether it succeeded, and both streams.
-fn run(world: &World, server: &Roadstead, token: &str, args: &[&str]) -> (bool, String) {
+fn run(world: &ServerFixture, server: &Roadstead, token: &str, args: &[&str]) -> (bool, String) {
     let mut command = command(&world.path(""), args);
     command.env("ROADSTEAD_URL", &server.url).env("ROADSTEAD_TOKEN", token);
     ended(command)
@@ -33,7 +33,7 @@ async fn until(what: &str, mut holds: impl FnMut() -> bool) {
 }
 
 /// Pulls the image, creates a token, and waits for a backup with both. Returns the token.
-async fn fill(world: &World, server: &Roadstead, admin: &str) -> String {
+async fn fill(world: &ServerFixture, server: &Roadstead, admin: &str) -> String {
     world.pull(server, TAG).await;
     world.until_recorded(server).await;
     let (_, created) = run(world, server, admin, &["token", "create", "runner"]);
@@ -46,7 +46,7 @@ async fn fill(world: &World, server: &Roadstead, admin: &str) -> String {
 }
 
 /// The data directory of a server that has lost `node/`. Returns a token of it.
-async fn with_lost_metadata(world: &World) -> String {
+async fn with_lost_metadata(world: &ServerFixture) -> String {
     let server = Roadstead::start(world.serve(&[&["--upstream", &world.upstream_arg()][..], &OFTEN].concat()));
     let token = fill(world, &server, &world.admin_token()).await;
     let (_, doctor) = run(world, &server, &world.admin_token(), &["doctor"]);
@@ -58,7 +58,7 @@ async fn with_lost_metadata(world: &World) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn serve_gets_its_tokens_and_its_cache_back_from_the_store_and_the_key() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let token = with_lost_metadata(&world).await;
     for file in files(&world.data("blobs/backups")) {
         assert!(!std::fs::read(&file).unwrap().starts_with(&[0x1f, 0x8b, 8]), "{file:?} is not encrypted");
@@ -91,7 +91,7 @@ async fn serve_gets_its_tokens_and_its_cache_back_from_the_store_and_the_key() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_backup_is_named_and_a_restore_takes_the_one_before() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     with_lost_metadata(&world).await;
     let mut parts = files(&world.data("blobs/backups"));
     parts.retain(|part| part.ends_with("0.last"));
@@ -109,7 +109,7 @@ async fn a_damaged_backup_is_named_and_a_restore_takes_the_one_before() {
 #[tokio::test(flavor = "multi_thread")]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 async fn invented_backups_neither_stop_nor_displace_the_real_ones() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let server = Roadstead::start(world.serve(&[&["--upstream", &world.upstream_arg()][..], &OFTEN].concat()));
     let written = || backups_written(&server);
     until("a backup is written", || written() > 0).await;
@@ -134,7 +134,7 @@ async fn invented_backups_neither_stop_nor_displace_the_real_ones() {
 #[tokio::test(flavor = "multi_thread")]
 async fn new_metadata_on_an_old_store_is_named_everywhere_until_it_takes_the_store_over() {
     const NAMED: &str = "belongs to another cluster";
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     with_lost_metadata(&world).await;
     std::fs::remove_file(world.data("secret-key")).unwrap();
     let backups = files(&world.data("blobs/backups"));
@@ -204,7 +204,7 @@ fn backups_written(server: &Roadstead) -> usize {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_recall_of_an_incident_survives_a_restore() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let server = Roadstead::start(world.serve(&["--upstream", &world.upstream_arg()]));
     let digests = ["1", "2"].map(|digit| format!("sha256:{}", digit.repeat(64)));
     for (earlier, digest) in digests.iter().enumerate() {
@@ -223,7 +223,7 @@ async fn every_recall_of_an_incident_survives_a_restore() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn manual_backups_displace_only_each_other() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let server = Roadstead::start(world.serve(&OFTEN));
     until("scheduled backups are written", || backups_written(&server) >= 2).await;
     server.stop();
@@ -243,7 +243,7 @@ async fn manual_backups_displace_only_each_other() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_lost_its_metadata_starts_only_after_a_restore_or_without_its_backups() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let token = with_lost_metadata(&world).await;
 
     // A service manager tries more than once.
@@ -265,7 +265,7 @@ async fn a_server_that_lost_its_metadata_starts_only_after_a_restore_or_without_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_start_does_not_hide_the_loss_of_the_metadata() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     with_lost_metadata(&world).await;
 
     std::fs::rename(world.data("blobs"), world.path("right-store")).unwrap();

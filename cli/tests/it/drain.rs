@@ -4,14 +4,14 @@ use reqwest::Response;
 use roadstead_synthetic::content::digest_of;
 use roadstead_synthetic::registry::{Effect, Fault, Kind};
 
-use crate::world::{LAYER_SIZE, TAG, World};
+use crate::world::{LAYER_SIZE, ServerFixture, TAG};
 use roadstead_testkit::{Roadstead, Signal};
 
 /// How much of the layer arrives before the upstream stops sending.
 const ARRIVED: u64 = LAYER_SIZE / 2;
 
 /// A pull that hangs in the middle of the layer, and the bytes received so far.
-async fn slow_pull(world: &World, roadstead: &Roadstead) -> (Response, Vec<u8>) {
+async fn slow_pull(world: &ServerFixture, roadstead: &Roadstead) -> (Response, Vec<u8>) {
     // Set before the manifest is pulled, because that starts to prefetch the layer.
     world.upstream.add_fault(Fault::new(Effect::Hang { after: ARRIVED }).on(Kind::BlobGet));
     let manifest = world.get(roadstead, &format!("manifests/{TAG}")).await;
@@ -25,7 +25,7 @@ async fn slow_pull(world: &World, roadstead: &Roadstead) -> (Response, Vec<u8>) 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_process_exits_after_running_pulls() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     let (mut response, mut received) = slow_pull(&world, &roadstead).await;
 
@@ -52,7 +52,7 @@ async fn the_process_exits_after_running_pulls() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_idle_process_exits_on_sigterm_and_sigint() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     for signal in [Signal::TERM, Signal::INT] {
         let roadstead = world.start();
         assert_eq!(world.status(&format!("{}/readyz", roadstead.url)).await, 200);
@@ -64,7 +64,7 @@ async fn an_idle_process_exits_on_sigterm_and_sigint() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_signal_exits_at_once() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     let (_response, _) = slow_pull(&world, &roadstead).await;
     roadstead.signal(Signal::TERM);
@@ -76,7 +76,7 @@ async fn a_second_signal_exits_at_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_drain_has_a_timeout() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let file = world.write("serve.toml", "drain_timeout = '100ms'");
     let roadstead = Roadstead::start(world.serve(&["--upstream", &world.upstream_arg(), "--config", &file]));
     let (_response, _) = slow_pull(&world, &roadstead).await;

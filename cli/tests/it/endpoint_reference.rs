@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use roadstead_testkit::documentation::{assert_generated, row};
 use serde_json::Value;
 
-use crate::world::World;
+use crate::world::ServerFixture;
 
 const INTRODUCTION: &str = "# Endpoints
 
@@ -95,7 +95,7 @@ fn named_type(schema: &Value) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_reference_pages_are_current() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     let response = world.client.get(format!("{}/api/openapi.json", roadstead.url)).send().await.unwrap();
     let document: Value = response.text().await.unwrap().parse().unwrap();

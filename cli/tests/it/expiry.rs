@@ -16,7 +16,7 @@ use roadstead_storage::open::open_for_reading;
 use roadstead_synthetic::registry::{Authority, Config, Tls};
 
 use crate::cluster::world::Cluster;
-use crate::world::{TAG, World};
+use crate::world::{ServerFixture, TAG};
 use roadstead_testkit::{Roadstead, command};
 
 /// A certificate that expires at the beginning of the eleventh day from now.
@@ -37,7 +37,7 @@ fn expiring_in(metrics: &str) -> Vec<&str> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_certificate_of_every_file_is_in_the_log_the_metrics_and_doctor() {
-    let mut world = World::new().await;
+    let mut world = ServerFixture::new().await;
     let authority = Authority::new("authority");
     let root = reqwest::Certificate::from_pem(authority.pem().as_bytes()).unwrap();
     world.client = reqwest::Client::builder().no_proxy().tls_certs_only([root]).build().unwrap();
@@ -94,7 +94,7 @@ async fn renewed_files_for_an_upstream_are_used_without_a_restart() {
     let authority = Arc::new(Authority::new("authority"));
     let former = Authority::new("former");
     let tls = Tls { clients: Some(Arc::clone(&authority)), ..Tls::new(Arc::clone(&authority)) };
-    let world = World::with(Config { tls: Some(tls), ..Config::default() }).await;
+    let world = ServerFixture::with(Config { tls: Some(tls), ..Config::default() }).await;
     let write = |authority: &Authority| {
         // One file, so that the change is never half done.
         let client = authority.client("roadstead");
@@ -119,7 +119,7 @@ async fn renewed_files_for_an_upstream_are_used_without_a_restart() {
 async fn a_renewed_authority_of_a_bucket_is_used_without_a_restart() {
     // Any server with TLS shows whether the client trusts it.
     let authority = Arc::new(Authority::new("authority"));
-    let world = World::with(Config { tls: Some(Tls::new(Arc::clone(&authority))), ..Config::default() }).await;
+    let world = ServerFixture::with(Config { tls: Some(Tls::new(Arc::clone(&authority))), ..Config::default() }).await;
     let file = CaFile::read(world.write("ca.pem", &Authority::new("former").pem()).into()).unwrap();
     let credentials = Some(S3Credentials { access_key_id: "id".to_owned(), secret_access_key: Secret::new("secret") });
     let s3 = S3 { bucket: "images".to_owned(), region: None, path_style: None, credentials };

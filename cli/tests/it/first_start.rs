@@ -4,7 +4,7 @@ use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use crate::world::World;
+use crate::world::ServerFixture;
 use roadstead_testkit::{Roadstead, files};
 
 /// The prefix in the banner's `docker pull` command.
@@ -18,7 +18,7 @@ fn docker_prefix(roadstead: &Roadstead) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn it_prints_pull_prefix_upstreams_and_token_file() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let second = ["--upstream", "second=https://second.example/v2/project"];
     let first = world.upstream_arg();
     let mut args = vec!["--upstream", &*first];
@@ -46,7 +46,7 @@ async fn it_prints_pull_prefix_upstreams_and_token_file() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn by_default_it_serves_docker_hub_mcr_and_quay() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = Roadstead::start(world.serve(&[]));
     let printed = roadstead.printed_so_far();
     let positions: Vec<usize> = ["1. docker-hub", "2. mcr", "3. quay"]
@@ -63,7 +63,7 @@ async fn by_default_it_serves_docker_hub_mcr_and_quay() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn settings_without_an_effect_cause_a_warning() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let protected = ["--protected-image", "base/**", "--protected-image", "upstream unknown a"];
     let roadstead = Roadstead::start(world.serve(&protected));
     let printed = roadstead.printed_so_far();
@@ -74,7 +74,7 @@ async fn settings_without_an_effect_cause_a_warning() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn secret_files_are_only_readable_by_their_owner() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     let mode = |name: &str| std::fs::metadata(world.data(name)).unwrap().permissions().mode() & 0o777;
     for name in ["admin-token", "secret-key"] {
@@ -95,7 +95,7 @@ async fn secret_files_are_only_readable_by_their_owner() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn everything_in_an_existing_directory_is_private() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let open = |name: &str| {
         std::fs::create_dir_all(world.data(name)).unwrap();
         std::fs::set_permissions(world.data(name), Permissions::from_mode(0o755)).unwrap();
@@ -128,7 +128,7 @@ async fn everything_in_an_existing_directory_is_private() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn it_pulls_an_image() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     world.pull(&roadstead, "1").await;
     let asked = world.upstream.counters().total();
@@ -142,7 +142,7 @@ async fn it_pulls_an_image() {
 /// first pull.
 #[tokio::test(flavor = "multi_thread")]
 async fn it_is_ready_while_every_upstream_is_down() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     // This listener comes first: after the upstream has stopped, its port could be assigned to it.
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     world.upstream.stop().await;

@@ -3,7 +3,7 @@
 use reqwest::{Client, Method, StatusCode, Version};
 use roadstead_synthetic::registry::{Authority, Signed};
 
-use crate::world::{TAG, World};
+use crate::world::{ServerFixture, TAG};
 use roadstead_testkit::{Roadstead, command, refused};
 
 /// A client that trusts only this authority.
@@ -12,7 +12,7 @@ fn client(authority: &Authority) -> Client {
     Client::builder().no_proxy().tls_certs_only([root]).build().unwrap()
 }
 
-fn write(world: &World, Signed { certificate, key }: &Signed) {
+fn write(world: &ServerFixture, Signed { certificate, key }: &Signed) {
     world.write("tls.pem", certificate);
     world.write("tls.key", key);
 }
@@ -20,8 +20,8 @@ fn write(world: &World, Signed { certificate, key }: &Signed) {
 const TLS: [&str; 4] = ["--tls-certificate", "tls.pem", "--tls-key", "tls.key"];
 
 /// A world with a server over TLS, whose certificate this authority has signed.
-async fn over_tls(authority: &Authority, args: &[&str]) -> (World, Roadstead) {
-    let mut world = World::new().await;
+async fn over_tls(authority: &Authority, args: &[&str]) -> (ServerFixture, Roadstead) {
+    let mut world = ServerFixture::new().await;
     world.client = client(authority);
     write(&world, &authority.server(&[]).unwrap());
     let upstream = world.upstream_arg();
@@ -72,7 +72,7 @@ async fn a_replaced_certificate_is_used_without_a_restart() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_health_check_needs_no_token_and_the_metrics_do() {
-    let mut world = World::new().await;
+    let mut world = ServerFixture::new().await;
     let authority = Authority::new("authority");
     world.client = client(&authority);
     write(&world, &authority.server(&[]).unwrap());
@@ -99,7 +99,7 @@ async fn the_health_check_needs_no_token_and_the_metrics_do() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn incomplete_tls_settings_are_refused() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     write(&world, &Authority::new("a").server(&[]).unwrap());
     world.write("other.key", &Authority::new("a").client("b").key);
     world.write("chosen", "a-token-for-prometheus\n");

@@ -2,12 +2,12 @@
 
 use std::net::TcpListener;
 
-use crate::world::{REPOSITORY, TAG, TO_LOOPBACK, World};
+use crate::world::{REPOSITORY, ServerFixture, TAG, TO_LOOPBACK};
 use roadstead_testkit::{Roadstead, command, refused};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_address_in_use_is_reported_before_anything_is_written() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap().to_string();
     for (flag, other) in [("--listen", "--admin-listen"), ("--admin-listen", "--listen")] {
@@ -22,7 +22,7 @@ async fn an_address_in_use_is_reported_before_anything_is_written() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_process_with_the_same_directory_is_refused() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let first = world.start();
     let (code, said) = refused(world.serve(&[]));
     assert_eq!(code, Some(1), "{said}");
@@ -34,7 +34,7 @@ async fn a_second_process_with_the_same_directory_is_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_invalid_data_directory_is_reported() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     world.write("data", "a file");
     let (code, said) = refused(world.serve(&[]));
     assert_eq!(code, Some(1), "{said}");
@@ -43,7 +43,7 @@ async fn an_invalid_data_directory_is_reported() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_of_other_machines_need_a_token() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let upstream = world.upstream_arg();
     let args = ["serve", "--listen", "0.0.0.0:0", "--admin-listen", "127.0.0.1:0", "--data-dir", "data"];
     let mut command = command(&world.path(""), &args);
@@ -67,7 +67,7 @@ async fn clients_of_other_machines_need_a_token() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_start_prints_the_public_url() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = Roadstead::start(world.serve(&["--public-url", "https://images.example"]));
     assert_eq!(roadstead.prefix, "images.example/all/");
     assert!(roadstead.field("Listens at").starts_with("127.0.0.1:"));

@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use serde_json::Value;
 
-use crate::world::{TAG, World};
+use crate::world::{ServerFixture, TAG};
 use roadstead_testkit::{Roadstead, files, refused};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restart_keeps_token_upstreams_and_images() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let first = world.start();
     world.pull(&first, TAG).await;
     let token = world.admin_token();
@@ -37,7 +37,7 @@ async fn data_of_an_older_format_is_refused_and_left_untouched() {
     let older =
         [("", "node/marker", &[0x08, 1, 0x18, 1][..]), ("blobs", "blobs/roadstead-store", b"roadstead-store 1\n")];
     for (folder, marker, content) in older {
-        let world = World::new().await;
+        let world = ServerFixture::new().await;
         world.start().stop();
         std::fs::write(world.data(marker), content).unwrap();
         // A start removes what a killed process has left.
@@ -60,7 +60,7 @@ async fn data_of_an_older_format_is_refused_and_left_untouched() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_crash_loses_no_recorded_content() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let first = world.start();
     world.pull(&first, TAG).await;
     // An answered pull may not be on disk yet.
@@ -75,7 +75,7 @@ async fn a_crash_loses_no_recorded_content() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn upstreams_that_differ_from_the_stored_ones_cause_a_warning() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     world.start().stop();
 
     let args = ["--upstream", "other=https://other.example", "--cache-validity", "1h"];
@@ -93,7 +93,7 @@ async fn upstreams_that_differ_from_the_stored_ones_cause_a_warning() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_admin_token_replaces_the_stored_one_for_good() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let given = "rst_0123456789abcdef0123456789abcdef";
     let serve = |token: Option<&str>| {
         let mut command = world.serve(&["--upstream", &world.upstream_arg()]);
@@ -137,7 +137,7 @@ async fn a_new_admin_token_replaces_the_stored_one_for_good() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn it_starts_again_after_the_last_registry_was_deleted() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     let token = std::fs::read_to_string(world.data("admin-token")).unwrap();
     let delete = format!("{}/api/v4/virtual_registries/container/registries/1", roadstead.url);
@@ -151,7 +151,7 @@ async fn it_starts_again_after_the_last_registry_was_deleted() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_admin_token_that_a_person_made_up_is_not_accepted() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     for token in [
         "company-images-2026-admin",
         "00000000000000000000000000000000",

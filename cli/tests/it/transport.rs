@@ -5,21 +5,21 @@ use std::sync::Arc;
 use roadstead_synthetic::registry::{Authority, Config, Kind, Protocol, Tls};
 
 use crate::proxy::Proxy;
-use crate::world::{TAG, World};
+use crate::world::{ServerFixture, TAG};
 use roadstead_testkit::{Roadstead, refused};
 
 /// A world whose upstream uses TLS. Its authority is in `ca.pem`.
-async fn over_tls(adjust: impl FnOnce(&mut Tls)) -> World {
+async fn over_tls(adjust: impl FnOnce(&mut Tls)) -> ServerFixture {
     let authority = Arc::new(Authority::new("authority"));
     let mut tls = Tls::new(Arc::clone(&authority));
     adjust(&mut tls);
-    let world = World::with(Config { tls: Some(tls), ..Config::default() }).await;
+    let world = ServerFixture::with(Config { tls: Some(tls), ..Config::default() }).await;
     world.write("ca.pem", &authority.pem());
     world
 }
 
 /// A pull that fails because the upstream cannot be reached.
-async fn unreachable(world: &World, roadstead: &Roadstead) {
+async fn unreachable(world: &ServerFixture, roadstead: &Roadstead) {
     let answer = world.get(roadstead, &format!("manifests/{TAG}")).await;
     assert_eq!(answer.status(), 502);
     assert!(answer.text().await.unwrap().contains("UNAVAILABLE"));
@@ -73,7 +73,7 @@ async fn a_configured_client_certificate_is_used() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_connection_settings_are_refused_with_key_and_file() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let client = Authority::new("a").client("b");
     let other = Authority::new("a").client("b");
     for (name, content) in [("a.pem", &client.certificate), ("a.key", &client.key), ("other.key", &other.key)] {
@@ -173,7 +173,7 @@ async fn a_failing_proxy_is_reported_without_its_password() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_invalid_proxy_is_refused_and_a_valid_one_shown() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let mut bad = world.serve(&[]);
     bad.env("HTTPS_PROXY", "socks5://me:hunter2@proxy.internal:1080");
     let (code, said) = refused(bad);

@@ -1,11 +1,11 @@
 //! Invalid usage and configuration: exit code 64, an error message, and no changes.
 
-use crate::world::World;
+use crate::world::ServerFixture;
 use roadstead_testkit::{Roadstead, command, refused};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_flags_are_refused_with_an_explanation() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     for (args, part) in [
         (&["--listen", "8080"][..], "write an IP address and a port"),
         (&["--admin-listen", "localhost"], "write an IP address and a port"),
@@ -32,7 +32,7 @@ async fn invalid_flags_are_refused_with_an_explanation() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_invalid_file_is_refused_with_the_line() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     for (text, part) in [
         ("\nlisten = 8080", "line 2: "),
         ("port = 8080", "line 1: unknown field `port`"),
@@ -58,7 +58,7 @@ async fn an_invalid_file_is_refused_with_the_line() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_secrets_in_the_environment_are_refused() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     for name in ["ROADSTEAD_ADMIN_TOKEN", "ROADSTEAD_SECRET_KEY"] {
         for value in ["", "two words"] {
             let mut command = world.serve(&[]);
@@ -72,7 +72,7 @@ async fn invalid_secrets_in_the_environment_are_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_variable_is_between_flag_and_file() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let file =
         world.write("serve.toml", "prefetch = 1\nmirror_registry = 1\nblob_memory = '1MiB'\nmanifest_memory = '1MiB'");
     let mut command = world.serve(&["--config", &file, "--prefetch", "3", "--check-config"]);
@@ -89,7 +89,7 @@ async fn a_variable_is_between_flag_and_file() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn check_config_validates_without_side_effects() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let file = world.write("serve.toml", "blob_memory = '1GiB'\n[[upstream]]\nname = 'quay'\nurl = 'https://quay.io'");
     let output = world.serve(&["--config", &file, "--check-config"]).output().unwrap();
     let said = String::from_utf8(output.stdout).unwrap();
@@ -102,7 +102,7 @@ async fn check_config_validates_without_side_effects() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn help_and_version_exit_successfully() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     for (args, part) in [
         (&["--version"][..], concat!("roadstead ", env!("CARGO_PKG_VERSION"))),
         (&["--help"], "serve"),
@@ -116,7 +116,7 @@ async fn help_and_version_exit_successfully() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn flags_override_the_configuration_file() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let text = format!(
         "log_format = 'json'\ndata_dir = 'elsewhere'\n[[upstream]]\nname = 'filed'\nurl = '{}'",
         world.upstream.url()

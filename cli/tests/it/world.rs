@@ -19,14 +19,14 @@ pub(crate) const LAYER_SIZE: u64 = 1024 * 1024;
 /// Allows upstreams on this machine.
 pub(crate) const TO_LOOPBACK: [&str; 2] = ["--allow-upstream-network", "127.0.0.0/8"];
 
-pub(crate) struct World {
+pub(crate) struct ServerFixture {
     pub(crate) upstream: Upstream,
     pub(crate) image: Image,
     pub(crate) client: Client,
     directory: TempDir,
 }
 
-impl World {
+impl ServerFixture {
     pub(crate) async fn new() -> Self {
         Self::with(Config::default()).await
     }

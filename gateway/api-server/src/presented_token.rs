@@ -2,7 +2,7 @@
 
 use http::header::AUTHORIZATION;
 use http::request::Parts;
-use roadstead_access::authentication::credentials::Presented;
+use roadstead_access::authentication::credentials::PresentedCredentials;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::limits;
 
@@ -16,11 +16,11 @@ pub(super) fn presented(head: &Parts) -> Option<Secret> {
     let headers = HEADERS.into_iter().find_map(|name| head.headers.get(name));
     let of_header = headers.and_then(|value| value.to_str().ok()).map(Secret::new);
     let of_authorization = || {
-        match Presented::parse(head.headers.get(AUTHORIZATION)?.to_str().ok()?)? {
-            Presented::Bearer(secret) => Some(secret),
+        match PresentedCredentials::parse(head.headers.get(AUTHORIZATION)?.to_str().ok()?)? {
+            PresentedCredentials::Bearer(secret) => Some(secret),
             // Basic authentication is not accepted, as in GitLab's API. Browsers store such credentials, and would add
             // them to requests that other sites trigger.
-            Presented::Basic(_) => None,
+            PresentedCredentials::Basic(_) => None,
         }
     };
     let of_query = || {

@@ -28,7 +28,7 @@ const SHORT_COUNT: Duration = Duration::from_millis(200);
 const EXPIRED_AGE_MAX: Duration = Duration::from_mins(15);
 
 /// A computed report, with the number of rows that were read for it.
-pub(super) struct Count<T> {
+pub(super) struct ComputedReport<T> {
     pub(super) result: Arc<T>,
     pub(super) rows_read: usize,
     /// The number of rows in the result, which is its weight in the cache.
@@ -57,7 +57,7 @@ impl CountSource {
 }
 
 struct KeptCount<T> {
-    count: Count<T>,
+    count: ComputedReport<T>,
     source: CountSource,
     counted_at: Instant,
     took: Duration,
@@ -108,7 +108,7 @@ impl<K: Hash + Eq + Send + Sync + 'static, T: Send + Sync + 'static> ReportCache
         end: impl Future<Output = ()> + Send + 'static,
     ) -> Result<Arc<T>, ApiError>
     where
-        F: Future<Output = Result<Count<T>, ApiError>> + Send + 'static,
+        F: Future<Output = Result<ComputedReport<T>, ApiError>> + Send + 'static,
     {
         match self.kept_for(&key, &source) {
             Some(kept) if self.is_current(&kept, &source) => Ok(Arc::clone(&kept.count.result)),
@@ -137,7 +137,7 @@ impl<K: Hash + Eq + Send + Sync + 'static, T: Send + Sync + 'static> ReportCache
         key: K,
         source: CountSource,
         group: GroupId,
-        count: impl Future<Output = Result<Count<T>, ApiError>>,
+        count: impl Future<Output = Result<ComputedReport<T>, ApiError>>,
     ) -> Result<Arc<T>, ApiError> {
         let _slot = self.slots.take(&group).await;
         // Another request may have computed the report while this request waited for the concurrency limit.
@@ -203,8 +203,14 @@ mod tests {
         result: &'static str,
     ) -> &'static str {
         let source = CountSource { changes, entries: Vec::new() };
-        let count =
-            || std::future::ready(Ok(Count { result: Arc::new(result), rows_read, rows: 1, is_provisional: false }));
+        let count = || {
+            std::future::ready(Ok(ComputedReport {
+                result: Arc::new(result),
+                rows_read,
+                rows: 1,
+                is_provisional: false,
+            }))
+        };
         *counts.get((), source, GroupId(1), count, std::future::pending()).await.unwrap()
     }
 
@@ -242,7 +248,7 @@ mod tests {
                 let source = CountSource { changes: 0, entries: vec![(UpstreamId(1), Epoch(epoch), entries)] };
                 let count = move || async move {
                     tokio::time::advance(Duration::from_millis(took)).await;
-                    Ok(Count { result: Arc::new(result), rows_read: MANY, rows: 1, is_provisional: false })
+                    Ok(ComputedReport { result: Arc::new(result), rows_read: MANY, rows: 1, is_provisional: false })
                 };
                 answer = *counts.get((), source, GroupId(1), count, std::future::pending()).await.unwrap();
                 tokio::time::advance(MINUTE).await;
@@ -255,7 +261,7 @@ mod tests {
     async fn a_provisional_result_is_not_kept() {
         let counts = counts();
         let source = CountSource { changes: 0, entries: Vec::new() };
-        let count = Count { result: Arc::new("provisional"), rows_read: MANY, rows: 1, is_provisional: true };
+        let count = ComputedReport { result: Arc::new("provisional"), rows_read: MANY, rows: 1, is_provisional: true };
         counts.get((), source, GroupId(1), || std::future::ready(Ok(count)), std::future::pending()).await.unwrap();
         assert_eq!(get(&counts, 0, MANY, "new").await, "new");
     }

@@ -28,7 +28,7 @@ use crate::call::{Call, FromCall};
 use crate::error::ApiError;
 use crate::pagination::PageParams;
 use crate::reply::Reply;
-use crate::services::{Common, DiagnosisServices, Services};
+use crate::services::{CommonServices, DiagnosisServices, Services};
 use crate::{openapi, params, presented_token};
 
 /// A type-erased handler. Its last argument holds the parameters of the query or body as a JSON object.
@@ -39,7 +39,7 @@ type PathParameters = Result<Path<HashMap<String, String>>, PathRejection>;
 
 /// A call without credentials.
 pub(super) struct AnonymousCall {
-    pub(super) common: Arc<Common>,
+    pub(super) common: Arc<CommonServices>,
     pub(super) services: Arc<DiagnosisServices>,
     pub(super) client: IpAddr,
     /// Whether the gateway-wide setting for anonymous pulls lets this client pull without a token.

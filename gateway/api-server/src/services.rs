@@ -11,7 +11,7 @@ use roadstead_base::limits::buffer_memory::BufferBudget;
 use roadstead_base::limits::concurrency::ConcurrencyLimits;
 use roadstead_base::secrets::encryption::Keyring;
 use roadstead_base::telemetry::expiry_warnings::Expiries;
-use roadstead_cache::admission::PinsAndCooldowns;
+use roadstead_cache::admission::Admission;
 use roadstead_cache::cluster::session::Session;
 use roadstead_cache::resolve::Resolver;
 use roadstead_cache::stored_objects::StoredObjects;
@@ -45,7 +45,7 @@ use crate::report_cache::ReportCache;
 
 /// All services of the management API. A handler gets only `common` and the services for its own family of endpoints.
 pub struct Services {
-    pub common: Arc<Common>,
+    pub common: Arc<CommonServices>,
     pub router: RouterServices,
     pub settings: Arc<SettingsServices>,
     pub access: Arc<AccessServices>,
@@ -120,7 +120,7 @@ pub struct DiagnosisServices {
     /// This gateway's bookkeeping for the object store: how full it is, and which objects are being read.
     pub objects: Arc<StoredObjects>,
     pub resolver: Arc<Resolver>,
-    pub pins_and_cooldowns: Arc<PinsAndCooldowns>,
+    pub admission: Arc<Admission>,
     pub client: Arc<UpstreamClient>,
     pub failures: Arc<ClusterFailures>,
     pub backups: Arc<Backups>,
@@ -138,7 +138,7 @@ pub struct MaintenanceServices {
 }
 
 /// What every call may use: the metadata, the audit log and the settings of this gateway.
-pub struct Common {
+pub struct CommonServices {
     pub meta: Arc<dyn MetaStore>,
     pub snapshots: Arc<Snapshots>,
     pub audit: Arc<AuditLog>,
@@ -159,7 +159,7 @@ pub struct Common {
     pub draining: CancellationToken,
 }
 
-impl Common {
+impl CommonServices {
     /// Reads the current configuration. If the metadata nodes have no quorum, the result may be out of date.
     pub(super) async fn configuration(&self) -> Result<Configuration, MetaError> {
         newest_available(|consistency| self.meta.configuration(consistency)).await

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use roadstead_access::authorization::Permit;
 use roadstead_base::headers::loop_detection;
 use roadstead_base::limits::concurrency::{ClientKey, ConcurrencyLimits};
-use roadstead_base::memory::ttl_cache::Remembered;
+use roadstead_base::memory::ttl_cache::TtlCache;
 use roadstead_proto::cache::entry::{ContentKind, EntryRef};
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
@@ -27,13 +27,13 @@ const PENDING_MAX: usize = 128;
 
 pub struct SharedContent {
     warm_up: Arc<WarmUp>,
-    attempts: Remembered<EntryRef, ()>,
+    attempts: TtlCache<EntryRef, ()>,
     pending: ConcurrencyLimits<GroupId>,
 }
 
 impl SharedContent {
     pub fn new(warm_up: Arc<WarmUp>, clock: Arc<dyn Clock>) -> Self {
-        let attempts = Remembered::new(limits::NEGATIVE_ANSWERS_MAX, clock);
+        let attempts = TtlCache::new(limits::NEGATIVE_ANSWERS_MAX, clock);
         Self { warm_up, attempts, pending: ConcurrencyLimits::new(8 * PENDING_MAX, PENDING_MAX) }
     }
 

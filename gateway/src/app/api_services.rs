@@ -39,7 +39,7 @@ pub(super) fn api_services(services: &Services) -> api::Services {
     let storage_counts = ConcurrencyLimits::new(STORAGE_COUNTS_MAX, STORAGE_COUNTS_OF_A_GROUP_MAX);
 
     api::Services {
-        common: Arc::new(api::Common {
+        common: Arc::new(api::CommonServices {
             meta: Arc::clone(&services.meta),
             snapshots,
             audit: Arc::clone(&services.audit),
@@ -95,7 +95,7 @@ pub(super) fn api_services(services: &Services) -> api::Services {
             audit_reader: Arc::clone(&services.audit_reader),
             objects: Arc::clone(&objects),
             resolver: Arc::clone(&services.resolver),
-            pins_and_cooldowns: Arc::clone(&services.warm_up.pins_and_cooldowns),
+            admission: Arc::clone(&services.warm_up.admission),
             client: Arc::clone(&client),
             failures: Arc::clone(&services.failures),
             backups: Arc::clone(&services.backups),

@@ -117,7 +117,7 @@ impl Gateway {
         // listener has closed.
         let background_stop = CancellationToken::new();
         let background_tasks =
-            background_tasks::start(&services, task_inputs, Arc::clone(&public.puller.lister), &background_stop);
+            background_tasks::start(&services, task_inputs, Arc::clone(&public.pull_handler.lister), &background_stop);
 
         let peers_stop = CancellationToken::new();
         let peers = peers.map(|incoming| serve_peers(&services, incoming, peers_stop.clone()));
@@ -134,7 +134,7 @@ impl Gateway {
 
         // Serve clients until `stop` is cancelled and the graceful shutdown has ended.
         let closed = CancellationToken::new();
-        let prefetcher = public.puller.manifests.prefetcher.clone();
+        let prefetcher = public.pull_handler.manifests.prefetcher.clone();
         let drain = async {
             stop.cancelled().await;
             info!(delay = ?config.drain_delay, timeout = ?config.drain_timeout, "draining");

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use http::HeaderValue;
-use roadstead_access::authentication::identity_providers::code_flow::{Attempt, CodeFlow, SignInError};
+use roadstead_access::authentication::identity_providers::code_flow::{CodeFlow, SignInAttempt, SignInError};
 use roadstead_access::authentication::web_session;
 use roadstead_base::headers::client_address::ClientNetwork;
 use roadstead_base::limits::concurrency::ConcurrencyLimits;
@@ -51,7 +51,7 @@ impl ProviderSignIn {
 
     /// Begins a sign-in. Returns the provider's URL, to which the browser is redirected, and the state of the sign-in.
     /// The browser must keep that state until it returns to `redirect_uri`.
-    pub async fn begin(&self, redirect_uri: String) -> Result<(Url, Attempt), SignInError> {
+    pub async fn begin(&self, redirect_uri: String) -> Result<(Url, SignInAttempt), SignInError> {
         let snapshot = self.snapshots.current();
         self.flow.begin(redirect_uri, &snapshot).await.inspect_err(log)
     }
@@ -60,7 +60,7 @@ impl ProviderSignIn {
     /// audit log as a failed sign-in.
     pub async fn finish(
         &self,
-        attempt: &Attempt,
+        attempt: &SignInAttempt,
         code: &str,
         client: IpAddr,
         request: &HeaderValue,
@@ -77,7 +77,7 @@ impl ProviderSignIn {
         result
     }
 
-    async fn session_token(&self, attempt: &Attempt, code: &str) -> Result<Secret, SignInError> {
+    async fn session_token(&self, attempt: &SignInAttempt, code: &str) -> Result<Secret, SignInError> {
         self.snapshots.wait_for_signing_key().await;
         let snapshot = self.snapshots.current();
         let grant = self.flow.finish(attempt, code, &snapshot).await?;

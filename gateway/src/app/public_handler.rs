@@ -23,14 +23,14 @@ use super::fetch_services::FetchServices;
 use super::services::Services;
 use super::web_interface::is_for_pages;
 use crate::health;
-use crate::pull::{BlobResponder, ManifestResponder, PullAuthorizer, Puller, UnfinishedRequests};
+use crate::pull::{BlobResponder, ManifestResponder, PullAuthorizer, PullHandler, UnfinishedRequests};
 use crate::token_endpoint::TokenEndpoint;
 
 /// Handles requests on the public listener. Pull paths are parsed by hand, because an HTTP router would take as long as
 /// serving the pull from memory. An unknown path gets an error in the registry format, which container clients
 /// understand.
 pub(super) struct PublicHandler {
-    pub(super) puller: Arc<Puller>,
+    pub(super) pull_handler: Arc<PullHandler>,
     token_endpoint: Arc<TokenEndpoint>,
     pub(super) api: Api,
     pub(super) pages: Option<Box<dyn RequestHandler>>,
@@ -42,7 +42,7 @@ pub(super) struct PublicHandler {
 impl PublicHandler {
     pub(super) fn new(services: &Services) -> Self {
         Self {
-            puller: Arc::new(puller(services)),
+            pull_handler: Arc::new(pull_handler(services)),
             token_endpoint: Arc::new(token_endpoint(services)),
             api: Api::new(api_services(services)),
             pages: None,
@@ -53,7 +53,7 @@ impl PublicHandler {
     }
 }
 
-fn puller(services: &Services) -> Puller {
+fn pull_handler(services: &Services) -> PullHandler {
     let Services { config, fetch, blobs, usage, warm_up, .. } = services;
     let FetchServices { client, metadata, snapshots, clock, metrics, tasks, .. } = fetch.clone();
     let prefetcher = config
@@ -61,7 +61,7 @@ fn puller(services: &Services) -> Puller {
         .map(|settings| Prefetcher::new(Arc::clone(blobs), Arc::clone(&clock), metrics.cache, tasks, settings));
     let shared = Arc::new(SharedContent::new(Arc::clone(warm_up), Arc::clone(&clock)));
 
-    Puller {
+    PullHandler {
         refused_sign_ins: Arc::clone(&services.refused_sign_ins),
         audit: Arc::clone(&services.audit),
         stories: Arc::clone(&services.stories),
@@ -83,7 +83,7 @@ fn puller(services: &Services) -> Puller {
             Arc::clone(&services.resolver),
         )),
         resolver: Arc::clone(&services.resolver),
-        pins_and_cooldowns: Arc::clone(&warm_up.pins_and_cooldowns),
+        admission: Arc::clone(&warm_up.admission),
         manifests: ManifestResponder {
             held: HeldImages::new(Arc::clone(warm_up), clock),
             prefetcher: prefetcher.clone(),
@@ -128,7 +128,7 @@ impl RequestHandler for PublicHandler {
         match self.cluster_names.passed(&request.head.headers) {
             Ok(None) => self.route(request).await,
             Ok(Some(clusters)) => Box::pin(loop_detection::passed_through(clusters, self.route(request))).await,
-            Err(LoopDetected) => self.puller.refuse_loop(&request.id),
+            Err(LoopDetected) => self.pull_handler.refuse_loop(&request.id),
         }
     }
 }
@@ -145,8 +145,15 @@ impl PublicHandler {
         }
 
         let prefix: Prefix = prefix.parse().ok()?;
-        let registry =
-            self.puller.authorizer.snapshots.current().prefixes.get(prefix.as_str()).copied().unwrap_or(NO_REGISTRY);
+        let registry = self
+            .pull_handler
+            .authorizer
+            .snapshots
+            .current()
+            .prefixes
+            .get(prefix.as_str())
+            .copied()
+            .unwrap_or(NO_REGISTRY);
 
         let mut parts = uri.clone().into_parts();
         parts.path_and_query = format!("{}{rest}", ApiBase(Some(registry))).try_into().ok();
@@ -162,17 +169,17 @@ impl PublicHandler {
         match request.head.uri.path() {
             "/livez" | "/readyz" => self.probes.answer(request).await,
             path if path.starts_with("/api/") => {
-                self.puller.authorizer.unfinished.limit(request, |request| self.api.answer(request)).await
+                self.pull_handler.authorizer.unfinished.limit(request, |request| self.api.answer(request)).await
             }
             path if ApiBase::split(path).1 == TOKEN_PATH => {
                 let answer = |request| Box::pin(self.token_endpoint.serve(request));
-                self.puller.authorizer.unfinished.limit(request, answer).await
+                self.pull_handler.authorizer.unfinished.limit(request, answer).await
             }
             _ => match &self.pages {
                 Some(pages) if is_for_pages(&request.head) => {
-                    self.puller.authorizer.unfinished.limit(request, |request| pages.answer(request)).await
+                    self.pull_handler.authorizer.unfinished.limit(request, |request| pages.answer(request)).await
                 }
-                _ => self.puller.serve((&request).into()).await,
+                _ => self.pull_handler.serve((&request).into()).await,
             },
         }
     }

@@ -14,9 +14,9 @@ use roadstead_records::audit::record::{AuditedPull, PullOutcome};
 
 use super::response::{PullResponse, RequestHead};
 use super::route::{Operation, Pull};
-use super::{Puller, respond};
+use super::{PullHandler, respond};
 
-impl Puller {
+impl PullHandler {
     /// The audit record of a request. `None` for lists, which are not audited.
     pub(super) fn audited_pull(
         &self,

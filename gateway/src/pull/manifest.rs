@@ -11,7 +11,7 @@ use roadstead_access::authorization::{Candidate, Candidates};
 use roadstead_cache::admission::Served;
 use roadstead_cache::admission::held_images::HeldImages;
 use roadstead_cache::fetch::error::FetchError;
-use roadstead_cache::fetch::prefetch::{Prefetcher, Scope};
+use roadstead_cache::fetch::prefetch::{PrefetchScope, Prefetcher};
 use roadstead_cache::resolve::ServeError;
 use roadstead_cache::shared_content::SharedContent;
 use roadstead_records::statistics::UsageLog;
@@ -51,7 +51,11 @@ impl ManifestResponder {
         let manifest = resolved.manifest;
         let is_unchanged = not_modified(headers, &manifest.content_headers);
         if let Some(prefetcher) = &self.prefetcher {
-            let scope = if is_unchanged || method == Method::HEAD { Scope::StoredBlobs } else { Scope::AllBlobs };
+            let scope = if is_unchanged || method == Method::HEAD {
+                PrefetchScope::StoredBlobs
+            } else {
+                PrefetchScope::AllBlobs
+            };
             prefetcher.manifest_served(permit, resolved.upstream, &manifest, scope);
         }
 

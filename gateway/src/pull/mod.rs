@@ -43,7 +43,7 @@ use self::story::PullStory;
 use roadstead_access::authentication::Principal;
 use roadstead_access::authentication::challenge::ChallengeReason;
 use roadstead_access::authorization::{Candidate, Candidates};
-use roadstead_cache::admission::PinsAndCooldowns;
+use roadstead_cache::admission::Admission;
 use roadstead_cache::fetch::error::FetchError;
 use roadstead_cache::listing::Lister;
 use roadstead_cache::resolve::{Recheck, Resolver, ServeError};
@@ -63,11 +63,11 @@ const OCI_NAMESPACE: HeaderName = HeaderName::from_static("oci-namespace");
 const CHECK_WAIT: Duration = Duration::from_secs(10);
 
 /// Handles pulls.
-pub struct Puller {
+pub struct PullHandler {
     pub(crate) refused_sign_ins: Arc<RefusedSignIns>,
     pub(crate) authorizer: PullAuthorizer,
     pub(crate) resolver: Arc<Resolver>,
-    pub(crate) pins_and_cooldowns: Arc<PinsAndCooldowns>,
+    pub(crate) admission: Arc<Admission>,
     pub(crate) manifests: ManifestResponder,
     pub(crate) blobs: BlobResponder,
     pub(crate) lister: Arc<Lister>,
@@ -82,7 +82,7 @@ fn awaits_check(answer: &Answer) -> bool {
     matches!(&failure.0, PullError::Denied { denial, .. } if denial.unchecked.as_ref().is_some_and(|check| check.is_imminent))
 }
 
-impl Puller {
+impl PullHandler {
     /// Handles a request below `/v2`.
     pub async fn serve(&self, request: RequestHead<'_>) -> Response {
         let RequestHead { head, id, .. } = request;
@@ -162,7 +162,7 @@ impl Puller {
 
         let first = &candidates.all()[self.resolver.candidates.first_in_memory(&candidates)];
         if let Operation::Manifest(_) = pull.operation
-            && let Some(served) = self.pins_and_cooldowns.in_memory(&candidates, first)
+            && let Some(served) = self.admission.in_memory(&candidates, first)
         {
             story.answered_from_memory(&candidates);
             let result = self.manifests.respond(&candidates, first, served, request.head);
@@ -249,7 +249,7 @@ impl Puller {
                 Operation::Manifest(requested) => {
                     let current =
                         self.resolver.manifest(permit, candidate.manifest().as_ref().unwrap_or(requested)).await;
-                    let served = self.pins_and_cooldowns.select(candidates, candidate, current).await?;
+                    let served = self.admission.select(candidates, candidate, current).await?;
                     self.manifests.respond(candidates, candidate, served, head)
                 }
                 Operation::Blob(digest) => {

@@ -8,7 +8,7 @@ use http::HeaderValue;
 use http::header::AUTHORIZATION;
 use http::request::Parts;
 use roadstead_access::authentication::credential_kind::CredentialKind;
-use roadstead_access::authentication::credentials::Presented;
+use roadstead_access::authentication::credentials::PresentedCredentials;
 use roadstead_access::authorization::{Candidate, Candidates, Replaced, RuleRefusal};
 use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_base::http_server::{Authorized, IncomingRequest};
@@ -33,7 +33,8 @@ impl RequestHead<'_> {
     /// Whether the request's credentials are a JWT. A refused JWT does not count as a failed sign-in, because clients
     /// normally keep using one until it has expired and is refused.
     pub(super) fn has_jwt(&self) -> bool {
-        let credentials = self.head.headers.get(AUTHORIZATION).and_then(|value| Presented::parse(value.to_str().ok()?));
+        let credentials =
+            self.head.headers.get(AUTHORIZATION).and_then(|value| PresentedCredentials::parse(value.to_str().ok()?));
         credentials.is_some_and(|credentials| CredentialKind::of(credentials.secret().expose()) == CredentialKind::Jwt)
     }
 }

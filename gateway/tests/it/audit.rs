@@ -11,11 +11,11 @@ use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_synthetic::image::Image;
 use serde_json::{Value, json};
 
-use crate::support::world::{Answer, World, blob, eventually, manifest};
+use crate::support::world::{Answer, GatewayFixture, blob, eventually, manifest};
 
 const ADMIN: &str = "rst_admin";
 
-async fn token(world: &World, group: u64, role: Role, text: &str) {
+async fn token(world: &GatewayFixture, group: u64, role: Role, text: &str) {
     let name = text.parse().unwrap();
     let create =
         CreateToken { check: None, name, hash: TokenHash::of(text), group: GroupId(group), role, expires_at: None };
@@ -25,25 +25,25 @@ async fn token(world: &World, group: u64, role: Role, text: &str) {
 }
 
 /// An image at `a/b:x`, and an admin token.
-async fn with_image(world: World, layers: &[u64]) -> (World, Image) {
+async fn with_image(world: GatewayFixture, layers: &[u64]) -> (GatewayFixture, Image) {
     let image = Image::builder(1).layers(layers).build();
     world.upstream().push("a/b", "x", &image);
     token(&world, 1, Role::Admin, ADMIN).await;
     (world, image)
 }
 
-async fn api(world: &World, token: &str, path: &str) -> Answer {
+async fn api(world: &GatewayFixture, token: &str, path: &str) -> Answer {
     world.request_url(Method::GET, &format!("{}{path}", world.base()), &[("private-token", token)]).await
 }
 
-async fn list(world: &World, query: &str) -> Vec<Value> {
+async fn list(world: &GatewayFixture, query: &str) -> Vec<Value> {
     let answer = api(world, ADMIN, &format!("/api/v1/audit?{query}")).await;
     assert_eq!(answer.status, 200, "{}", String::from_utf8_lossy(&answer.body));
     serde_json::from_slice(&answer.body).unwrap()
 }
 
 /// Waits until the list has this many records, and returns it.
-async fn records(world: &World, query: &str, count: usize) -> Vec<Value> {
+async fn records(world: &GatewayFixture, query: &str, count: usize) -> Vec<Value> {
     eventually("the records are written", async || list(world, query).await.len() >= count).await;
     let found_records = list(world, query).await;
     assert_eq!(found_records.len(), count, "{found_records:?}");
@@ -52,7 +52,7 @@ async fn records(world: &World, query: &str, count: usize) -> Vec<Value> {
 
 #[tokio::test]
 async fn a_pull_is_recorded_with_its_response() {
-    let (world, image) = with_image(World::start().await, &[1000]).await;
+    let (world, image) = with_image(GatewayFixture::start().await, &[1000]).await;
     let layer = image.layers()[0].digest().to_owned();
     let answer = world.request(Method::GET, &manifest("a/b", "x"), &[("x-request-id", "mine")]).await;
     world.request(Method::HEAD, &manifest("a/b", "x"), &[]).await;
@@ -88,7 +88,7 @@ async fn a_pull_is_recorded_with_its_response() {
 #[tokio::test]
 async fn the_client_of_a_record_is_the_one_that_a_trusted_proxy_reports() {
     let claims = [("x-forwarded-for", "198.51.100.1, 203.0.113.7")];
-    let (world, _) = with_image(World::start().await, &[1000]).await;
+    let (world, _) = with_image(GatewayFixture::start().await, &[1000]).await;
     world.request(Method::GET, &manifest("a/b", "x"), &claims).await;
     assert_eq!(records(&world, "kind=pull", 1).await[0]["client"], "127.0.0.1", "the header is not trusted");
     let world = world.behind(&["127.0.0.1/32"]).await;
@@ -101,7 +101,7 @@ async fn the_client_of_a_record_is_the_one_that_a_trusted_proxy_reports() {
 #[tokio::test]
 async fn a_cancelled_body_is_recorded_with_the_bytes_sent() {
     let size = 40_000_000;
-    let (world, image) = with_image(World::start().await, &[size]).await;
+    let (world, image) = with_image(GatewayFixture::start().await, &[size]).await;
     let url = world.url(&blob("a/b", image.layers()[0].digest()));
     world.request(Method::GET, &manifest("a/b", "x"), &[]).await;
     let mut response = world.send(Method::GET, &url, &[]).await.unwrap();
@@ -117,7 +117,7 @@ async fn a_cancelled_body_is_recorded_with_the_bytes_sent() {
 
 #[tokio::test]
 async fn a_record_names_the_principal_and_challenges_are_not_recorded() {
-    let (world, _) = with_image(World::closed().await, &[1000]).await;
+    let (world, _) = with_image(GatewayFixture::closed().await, &[1000]).await;
     token(&world, 1, Role::Reader, "rst_ci").await;
     let refused = world.request(Method::GET, &manifest("a/b", "x"), &[]).await;
     assert_eq!(refused.status, 401);
@@ -134,7 +134,7 @@ async fn a_record_names_the_principal_and_challenges_are_not_recorded() {
 
 #[tokio::test]
 async fn maintainers_read_the_records_of_their_group_and_readers_none() {
-    let (world, _) = with_image(World::start().await, &[1000]).await;
+    let (world, _) = with_image(GatewayFixture::start().await, &[1000]).await;
     let create = CreateRegistry {
         group: "other".parse::<GroupRef>().unwrap(),
         create_group: true,
@@ -171,7 +171,7 @@ async fn maintainers_read_the_records_of_their_group_and_readers_none() {
 
 #[tokio::test]
 async fn only_admins_see_a_refused_pull_with_the_token_of_another_group() {
-    let (world, _) = with_image(World::closed().await, &[1000]).await;
+    let (world, _) = with_image(GatewayFixture::closed().await, &[1000]).await;
     let created = world.meta.propose(Command::CreateGroup("other".parse().unwrap())).await.unwrap();
     let Outcome::GroupCreated(group) = created else { panic!("no group: {created:?}") };
     token(&world, 1, Role::Maintainer, "rst_ours").await;
@@ -187,7 +187,7 @@ async fn only_admins_see_a_refused_pull_with_the_token_of_another_group() {
 
 #[tokio::test]
 async fn maintainers_see_the_pulls_of_another_group_from_their_open_registry() {
-    let (world, _) = with_image(World::start().await, &[1000]).await;
+    let (world, _) = with_image(GatewayFixture::start().await, &[1000]).await;
     let created = world.meta.propose(Command::CreateGroup("other".parse().unwrap())).await.unwrap();
     let Outcome::GroupCreated(group) = created else { panic!("no group: {created:?}") };
     token(&world, 1, Role::Maintainer, "rst_ours").await;
@@ -204,7 +204,7 @@ async fn maintainers_see_the_pulls_of_another_group_from_their_open_registry() {
 
 #[tokio::test]
 async fn a_change_of_rules_names_the_first_ten_warnings_that_it_adds_and_removes() {
-    let (world, _) = with_image(World::start().await, &[1000]).await;
+    let (world, _) = with_image(GatewayFixture::start().await, &[1000]).await;
     for numbers in [0..2, 1..14] {
         let rules: Vec<Value> =
             numbers.map(|number| json!({"effect": "warn", "image": format!("a.example/{number}")})).collect();
@@ -219,7 +219,7 @@ async fn a_change_of_rules_names_the_first_ten_warnings_that_it_adds_and_removes
 
 #[tokio::test]
 async fn a_change_that_is_refused_because_of_an_earlier_one_is_recorded() {
-    let (world, _) = with_image(World::start().await, &[1000]).await;
+    let (world, _) = with_image(GatewayFixture::start().await, &[1000]).await;
     let body = json!({"rules": [], "if_updated_at": "2001-01-01T00:00:00.000Z"});
     let request = reqwest::Client::new().put(format!("{}/api/v1/upstreams/1/rules", world.base()));
     assert_eq!(request.header("private-token", ADMIN).body(body.to_string()).send().await.unwrap().status(), 400);
@@ -230,7 +230,7 @@ async fn a_change_that_is_refused_because_of_an_earlier_one_is_recorded() {
 
 #[tokio::test]
 async fn a_change_is_recorded_without_the_password() {
-    let (world, _) = with_image(World::start().await, &[1000]).await;
+    let (world, _) = with_image(GatewayFixture::start().await, &[1000]).await;
     let path = "/api/v4/virtual_registries/container/registries/1/upstreams";
     let change = async |body: &str| {
         let request = reqwest::Client::new().post(format!("{}{path}", world.base())).header("private-token", ADMIN);
@@ -263,7 +263,7 @@ async fn a_change_is_recorded_without_the_password() {
 
 #[tokio::test]
 async fn a_change_of_links_belongs_to_the_group_of_the_upstream() {
-    let (world, _) = with_image(World::start().await, &[1000]).await;
+    let (world, _) = with_image(GatewayFixture::start().await, &[1000]).await;
     let call = async |method: Method, path: &str, body: Value| {
         let url = format!("{}/api/v4/virtual_registries/container/{path}", world.base());
         let request = reqwest::Client::new().request(method, url).header("private-token", ADMIN);
@@ -285,7 +285,7 @@ async fn a_change_of_links_belongs_to_the_group_of_the_upstream() {
 
 #[tokio::test]
 async fn records_survive_a_restart_and_usage_is_counted() {
-    let (mut world, _) = with_image(World::start().await, &[1000]).await;
+    let (mut world, _) = with_image(GatewayFixture::start().await, &[1000]).await;
     for _ in 0..3 {
         world.request(Method::GET, &manifest("a/b", "x"), &[]).await;
     }
@@ -318,7 +318,7 @@ async fn records_survive_a_restart_and_usage_is_counted() {
 
 #[tokio::test]
 async fn a_pull_succeeds_when_records_cannot_be_written() {
-    let (world, _) = with_image(World::start().await, &[1000]).await;
+    let (world, _) = with_image(GatewayFixture::start().await, &[1000]).await;
     std::fs::remove_dir_all(world.folder.path().join("audit/test")).unwrap();
     assert_eq!(world.request(Method::GET, &manifest("a/b", "x"), &[]).await.status, 200);
     let is_counted = async || world.counted("roadstead_audit_dropped_total", "disk").await;

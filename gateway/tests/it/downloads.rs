@@ -10,7 +10,7 @@ use roadstead_synthetic::content::digest_of;
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{self, Effect, Fault, Kind};
 
-use crate::support::world::{World, blob, eventually, manifest, pause_time, read};
+use crate::support::world::{GatewayFixture, blob, eventually, manifest, pause_time, read};
 
 fn hang(after: u64) -> Fault {
     Fault::new(Effect::Hang { after }).on(Kind::BlobGet)
@@ -18,7 +18,7 @@ fn hang(after: u64) -> Fault {
 
 #[tokio::test]
 async fn concurrent_pulls_of_an_uncached_blob_cause_one_download() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(1).layers(&[3_000_000]).build();
     world.upstream().push("a", "x", &image);
     let layer = image.layers()[0].digest();
@@ -40,7 +40,7 @@ async fn concurrent_pulls_of_an_uncached_blob_cause_one_download() {
 
 #[tokio::test]
 async fn bytes_are_streamed_and_the_end_is_held_back_until_the_digest_is_verified() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(2).layers(&[3_000_000]).build();
     world.upstream().push("a", "x", &image);
     let layer = &image.layers()[0];
@@ -64,7 +64,7 @@ async fn bytes_are_streamed_and_the_end_is_held_back_until_the_digest_is_verifie
 
 #[tokio::test]
 async fn a_disconnecting_client_does_not_stop_the_download() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(3).layers(&[6_000_000]).build();
     world.upstream().push("a", "x", &image);
     let layer = image.layers()[0].digest();
@@ -83,7 +83,7 @@ async fn a_disconnecting_client_does_not_stop_the_download() {
 
 #[tokio::test]
 async fn the_blob_is_stored_when_the_only_client_disconnects() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(4).layers(&[2_000_000]).build();
     world.upstream().push("a", "x", &image);
     let layer = image.layers()[0].digest();
@@ -97,7 +97,7 @@ async fn the_blob_is_stored_when_the_only_client_disconnects() {
 
 #[tokio::test]
 async fn a_slow_client_does_not_delay_others() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(5).layers(&[20_000_000]).build();
     world.upstream().push("a", "x", &image);
     let layer = image.layers()[0].digest();
@@ -109,7 +109,7 @@ async fn a_slow_client_does_not_delay_others() {
 
 #[tokio::test]
 async fn a_drain_finishes_running_downloads() {
-    let mut world = World::start().await;
+    let mut world = GatewayFixture::start().await;
     let image = Image::builder(6).layers(&[4_000_000]).build();
     world.upstream().push("a", "x", &image);
     let layer = image.layers()[0].digest().to_owned();
@@ -127,7 +127,7 @@ async fn a_drain_finishes_running_downloads() {
 
 #[tokio::test]
 async fn concurrent_pulls_of_a_tag_cause_one_upstream_request() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(7).layers(&[10]).build();
     world.upstream().push("a", "x", &image);
     world.upstream().set_faults([Fault::new(Effect::Hold).on(Kind::ManifestGet)]);
@@ -144,7 +144,7 @@ async fn concurrent_pulls_of_a_tag_cause_one_upstream_request() {
 
 #[tokio::test]
 async fn empty_blobs_and_blobs_without_a_length_are_served() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(8).layers(&[0, 500_000]).build();
     world.upstream().push("a", "x", &image);
     assert_eq!(world.get(&blob("a", image.layers()[0].digest())).await.digest(), image.layers()[0].digest());
@@ -156,7 +156,7 @@ async fn empty_blobs_and_blobs_without_a_length_are_served() {
 #[tokio::test]
 async fn stalled_bodies_of_one_upstream_do_not_delay_others() {
     let configs = vec![registry::Config::default(), registry::Config::default()];
-    let world = World::with(configs, |_| {}).await;
+    let world = GatewayFixture::with(configs, |_| {}).await;
     let stuck: Vec<Image> = (1000..1260).map(|seed| Image::builder(seed).layers(&[100_000]).build()).collect();
     for (n, image) in stuck.iter().enumerate() {
         world.upstreams[0].push("stuck", &format!("t{n}"), image);
@@ -180,7 +180,7 @@ async fn stalled_bodies_of_one_upstream_do_not_delay_others() {
 
 #[tokio::test]
 async fn requests_to_a_silent_upstream_do_not_delay_those_to_others() {
-    let world = World::with(vec![registry::Config::default(), registry::Config::default()], |_| ()).await;
+    let world = GatewayFixture::with(vec![registry::Config::default(), registry::Config::default()], |_| ()).await;
     let image = Image::builder(8).layers(&[10]).build();
     let [healthy, silent] = &world.upstreams[..] else { panic!("two upstreams") };
     healthy.push("a", "x", &image);
@@ -205,7 +205,7 @@ async fn a_slow_client_of_a_download_gets_no_bytes_that_were_changed_in_the_stor
     const FORGED: &[u8] = b"forged by a writer of the store";
     // Beyond the buffers of the connection, and before the end that a download keeps in memory.
     const AT: usize = 20_000_000;
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(40).layers(&[24_000_000]).build();
     world.upstream().push("a", "x", &image);
     let layer = image.layers()[0].digest();
@@ -228,11 +228,11 @@ async fn a_proxy_that_sends_a_layer_only_when_it_has_all_of_it_is_waited_for_and
     pause_time();
     let timeouts = Timeouts { headers: Duration::from_millis(10), ..Timeouts::default() };
     let auth = registry::Auth::Basic(registry::Credentials::new("user", "secret"));
-    let world = World::with_timeouts_and_settings(
+    let world = GatewayFixture::with_timeouts_and_settings(
         vec![registry::Config { auth, ..Default::default() }],
         timeouts,
         |settings| {
-            settings[0].credentials = Some(World::credentials("user", "secret"));
+            settings[0].credentials = Some(GatewayFixture::credentials("user", "secret"));
         },
     )
     .await;
@@ -265,7 +265,7 @@ async fn a_proxy_that_sends_a_layer_only_when_it_has_all_of_it_is_waited_for_and
 
 #[tokio::test]
 async fn a_client_that_would_pull_a_download_in_parts_gets_it_whole() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(1).layers(&[limits::SPOOL_MEMORY_PER_DOWNLOAD + 1]).build();
     world.upstream().push("a", "x", &image);
     let layer = image.layers()[0].digest();

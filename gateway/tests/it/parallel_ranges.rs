@@ -6,16 +6,16 @@ use reqwest::Method;
 use roadstead_synthetic::image::{Blob, Image};
 use roadstead_synthetic::registry::{Auth, Bandwidth, Config, Effect, Fault, Kind, Redirect, TokenAuth};
 
-use crate::support::world::{World, blob, eventually, manifest, pause_time};
+use crate::support::world::{GatewayFixture, blob, eventually, manifest, pause_time};
 
-async fn with_slow_cdn(size: u64) -> (World, Blob) {
+async fn with_slow_cdn(size: u64) -> (GatewayFixture, Blob) {
     with_slow_connections(size, Some(Redirect::default())).await
 }
 
-async fn with_slow_connections(size: u64, redirect: Option<Redirect>) -> (World, Blob) {
+async fn with_slow_connections(size: u64, redirect: Option<Redirect>) -> (GatewayFixture, Blob) {
     pause_time();
     let bandwidth = Bandwidth { total: None, per_connection: Some(size / 4) };
-    let mut world = World::with(vec![Config { bandwidth, redirect, ..Config::default() }], |_| {}).await;
+    let mut world = GatewayFixture::with(vec![Config { bandwidth, redirect, ..Config::default() }], |_| {}).await;
     world.limits.smallest_range = Some(64 << 10);
     world.restart().await;
     let image = Image::builder(1).layers(&[size]).build();
@@ -60,7 +60,7 @@ async fn no_fault_of_ranges_reaches_the_client() {
 }
 
 /// Pulls a new layer, and returns whether that took ranges.
-async fn takes_ranges(world: &World, seed: u64) -> bool {
+async fn takes_ranges(world: &GatewayFixture, seed: u64) -> bool {
     let image = Image::builder(seed).layers(&[3_000_000]).build();
     let layer = image.layers()[0].digest();
     let before = world.upstream().counters().ranged();
@@ -126,7 +126,7 @@ async fn the_end_of_a_layer_is_passed_through_while_the_download_is_far_from_it(
 
 #[tokio::test]
 async fn a_layer_that_is_always_damaged_is_downloaded_twice_and_its_end_is_never_served() {
-    let mut world = World::start().await;
+    let mut world = GatewayFixture::start().await;
     world.limits.smallest_range = Some(1 << 20);
     world.restart().await;
     let image = Image::builder(1).layers(&[5_000_000]).build();

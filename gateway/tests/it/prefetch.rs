@@ -7,7 +7,7 @@ use roadstead_synthetic::index::Index;
 use roadstead_synthetic::registry::{Config, Effect, Fault, Kind, Redirect};
 use serde_json::{Value, json};
 
-use crate::support::world::{World, blob, eventually, manifest, read};
+use crate::support::world::{GatewayFixture, blob, eventually, manifest, read};
 
 const FOREIGN: &str = "application/vnd.docker.image.rootfs.foreign.diff.tar.gzip";
 
@@ -20,36 +20,36 @@ fn hold() -> Fault {
 }
 
 /// An image with layers of these sizes, under a tag of the first upstream.
-pub(crate) fn pushed(world: &World, repository: &str, seed: u64, layers: &[u64]) -> Image {
+pub(crate) fn pushed(world: &GatewayFixture, repository: &str, seed: u64, layers: &[u64]) -> Image {
     let image = Image::builder(seed).layers(layers).build();
     world.upstream().push(repository, "x", &image);
     image
 }
 
 /// A client pulls only the manifest.
-pub(crate) async fn pull_manifest(world: &World, repository: &str, reference: &str) {
+pub(crate) async fn pull_manifest(world: &GatewayFixture, repository: &str, reference: &str) {
     assert_eq!(world.get(&manifest(repository, reference)).await.status, 200, "{repository}:{reference}");
 }
 
 /// The value of a metric; 0 if it does not exist.
-async fn metric(world: &World, series: &str) -> u64 {
+async fn metric(world: &GatewayFixture, series: &str) -> u64 {
     let metrics = world.metrics().await;
     let value = metrics.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
     value.map_or(0, |value| value.parse().unwrap())
 }
 
 /// The number of prefetched blobs with this outcome.
-async fn outcomes(world: &World, outcome: &str) -> u64 {
+async fn outcomes(world: &GatewayFixture, outcome: &str) -> u64 {
     metric(world, &format!("roadstead_prefetches_total{{outcome=\"{outcome}\"}}")).await
 }
 
 /// Waits until this many blobs have this outcome.
-async fn wait_for_outcome(world: &World, outcome: &str, count: u64) {
+async fn wait_for_outcome(world: &GatewayFixture, outcome: &str, count: u64) {
     eventually(outcome, async || outcomes(world, outcome).await >= count).await;
     assert_eq!(outcomes(world, outcome).await, count, "{outcome}");
 }
 
-pub(crate) async fn settle_all(world: &World, image: &Image) {
+pub(crate) async fn settle_all(world: &GatewayFixture, image: &Image) {
     for blob in image.blobs() {
         world.settle(blob.digest()).await;
     }
@@ -57,7 +57,7 @@ pub(crate) async fn settle_all(world: &World, image: &Image) {
 
 /// Waits until all earlier prefetches are decided. The queue is processed in order, so this pulls another image and
 /// waits for it.
-async fn wait_for_earlier_prefetches(world: &World, seed: u64) {
+async fn wait_for_earlier_prefetches(world: &GatewayFixture, seed: u64) {
     let image = pushed(world, &format!("marker-{seed}"), seed, &[1000]);
     pull_manifest(world, &format!("marker-{seed}"), "x").await;
     settle_all(world, &image).await;
@@ -65,7 +65,7 @@ async fn wait_for_earlier_prefetches(world: &World, seed: u64) {
 
 #[tokio::test]
 async fn configuration_and_layers_are_prefetched() {
-    let world = World::start().await.prefetching(4).await;
+    let world = GatewayFixture::start().await.prefetching(4).await;
     let by_tag = pushed(&world, "a", 1, &[3_000_000, 10, 20_000]);
     let by_digest = pushed(&world, "b", 2, &[700]);
     pull_manifest(&world, "a", "x").await;
@@ -90,7 +90,7 @@ async fn configuration_and_layers_are_prefetched() {
 
 #[tokio::test]
 async fn indexes_attestations_artifacts_and_foreign_layers_are_not_prefetched() {
-    let world = World::start().await.prefetching(1).await;
+    let world = GatewayFixture::start().await.prefetching(1).await;
     let index = Index::of_platforms(1, &[("linux", "amd64"), ("linux", "arm64")], &[1000]);
     world.upstream().push("index", "x", &index);
     let image = pushed(&world, "parts", 2, &[2000]);
@@ -122,7 +122,7 @@ async fn indexes_attestations_artifacts_and_foreign_layers_are_not_prefetched() 
 
 #[tokio::test]
 async fn the_first_get_starts_the_prefetch_and_head_does_not() {
-    let world = World::start().await.prefetching(1).await;
+    let world = GatewayFixture::start().await.prefetching(1).await;
     let image = pushed(&world, "a", 1, &[1000]);
     // As docker and containerd do.
     assert_eq!(world.head(&manifest("a", "x")).await.digest(), digest_of(b""));
@@ -146,7 +146,7 @@ async fn the_first_get_starts_the_prefetch_and_head_does_not() {
 
 #[tokio::test]
 async fn a_manifest_that_another_gateway_has_fetched_starts_the_prefetch_too() {
-    let world = World::start().await.prefetching(1).await;
+    let world = GatewayFixture::start().await.prefetching(1).await;
     let image = pushed(&world, "a", 1, &[1000]);
     let other = world.second_gateway().await;
     assert_eq!(world.request_url(Method::HEAD, &other.url(&manifest("a", "x")), &[]).await.status, 200);
@@ -157,7 +157,7 @@ async fn a_manifest_that_another_gateway_has_fetched_starts_the_prefetch_too() {
 
 #[tokio::test]
 async fn prefetching_can_be_disabled() {
-    let mut world = World::start().await;
+    let mut world = GatewayFixture::start().await;
     pushed(&world, "a", 1, &[1000]);
     pull_manifest(&world, "a", "x").await;
     world.stop().await;
@@ -166,7 +166,7 @@ async fn prefetching_can_be_disabled() {
 
 #[tokio::test]
 async fn a_client_that_joins_a_prefetch_releases_its_permit() {
-    let world = World::start().await.prefetching(1).await;
+    let world = GatewayFixture::start().await.prefetching(1).await;
     let image = pushed(&world, "a", 1, &[3_000_000, 1000]);
     let first = image.layers()[0].digest();
     let second = image.layers()[1].digest();
@@ -186,7 +186,7 @@ async fn a_client_that_joins_a_prefetch_releases_its_permit() {
 
 #[tokio::test]
 async fn a_client_does_not_wait_for_a_queued_prefetch() {
-    let world = World::start().await.prefetching(1).await;
+    let world = GatewayFixture::start().await.prefetching(1).await;
     let image = pushed(&world, "a", 1, &[3_000_000, 1000]);
     let first = image.layers()[0].digest();
     let second = image.layers()[1].digest();
@@ -206,7 +206,7 @@ async fn a_client_does_not_wait_for_a_queued_prefetch() {
 
 #[tokio::test]
 async fn the_number_of_parallel_prefetches_is_limited() {
-    let world = World::start().await.prefetching(3).await;
+    let world = GatewayFixture::start().await.prefetching(3).await;
     let image = pushed(&world, "a", 1, &[1000; 12]);
     world.upstream().set_faults([hold()]);
     pull_manifest(&world, "a", "x").await;
@@ -219,7 +219,7 @@ async fn the_number_of_parallel_prefetches_is_limited() {
 
 #[tokio::test]
 async fn no_prefetch_starts_while_many_downloads_are_running() {
-    let world = World::start().await.prefetching(4).await;
+    let world = GatewayFixture::start().await.prefetching(4).await;
     let busy = pushed(&world, "busy", 1, &[100; 32]);
     let image = pushed(&world, "a", 2, &[1000, 2000]);
     world.upstream().set_faults([hold().in_repository("busy")]);
@@ -241,7 +241,7 @@ async fn no_prefetch_starts_while_many_downloads_are_running() {
 
 #[tokio::test]
 async fn blobs_beyond_the_queue_size_are_dropped() {
-    let world = World::start().await.prefetching(1).await;
+    let world = GatewayFixture::start().await.prefetching(1).await;
     world.upstream().set_faults([hold()]);
     for seed in 0..10 {
         pushed(&world, &format!("a{seed}"), seed, &[10; 120]);
@@ -255,7 +255,7 @@ async fn blobs_beyond_the_queue_size_are_dropped() {
 
 #[tokio::test]
 async fn prefetching_stops_at_a_failing_upstream_and_clients_continue() {
-    let world = World::start().await.prefetching(1).await;
+    let world = GatewayFixture::start().await.prefetching(1).await;
     let image = pushed(&world, "a", 1, &[1000, 2000]);
     world.upstream().set_faults([Fault::status(503, "UNAVAILABLE").on(Kind::BlobGet)]);
     pull_manifest(&world, "a", "x").await;
@@ -273,7 +273,7 @@ async fn prefetching_stops_at_a_failing_upstream_and_clients_continue() {
 
 #[tokio::test]
 async fn blobs_that_cannot_be_stored_are_not_prefetched() {
-    let world = World::start().await.prefetching(1).await;
+    let world = GatewayFixture::start().await.prefetching(1).await;
     let layers = world.folder.path().join("blobs/sha256");
     let image = pushed(&world, "a", 1, &[1000, 2000]);
     // A file in the place of a directory.
@@ -293,7 +293,7 @@ async fn blobs_that_cannot_be_stored_are_not_prefetched() {
 
 #[tokio::test]
 async fn a_client_retries_a_failed_prefetch() {
-    let world = World::start().await.prefetching(1).await;
+    let world = GatewayFixture::start().await.prefetching(1).await;
     let image = pushed(&world, "a", 1, &[1000]);
     let layer = image.layers()[0].digest();
     world.upstream().set_faults([
@@ -313,7 +313,7 @@ async fn a_client_retries_a_failed_prefetch() {
 
 #[tokio::test]
 async fn a_blob_with_an_unexpected_size_is_not_prefetched() {
-    let world = World::start().await.prefetching(1).await;
+    let world = GatewayFixture::start().await.prefetching(1).await;
     let image = pushed(&world, "a", 1, &[3_000_000]);
     let text = String::from_utf8(image.manifest().bytes().to_vec()).unwrap().replace("3000000", "5");
     world.upstream().push("a", "lie", &Manifest::raw(image.manifest().media_type(), text));
@@ -327,7 +327,7 @@ async fn a_blob_with_an_unexpected_size_is_not_prefetched() {
 
 #[tokio::test]
 async fn a_prefetch_that_was_queued_too_long_is_dropped() {
-    let world = World::start().await.prefetching(1).await;
+    let world = GatewayFixture::start().await.prefetching(1).await;
     let image = pushed(&world, "a", 1, &[1000, 2000]);
     world.upstream().set_faults([hold().of(image.id())]);
     pull_manifest(&world, "a", "x").await;
@@ -339,7 +339,7 @@ async fn a_prefetch_that_was_queued_too_long_is_dropped() {
 }
 
 /// `a:x` and `b:x`, and the layer that both have.
-fn with_common_base(world: &World) -> (Image, Image, String) {
+fn with_common_base(world: &GatewayFixture) -> (Image, Image, String) {
     let first = pushed(world, "a", 1, &[100_000]);
     let second = Image::builder(2).base(&first).layers(&[2000]).build();
     world.upstream().push("b", "x", &second);
@@ -348,7 +348,7 @@ fn with_common_base(world: &World) -> (Image, Image, String) {
 }
 
 /// Waits until `b` has the base layer without a request of a client, and pulls it in an outage.
-async fn assert_base_survives_an_outage(world: &World, base: &str) {
+async fn assert_base_survives_an_outage(world: &GatewayFixture, base: &str) {
     wait_for_outcome(world, "shared", 1).await;
     assert_eq!(world.upstream().counters().blob_gets(base), 1);
     world.upstream().stop().await;
@@ -357,7 +357,7 @@ async fn assert_base_survives_an_outage(world: &World, base: &str) {
 
 #[tokio::test]
 async fn a_stored_base_layer_is_recorded_for_the_next_image_without_a_download() {
-    let world = World::start().await.prefetching(4).await;
+    let world = GatewayFixture::start().await.prefetching(4).await;
     let (first, _, base) = with_common_base(&world);
     pull_manifest(&world, "a", "x").await;
     settle_all(&world, &first).await;
@@ -368,7 +368,7 @@ async fn a_stored_base_layer_is_recorded_for_the_next_image_without_a_download()
 #[tokio::test]
 async fn a_base_layer_that_is_still_downloading_here_or_at_another_gateway_is_recorded_afterwards() {
     for is_elsewhere in [false, true] {
-        let world = World::start().await.prefetching(1).await;
+        let world = GatewayFixture::start().await.prefetching(1).await;
         let (_, second, base) = with_common_base(&world);
         let other = world.second_gateway().await;
         world.upstream().set_faults([hang(10).of(&base)]);
@@ -385,7 +385,7 @@ async fn a_base_layer_that_is_still_downloading_here_or_at_another_gateway_is_re
 
 #[tokio::test]
 async fn an_image_with_two_names_is_complete_under_both_also_if_the_client_has_its_manifest() {
-    let world = World::start().await.prefetching(4).await;
+    let world = GatewayFixture::start().await.prefetching(4).await;
     let image = pushed(&world, "a", 1, &[1000]);
     world.upstream().push("b", "x", &image);
     pull_manifest(&world, "a", "x").await;
@@ -400,7 +400,7 @@ async fn an_image_with_two_names_is_complete_under_both_also_if_the_client_has_i
 
 #[tokio::test]
 async fn a_later_pull_repeats_a_prefetch_that_has_failed() {
-    let world = World::start().await.prefetching(1).await;
+    let world = GatewayFixture::start().await.prefetching(1).await;
     let image = pushed(&world, "a", 1, &[1000]);
     world.upstream().set_faults([Fault::status(503, "UNAVAILABLE").on(Kind::BlobGet)]);
     pull_manifest(&world, "a", "x").await;
@@ -413,7 +413,7 @@ async fn a_later_pull_repeats_a_prefetch_that_has_failed() {
 
 #[tokio::test]
 async fn only_the_upstream_of_the_manifest_is_used_for_prefetching() {
-    let world = World::with(vec![Config::default(), Config::default()], |_| {}).await.prefetching(4).await;
+    let world = GatewayFixture::with(vec![Config::default(), Config::default()], |_| {}).await.prefetching(4).await;
     let image = Image::builder(1).layers(&[1000]).build();
     world.upstreams[1].push("a", "x", &image);
     pull_manifest(&world, "a", "x").await;
@@ -424,7 +424,7 @@ async fn only_the_upstream_of_the_manifest_is_used_for_prefetching() {
 
 #[tokio::test]
 async fn a_drain_finishes_prefetches_that_clients_have_joined() {
-    let mut world = World::start().await.prefetching(1).await;
+    let mut world = GatewayFixture::start().await.prefetching(1).await;
     let image = pushed(&world, "a", 1, &[1000, 2000]);
     let first = image.layers()[0].digest().to_owned();
     world.upstream().set_faults([Fault::new(Effect::Hang { after: 500 }).on(Kind::BlobGet).of(&first)]);
@@ -445,7 +445,7 @@ async fn a_drain_finishes_prefetches_that_clients_have_joined() {
 
 #[tokio::test]
 async fn nothing_is_prefetched_without_free_space() {
-    let world = World::start().await.with_full_disk().await.prefetching(4).await;
+    let world = GatewayFixture::start().await.with_full_disk().await.prefetching(4).await;
     let image = pushed(&world, "a", 1, &[9_000_000]);
     let layer = image.layers()[0].digest();
     // No byte of it arrives before a client requests it.
@@ -459,7 +459,7 @@ async fn nothing_is_prefetched_without_free_space() {
 
 #[tokio::test]
 async fn a_drain_cancels_prefetches_without_clients() {
-    let mut world = World::start().await.prefetching(4).await;
+    let mut world = GatewayFixture::start().await.prefetching(4).await;
     let image = pushed(&world, "a", 1, &[9_000_000]);
     let layer = image.layers()[0].digest();
     world.upstream().set_faults([Fault::new(Effect::Hang { after: 5_000_000 }).on(Kind::BlobGet).of(layer)]);
@@ -474,7 +474,7 @@ async fn a_drain_cancels_prefetches_without_clients() {
 
 #[tokio::test]
 async fn a_prefetch_is_not_used_as_circuit_breaker_probe() {
-    let world = World::start().await.prefetching(4).await;
+    let world = GatewayFixture::start().await.prefetching(4).await;
     for seed in 10..20 {
         pushed(&world, "broken", seed, &[1000]);
         let other = Image::builder(seed).layers(&[1000]).build();
@@ -492,7 +492,7 @@ async fn a_prefetch_is_not_used_as_circuit_breaker_probe() {
 
 #[tokio::test]
 async fn a_prefetch_gives_its_connection_to_a_request_that_was_refused() {
-    let world = World::start().await.prefetching(4).await;
+    let world = GatewayFixture::start().await.prefetching(4).await;
     let image = pushed(&world, "a", 1, &[100_000, 100_000]);
     let [joined, unwanted] = [0, 1].map(|index| image.layers()[index].digest());
     pushed(&world, "b", 2, &[1000]);
@@ -512,7 +512,7 @@ async fn a_prefetch_gives_its_connection_to_a_request_that_was_refused() {
 #[tokio::test]
 async fn the_first_prefetches_of_an_upstream_give_way_at_the_target_of_its_redirects() {
     let config = Config { redirect: Some(Redirect::default()), ..Config::default() };
-    let world = World::with(vec![config], |_| {}).await.prefetching(4).await;
+    let world = GatewayFixture::with(vec![config], |_| {}).await.prefetching(4).await;
     let other = pushed(&world, "b", 2, &[1000]);
     pushed(&world, "a", 1, &[1000]);
     world.upstream().set_faults([Fault::new(Effect::Hold).on(Kind::CdnGet)]);

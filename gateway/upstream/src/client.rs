@@ -13,7 +13,7 @@ use roadstead_base::http_exchange::{ForbiddenAddress, HttpExchange, HttpRequest,
 use roadstead_base::limits::buffer_memory::{Buffer, BufferBudget, BufferOwner};
 use roadstead_base::limits::concurrency::{Requester, SourceLimits};
 use roadstead_base::memory::bounded_cache::Cache;
-use roadstead_base::memory::ttl_cache::Remembered;
+use roadstead_base::memory::ttl_cache::TtlCache;
 use roadstead_base::telemetry::steps;
 use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::clock::Clock;
@@ -73,13 +73,13 @@ pub struct UpstreamClient {
     pub(super) tokens: Arc<UpstreamTokens>,
     /// The last `WWW-Authenticate` challenge of each repository, so that later requests can authenticate without a 401
     /// first.
-    pub(super) challenges: Remembered<ChallengeKey, SentChallenge>,
+    pub(super) challenges: TtlCache<ChallengeKey, SentChallenge>,
     /// For each anonymous upstream, its last `WWW-Authenticate` challenge, which is reused for its other repositories.
     /// A challenge is stored here only if it asks for a plain `pull` scope.
     pub(super) anonymous_challenges: Cache<(UpstreamId, SourceId), SentChallenge>,
     /// The upstreams that get no parallel range requests for now, because they have ignored or refused one. The value
     /// is how long this lasts.
-    pub(super) without_ranges: Remembered<SourceId, Duration>,
+    pub(super) without_ranges: TtlCache<SourceId, Duration>,
     hosts: Cache<Origin, Arc<Host>>,
     /// For each upstream, the origin that served its last blob: the registry itself, or the target of its redirect.
     pub(super) blob_origins: Cache<SourceId, Origin>,
@@ -117,8 +117,8 @@ impl UpstreamClient {
             passwords,
         );
 
-        let challenges = Remembered::new(limits::TOKENS_IN_MEMORY, Arc::clone(&clock));
-        let without_ranges = Remembered::new(limits::TOKENS_IN_MEMORY, Arc::clone(&clock));
+        let challenges = TtlCache::new(limits::TOKENS_IN_MEMORY, Arc::clone(&clock));
+        let without_ranges = TtlCache::new(limits::TOKENS_IN_MEMORY, Arc::clone(&clock));
         let breakers = CircuitBreakers::new(stagger, metrics.clone());
 
         let client = Self {

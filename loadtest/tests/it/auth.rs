@@ -4,12 +4,12 @@ use reqwest::{Method, Response};
 use roadstead_synthetic::registry::{Auth, Config, Counters, Credentials, Kind, TokenAuth, TokenField, TokenRefusal};
 use serde_json::Value;
 
-use crate::world::{REPOSITORY, World, header, manifest_path};
+use crate::world::{REPOSITORY, UpstreamFixture, header, manifest_path};
 
 const SCOPE: &str = "repository:library/demo:pull";
 
-async fn world(auth: TokenAuth) -> World {
-    World::with(Config { auth: Auth::Token(auth), ..Config::default() }).await
+async fn world(auth: TokenAuth) -> UpstreamFixture {
+    UpstreamFixture::with(Config { auth: Auth::Token(auth), ..Config::default() }).await
 }
 
 fn private() -> TokenAuth {
@@ -20,7 +20,7 @@ fn private() -> TokenAuth {
     }
 }
 
-impl World {
+impl UpstreamFixture {
     async fn request_token(&self, scope: &str, credentials: Option<(&str, &str)>) -> Response {
         let request = self.request(Method::GET, &format!("/token?service=synthetic&scope={scope}"));
         match credentials {
@@ -46,7 +46,7 @@ impl World {
 #[tokio::test]
 async fn basic_authentication_is_required_for_every_request() {
     let auth = Auth::Basic(Credentials::new("user", "secret"));
-    let world = World::with(Config { auth, ..Config::default() }).await;
+    let world = UpstreamFixture::with(Config { auth, ..Config::default() }).await;
     let refused = world.get("/v2/").await;
     assert_eq!(refused.status(), 401);
     assert_eq!(header(&refused, "www-authenticate"), Some("Basic realm=\"synthetic\""));

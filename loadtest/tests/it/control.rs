@@ -5,14 +5,14 @@ use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Change, Config};
 use serde_json::{Value, json};
 
-use crate::world::{World, header, manifest_path};
+use crate::world::{UpstreamFixture, header, manifest_path};
 
 /// A world with a separate port for `/_control/`.
-async fn world() -> World {
-    World::with(Config { control_listen: Some(([127, 0, 0, 1], 0).into()), ..Config::default() }).await
+async fn world() -> UpstreamFixture {
+    UpstreamFixture::with(Config { control_listen: Some(([127, 0, 0, 1], 0).into()), ..Config::default() }).await
 }
 
-impl World {
+impl UpstreamFixture {
     async fn control(&self, method: Method, setting: &str, body: &str) -> Response {
         let url = format!("{}/_control/{setting}", self.upstream.control_url().unwrap());
         self.client.request(method, url).body(body.to_owned()).send().await.unwrap()
@@ -81,7 +81,7 @@ async fn the_control_stays_reachable_while_the_upstream_is_down() {
 
 #[tokio::test]
 async fn a_request_cannot_close_its_own_port() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     let down = world.request(Method::POST, "/_control/down").send().await.unwrap();
     assert_eq!(down.status(), 409);
     assert!(down.text().await.unwrap().contains("--control-listen"));
@@ -90,7 +90,7 @@ async fn a_request_cannot_close_its_own_port() {
 
 #[tokio::test]
 async fn the_changes_of_a_scenario_are_applied() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     let change = |fields: Value| world.upstream.change(serde_json::from_value::<Change>(fields).unwrap());
     let faults = json!([{ "effect": { "status": { "status": 503 } } }]);
     change(json!({ "faults": faults, "quirks": [{ "effect": "omit_digest" }] })).await.unwrap();

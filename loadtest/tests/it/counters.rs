@@ -2,11 +2,11 @@
 
 use roadstead_synthetic::registry::{Effect, Fault, Kind};
 
-use crate::world::{REPOSITORY, World, blob_path, manifest_path};
+use crate::world::{REPOSITORY, UpstreamFixture, blob_path, manifest_path};
 
 #[tokio::test]
 async fn every_request_is_counted_by_kind_and_name() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     let layer = world.layer().digest();
     world.get("/v2/").await;
     world.get(&manifest_path("1")).await.bytes().await.unwrap();
@@ -39,7 +39,7 @@ async fn every_request_is_counted_by_kind_and_name() {
 
 #[tokio::test]
 async fn the_headers_of_the_last_request_are_recorded() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     let request = world.request(reqwest::Method::GET, &manifest_path("1"));
     let request = request.header("accept", "a/b").header("accept", "c/d");
     request.send().await.unwrap();
@@ -52,7 +52,7 @@ async fn the_headers_of_the_last_request_are_recorded() {
 
 #[tokio::test]
 async fn disconnects_of_clients_are_counted() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     world
         .upstream
         .set_faults([Fault::new(Effect::Hang { after: 1000 }), Fault::new(Effect::Hold).on(Kind::ManifestGet)]);
@@ -72,7 +72,7 @@ async fn disconnects_of_clients_are_counted() {
 
 #[tokio::test]
 async fn a_reset_keeps_requests_in_flight() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     world.upstream.set_faults([Fault::new(Effect::Hang { after: 1000 })]);
     let response = world.get_layer().await;
     world.upstream.reset_counters();
@@ -85,7 +85,7 @@ async fn a_reset_keeps_requests_in_flight() {
 
 #[tokio::test]
 async fn scripts_read_and_reset_the_counters() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     world.get(&manifest_path("1")).await;
     let counters = world.get("/_control/counters").await.bytes().await.unwrap();
     let counters: serde_json::Value = serde_json::from_slice(&counters).unwrap();
@@ -98,7 +98,7 @@ async fn scripts_read_and_reset_the_counters() {
 
 #[tokio::test]
 async fn scripts_set_faults() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     let put = |body: &'static str| world.request(reqwest::Method::PUT, "/_control/faults").body(body).send();
     let faults = r#"[{"kinds":["manifest_get"],"effect":{"status":{"status":503}}}]"#;
     assert_eq!(put(faults).await.unwrap().status(), 204);

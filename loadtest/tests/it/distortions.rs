@@ -6,9 +6,9 @@ use reqwest::{Method, Response};
 use roadstead_synthetic::content::digest_of;
 use roadstead_synthetic::registry::{Auth, Config, Effect, Fault, Kind, Redirect, TokenAuth};
 
-use crate::world::{REPOSITORY, World, drain, header, manifest_path};
+use crate::world::{REPOSITORY, UpstreamFixture, drain, header, manifest_path};
 
-impl World {
+impl UpstreamFixture {
     async fn get_range(&self, range: &str) -> Response {
         self.request(Method::GET, &self.layer_path()).header("range", range).send().await.unwrap()
     }
@@ -16,7 +16,7 @@ impl World {
 
 #[tokio::test]
 async fn a_single_answer_can_be_slowed_down() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     world.upstream.set_faults([Fault::bandwidth(500_000).on(Kind::BlobGet).times(1)]);
     let started = Instant::now();
     let body = world.get_layer().await.bytes().await.unwrap();
@@ -26,7 +26,7 @@ async fn a_single_answer_can_be_slowed_down() {
 
 #[tokio::test]
 async fn a_low_bandwidth_sends_single_bytes() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     world.upstream.set_faults([Fault::bandwidth(20).on(Kind::BlobGet)]);
     let mut response = world.get_layer().await;
     assert_eq!(response.chunk().await.unwrap().unwrap().len(), 1);
@@ -34,7 +34,7 @@ async fn a_low_bandwidth_sends_single_bytes() {
 
 #[tokio::test]
 async fn an_endless_body_continues_after_the_content() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     world.upstream.set_faults([Fault::new(Effect::Endless)]);
     for path in [world.layer_path(), manifest_path("1")] {
         let mut response = world.get(&path).await;
@@ -59,7 +59,7 @@ async fn an_endless_body_continues_after_the_content() {
 
 #[tokio::test]
 async fn a_redirect_can_lead_to_any_location() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     let registry = world.upstream.url();
     let cdn = world.upstream.cdn_url();
     let digest = world.layer().digest().to_owned();
@@ -81,7 +81,7 @@ async fn a_redirect_can_lead_to_any_location() {
 
 #[tokio::test]
 async fn signed_addresses_expire_while_a_body_is_sent() {
-    let world = World::with(Config { redirect: Some(Redirect::default()), ..Config::default() }).await;
+    let world = UpstreamFixture::with(Config { redirect: Some(Redirect::default()), ..Config::default() }).await;
     let location = header(&world.get_layer().await, "location").unwrap().to_owned();
     world.upstream.set_faults([
         Fault::new(Effect::ExpireRedirects { after: 1000 }).on(Kind::CdnGet),
@@ -100,7 +100,7 @@ async fn signed_addresses_expire_while_a_body_is_sent() {
 
 #[tokio::test]
 async fn tokens_expire_while_a_body_is_sent() {
-    let world = World::with(Config { auth: Auth::Token(TokenAuth::default()), ..Config::default() }).await;
+    let world = UpstreamFixture::with(Config { auth: Auth::Token(TokenAuth::default()), ..Config::default() }).await;
     let answer = world.get(&format!("/token?service=synthetic&scope=repository:{REPOSITORY}:pull")).await;
     let answer: serde_json::Value = serde_json::from_slice(&answer.bytes().await.unwrap()).unwrap();
     let token = answer["token"].as_str().unwrap();
@@ -118,7 +118,7 @@ async fn tokens_expire_while_a_body_is_sent() {
 
 #[tokio::test]
 async fn every_answer_is_cut_off_after_a_number_of_its_own_bytes() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     // `Truncate` instead of `Reset`, because a reset can discard bytes that the client has not read yet.
     world.upstream.set_faults([Fault::new(Effect::Truncate { after: 40_000 }).of(world.layer().digest())]);
     let mut received = Vec::new();
@@ -134,7 +134,7 @@ async fn every_answer_is_cut_off_after_a_number_of_its_own_bytes() {
 
 #[tokio::test]
 async fn the_content_length_can_be_wrong() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     world.upstream.set_faults([Fault::new(Effect::WrongLength { by: 1 })]);
     assert_eq!(header(&world.head(&world.layer_path()).await, "content-length"), Some("100001"));
     let response = world.get_layer().await;
@@ -150,7 +150,7 @@ async fn the_content_length_can_be_wrong() {
 
 #[tokio::test]
 async fn the_content_range_can_be_wrong() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     world.upstream.set_faults([Fault::new(Effect::WrongRange { by: 5 })]);
     let response = world.get_range("bytes=10-19").await;
     assert_eq!((response.status().as_u16(), header(&response, "content-range")), (206, Some("bytes 15-24/100000")));
@@ -162,7 +162,7 @@ async fn the_content_range_can_be_wrong() {
 
 #[tokio::test]
 async fn the_digest_header_can_be_wrong() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     world.upstream.set_faults([Fault::new(Effect::WrongDigest)]);
     for response in [world.get(&manifest_path("1")).await, world.head(&manifest_path("1")).await] {
         let digest = header(&response, "docker-content-digest").unwrap();
@@ -173,7 +173,7 @@ async fn the_digest_header_can_be_wrong() {
 
 #[tokio::test]
 async fn a_captive_portal_replaces_every_answer() {
-    let world = World::with(Config { auth: Auth::Token(TokenAuth::default()), ..Config::default() }).await;
+    let world = UpstreamFixture::with(Config { auth: Auth::Token(TokenAuth::default()), ..Config::default() }).await;
     world.upstream.set_faults([Fault::new(Effect::Garbage)]);
     for path in [manifest_path("1"), "/token?service=synthetic".into(), world.layer_path()] {
         let response = world.get(&path).await;
@@ -186,7 +186,7 @@ async fn a_captive_portal_replaces_every_answer() {
 
 #[tokio::test]
 async fn the_token_endpoint_can_fail_too() {
-    let world = World::with(Config { auth: Auth::Token(TokenAuth::default()), ..Config::default() }).await;
+    let world = UpstreamFixture::with(Config { auth: Auth::Token(TokenAuth::default()), ..Config::default() }).await;
     let too_many = Fault::status(429, "TOOMANYREQUESTS").on(Kind::Token);
     world.upstream.set_faults([too_many, Fault::header("retry-after", "3").on(Kind::Token)]);
     let refused = world.get("/token?service=synthetic").await;
@@ -196,7 +196,7 @@ async fn the_token_endpoint_can_fail_too() {
 
 #[tokio::test]
 async fn tags_of_manifests_are_missing_or_opaque() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     let revalidate = |tag: String| world.request(Method::GET, &manifest_path("1")).header("if-none-match", tag).send();
     let digest_tag = format!("\"{}\"", world.image.digest());
     world.upstream.set_faults([Fault::new(Effect::OmitEtag).on_manifests()]);
@@ -211,7 +211,7 @@ async fn tags_of_manifests_are_missing_or_opaque() {
 
 #[tokio::test]
 async fn head_of_a_blob_is_404_until_the_first_get() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     world.upstream.set_faults([Fault::new(Effect::ColdHead).on(Kind::BlobGet).on(Kind::BlobHead)]);
     assert_eq!(world.head(&world.layer_path()).await.status(), 404);
     assert_eq!(world.get_layer().await.status(), 200);

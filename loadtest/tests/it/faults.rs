@@ -6,11 +6,11 @@ use reqwest::Method;
 use roadstead_synthetic::content::digest_of;
 use roadstead_synthetic::registry::{Effect, Fault, Kind};
 
-use crate::world::{World, drain, header, manifest_path};
+use crate::world::{UpstreamFixture, drain, header, manifest_path};
 
 #[tokio::test]
 async fn a_status_replaces_the_answer() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     let too_many = Fault::status(429, "TOOMANYREQUESTS").on_manifests();
     world.upstream.set_faults([too_many, Fault::header("retry-after", "7").on_manifests()]);
     let response = world.get(&manifest_path("1")).await;
@@ -27,7 +27,7 @@ async fn a_status_replaces_the_answer() {
 
 #[tokio::test]
 async fn only_the_first_requests_fail() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     world.upstream.set_faults([Fault::status(500, "UNKNOWN").on(Kind::BlobGet).times(2)]);
     let mut statuses = Vec::new();
     for _ in 0..3 {
@@ -39,7 +39,7 @@ async fn only_the_first_requests_fail() {
 
 #[tokio::test]
 async fn one_byte_is_flipped() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     world.upstream.set_faults([Fault::new(Effect::Corrupt { at: 70_000 }).of(world.layer().digest())]);
     let whole = world.layer().content().bytes();
     let received = world.get_layer().await.bytes().await.unwrap();
@@ -52,7 +52,7 @@ async fn one_byte_is_flipped() {
 
 #[tokio::test]
 async fn a_truncated_body_has_exactly_the_configured_length() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     for after in [0, 1, 65_536, 99_999] {
         world.upstream.set_faults([Fault::new(Effect::Truncate { after }).on(Kind::BlobGet)]);
         let response = world.get_layer().await;
@@ -68,7 +68,7 @@ async fn a_truncated_body_has_exactly_the_configured_length() {
 #[tokio::test]
 async fn a_large_body_is_truncated_exactly() {
     // The body is larger than the kernel buffers, so the server has to wait for the client before it closes the connection.
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     let image = roadstead_synthetic::image::Image::builder(4).layers(&[32 << 20]).build();
     world.upstream.push("large", "1", &image);
     let after = (31 << 20) + 17;
@@ -80,7 +80,7 @@ async fn a_large_body_is_truncated_exactly() {
 
 #[tokio::test]
 async fn the_first_bodies_are_reset() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     world.upstream.set_faults([Fault::new(Effect::Reset { after: 50_000 }).on(Kind::BlobGet).times(1)]);
     let (received, complete) = match world.request(Method::GET, &world.layer_path()).send().await {
         Ok(response) => drain(response).await,
@@ -94,7 +94,7 @@ async fn the_first_bodies_are_reset() {
 
 #[tokio::test]
 async fn a_connection_is_reset_before_any_header() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     world.upstream.set_faults([Fault::new(Effect::Disconnect)]);
     let error = world.request(Method::GET, &manifest_path("1")).send().await.unwrap_err();
     assert!(error.is_request(), "{error:?}");
@@ -102,7 +102,7 @@ async fn a_connection_is_reset_before_any_header() {
 
 #[tokio::test]
 async fn a_body_hangs_until_it_is_released() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     world.upstream.set_faults([Fault::new(Effect::Hang { after: 1000 }).on(Kind::BlobGet)]);
     let mut response = world.get_layer().await;
     let mut received = Vec::new();
@@ -121,7 +121,7 @@ async fn a_body_hangs_until_it_is_released() {
 
 #[tokio::test]
 async fn an_answer_is_held_until_it_is_released() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     world.upstream.set_faults([Fault::new(Effect::Hold).on(Kind::ManifestGet)]);
     let released = async {
         let counters = world.upstream.wait_for(|counters| counters.in_flight(Kind::ManifestGet) == 2).await;
@@ -136,7 +136,7 @@ async fn an_answer_is_held_until_it_is_released() {
 
 #[tokio::test]
 async fn latency_comes_before_the_headers() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     world.upstream.set_faults([Fault::latency(Duration::from_millis(80)).on(Kind::ManifestHead)]);
     let started = Instant::now();
     world.head(&manifest_path("1")).await;
@@ -145,7 +145,7 @@ async fn latency_comes_before_the_headers() {
 
 #[tokio::test]
 async fn optional_headers_can_be_omitted() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     world.upstream.set_faults([Fault::new(Effect::OmitDigest), Fault::new(Effect::Chunked)]);
     let manifest = world.get(&manifest_path("1")).await;
     assert_eq!(header(&manifest, "docker-content-digest"), None);
@@ -159,7 +159,7 @@ async fn optional_headers_can_be_omitted() {
 
 #[tokio::test]
 async fn a_range_is_ignored() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     world.upstream.set_faults([Fault::new(Effect::IgnoreRange)]);
     let request = world.request(Method::GET, &world.layer_path()).header("range", "bytes=5-");
     let response = request.send().await.unwrap();
@@ -170,7 +170,7 @@ async fn a_range_is_ignored() {
 
 #[tokio::test]
 async fn head_is_refused() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     world.upstream.set_faults([Fault::refuse_head()]);
     assert_eq!(world.head(&manifest_path("1")).await.status(), 405);
     assert_eq!(world.head(&world.layer_path()).await.status(), 405);
@@ -179,7 +179,7 @@ async fn head_is_refused() {
 
 #[tokio::test]
 async fn a_media_type_has_to_be_accepted() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     world.upstream.set_faults([Fault::new(Effect::StrictAccept)]);
     let get = |accept: &'static str| world.request(Method::GET, &manifest_path("1")).header("accept", accept).send();
     assert_eq!(get("application/vnd.oci.image.index.v1+json").await.unwrap().status(), 404);
@@ -190,7 +190,7 @@ async fn a_media_type_has_to_be_accepted() {
 
 #[tokio::test]
 async fn a_header_can_be_replaced() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     world.upstream.set_faults([Fault::header("docker-content-digest", "sha256:0").on(Kind::ManifestHead)]);
     assert_eq!(header(&world.head(&manifest_path("1")).await, "docker-content-digest"), Some("sha256:0"));
 }

@@ -2,11 +2,11 @@
 
 use roadstead_synthetic::registry::{Config, Effect, Fault, Kind, Redirect};
 
-use crate::world::{World, header, manifest_path};
+use crate::world::{UpstreamFixture, header, manifest_path};
 
 #[tokio::test]
 async fn a_stopped_upstream_refuses_connections_and_comes_back() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     let addr = world.upstream.addr();
     assert_eq!(world.get(&manifest_path("1")).await.status(), 200);
     for _ in 0..3 {
@@ -24,7 +24,7 @@ async fn a_stopped_upstream_refuses_connections_and_comes_back() {
 
 #[tokio::test]
 async fn a_stop_interrupts_answers_in_progress() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     world.upstream.set_faults([Fault::new(Effect::Hang { after: 1000 })]);
     let response = world.get_layer().await;
     world.upstream.stop().await;
@@ -34,7 +34,7 @@ async fn a_stop_interrupts_answers_in_progress() {
 
 #[tokio::test]
 async fn the_other_origin_stops_too() {
-    let world = World::with(Config { redirect: Some(Redirect::default()), ..Config::default() }).await;
+    let world = UpstreamFixture::with(Config { redirect: Some(Redirect::default()), ..Config::default() }).await;
     let location = header(&world.get_layer().await, "location").unwrap().to_owned();
     world.upstream.stop().await;
     assert!(world.client.get(&location).send().await.unwrap_err().is_connect());
@@ -44,7 +44,7 @@ async fn the_other_origin_stops_too() {
 
 #[tokio::test]
 async fn a_dropped_upstream_stops_listening() {
-    let World { upstream, client, .. } = World::start().await;
+    let UpstreamFixture { upstream, client, .. } = UpstreamFixture::start().await;
     let url = format!("{}/v2/", upstream.url());
     assert_eq!(client.get(&url).send().await.unwrap().status(), 200);
     drop(upstream);
@@ -54,7 +54,7 @@ async fn a_dropped_upstream_stops_listening() {
 
 #[tokio::test]
 async fn hundreds_of_clients_are_served_at_once() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     world.upstream.set_faults([Fault::new(Effect::Hold).on(Kind::BlobGet)]);
     let clients: Vec<_> = (0..300).map(|_| world.get_layer()).collect();
     let released = async {

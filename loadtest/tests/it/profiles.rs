@@ -4,15 +4,15 @@ use reqwest::{Method, RequestBuilder, Response};
 use roadstead_synthetic::registry::{Auth, Config, Kind, Profile, RateLimit, Recipe};
 use serde_json::Value;
 
-use crate::world::{REPOSITORY, World, header, manifest_path};
+use crate::world::{REPOSITORY, UpstreamFixture, header, manifest_path};
 
 const USER: Option<(&str, &str)> = Some(("user", "secret"));
 
-async fn world(profile: Profile) -> World {
-    World::with(profile.config()).await
+async fn world(profile: Profile) -> UpstreamFixture {
+    UpstreamFixture::with(profile.config()).await
 }
 
-impl World {
+impl UpstreamFixture {
     /// Status, realm and service of the challenge for `/v2/`, without the address of the upstream.
     async fn challenge(&self) -> (u16, String, String) {
         let refused = self.get("/v2/").await;
@@ -157,7 +157,7 @@ async fn most_registries_redirect_blobs() {
 async fn docker_hub_counts_pulls_down_to_a_429() {
     let rate_limit = Some(RateLimit { spent: 98, ..RateLimit::default() });
     let config = Config { rate_limit, ..Profile::DockerHub.config() };
-    let world = World::with(config).await;
+    let world = UpstreamFixture::with(config).await;
     let (_, token) = world.signed_in(REPOSITORY, None).await;
     let path = manifest_path("1");
     let send = |method| world.with_token(method, &path, &token).send();
@@ -249,7 +249,7 @@ async fn the_public_ecr_limits_pulls_per_second_and_has_no_etags() {
     let limit = config.rate_limit.as_mut().unwrap();
     assert_eq!((limit.window_seconds, limit.anonymous, limit.signed_in), (1, 1, 10));
     limit.window_seconds = 3600;
-    let world = World::with(config).await;
+    let world = UpstreamFixture::with(config).await;
     let (_, token) = world.signed_in(REPOSITORY, None).await;
     let pull = || world.with_token(Method::GET, &manifest_path("1"), &token).send();
     let pulled = pull().await.unwrap();

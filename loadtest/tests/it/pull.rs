@@ -6,7 +6,7 @@ use roadstead_synthetic::image::{Form, Image, Manifest};
 use roadstead_synthetic::index::Index;
 use serde_json::Value;
 
-use crate::world::{REPOSITORY, World, blob_path, header, manifest_path};
+use crate::world::{REPOSITORY, UpstreamFixture, blob_path, header, manifest_path};
 
 async fn json(response: reqwest::Response) -> Value {
     serde_json::from_slice(&response.bytes().await.unwrap()).unwrap()
@@ -18,7 +18,7 @@ async fn error_code(response: reqwest::Response) -> String {
 
 #[tokio::test]
 async fn a_whole_image_is_pulled_and_every_digest_matches() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     assert_eq!(world.get("/v2/").await.status(), 200);
     for reference in ["1", world.image.digest()] {
         let response = world.get(&manifest_path(reference)).await;
@@ -42,7 +42,7 @@ async fn a_whole_image_is_pulled_and_every_digest_matches() {
 
 #[tokio::test]
 async fn head_has_the_headers_of_get() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     let size = world.image.manifest().bytes().len().to_string();
     let manifest = world.head(&manifest_path("1")).await;
     assert_eq!(header(&manifest, "content-length"), Some(size.as_str()));
@@ -55,7 +55,7 @@ async fn head_has_the_headers_of_get() {
 
 #[tokio::test]
 async fn ranges_are_served() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     let whole = world.layer().content().bytes();
     for (range, part) in [("bytes=0-9", 0..10), ("bytes=99990-", 99_990..100_000), ("bytes=-3", 99_997..100_000)] {
         let response = world.request(Method::GET, &world.layer_path()).header("range", range).send().await.unwrap();
@@ -74,7 +74,7 @@ async fn ranges_are_served() {
 
 #[tokio::test]
 async fn missing_content_is_404_with_an_error_code() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     let missing = digest_of(b"missing");
     for (path, status, code) in [
         (manifest_path("2"), 404, "MANIFEST_UNKNOWN"),
@@ -94,7 +94,7 @@ async fn missing_content_is_404_with_an_error_code() {
 
 #[tokio::test]
 async fn a_matching_etag_is_answered_with_304() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     let etag = format!("\"{}\"", world.image.digest());
     let get_if_none_match =
         |tag: &str| world.request(Method::GET, &manifest_path("1")).header("if-none-match", tag).send();
@@ -106,7 +106,7 @@ async fn a_matching_etag_is_answered_with_304() {
 
 #[tokio::test]
 async fn an_index_leads_to_the_image_of_each_platform() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     let index = Index::of_platforms(5, &[("linux", "amd64"), ("linux", "arm64")], &[10]);
     world.upstream.push("multi", "1", &index);
     let response = world.get("/v2/multi/manifests/1").await;
@@ -125,7 +125,7 @@ async fn an_index_leads_to_the_image_of_each_platform() {
 
 #[tokio::test]
 async fn tags_are_moved_and_removed() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     let next = Image::builder(2).form(Form::Docker).build();
     world.upstream.push(REPOSITORY, "2", &next);
     assert_eq!(header(&world.head(&manifest_path("2")).await, "content-type"), Some(Form::Docker.manifest()));
@@ -141,7 +141,7 @@ async fn tags_are_moved_and_removed() {
 
 #[tokio::test]
 async fn tags_are_listed_page_by_page() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     for tag in ["2", "3"] {
         world.upstream.push(REPOSITORY, tag, &world.image);
     }
@@ -158,7 +158,7 @@ async fn tags_are_listed_page_by_page() {
 
 #[tokio::test]
 async fn referrers_are_found_by_their_subject() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     let artifact = Image::artifact(9, "application/vnd.example.sbom", world.image.manifest(), 50);
     world.upstream.push(REPOSITORY, "sbom", &artifact);
     let list = json(world.get(&format!("/v2/{REPOSITORY}/referrers/{}", world.image.digest())).await).await;
@@ -170,7 +170,7 @@ async fn referrers_are_found_by_their_subject() {
 
 #[tokio::test]
 async fn a_raw_manifest_is_served_as_it_is() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     let raw = Manifest::raw("application/example", "not json at all");
     world.upstream.push("odd", "1", &raw);
     let response = world.get("/v2/odd/manifests/1").await;

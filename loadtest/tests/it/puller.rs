@@ -7,7 +7,7 @@ use roadstead_synthetic::image::{Form, Image};
 use roadstead_synthetic::index::Index;
 use roadstead_synthetic::registry::{Auth, Config, Credentials, Effect, Fault, Kind, TokenAuth};
 
-use crate::world::{REPOSITORY, World};
+use crate::world::{REPOSITORY, UpstreamFixture};
 
 struct Puller(Options);
 
@@ -28,7 +28,7 @@ impl Puller {
         })
     }
 
-    async fn pull(&self, world: &World, tag: &str) -> Result<(), PullError> {
+    async fn pull(&self, world: &UpstreamFixture, tag: &str) -> Result<(), PullError> {
         let name = format!("{}/{REPOSITORY}:{tag}", world.upstream.url()).parse().unwrap();
         Session::new(self.0.clone(), 0).pull(&[name]).await
     }
@@ -36,7 +36,7 @@ impl Puller {
 
 #[tokio::test]
 async fn every_object_of_an_image_is_requested_once() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     let puller = Puller::new();
     puller.pull(&world, "1").await.unwrap();
     let counters = world.upstream.counters();
@@ -48,7 +48,7 @@ async fn every_object_of_an_image_is_requested_once() {
 
 #[tokio::test]
 async fn one_platform_of_an_index_is_pulled() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     let puller = Puller::new();
     let index = Index::of_platforms(3, &[("linux", "amd64"), ("linux", "arm64")], &[10]);
     world.upstream.push(REPOSITORY, "multi", &index);
@@ -59,7 +59,7 @@ async fn one_platform_of_an_index_is_pulled() {
 
 #[tokio::test]
 async fn an_index_without_the_platform_is_a_failure() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     let puller = Puller::new();
     world.upstream.push(REPOSITORY, "other", &Index::of_platforms(3, &[("plan9", "mips")], &[10]));
     assert!(matches!(puller.pull(&world, "other").await, Err(PullError::Manifest(_))));
@@ -67,7 +67,7 @@ async fn an_index_without_the_platform_is_a_failure() {
 
 #[tokio::test]
 async fn interrupted_downloads_are_resumed_by_range() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     let puller = Puller::new();
     let fault = || Fault::new(Effect::Reset { after: 40_000 }).on(Kind::BlobGet).of(world.layer().digest()).times(1);
     world.upstream.set_faults([fault()]);
@@ -82,7 +82,7 @@ async fn interrupted_downloads_are_resumed_by_range() {
 
 #[tokio::test]
 async fn a_download_is_given_up_after_five_attempts() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     let puller = Puller::new();
     world.upstream.set_faults([Fault::new(Effect::Disconnect).on(Kind::BlobGet)]);
     assert!(matches!(puller.pull(&world, "1").await, Err(PullError::NoAnswer { .. })));
@@ -91,7 +91,7 @@ async fn a_download_is_given_up_after_five_attempts() {
 
 #[tokio::test]
 async fn wrong_bytes_are_a_failure_unless_verification_is_off() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     world.upstream.set_faults([Fault::new(Effect::Corrupt { at: 3 }).of(world.layer().digest())]);
     let checked = Puller::new().pull(&world, "1").await;
     assert!(matches!(&checked, Err(PullError::WrongDigest { expected, .. }) if expected == world.layer().digest()));
@@ -103,7 +103,7 @@ async fn a_challenge_is_answered_with_the_password_or_with_a_token() {
     let credentials = Credentials::new("ci", "secret");
     let token = TokenAuth { anonymous: false, credentials: Some(credentials.clone()), ..TokenAuth::default() };
     for auth in [Auth::Basic(credentials), Auth::Token(token)] {
-        let world = World::with(Config { auth, ..Config::default() }).await;
+        let world = UpstreamFixture::with(Config { auth, ..Config::default() }).await;
         for client in [ClientKind::Docker, ClientKind::Containerd] {
             let refused = Puller::with(client, Some(("ci", "wrong"))).pull(&world, "1").await;
             assert!(matches!(refused, Err(PullError::Refused { status, .. }) if status == 401), "{refused:?}");
@@ -114,7 +114,7 @@ async fn a_challenge_is_answered_with_the_password_or_with_a_token() {
 
 #[tokio::test]
 async fn images_with_docker_media_types_are_pulled() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     let puller = Puller::new();
     world.upstream.push(REPOSITORY, "docker", &Image::builder(9).form(Form::Docker).build());
     world.upstream.set_faults([Fault::new(Effect::StrictAccept)]);

@@ -4,13 +4,13 @@ use reqwest::Method;
 use roadstead_synthetic::content::digest_of;
 use roadstead_synthetic::registry::{Config, Kind, Redirect};
 
-use crate::world::{World, header, manifest_path};
+use crate::world::{UpstreamFixture, header, manifest_path};
 
-async fn world(redirect: Redirect) -> World {
-    World::with(Config { redirect: Some(redirect), ..Config::default() }).await
+async fn world(redirect: Redirect) -> UpstreamFixture {
+    UpstreamFixture::with(Config { redirect: Some(redirect), ..Config::default() }).await
 }
 
-impl World {
+impl UpstreamFixture {
     async fn location(&self) -> String {
         let response = self.get_layer().await;
         assert!(response.status().is_redirection(), "{}", response.status());

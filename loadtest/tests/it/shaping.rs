@@ -4,14 +4,14 @@ use std::time::{Duration, Instant};
 
 use roadstead_synthetic::registry::{Bandwidth, Config};
 
-use crate::world::World;
+use crate::world::UpstreamFixture;
 
-async fn world(bandwidth: Bandwidth) -> World {
-    World::with(Config { bandwidth, ..Config::default() }).await
+async fn world(bandwidth: Bandwidth) -> UpstreamFixture {
+    UpstreamFixture::with(Config { bandwidth, ..Config::default() }).await
 }
 
 /// Two clients download 100 000 bytes each at the same time.
-async fn download_twice(world: &World) -> Duration {
+async fn download_twice(world: &UpstreamFixture) -> Duration {
     let started = Instant::now();
     let fetch = || async { world.get_layer().await.bytes().await.unwrap().len() };
     assert_eq!(tokio::join!(fetch(), fetch()), (100_000, 100_000));

@@ -8,18 +8,18 @@ use roadstead_synthetic::registry::{
     Auth, Authority, Config, Effect, Fault, Kind, Protocol, Redirect, Signed, Tls, TokenAuth,
 };
 
-use crate::world::{World, header, manifest_path};
+use crate::world::{UpstreamFixture, header, manifest_path};
 
 /// A world with TLS, and a client that trusts its certificate.
 async fn world(
     config: Config,
     adjust: impl FnOnce(&mut Tls),
     client: impl FnOnce(ClientBuilder) -> ClientBuilder,
-) -> World {
+) -> UpstreamFixture {
     let authority = Arc::new(Authority::new("authority"));
     let mut tls = Tls::new(Arc::clone(&authority));
     adjust(&mut tls);
-    let mut world = World::with(Config { tls: Some(tls), ..config }).await;
+    let mut world = UpstreamFixture::with(Config { tls: Some(tls), ..config }).await;
     world.client = client(trusting(&authority)).build().unwrap();
     world
 }

@@ -5,7 +5,7 @@ use std::process::{Command, Output};
 use roadstead_synthetic::registry::{Auth, Config, Credentials, Effect, Fault, Kind};
 use serde_json::Value;
 
-use crate::world::{REPOSITORY, World};
+use crate::world::{REPOSITORY, UpstreamFixture};
 
 async fn program(args: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_roadstead-loadtest"));
@@ -19,7 +19,7 @@ async fn run(args: &[&str]) -> (i32, Value) {
     (output.status.code().unwrap(), serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}")))
 }
 
-fn image(world: &World) -> String {
+fn image(world: &UpstreamFixture) -> String {
     format!("{}/{REPOSITORY}:1", world.upstream.addr())
 }
 
@@ -29,7 +29,7 @@ fn free_address() -> String {
 
 #[tokio::test]
 async fn a_failed_pull_fails_the_test_and_is_counted_by_reason() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     world.upstream.set_faults([Fault::status(404, "MANIFEST_UNKNOWN").on(Kind::ManifestHead).times(1)]);
     let (code, report) = run(&["--pulls", "3", &image(&world)]).await;
     assert_eq!((code, &report["verdict"]), (2, &"Failed. 1 of 3 pulls failed.".into()));
@@ -41,7 +41,7 @@ async fn a_failed_pull_fails_the_test_and_is_counted_by_reason() {
 
 #[tokio::test]
 async fn in_an_open_loop_one_stall_delays_all_pulls_that_are_due_meanwhile() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     world.upstream.set_faults([Fault::new(Effect::Latency { millis: 1000 }).on(Kind::ManifestHead).times(1)]);
     let (code, report) = run(&["--rate", "100", "--pulls", "20", "--max-p99", "500ms", &image(&world)]).await;
     assert_eq!(code, 2);
@@ -50,7 +50,7 @@ async fn in_an_open_loop_one_stall_delays_all_pulls_that_are_due_meanwhile() {
 
 #[tokio::test]
 async fn runners_use_the_next_address_when_one_is_down() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     let server = format!("127.0.0.1:1,{}", world.upstream.addr());
     let (code, report) = run(&["--runners", "4", "--server", &server, &format!("{REPOSITORY}:1")]).await;
     assert_eq!((code, &report["loads"][0]["servers"][0]["retries"]), (0, &2.into()));
@@ -58,7 +58,7 @@ async fn runners_use_the_next_address_when_one_is_down() {
 
 #[tokio::test]
 async fn two_drivers_share_the_pulls_and_servers_take_turns() {
-    let (one, other, leader) = (World::start().await, World::start().await, free_address());
+    let (one, other, leader) = (UpstreamFixture::start().await, UpstreamFixture::start().await, free_address());
     let servers =
         [format!("--server=one={}", one.upstream.addr()), format!("--server=other={}", other.upstream.addr())];
     let image = format!("{REPOSITORY}:1");
@@ -85,7 +85,7 @@ async fn two_drivers_share_the_pulls_and_servers_take_turns() {
 #[tokio::test]
 async fn the_token_of_the_first_server_is_not_sent_to_the_second() {
     let config = || Config { auth: Auth::Basic(Credentials::new("loadtest", "rst_first")), ..Config::default() };
-    let worlds = [World::with(config()).await, World::with(config()).await];
+    let worlds = [UpstreamFixture::with(config()).await, UpstreamFixture::with(config()).await];
     let [first, second] = worlds.each_ref().map(|world| format!("--server={}", world.upstream.addr()));
     let (_, report) = run(&[&first, &second, &format!("{REPOSITORY}:1")]).await;
     assert_eq!([0, 1].map(|server| report["loads"][0]["servers"][server]["failed"].as_u64().unwrap()), [0, 1]);
@@ -93,7 +93,7 @@ async fn the_token_of_the_first_server_is_not_sent_to_the_second() {
 
 #[tokio::test]
 async fn a_test_with_a_dead_address_or_a_missing_event_does_not_pass() {
-    let world = World::start().await;
+    let world = UpstreamFixture::start().await;
     let (alive, image) = (world.upstream.addr().to_string(), format!("{REPOSITORY}:1"));
     let dead = program(&["run", "--scenario=failover", "--server", &format!("{alive},127.0.0.1:1"), &image]).await;
     assert!(String::from_utf8_lossy(&dead.stderr).contains("cannot warm the cache"), "{dead:?}");

@@ -11,7 +11,7 @@ use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
 
 use super::log_file::LogFile;
-use super::log_writer::{LogOperation, Writer};
+use super::log_writer::{LogOperation, LogWriter};
 use super::{Entry, LogId, Types, Vote};
 use crate::blocking::blocking;
 use crate::store::state::StateFile;
@@ -23,14 +23,14 @@ const READ_BYTES_MAX: usize = 1 << 20;
 /// openraft's handle on the log.
 pub(crate) struct LogStore {
     file: Arc<LogFile>,
-    writer: Writer,
+    writer: LogWriter,
     state: Arc<StateFile>,
 }
 
 impl LogStore {
     /// Creates the log store. `state` is the file to which log entries are applied. The store syncs that file before it
     /// deletes old entries, so that a crash cannot lose their effects.
-    pub(crate) fn new(file: Arc<LogFile>, writer: Writer, state: Arc<StateFile>) -> Self {
+    pub(crate) fn new(file: Arc<LogFile>, writer: LogWriter, state: Arc<StateFile>) -> Self {
         Self { file, writer, state }
     }
 }

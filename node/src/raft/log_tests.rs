@@ -45,7 +45,12 @@ impl Fixture {
         let (file, closed) = LogFile::open(&disk, directory.path(), &Compaction::default(), None).expect("a log");
         let state = StateFile::open(disk, directory.path()).expect("a state");
         let file = Arc::new(file);
-        Self { directory, power, store: LogStore::new(Arc::clone(&file), Writer::start(file), Arc::new(state)), closed }
+        Self {
+            directory,
+            power,
+            store: LogStore::new(Arc::clone(&file), LogWriter::start(file), Arc::new(state)),
+            closed,
+        }
     }
 
     /// Cuts the power and starts the member again.

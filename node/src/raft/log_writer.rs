@@ -80,12 +80,12 @@ struct Job {
 
 /// A handle to the writer's queue.
 #[derive(Clone)]
-pub(crate) struct Writer {
+pub(crate) struct LogWriter {
     queue: mpsc::UnboundedSender<Job>,
 }
 
-impl Writer {
-    /// Starts the background task that writes the log file. Once the last `Writer` is dropped, the task processes the
+impl LogWriter {
+    /// Starts the background task that writes the log file. Once the last `LogWriter` is dropped, the task processes the
     /// remaining queue and ends.
     ///
     /// The queue is unbounded, but cannot grow without limit, because callers wait for their appends.

@@ -123,7 +123,7 @@ fn apply_entries(rows: &mut WriteRows<'_>, entries: &[Entry]) -> io::Result<Vec<
 
 impl RaftStateMachine<Types> for Machine {
     type SnapshotData = SnapshotFile;
-    type SnapshotBuilder = Builder;
+    type SnapshotBuilder = SnapshotBuilder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         Ok((self.applied, self.membership.clone()))
@@ -140,18 +140,18 @@ impl RaftStateMachine<Types> for Machine {
         self.checkpoint_if_due().await
     }
 
-    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Builder> {
+    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
         if force || self.compactor.is_due(self.snapshots.current_bytes()) {
             return Some(self.get_snapshot_builder().await);
         }
         None
     }
 
-    async fn get_snapshot_builder(&mut self) -> Builder {
+    async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
         self.compactor.reset();
         // The read transaction for the snapshot is opened here, between two batches of log entries, so that it sees a
         // consistent state. Further entries are applied while the snapshot is written.
-        Builder {
+        SnapshotBuilder {
             view: Some(self.state.read()),
             state: Arc::clone(&self.state),
             snapshots: Arc::clone(&self.snapshots),
@@ -194,13 +194,13 @@ fn install(state: &StateFile, snapshots: &Snapshots, meta: SnapshotMeta, snapsho
 }
 
 /// Writes one snapshot in the background.
-pub(crate) struct Builder {
+pub(crate) struct SnapshotBuilder {
     view: Option<io::Result<View>>,
     state: Arc<StateFile>,
     snapshots: Arc<Snapshots>,
 }
 
-impl RaftSnapshotBuilder<Types> for Builder {
+impl RaftSnapshotBuilder<Types> for SnapshotBuilder {
     type SnapshotData = SnapshotFile;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {

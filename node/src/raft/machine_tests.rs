@@ -18,7 +18,7 @@ async fn a_snapshot_that_does_not_fit_is_written_later() {
     let first = directory.path().join(format!("{SNAPSHOT_FILE}.0{PART_SUFFIX}"));
     std::os::unix::fs::symlink("/dev/full", &first).expect("a link");
     let began = tokio::time::Instant::now();
-    let mut builder = Builder { view: Some(state.read()), state, snapshots };
+    let mut builder = SnapshotBuilder { view: Some(state.read()), state, snapshots };
     builder.build_snapshot().await.expect("a snapshot");
     assert!(began.elapsed() >= RETRY_PAUSE, "the first attempt failed");
     assert!(directory.path().join(SNAPSHOT_FILE).exists() && !first.exists());

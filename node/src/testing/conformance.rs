@@ -13,7 +13,7 @@ use crate::Compaction;
 use crate::raft::Types;
 use crate::raft::log::LogStore;
 use crate::raft::log_file::LogFile;
-use crate::raft::log_writer::Writer;
+use crate::raft::log_writer::LogWriter;
 use crate::raft::machine::Machine;
 use crate::raft::snapshot::Snapshots;
 use crate::store::full_disk::Disk;
@@ -41,7 +41,7 @@ impl StoreBuilder<Types, LogStore, Machine> for Builder {
         let snapshots = Arc::new(Snapshots::open(&directory).expect("no snapshot"));
         let log = Arc::new(log);
         let compactor = Arc::clone(log.compactor());
-        let store = LogStore::new(Arc::clone(&log), Writer::start(log), Arc::clone(&state));
+        let store = LogStore::new(Arc::clone(&log), LogWriter::start(log), Arc::clone(&state));
         let feed = Arc::new(ChangeFeed::new(16, Revision(0)));
         Ok(((), store, Machine::new(state, snapshots, feed, compactor).expect("a new machine")))
     }

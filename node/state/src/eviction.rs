@@ -20,7 +20,7 @@ use roadstead_proto::time::Timestamp;
 use crate::cache::images::{self, KeepingRules, RepositoryImages};
 use crate::cache::{entries, last_used, removal};
 use crate::configuration::{cleanup_policies, links};
-use crate::stored::eviction_order::{EvictionOrder, Goal};
+use crate::stored::eviction_order::{EvictionGoal, EvictionOrder};
 use crate::stored::objects;
 use crate::table::{Table, id_key};
 use crate::{ApplyError, Context, read};
@@ -92,7 +92,7 @@ fn evict_in_order(
     };
     let protected: Vec<_> = upstreams.iter().flat_map(patterns_at).collect();
 
-    let mut step = Step {
+    let mut step = EvictionBatch {
         protected: &protected,
         rules: KeepingRules::load(context, &links)?,
         links: &links,
@@ -137,7 +137,7 @@ fn other_user(
 }
 
 /// The state of one raft command of an eviction, which removes a limited batch of objects.
-struct Step<'a> {
+struct EvictionBatch<'a> {
     /// The patterns of images that are protected from eviction, each paired with an upstream to which it applies.
     protected: &'a [(UpstreamId, ProtectedImages)],
     rules: KeepingRules,
@@ -169,13 +169,13 @@ struct Repository {
     is_protected: bool,
 }
 
-impl<'a> Step<'a> {
+impl<'a> EvictionBatch<'a> {
     /// Evicts objects until the eviction reaches its goal, or the raft command reaches its work limit. Returns whether
     /// the eviction is complete.
     fn run(&mut self, context: &mut Context<'_>, order: &mut EvictionOrder) -> Result<bool, ApplyError> {
         let live_bytes = match order.goal {
-            Goal::Space { live_bytes, .. } => live_bytes,
-            Goal::Age { .. } => 0,
+            EvictionGoal::Space { live_bytes, .. } => live_bytes,
+            EvictionGoal::Age { .. } => 0,
         };
 
         while objects::usage(context, &order.region)?.live_bytes > live_bytes {
@@ -221,7 +221,7 @@ impl<'a> Step<'a> {
         let used = match order.goal {
             // For the only copy of an image, an age limit counts the uses in all regions. A region can use an image
             // without storing a copy: its clients may already have the layers, and only check the tag.
-            Goal::Age { .. } if is_last_copy => last_used::recorded_anywhere(context, &references)?,
+            EvictionGoal::Age { .. } if is_last_copy => last_used::recorded_anywhere(context, &references)?,
             _ => Timestamp(0),
         };
         let with_all_uses = StoredObject { last_used: object.last_used.max(used), ..object };
@@ -231,7 +231,7 @@ impl<'a> Step<'a> {
             return Ok(true);
         }
 
-        if let Goal::Age { unused_since, .. } = order.goal
+        if let EvictionGoal::Age { unused_since, .. } = order.goal
             && used >= unused_since
         {
             self.has_moved = true;

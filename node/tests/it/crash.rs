@@ -8,7 +8,7 @@ use roadstead_proto::clock::SystemClock;
 use roadstead_proto::metadata::query::Consistency;
 use tokio::task::JoinSet;
 
-use crate::world::{World, names, put_token, put_tokens, tokens};
+use crate::world::{ClusterFixture, names, put_token, put_tokens, tokens};
 
 /// Writes until the member fails, and returns the acknowledged names.
 async fn write_until_failure(meta: Arc<LocalMeta>, writer: u64) -> Vec<String> {
@@ -29,7 +29,7 @@ async fn crash_repeatedly(seed: u64, checkpoint: Duration, compaction: Compactio
         config.timing.checkpoint = checkpoint;
         config.compaction = compaction;
     };
-    let mut world = World::start_with(adjust, Arc::new(SystemClock)).await;
+    let mut world = ClusterFixture::start_with(adjust, Arc::new(SystemClock)).await;
     let mut expected = Vec::new();
     for round in 0..4 {
         world.power.cut_after(200 + seed * 37 % 211 + round * 53);
@@ -67,7 +67,7 @@ async fn no_acknowledged_write_is_lost_during_checkpoints_and_snapshots() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unsynced_entries_are_applied_again() {
-    let mut world = World::start().await;
+    let mut world = ClusterFixture::start().await;
     put_tokens(&world.meta(), 0..50).await;
     let before = world.node().status();
     assert!(before.unsynced >= 50, "{before:?}");

@@ -12,24 +12,24 @@ use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::metadata::{Leases, MetaError};
 use roadstead_proto::time::Timestamp;
 
-use crate::world::World;
+use crate::world::ClusterFixture;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-async fn world() -> (World, Arc<ManualClock>) {
+async fn world() -> (ClusterFixture, Arc<ManualClock>) {
     let clock = Arc::new(ManualClock::at(Timestamp(1_000_000)));
     // The test executes the steps of the job itself.
     let no_background_check =
         |config: &mut roadstead_node::Config| config.timing.session_check = Duration::from_secs(3600);
-    (World::start_with(no_background_check, Arc::<ManualClock>::clone(&clock)).await, clock)
+    (ClusterFixture::start_with(no_background_check, Arc::<ManualClock>::clone(&clock)).await, clock)
 }
 
-async fn open(world: &World, gateway: &str) -> SessionId {
+async fn open(world: &ClusterFixture, gateway: &str) -> SessionId {
     let gateway = GatewayId(gateway.to_owned());
     world.meta().open_session(&Registration::alone(gateway, RegionId::default_region())).await.expect("a session")
 }
 
-async fn end_expired(world: &World) -> Vec<SessionId> {
+async fn end_expired(world: &ClusterFixture) -> Vec<SessionId> {
     world.meta().end_expired_sessions().await.expect("a step of the job")
 }
 
@@ -86,7 +86,7 @@ async fn a_closed_session_ends_at_once() {
 async fn the_background_job_ends_expired_sessions() {
     let clock = Arc::new(ManualClock::at(Timestamp(1_000_000)));
     let often = |config: &mut roadstead_node::Config| config.timing.session_check = Duration::from_millis(1);
-    let world = World::start_with(often, Arc::<ManualClock>::clone(&clock)).await;
+    let world = ClusterFixture::start_with(often, Arc::<ManualClock>::clone(&clock)).await;
     let session = open(&world, "gateway").await;
     // Less than the session timeout per step. Otherwise the leader assumes that it was suspended itself.
     for _ in 0..4 {

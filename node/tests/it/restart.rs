@@ -4,11 +4,11 @@ use roadstead_node::Role;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::{MetaError, MetaStore};
 
-use crate::world::{World, names, put_tokens, tokens};
+use crate::world::{ClusterFixture, names, put_tokens, tokens};
 
 #[tokio::test(start_paused = true)]
 async fn a_restarted_member_keeps_its_state_and_leads_again() {
-    let mut world = World::start().await;
+    let mut world = ClusterFixture::start().await;
     put_tokens(&world.meta(), 0..20).await;
     let before = world.node().status();
     for round in 0..3 {
@@ -25,7 +25,7 @@ async fn a_restarted_member_keeps_its_state_and_leads_again() {
 
 #[tokio::test(start_paused = true)]
 async fn a_graceful_stop_leaves_no_entry_to_apply_again() {
-    let mut world = World::start().await;
+    let mut world = ClusterFixture::start().await;
     put_tokens(&world.meta(), 0..5).await;
     assert!(world.node().status().unsynced > 0, "apply does not sync by itself");
     let meta = world.meta();
@@ -41,7 +41,7 @@ async fn a_graceful_stop_leaves_no_entry_to_apply_again() {
 
 #[tokio::test(start_paused = true)]
 async fn a_member_whose_disk_fails_stops_with_the_reason() {
-    let world = World::start().await;
+    let world = ClusterFixture::start().await;
     world.power.cut();
     let outcome = crate::world::put_token(&world.meta(), "lost").await;
     assert!(outcome.is_err());

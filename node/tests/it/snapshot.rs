@@ -8,7 +8,7 @@ use roadstead_node::{Compaction, Config, Status};
 use roadstead_proto::clock::SystemClock;
 use roadstead_proto::metadata::query::Consistency;
 
-use crate::world::{World, names, put_tokens, tokens};
+use crate::world::{ClusterFixture, names, put_tokens, tokens};
 
 fn compact_often(config: &mut Config) {
     config.compaction = Compaction::every(50, 10);
@@ -16,7 +16,7 @@ fn compact_often(config: &mut Config) {
 }
 
 /// Waits for a background task of the member.
-async fn until(world: &World, holds: impl Fn(&Status) -> bool) -> Status {
+async fn until(world: &ClusterFixture, holds: impl Fn(&Status) -> bool) -> Status {
     let wait = async {
         loop {
             let status = world.node().status();
@@ -31,7 +31,7 @@ async fn until(world: &World, holds: impl Fn(&Status) -> bool) -> Status {
 
 #[tokio::test(start_paused = true)]
 async fn the_log_is_compacted() {
-    let world = World::start_with(compact_often, Arc::new(SystemClock)).await;
+    let world = ClusterFixture::start_with(compact_often, Arc::new(SystemClock)).await;
     put_tokens(&world.meta(), 0..300).await;
     until(&world, |status| status.log_entries < 120 && status.snapshot >= Some(200)).await;
     assert_eq!(tokens(&world.meta(), Consistency::Linearizable).await.1, names(0..300));
@@ -42,7 +42,7 @@ async fn a_short_log_is_compacted_only_on_request() {
     let compact_seldom = |config: &mut Config| {
         config.compaction = Compaction { log_bytes_min: 1 << 20, ..Compaction::every(10, 0) };
     };
-    let world = World::start_with(compact_seldom, Arc::new(SystemClock)).await;
+    let world = ClusterFixture::start_with(compact_seldom, Arc::new(SystemClock)).await;
     put_tokens(&world.meta(), 0..200).await;
     assert_eq!(world.node().status().snapshot, None);
     world.node().compact().await.expect("it runs");
@@ -54,7 +54,7 @@ async fn a_short_log_is_compacted_only_on_request() {
 #[tokio::test(start_paused = true)]
 async fn purged_entries_are_not_needed_after_a_crash() {
     // Timed checkpoints are off: only the checkpoint of a snapshot protects the purged entries.
-    let mut world = World::start_with(compact_often, Arc::new(SystemClock)).await;
+    let mut world = ClusterFixture::start_with(compact_often, Arc::new(SystemClock)).await;
     for round in 0..3_u32 {
         put_tokens(&world.meta(), round * 100..round * 100 + 100).await;
         let status = until(&world, |status| status.log_entries < 100 && status.snapshot.is_some()).await;
@@ -68,7 +68,7 @@ async fn purged_entries_are_not_needed_after_a_crash() {
 
 #[tokio::test(start_paused = true)]
 async fn a_snapshot_survives_a_restart() {
-    let mut world = World::start_with(compact_often, Arc::new(SystemClock)).await;
+    let mut world = ClusterFixture::start_with(compact_often, Arc::new(SystemClock)).await;
     put_tokens(&world.meta(), 0..120).await;
     let before = until(&world, |status| status.snapshot.is_some() && status.log_entries < 100).await;
     world.restart().await;
@@ -79,7 +79,7 @@ async fn a_snapshot_survives_a_restart() {
 
 #[tokio::test(start_paused = true)]
 async fn a_lost_state_file_is_rebuilt_from_the_snapshot_and_the_log() {
-    let mut world = World::start_with(compact_often, Arc::new(SystemClock)).await;
+    let mut world = ClusterFixture::start_with(compact_often, Arc::new(SystemClock)).await;
     put_tokens(&world.meta(), 0..120).await;
     until(&world, |status| status.snapshot.is_some() && status.log_entries < 100).await;
     world.stop().await;

@@ -4,7 +4,7 @@ use std::fs;
 
 use roadstead_node::{Components, Config, Node, StartError};
 
-use crate::world::World;
+use crate::world::ClusterFixture;
 
 async fn refusal(config: Config) -> StartError {
     match Node::start(config, Components::default()).await {
@@ -15,7 +15,7 @@ async fn refusal(config: Config) -> StartError {
 
 #[tokio::test(start_paused = true)]
 async fn a_directory_in_use_is_refused() {
-    let world = World::start().await;
+    let world = ClusterFixture::start().await;
     let error = refusal(world.config.clone()).await;
     assert!(matches!(error, StartError::InUse { .. }), "{error}");
     assert!(error.to_string().contains("in use by another process"), "{error}");
@@ -23,7 +23,7 @@ async fn a_directory_in_use_is_refused() {
 
 #[tokio::test(start_paused = true)]
 async fn a_directory_of_another_member_is_refused() {
-    let mut world = World::start().await;
+    let mut world = ClusterFixture::start().await;
     world.stop().await;
     let error = refusal(Config { node_id: 2, ..world.config.clone() }).await;
     assert!(matches!(error, StartError::OtherNode { found: 1, expected: 2, .. }), "{error}");
@@ -32,7 +32,7 @@ async fn a_directory_of_another_member_is_refused() {
 #[tokio::test(start_paused = true)]
 async fn a_member_that_lost_its_log_or_its_marker_does_not_start() {
     for file in ["log.redb", "marker"] {
-        let mut world = World::start().await;
+        let mut world = ClusterFixture::start().await;
         world.stop().await;
         fs::remove_file(world.config.data_dir.join(file)).expect("the file was there");
         let error = refusal(world.config.clone()).await;
@@ -42,7 +42,7 @@ async fn a_member_that_lost_its_log_or_its_marker_does_not_start() {
 
 #[tokio::test(start_paused = true)]
 async fn an_interrupted_first_start_is_resumed() {
-    let mut world = World::start().await;
+    let mut world = ClusterFixture::start().await;
     world.stop().await;
     // The state after a crash between the creation of the files and of the marker.
     let directory = &world.config.data_dir;
@@ -58,19 +58,19 @@ async fn an_interrupted_first_start_is_resumed() {
 
 #[tokio::test(start_paused = true)]
 async fn the_name_of_the_group_never_changes() {
-    let mut world = World::start().await;
+    let mut world = ClusterFixture::start().await;
     let name = world.node().cluster().expect("a name").to_owned();
     assert_eq!(name.len(), 32, "{name}");
     world.restart().await;
     assert_eq!(world.node().cluster(), Some(name.as_str()));
-    assert_ne!(World::start().await.node().cluster(), Some(name.as_str()));
+    assert_ne!(ClusterFixture::start().await.node().cluster(), Some(name.as_str()));
 }
 
 #[cfg(unix)]
 #[tokio::test(start_paused = true)]
 async fn a_new_directory_is_private() {
     use std::os::unix::fs::PermissionsExt;
-    let world = World::start().await;
+    let world = ClusterFixture::start().await;
     let mode = fs::metadata(world.root().join("node")).expect("the directory").permissions().mode();
     assert_eq!(mode & 0o777, 0o700);
 }
@@ -78,7 +78,7 @@ async fn a_new_directory_is_private() {
 #[tokio::test(start_paused = true)]
 async fn a_damaged_file_is_named_in_the_error() {
     for name in ["state.redb", "log.redb"] {
-        let mut world = World::start().await;
+        let mut world = ClusterFixture::start().await;
         crate::world::put_tokens(&world.meta(), 0..200).await;
         world.stop().await;
         let file = world.config.data_dir.join(name);

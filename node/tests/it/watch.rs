@@ -10,7 +10,7 @@ use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::{MetaError, MetaStore, Watch};
 
 use crate::net::{Net, others};
-use crate::world::{World, bootstrap, put_tokens, tokens};
+use crate::world::{ClusterFixture, bootstrap, put_tokens, tokens};
 
 async fn next(watch: &mut Watch) -> Change {
     let change = tokio::time::timeout(TEST_TIMEOUT, watch.next_change()).await;
@@ -19,7 +19,7 @@ async fn next(watch: &mut Watch) -> Change {
 
 #[tokio::test(start_paused = true)]
 async fn a_published_change_is_readable() {
-    let world = World::start().await;
+    let world = ClusterFixture::start().await;
     let meta = world.meta();
     let (revision, _) = tokens(&meta, Consistency::Linearizable).await;
     let mut watch = meta.watch(revision).await.expect("a watch");
@@ -40,7 +40,7 @@ async fn a_published_change_is_readable() {
 
 #[tokio::test(start_paused = true)]
 async fn a_watch_resumes_where_it_ended() {
-    let world = World::start().await;
+    let world = ClusterFixture::start().await;
     let meta = world.meta();
     let (revision, _) = tokens(&meta, Consistency::Linearizable).await;
     put_tokens(&meta, 0..10).await;
@@ -62,7 +62,7 @@ async fn a_watch_resumes_where_it_ended() {
 
 #[tokio::test(start_paused = true)]
 async fn changes_from_before_a_restart_are_compacted() {
-    let mut world = World::start().await;
+    let mut world = ClusterFixture::start().await;
     let (before, _) = tokens(&world.meta(), Consistency::Linearizable).await;
     put_tokens(&world.meta(), 0..3).await;
     world.restart().await;
@@ -77,7 +77,7 @@ async fn changes_from_before_a_restart_are_compacted() {
 #[tokio::test(start_paused = true)]
 async fn a_member_behind_the_requested_revision_refuses_a_watch_after_the_timeout() {
     // The short timeout is set only now, because the first start may take longer.
-    let mut world = World::start().await;
+    let mut world = ClusterFixture::start().await;
     world.config.timing.quorum_timeout = Duration::from_millis(50);
     world.restart().await;
     let meta = world.meta();

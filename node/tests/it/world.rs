@@ -15,7 +15,7 @@ use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::{MetaError, MetaStore};
 use tempfile::TempDir;
 
-pub(crate) struct World {
+pub(crate) struct ClusterFixture {
     directory: TempDir,
     pub(crate) config: Config,
     pub(crate) clock: Arc<dyn Clock>,
@@ -23,13 +23,13 @@ pub(crate) struct World {
     pub(crate) power: Power,
 }
 
-impl World {
+impl ClusterFixture {
     /// A running member with its first configuration.
     pub(crate) async fn start() -> Self {
         Self::start_with(|_| {}, Arc::new(SystemClock)).await
     }
 
-    /// Like [`World::start`], with other settings and another clock.
+    /// Like [`ClusterFixture::start`], with other settings and another clock.
     pub(crate) async fn start_with(adjust: impl FnOnce(&mut Config), clock: Arc<dyn Clock>) -> Self {
         let directory = TempDir::new().expect("a temporary directory");
         let mut config = Config::alone(directory.path().join("node"));

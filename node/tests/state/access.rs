@@ -17,14 +17,14 @@ use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::time::Timestamp;
 use roadstead_state::read;
 
-use crate::world::{MANY, World, sealed};
+use crate::world::{MANY, StateFixture, sealed};
 
 const ONE: GroupId = GroupId(1);
 const TWO: GroupId = GroupId(2);
 
 /// Groups 1 and 2.
-fn groups() -> World {
-    let mut world = World::new();
+fn groups() -> StateFixture {
+    let mut world = StateFixture::new();
     world.registry("1", "hub");
     world.registry("2", "hub");
     world
@@ -41,7 +41,7 @@ fn create_token(group: GroupId, name: &str, text: &str) -> Command {
     })
 }
 
-impl World {
+impl StateFixture {
     fn token(&mut self, group: GroupId, name: &str, text: &str) -> TokenId {
         match self.propose(create_token(group, name, text)) {
             Ok(Outcome::TokenCreated(id)) => id,
@@ -85,7 +85,7 @@ fn the_name_of_a_token_is_unique_within_its_group_and_its_hash_everywhere() {
     world.assert_refused(create_token(ONE, "ci", "rst_b"), Refusal::NameTaken);
     world.assert_refused(create_token(TWO, "ci", "rst_a"), Refusal::TokenTaken);
     let second = world.token(TWO, "ci", "rst_b");
-    let ids = |world: &World, group| world.tokens(group).iter().map(|view| view.token.id).collect::<Vec<_>>();
+    let ids = |world: &StateFixture, group| world.tokens(group).iter().map(|view| view.token.id).collect::<Vec<_>>();
     assert_eq!(ids(&world, Some(ONE)), [first]);
     assert_eq!(ids(&world, Some(TWO)), [second]);
     assert_eq!(ids(&world, None), [first, second]);
@@ -160,7 +160,7 @@ pub(crate) fn add_key(newest: Option<u64>) -> Command {
 
 #[test]
 fn only_one_of_several_gateways_adds_the_first_signing_key() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     assert_eq!(world.propose(add_key(None)), Ok(Outcome::SigningKeyAdded(SigningKeyId(1))));
     world.assert_refused(add_key(None), Refusal::Changed);
     let [key] = &world.configuration().signing_keys[..] else { panic!("expected one signing key") };
@@ -171,7 +171,7 @@ fn only_one_of_several_gateways_adds_the_first_signing_key() {
 
 #[test]
 fn a_retired_key_is_kept_for_a_day() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     world.propose(add_key(None)).unwrap();
     world.propose(add_key(Some(1))).unwrap();
     let retired = world.now;
@@ -184,7 +184,7 @@ fn a_retired_key_is_kept_for_a_day() {
     );
     world.propose(Command::ResealSigningKey { id: SigningKeyId(1), sealed: sealed(2) }).unwrap();
     world.propose(add_key(Some(2))).unwrap();
-    let keys = |world: &World| -> Vec<_> {
+    let keys = |world: &StateFixture| -> Vec<_> {
         world.configuration().signing_keys.iter().map(|key| (key.id.0, key.retired_at, key.sealed.nonce[0])).collect()
     };
     assert_eq!(keys(&world), [(1, Some(retired), 2), (2, None, 1), (3, None, 1)]);

@@ -7,7 +7,7 @@ use roadstead_proto::metadata::command::{Command, UpdateRegistry};
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
 
-use crate::world::{MANY, World, anonymous_upstream, create_registry, create_upstream, upstream_with_account};
+use crate::world::{MANY, StateFixture, anonymous_upstream, create_registry, create_upstream, upstream_with_account};
 
 const QUOTA: ConfigurationQuota = ConfigurationQuota { per_group: 1 << 20, total: 1 << 20 };
 
@@ -25,8 +25,8 @@ fn confirmed(command: Command) -> Command {
 }
 
 /// A registry of a group, and an upstream of another one.
-fn two_groups() -> (World, RegistryId, UpstreamId) {
-    let mut world = World::new();
+fn two_groups() -> (StateFixture, RegistryId, UpstreamId) {
+    let mut world = StateFixture::new();
     let owner = world.registry("owners", "images");
     let other = world.registry("others", "images");
     let upstream = world.upstream(owner, "hub");
@@ -85,7 +85,7 @@ fn command() -> impl Strategy<Value = Command> {
 proptest! {
     #[test]
     fn no_sequence_of_commands_opens_an_upstream_of_another_group(commands in prop::collection::vec(command(), 1..40)) {
-        let mut world = World::new();
+        let mut world = StateFixture::new();
         for group in ["group1", "group2"] {
             let registry = world.registry(group, "first");
             world.upstream(registry, "first");

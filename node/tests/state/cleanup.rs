@@ -17,7 +17,7 @@ use roadstead_state::table::{self, Table};
 
 use crate::objects::{digests, eviction};
 use crate::rules::change_rules;
-use crate::world::{World, by_digest, tag};
+use crate::world::{StateFixture, by_digest, tag};
 
 const GROUP: GroupId = GroupId(1);
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -27,14 +27,14 @@ fn enabled() -> CleanupSettings {
 }
 
 /// A group without a policy.
-fn group() -> World {
-    let mut world = World::new();
+fn group() -> StateFixture {
+    let mut world = StateFixture::new();
     world.registry("1", "hub");
     world
 }
 
 /// A group whose policy runs every seven days.
-fn with_policy() -> World {
+fn with_policy() -> StateFixture {
     let mut world = group();
     world.propose(Command::CreateCleanupPolicy { group: GROUP, settings: enabled() }).unwrap();
     world
@@ -52,8 +52,8 @@ fn change() -> UpdateCleanupPolicy {
 }
 
 /// A group with one upstream, whose cleanup runs every day and removes entries that were unused for a day.
-fn with_daily_cleanup() -> (World, UpstreamId) {
-    let mut world = World::new();
+fn with_daily_cleanup() -> (StateFixture, UpstreamId) {
+    let mut world = StateFixture::new();
     let registry = world.registry("1", "hub");
     let upstream = world.upstream(registry, "a");
     let settings = CleanupSettings { keep: KeepDays::new(1).unwrap(), cadence: Cadence::new(1).unwrap(), ..enabled() };
@@ -66,7 +66,7 @@ fn step(group: GroupId, protected: &[&str], confirmed: Timestamp) -> Command {
     Command::EvictUnused { region: RegionId::default_region(), group, protected, confirmed }
 }
 
-impl World {
+impl StateFixture {
     pub(crate) fn policy(&self) -> CleanupPolicy {
         self.configuration().cleanup_policies.remove(0)
     }

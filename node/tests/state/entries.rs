@@ -17,15 +17,15 @@ use roadstead_state::read;
 use roadstead_state::rows::{Rows as _, RowsMut as _};
 use roadstead_state::table::{self, Table};
 
-use crate::world::{World, anonymous_upstream, by_digest, tag};
+use crate::world::{StateFixture, anonymous_upstream, by_digest, tag};
 
 const UPSTREAM: UpstreamId = UpstreamId(1);
 const MANIFEST: ContentKind = ContentKind::Manifest;
 const BLOB: ContentKind = ContentKind::Blob;
 
 /// Upstreams 1 and 2 of one registry.
-fn with_two_upstreams() -> World {
-    let mut world = World::new();
+fn with_two_upstreams() -> StateFixture {
+    let mut world = StateFixture::new();
     let registry = world.registry("default", "hub");
     for host in ["a", "b"] {
         world.upstream(registry, host);
@@ -33,7 +33,7 @@ fn with_two_upstreams() -> World {
     world
 }
 
-impl World {
+impl StateFixture {
     fn advance_ms(&mut self, millis: u64) {
         self.now = self.now.after(Duration::from_millis(millis));
     }
@@ -98,7 +98,7 @@ fn each_delivered_tag_manifest_and_blob_is_an_entry() {
 fn the_quota_counts_the_descriptors_of_manifests() {
     let mut world = with_two_upstreams();
     let cost =
-        |world: &World| {
+        |world: &StateFixture| {
             read::entry_counts(&world.rows).unwrap().0.first().map_or(0, |(_, count)| {
                 count.costs(world.upstream_row(UPSTREAM).group).map(|(_, cost)| cost).sum::<u64>()
             })
@@ -108,7 +108,7 @@ fn the_quota_counts_the_descriptors_of_manifests() {
     let large = by_digest(UPSTREAM, "a", b"large");
     world.pull_manifest(&large, b"large", MANIFEST, &layers);
     assert_eq!((world.total(UPSTREAM), cost(&world)), (Some(1), 1 + 320 / limits::DESCRIPTORS_PER_ENTRY));
-    let uses = |world: &World| world.rows.scan(Table::EntryUses, &[], None, usize::MAX).unwrap().len();
+    let uses = |world: &StateFixture| world.rows.scan(Table::EntryUses, &[], None, usize::MAX).unwrap().len();
     assert_eq!(uses(&world), 1, "content that is not cached has no last use");
 
     world.pull_manifest(&large, b"large", MANIFEST, &layers);
@@ -293,7 +293,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-fn run_step(world: &mut World, step: Step) {
+fn run_step(world: &mut StateFixture, step: Step) {
     let upstream = UpstreamId;
     match step {
         Step::Tag(id, name, content) => world.pull(&tag(upstream(id), "r", &name), &[content], MANIFEST),
@@ -335,7 +335,7 @@ fn run_step(world: &mut World, step: Step) {
 }
 
 /// The cached entries of an upstream, read from the rows without the index.
-fn entries_by_rows(world: &World, id: UpstreamId) -> Vec<(Timestamp, EntryRef)> {
+fn entries_by_rows(world: &StateFixture, id: UpstreamId) -> Vec<(Timestamp, EntryRef)> {
     let epoch = world.upstream_row(id).epoch;
     let mut found = Vec::new();
     for (key, value) in world.rows.scan(Table::Tags, &[], None, usize::MAX).unwrap() {

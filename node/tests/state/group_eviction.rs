@@ -13,11 +13,11 @@ use roadstead_state::rows::Rows;
 use roadstead_state::table::{self, Table};
 
 use crate::objects::{HOUR, digests, eviction};
-use crate::world::{MANY, World, by_digest};
+use crate::world::{MANY, StateFixture, by_digest};
 
 /// A world with a registry and an upstream of its own for each group.
-fn with_groups<const N: usize>(groups: [&str; N]) -> (World, [UpstreamId; N]) {
-    let mut world = World::new();
+fn with_groups<const N: usize>(groups: [&str; N]) -> (StateFixture, [UpstreamId; N]) {
+    let mut world = StateFixture::new();
     let upstreams = groups.map(|group| {
         let registry = world.registry(group, "images");
         world.upstream(registry, group)
@@ -25,7 +25,7 @@ fn with_groups<const N: usize>(groups: [&str; N]) -> (World, [UpstreamId; N]) {
     (world, upstreams)
 }
 
-impl World {
+impl StateFixture {
     fn pull_blob(&mut self, upstream: UpstreamId, content: &[u8]) {
         self.pull(&by_digest(upstream, "a", content), content, ContentKind::Blob);
         self.now.0 += 1000;
@@ -215,7 +215,7 @@ proptest! {
             // Half of the unread layers may go first.
             world.is_prefetching = is_prefetching && group == 3;
             world.pull_blob(upstreams[group], &vec![number as u8; size]);
-            let taken = |world: &World| {
+            let taken = |world: &StateFixture| {
                 let bytes = |group: u64| {
                     let row = world.rows.get(Table::GroupUsage, &table::group_usage_key(&world.region(), GroupId(group)));
                     row.unwrap().map_or(0, |row| roadstead_proto::cache::object::GroupUsage::decode(&row).unwrap().bytes)

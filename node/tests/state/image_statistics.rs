@@ -10,7 +10,7 @@ use roadstead_state::read;
 use roadstead_state::table::Table;
 
 use crate::statistics::ever;
-use crate::world::World;
+use crate::world::StateFixture;
 
 const ONE: RegistryId = RegistryId(1);
 const TWO: RegistryId = RegistryId(2);
@@ -19,8 +19,8 @@ const TODAY: Day = Day(20_784);
 const GROUP_ROWS_MAX: u64 = limits::IMAGE_ROWS_MAX / 2;
 
 /// A world with registries 1 and 2 on a certain day.
-fn world() -> World {
-    let mut world = World::new();
+fn world() -> StateFixture {
+    let mut world = StateFixture::new();
     world.registry("1", "hub");
     world.registry("1", "quay");
     world.now = TODAY.start();
@@ -60,7 +60,7 @@ fn everything() -> StatisticsQuery {
     StatisticsQuery { by_registry: true, by_upstream: true, by_image: true, by_account: true, limit: 100, ..by_day() }
 }
 
-impl World {
+impl StateFixture {
     fn usage(&self, query: &StatisticsQuery) -> StatisticsPage {
         read::statistics(&self.rows, query).unwrap()
     }
@@ -147,7 +147,7 @@ fn reports_for_missing_registries_are_ignored_and_future_days_are_limited() {
 }
 
 /// Three days, two registries.
-fn used_world() -> World {
+fn used_world() -> StateFixture {
     let mut world = world();
     world.report(vec![
         pulled(TODAY.before(2), ONE, "library/python:3.11", "ci", 1),

@@ -19,19 +19,19 @@ use roadstead_state::read;
 use roadstead_state::rows::Rows;
 use roadstead_state::table::{self, Table};
 
-use crate::world::{World, anonymous_upstream, by_digest, tag};
+use crate::world::{StateFixture, anonymous_upstream, by_digest, tag};
 
 pub(crate) const HOUR: u64 = 3_600_000;
 
 /// A world with one upstream.
-fn with_one_upstream() -> (World, UpstreamId) {
-    let mut world = World::new();
+fn with_one_upstream() -> (StateFixture, UpstreamId) {
+    let mut world = StateFixture::new();
     let registry = world.registry("default", "registry");
     let upstream = world.upstream(registry, "a");
     (world, upstream)
 }
 
-impl World {
+impl StateFixture {
     pub(crate) fn storage(&self) -> StorageView {
         let query = StorageQuery { region: RegionId::default_region(), after: Revision(0) };
         read::storage(&self.rows, &query).unwrap()
@@ -147,7 +147,7 @@ fn a_deleted_tag_takes_the_content_along_that_no_other_image_has() {
 #[test]
 fn a_deleted_image_of_an_index_takes_its_layers_along_and_invalidated_tags_keep_nothing() {
     let (mut world, upstream) = with_one_upstream();
-    let pull = |world: &mut World, index: &str| {
+    let pull = |world: &mut StateFixture, index: &str| {
         world.pull(&by_digest(upstream, "a", b"layer"), b"layer", ContentKind::Blob);
         world.pull_manifest(&by_digest(upstream, "a", b"amd64"), b"amd64", ContentKind::Manifest, &[b"layer"]);
         world.pull_manifest(&tag(upstream, "a", index), b"index", ContentKind::Manifest, &[b"amd64"]);
@@ -167,7 +167,7 @@ fn no_command_removes_thousands_of_rows() {
     let (mut world, upstream) = with_one_upstream();
     let layers: Vec<Vec<u8>> = (0..800_u32).map(|number| number.to_be_bytes().to_vec()).collect();
     let layers: Vec<&[u8]> = layers.iter().map(Vec::as_slice).collect();
-    let pull = |world: &mut World| {
+    let pull = |world: &mut StateFixture| {
         for image in 0..6_u8 {
             let tag = tag(upstream, "a", &image.to_string());
             world.pull_manifest(&tag, &[image], ContentKind::Manifest, &layers);
@@ -396,7 +396,7 @@ fn protected_images_are_never_evicted() {
 
 #[test]
 fn a_protected_image_keeps_a_layer_that_another_upstream_of_its_registry_delivered() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let registry = world.registry("default", "registry");
     let [first, second] = ["a", "b"].map(|host| world.upstream(registry, host));
     world.pull(&by_digest(second, "app", b"layer"), b"layer", ContentKind::Blob);
@@ -464,7 +464,7 @@ fn the_hit_ratio_is_close_to_that_of_an_ideal_lru_cache() {
         let name = format!("image{image}");
         let manifest = image.to_be_bytes();
         let layer = layer(image);
-        let live = |world: &World, content: &[u8]| {
+        let live = |world: &StateFixture, content: &[u8]| {
             let key = table::location_key(&Digest::sha256(content), &RegionId::default_region());
             world.rows.get(Table::Locations, &key).unwrap().is_some()
         };
@@ -560,9 +560,10 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-fn run(world: &mut World, step: Step) {
+fn run(world: &mut StateFixture, step: Step) {
     let repository = |number: u8| format!("repository{number}");
-    let exists = |world: &World, id: u64| world.configuration().upstreams.iter().any(|upstream| upstream.id.0 == id);
+    let exists =
+        |world: &StateFixture, id: u64| world.configuration().upstreams.iter().any(|upstream| upstream.id.0 == id);
     let region = RegionId::default_region();
     match step {
         Step::Pull { upstream, repository: name, content } if exists(world, upstream) => {
@@ -607,7 +608,7 @@ fn run(world: &mut World, step: Step) {
 }
 
 /// Checks the invariants that `stored/objects.rs` states, by comparing all rows.
-fn check(world: &World) -> Result<(), TestCaseError> {
+fn check(world: &StateFixture) -> Result<(), TestCaseError> {
     let rows = |table| world.rows.scan(table, &[], None, usize::MAX).unwrap();
     let accesses: BTreeSet<_> =
         rows(Table::ContentAccess).iter().map(|(key, _)| table::entry_of_content_key(key).unwrap()).collect();
@@ -667,7 +668,7 @@ proptest! {
     fn the_tables_of_objects_agree_after_any_commands(
         steps in proptest::collection::vec(step(), 0..60),
     ) {
-        let mut world = World::new();
+        let mut world = StateFixture::new();
         for (host, group) in [("a", "group"), ("b", "group"), ("c", "other")] {
             let registry = world.registry(group, host);
             world.upstream(registry, host);

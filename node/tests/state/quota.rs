@@ -17,12 +17,12 @@ use roadstead_state::rows::RowsMut as _;
 use roadstead_state::table::{Table, id_key};
 
 use crate::access::{add_key, claim_rule, put_gitlab, put_provider, put_rule};
-use crate::world::{MANY, World, anonymous_upstream, create_registry, create_upstream, upstream_with_account};
+use crate::world::{MANY, StateFixture, anonymous_upstream, create_registry, create_upstream, upstream_with_account};
 
 /// Enough for one upstream of the largest size (about 263,000 bytes) per group, and three in total.
 const QUOTA: ConfigurationQuota = ConfigurationQuota { per_group: 300_000, total: 800_000 };
 
-impl World {
+impl StateFixture {
     fn size(&self, group: u64) -> ConfigurationSize {
         configuration_size(&self.rows, GroupId(group)).unwrap()
     }
@@ -42,8 +42,8 @@ fn large(registry: RegistryId, host: &str) -> Command {
 }
 
 /// A world with two groups, each with a registry.
-fn two_groups() -> (World, RegistryId, RegistryId) {
-    let mut world = World::new();
+fn two_groups() -> (StateFixture, RegistryId, RegistryId) {
+    let mut world = StateFixture::new();
     let one = world.registry("1", "a");
     let two = world.registry("2", "a");
     (world, one, two)
@@ -70,7 +70,7 @@ fn one_of_each_kind() -> [Command; 5] {
 
 #[test]
 fn the_computed_size_is_slightly_above_the_message_size() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let one = RegistryId(1);
     let two = RegistryId(2);
     let first = [

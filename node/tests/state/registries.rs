@@ -9,7 +9,7 @@ use roadstead_proto::metadata::outcome::{Changed, Outcome};
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::time::Timestamp;
 
-use crate::world::{MANY, World, anonymous_upstream, create_registry, create_upstream, upstream_with_account};
+use crate::world::{MANY, StateFixture, anonymous_upstream, create_registry, create_upstream, upstream_with_account};
 
 const MISSING: u64 = 99;
 
@@ -19,7 +19,7 @@ fn rename(id: RegistryId, name: &str) -> Command {
 
 #[test]
 fn a_group_number_is_used_as_its_id_and_a_path_gets_the_next_free_id() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let mut create = |group: &str| match world.propose(create_registry(group, "hub")) {
         Ok(Outcome::RegistryCreated { group, .. }) => group.0,
         other => panic!("expected a registry, got {other:?}"),
@@ -37,7 +37,7 @@ fn a_group_number_is_used_as_its_id_and_a_path_gets_the_next_free_id() {
 
 #[test]
 fn a_missing_group_is_refused_unless_create_group_is_set() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let create = |group: &str, name: &str| {
         let Command::CreateRegistry(create) = create_registry(group, name) else { unreachable!() };
         Command::CreateRegistry(CreateRegistry { create_group: false, ..create })
@@ -53,7 +53,7 @@ fn a_missing_group_is_refused_unless_create_group_is_set() {
 
 #[test]
 fn a_new_group_never_gets_the_id_of_a_deleted_one() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     world.registry("default", "a");
     for number in [2, u64::MAX >> 1] {
         let registry = world.registry(&number.to_string(), "a");
@@ -68,7 +68,7 @@ fn a_new_group_never_gets_the_id_of_a_deleted_one() {
 
 #[test]
 fn a_refused_registry_creates_no_group() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let Command::CreateRegistry(create) = create_registry("new", "a") else { unreachable!() };
     world.assert_refused(
         Command::CreateRegistry(CreateRegistry { at_most: 0, ..create }),
@@ -79,7 +79,7 @@ fn a_refused_registry_creates_no_group() {
 
 #[test]
 fn a_created_registry_has_the_requested_settings() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let created = world.apply(Command::CreateRegistry(CreateRegistry {
         group: GroupRef::Id(GroupId(5)),
         create_group: true,
@@ -96,7 +96,7 @@ fn a_created_registry_has_the_requested_settings() {
 
 #[test]
 fn a_name_is_unique_within_its_group() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let first = world.registry("default", "hub");
     let second = world.registry("default", "Hub");
     world.registry("other", "hub");
@@ -110,7 +110,7 @@ fn a_name_is_unique_within_its_group() {
 
 #[test]
 fn the_number_of_registries_of_a_group_is_limited() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     world.registry("default", "a");
     world.registry("other", "b");
     let Command::CreateRegistry(create) = create_registry("default", "c") else { unreachable!() };
@@ -121,7 +121,7 @@ fn the_number_of_registries_of_a_group_is_limited() {
 
 #[test]
 fn an_update_changes_only_the_given_fields() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let id = world.registry("default", "a");
     let before = world.registry_row(id);
     world.now = Timestamp(2_000);
@@ -145,8 +145,8 @@ fn an_update_changes_only_the_given_fields() {
 }
 
 /// Registries 1 and 2 of one group. The first uses upstreams 1 to 3, the second uses upstreams 4 and 3.
-fn shared() -> (World, RegistryId, RegistryId) {
-    let mut world = World::new();
+fn shared() -> (StateFixture, RegistryId, RegistryId) {
+    let mut world = StateFixture::new();
     let one = world.registry("default", "one");
     let two = world.registry("default", "two");
     for host in ["a", "b", "c"] {
@@ -157,7 +157,7 @@ fn shared() -> (World, RegistryId, RegistryId) {
     (world, one, two)
 }
 
-fn upstreams(world: &World) -> Vec<u64> {
+fn upstreams(world: &StateFixture) -> Vec<u64> {
     world.configuration().upstreams.iter().map(|upstream| upstream.id.0).collect()
 }
 
@@ -178,7 +178,7 @@ fn deleting_a_registry_deletes_the_upstreams_that_only_it_uses() {
 #[test]
 fn purging_a_registry_invalidates_the_upstreams_that_only_it_uses() {
     let (mut world, one, two) = shared();
-    let epochs = |world: &World| -> Vec<u64> {
+    let epochs = |world: &StateFixture| -> Vec<u64> {
         world.configuration().upstreams.iter().map(|upstream| upstream.epoch.0).collect()
     };
     let before = epochs(&world);
@@ -197,7 +197,7 @@ fn purging_a_registry_invalidates_the_upstreams_that_only_it_uses() {
 
 #[test]
 fn a_new_upstream_gets_the_last_position() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let registry = world.registry("default", "hub");
     let routing = world.registry_row(registry).routing;
     let created = |upstream, position| {
@@ -216,7 +216,7 @@ fn a_new_upstream_gets_the_last_position() {
 
 #[test]
 fn duplicate_upstreams_are_refused_within_a_group() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let one = world.registry("default", "one");
     let two = world.registry("default", "two");
     let other = world.registry("other", "hub");
@@ -247,7 +247,7 @@ fn duplicate_upstreams_are_refused_within_a_group() {
 
 #[test]
 fn a_change_based_on_an_outdated_read_is_refused() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let registry = world.registry("default", "hub");
     let id = world.upstream(registry, "a");
     let read = world.upstream_row(id).updated_at;
@@ -266,7 +266,7 @@ fn a_change_based_on_an_outdated_read_is_refused() {
 
 #[test]
 fn an_account_is_recognised_by_the_id_under_a_former_key() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let registry = world.registry("default", "hub");
     world.propose(create_upstream(registry, upstream_with_account("a", 1, 1))).unwrap();
     let before = world.upstream_row(UpstreamId(1));
@@ -284,7 +284,7 @@ fn an_account_is_recognised_by_the_id_under_a_former_key() {
 
 #[test]
 fn resealing_a_password_keeps_entries_and_routes() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let registry = world.registry("default", "hub");
     let sealed = |n: u8| SealedSecret { key_id: [n; 8], nonce: [n; 12], ciphertext: vec![n] };
     let credentials = Credentials {
@@ -376,7 +376,7 @@ fn moving_a_link_shifts_the_links_in_between() {
         (4, 5, [1, 2, 3, 4], 4),
         (1, u32::MAX, [2, 3, 4, 1], 4),
     ] {
-        let mut world = World::new();
+        let mut world = StateFixture::new();
         let registry = world.registry("default", "one");
         let other = world.registry("default", "two");
         for host in ["a", "b", "c", "d"] {
@@ -444,7 +444,7 @@ fn commands_for_missing_objects_are_refused() {
 
 #[test]
 fn an_upstream_that_is_shared_with_another_group_outlives_its_registries() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let owner = world.registry("default", "owner");
     let other = world.registry("other", "guest");
     let hub = world.upstream(owner, "hub");

@@ -8,17 +8,17 @@ use roadstead_proto::metadata::query::DigestTagsQuery;
 use roadstead_state::read;
 use roadstead_state::table::Table;
 
-use crate::world::{World, by_digest, tag};
+use crate::world::{StateFixture, by_digest, tag};
 
-fn with_upstream() -> (World, UpstreamId) {
-    let mut world = World::new();
+fn with_upstream() -> (StateFixture, UpstreamId) {
+    let mut world = StateFixture::new();
     let registry = world.registry("1", "ci");
     let upstream = world.upstream(registry, "a");
     (world, upstream)
 }
 
 /// The digests through which tags of `app` have led to a manifest.
-fn tagged_as(world: &World, upstream: UpstreamId, manifest: &[u8]) -> Vec<Digest> {
+fn tagged_as(world: &StateFixture, upstream: UpstreamId, manifest: &[u8]) -> Vec<Digest> {
     let digest = Some(Digest::sha256(manifest));
     let query = DigestTagsQuery { upstreams: vec![upstream], repository: "app".parse().unwrap(), digest };
     let found = read::digest_tags(&world.rows, &query).unwrap().tags;
@@ -56,7 +56,7 @@ fn a_digest_that_leaves_the_history_of_a_tag_loses_that_parent() {
 
 #[test]
 fn a_route_remembers_the_tag_that_the_name_got_before() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let registry = world.registry("1", "ci");
     let [own, hub] = ["own", "hub"].map(|host| world.upstream(registry, host));
     let (private, official) = (tag(own, "app", "1"), tag(hub, "library/app", "1"));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use proptest::prelude::*;
 use roadstead_proto::cache::entry::{ContentKind, Descriptor, EntryRef, ObjectKey, Touch};
 use roadstead_proto::cache::lease::{
-    AccessByHead, AcquireRequest, Completion, FetchedContent, GatewayId, LeaseKey, SessionId, TagVerdict,
+    AccessByHead, AcquireRequest, Completion, FetchedContent, GatewayId, LeaseKey, SessionId, TagOutcome,
 };
 use roadstead_proto::cache::object::EvictObjects;
 use roadstead_proto::configuration::Configuration;
@@ -27,7 +27,7 @@ use roadstead_proto::wire::Record;
 use roadstead_state::apply;
 use roadstead_state::memory::MemoryRows;
 
-use crate::world::{World, anonymous_upstream};
+use crate::world::{StateFixture, anonymous_upstream};
 
 fn entry() -> impl Strategy<Value = EntryRef> {
     (1u64..4, "[ab]", prop_oneof!["[xy]".prop_map(Ok), (0u8..3).prop_map(Err)]).prop_map(
@@ -66,7 +66,7 @@ fn command() -> impl Strategy<Value = Command> {
     });
     let complete = (entry(), 1u64..40, any::<bool>(), any::<bool>()).prop_map(|(entry, token, content, not_here)| {
         let digest = entry.reference.digest().copied().unwrap_or(Digest::sha256(b"tagged"));
-        let names = TagVerdict::Names {
+        let names = TagOutcome::Names {
             digest,
             upstream_etag: None,
             registry: content.then_some(RegistryId(1)),
@@ -93,7 +93,7 @@ fn command() -> impl Strategy<Value = Command> {
                 is_prefetched: false,
             }),
             tag: Some(if not_here {
-                TagVerdict::NotHere { forbidden: false, registry: Some(RegistryId(1)) }
+                TagOutcome::NotHere { forbidden: false, registry: Some(RegistryId(1)) }
             } else {
                 names
             }),
@@ -244,7 +244,7 @@ proptest! {
     /// The routes of a registry depend on its upstreams: they are invalidated exactly when these change.
     #[test]
     fn every_configuration_satisfies_the_invariants(log in proptest::collection::vec(configuration_command(), 1..60)) {
-        let mut world = World::new();
+        let mut world = StateFixture::new();
         let order = |configuration: &Configuration, id: RegistryId| -> Vec<_> {
             let links = configuration.links.iter().filter(|link| link.registry == id);
             let source = |id| configuration.upstreams.iter().find(|row| row.id == id).map(|row| row.settings.url.clone());

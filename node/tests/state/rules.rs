@@ -9,7 +9,7 @@ use roadstead_proto::metadata::command::{Command, UpdateRegistry};
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_state::table::Table;
 
-use crate::world::World;
+use crate::world::StateFixture;
 
 const FIRST: GroupId = GroupId(1);
 const SECOND: GroupId = GroupId(2);
@@ -25,14 +25,14 @@ fn pin(tag: &str, content: &[u8]) -> String {
 }
 
 /// The rules and pins of a group, as gateways load them.
-fn listed(world: &World, id: GroupId) -> Vec<String> {
+fn listed(world: &StateFixture, id: GroupId) -> Vec<String> {
     let group = world.configuration().groups.into_iter().find(|group| group.id == id).unwrap();
     group.rules.to_vec().iter().map(ToString::to_string).collect()
 }
 
 #[test]
 fn a_pin_is_a_row_of_its_own_and_stays_until_it_is_named() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     world.registry("1", "ci");
     let (one, two, moved) = (pin("1", b"a"), pin("2", b"a"), pin("1", b"b"));
     world.propose(change_rules(FIRST, &[], &[&two, "warn **", &one], &[])).unwrap();
@@ -48,7 +48,7 @@ fn a_pin_is_a_row_of_its_own_and_stays_until_it_is_named() {
 
 #[test]
 fn a_refused_change_leaves_rules_and_pins_alone() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     world.registry("1", "ci");
     let (old, new) = (pin("1", b"a"), pin("2", b"a"));
     world.propose(change_rules(FIRST, &[], &["warn **", &old], &[])).unwrap();
@@ -63,7 +63,7 @@ fn a_refused_change_leaves_rules_and_pins_alone() {
 
 #[test]
 fn pins_are_deleted_with_their_group() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     world.registry("1", "ci");
     let registry = world.registry("2", "ci");
     let pinned = pin("1", b"a");
@@ -78,7 +78,7 @@ fn pins_are_deleted_with_their_group() {
 
 #[test]
 fn a_rule_for_one_registry_follows_its_new_name_and_is_deleted_with_it() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let registry = world.registry("1", "ci");
     world.registry("1", "fleet");
     world.registry("2", "ci");

@@ -11,15 +11,15 @@ use roadstead_state::read;
 use roadstead_state::rows::Rows as _;
 use roadstead_state::table::Table;
 
-use crate::world::World;
+use crate::world::StateFixture;
 
 const TODAY: Day = Day(20_784);
 const YESTERDAY: Day = Day(20_783);
 const GROUP_ROWS_MAX: u64 = limits::SERIES_ROWS_MAX / 2;
 
 /// Registry 1 in group 1, and registry 2 in group 2.
-fn world() -> World {
-    let mut world = World::new();
+fn world() -> StateFixture {
+    let mut world = StateFixture::new();
     world.registry("1", "ours");
     world.registry("2", "theirs");
     world.now = TODAY.start();
@@ -50,7 +50,7 @@ pub(crate) fn ever(series: Series, resolution: Resolution) -> StatisticsQuery {
     StatisticsQuery { resolution: resolution.into(), ..total }
 }
 
-impl World {
+impl StateFixture {
     pub(crate) fn report(&mut self, rows: impl IntoIterator<Item = StatisticsRow>) {
         let applied = self.apply(Command::RecordStatistics(rows.into_iter().collect()));
         assert_eq!((applied.outcome, applied.changes), (Ok(Outcome::Done), vec![]), "gateways are not notified");

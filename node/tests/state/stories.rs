@@ -13,9 +13,9 @@ use roadstead_state::query;
 use roadstead_state::rows::Rows as _;
 use roadstead_state::table::Table;
 
-use crate::world::World;
+use crate::world::StateFixture;
 
-fn find(world: &World, request_id: &str) -> Option<Story> {
+fn find(world: &StateFixture, request_id: &str) -> Option<Story> {
     let search = StoryQuery { terms: SearchTerms::of(request_id), now: world.now, limit: 1, ..StoryQuery::default() };
     match query::run(&world.rows, &Query::Stories(search), world.revision).unwrap() {
         QueryResponse::Stories(mut found) => found.stories.pop(),
@@ -25,7 +25,7 @@ fn find(world: &World, request_id: &str) -> Option<Story> {
 
 #[test]
 fn the_last_failures_are_one_recent_story_for_each_tag() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     world.now = Timestamp(10_000);
     let stories = vec![
         Story { repository: "library/old".parse().ok(), ..Story::sample("too-old", Timestamp(1)) },
@@ -44,7 +44,7 @@ fn the_last_failures_are_one_recent_story_for_each_tag() {
 
 #[test]
 fn a_flood_of_stories_pushes_out_only_older_ones_of_its_group_and_cause() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     world.now = Timestamp(10_000);
     let sample = |id: &str| Story::sample(id, Timestamp(0));
     let others = vec![
@@ -68,7 +68,7 @@ fn a_flood_of_stories_pushes_out_only_older_ones_of_its_group_and_cause() {
 
 #[test]
 fn clients_without_a_token_neither_push_out_nor_hide_the_stories_of_those_with_one() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     world.now = Timestamp(10_000);
     let story = |number: u64| Story {
         account: if number < 1500 { "token:ci" } else { ["", "anonymous"][number as usize % 2] }.to_owned(),
@@ -98,7 +98,7 @@ fn clients_without_a_token_neither_push_out_nor_hide_the_stories_of_those_with_o
 
 #[test]
 fn a_story_from_the_future_gets_the_time_of_the_metadata() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     world.propose(Command::RecordStories(vec![Story::sample("a", Timestamp(u64::MAX))])).unwrap();
     assert!(find(&world, "a").unwrap().at <= world.now);
 }
@@ -128,7 +128,7 @@ proptest! {
         text in prop::sample::select(&["", "502 Bad Gateway", "alpine", "team/app:3", "(request id-2)"][..]),
         limit in 1..6_usize,
     ) {
-        let mut world = World::new();
+        let mut world = StateFixture::new();
         world.now = Timestamp(10 * HALF_HOUR_MS);
         let numbered = |(story, number): (Story, u64)| {
             Story { at: Timestamp(story.at.0 + number), request_id: format!("id-{number}"), ..story }

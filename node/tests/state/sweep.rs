@@ -25,11 +25,11 @@ use roadstead_state::table::{self, Table};
 use roadstead_state::{query, read};
 
 use crate::image_statistics::pulled;
-use crate::world::{World, by_digest, tag};
+use crate::world::{StateFixture, by_digest, tag};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-impl World {
+impl StateFixture {
     /// A registry with these upstreams.
     fn with_upstreams<const N: usize>(hosts: [&str; N]) -> (Self, RegistryId, [UpstreamId; N]) {
         let mut world = Self::new();
@@ -73,7 +73,7 @@ impl World {
 
 #[test]
 fn a_deleted_registry_leaves_no_row_of_its_images() {
-    let (mut world, registry, [upstream]) = World::with_upstreams(["hub"]);
+    let (mut world, registry, [upstream]) = StateFixture::with_upstreams(["hub"]);
     for name in ["invalidated", "deleted"] {
         world.pull_through(registry, &[], upstream, name);
     }
@@ -93,7 +93,7 @@ fn a_deleted_registry_leaves_no_row_of_its_images() {
 
 #[test]
 fn nothing_of_a_cached_image_is_removed_however_old_it_is() {
-    let (mut world, registry, [higher, upstream]) = World::with_upstreams(["private", "hub"]);
+    let (mut world, registry, [higher, upstream]) = StateFixture::with_upstreams(["private", "hub"]);
     world.pull_through(registry, &[higher], upstream, "1");
     world.sweep_after_days(0);
     let before = Table::ALL.map(|table| world.rows_in(table));
@@ -103,7 +103,7 @@ fn nothing_of_a_cached_image_is_removed_however_old_it_is() {
 
 #[test]
 fn a_tag_without_its_image_stays_longer_if_it_reserves_a_name() {
-    let (mut world, registry, [private, purged, last]) = World::with_upstreams(["private", "purged", "last"]);
+    let (mut world, registry, [private, purged, last]) = StateFixture::with_upstreams(["private", "purged", "last"]);
     for (upstream, name) in [(private, "a"), (purged, "b"), (last, "c")] {
         world.pull_through(registry, &[], upstream, name);
         world.propose(Command::PurgeEntry(by_digest(upstream, "app", name.as_bytes()))).unwrap();
@@ -118,7 +118,7 @@ fn a_tag_without_its_image_stays_longer_if_it_reserves_a_name() {
 
 #[test]
 fn a_purge_keeps_its_effects_without_its_row() {
-    let (mut world, registry, [higher, upstream]) = World::with_upstreams(["private", "hub"]);
+    let (mut world, registry, [higher, upstream]) = StateFixture::with_upstreams(["private", "hub"]);
     let key = world.pull_through(registry, &[higher], upstream, "1");
     let began = world.revision;
     let entry = by_digest(upstream, "other", b"1");
@@ -151,7 +151,7 @@ fn a_purge_keeps_its_effects_without_its_row() {
 
 #[test]
 fn all_old_usage_statistics_are_removed_without_further_pulls() {
-    let (mut world, registry, _) = World::with_upstreams(["hub"]);
+    let (mut world, registry, _) = StateFixture::with_upstreams(["hub"]);
     for pulls in [2500, 7] {
         let day = Day::of(world.now);
         world.report((0..pulls).map(|account| pulled(day, registry, "app", &account.to_string(), 1)));
@@ -163,7 +163,7 @@ fn all_old_usage_statistics_are_removed_without_further_pulls() {
 
 #[test]
 fn sign_outs_take_few_rows_and_hold_until_their_sessions_expire() {
-    let (mut world, ..) = World::with_upstreams([]);
+    let (mut world, ..) = StateFixture::with_upstreams([]);
     let began = world.now.0;
     let session = |owner: &str, number: u64| (owner.to_owned(), Timestamp(began + number));
     for (owner, ends_at) in (3..1000).map(|number| session("eve", number)).chain([session("ada", 2)]) {
@@ -182,7 +182,7 @@ fn sign_outs_take_few_rows_and_hold_until_their_sessions_expire() {
 
 #[test]
 fn a_story_is_removed_after_a_week() {
-    let (mut world, ..) = World::with_upstreams([]);
+    let (mut world, ..) = StateFixture::with_upstreams([]);
     world.propose(Command::RecordStories(vec![Story::sample("a", world.now)])).unwrap();
     for (days, rows) in [(7, 1), (1, 0)] {
         world.sweep_after_days(days);
@@ -192,7 +192,7 @@ fn a_story_is_removed_after_a_week() {
 
 #[test]
 fn a_token_is_removed_a_week_after_it_has_expired() {
-    let (mut world, ..) = World::with_upstreams([]);
+    let (mut world, ..) = StateFixture::with_upstreams([]);
     for (name, expires_at) in [("expiring", Some(world.now.after(DAY))), ("lasting", None)] {
         let hash = TokenHash::of(name);
         let group = GroupId(1);
@@ -217,7 +217,7 @@ fn the_documentation_says_for_each_table_what_removes_its_rows() {
 
 #[test]
 fn the_routes_of_a_deleted_registry_go_on_the_same_day() {
-    let (mut world, registry, [upstream]) = World::with_upstreams(["hub"]);
+    let (mut world, registry, [upstream]) = StateFixture::with_upstreams(["hub"]);
     let deleted = world.registry("default", "deleted");
     world.link(deleted, upstream);
     for registry in [registry, deleted] {
@@ -231,7 +231,7 @@ fn the_routes_of_a_deleted_registry_go_on_the_same_day() {
 
 #[test]
 fn a_clock_that_is_ahead_removes_no_token_no_reserved_tag_and_no_statistics() {
-    let (mut world, registry, [private, _]) = World::with_upstreams(["private", "hub"]);
+    let (mut world, registry, [private, _]) = StateFixture::with_upstreams(["private", "hub"]);
     world.pull_through(registry, &[], private, "1");
     world.propose(Command::PurgeUpstream(private)).unwrap();
     let hash = TokenHash::of("rst_ci");
@@ -246,7 +246,8 @@ fn a_clock_that_is_ahead_removes_no_token_no_reserved_tag_and_no_statistics() {
     world.now = confirmed.after(1000 * DAY);
     world.propose(pull(world.now)).unwrap();
     world.propose(Command::Sweep(confirmed)).unwrap();
-    let rows = |world: &World| [Table::Tokens, Table::Tags, Table::StatisticsByDay].map(|table| world.rows_in(table));
+    let rows =
+        |world: &StateFixture| [Table::Tokens, Table::Tags, Table::StatisticsByDay].map(|table| world.rows_in(table));
     // Each day has one row of statistics, and two row counts.
     assert_eq!(rows(&world), [1, 1, 6]);
     world.sweep_after_days(0);
@@ -255,14 +256,14 @@ fn a_clock_that_is_ahead_removes_no_token_no_reserved_tag_and_no_statistics() {
 
 #[test]
 fn the_answer_that_an_image_has_no_signature_stays_as_long_as_the_image() {
-    let (mut world, _, [upstream]) = World::with_upstreams(["a"]);
+    let (mut world, _, [upstream]) = StateFixture::with_upstreams(["a"]);
     let image = tag(upstream, "app", "1");
     world.pull_manifest(&image, b"manifest", ContentKind::Manifest, &[]);
     let signature = Tag::referrers(&Digest::sha256(b"manifest")).unwrap();
     let key = table::tag_key(upstream, &image.repository, &signature);
     let missing = TagEntry::missing(world.upstream_row(upstream).epoch);
     world.rows.put(Table::MissingSignatures, &key, &missing.encode()).unwrap();
-    let read = |world: &World| read::tag_entry(&world.rows, upstream, &image.repository, &signature).unwrap();
+    let read = |world: &StateFixture| read::tag_entry(&world.rows, upstream, &image.repository, &signature).unwrap();
     world.sweep_after_days(500);
     assert_eq!(read(&world), Some(missing));
     world.propose(Command::PurgeEntry(image.clone())).unwrap();

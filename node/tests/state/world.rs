@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use roadstead_proto::cache::entry::{ContentKind, Descriptor, EntryRef, ObjectKey};
 use roadstead_proto::cache::lease::{
-    AcquireRequest, Acquired, Completion, FetchedContent, GatewayId, LeaseKey, SessionId, TagVerdict,
+    AcquireRequest, Acquired, Completion, FetchedContent, GatewayId, LeaseKey, SessionId, TagOutcome,
 };
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::{GroupId, LinkId, RegionId, Registry, RegistryId, UpstreamId};
@@ -25,7 +25,7 @@ use roadstead_state::{apply, read};
 
 /// The time only changes when a test advances it.
 #[derive(Debug, Default)]
-pub(crate) struct World {
+pub(crate) struct StateFixture {
     pub(crate) rows: MemoryRows,
     pub(crate) revision: Revision,
     pub(crate) now: Timestamp,
@@ -42,7 +42,7 @@ pub(crate) struct World {
 /// A limit that tests do not reach.
 pub(crate) const MANY: usize = 100;
 
-impl World {
+impl StateFixture {
     pub(crate) fn new() -> Self {
         Self { now: Timestamp(1_000), ..Self::default() }
     }
@@ -157,7 +157,7 @@ pub(crate) fn sealed(sealing: u8) -> SealedSecret {
 }
 
 /// Commands that gateways send.
-impl World {
+impl StateFixture {
     fn session(&mut self) -> SessionId {
         if let Some((session, _)) = read::sessions(&self.rows).unwrap().first() {
             return *session;
@@ -225,7 +225,7 @@ impl World {
             self.use_entry(entry, 1);
         }
         let digest = Digest::sha256(content);
-        let tag = entry.reference.digest().is_none().then(|| TagVerdict::Names {
+        let tag = entry.reference.digest().is_none().then(|| TagOutcome::Names {
             digest,
             upstream_etag: Some("etag".to_owned()),
             registry: None,

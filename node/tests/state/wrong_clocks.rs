@@ -11,14 +11,14 @@ use roadstead_proto::metadata::query::ContentQuery;
 use roadstead_proto::time::Timestamp;
 use roadstead_state::read;
 
-use crate::world::{World, by_digest, create_upstream, upstream_with_account};
+use crate::world::{StateFixture, by_digest, create_upstream, upstream_with_account};
 
 const NOW: Timestamp = Timestamp(1_800_000_000_000);
 const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// A group whose cleanup policy was created while the clock showed `shown`.
-fn with_policy_from(shown: Timestamp) -> World {
-    let mut world = World { now: shown, ..World::new() };
+fn with_policy_from(shown: Timestamp) -> StateFixture {
+    let mut world = StateFixture { now: shown, ..StateFixture::new() };
     world.registry("1", "hub");
     let settings = CleanupSettings { enabled: true, ..CleanupSettings::default() };
     world.propose(Command::CreateCleanupPolicy { group: GroupId(1), settings }).unwrap();
@@ -47,7 +47,7 @@ fn a_cleanup_that_a_wrong_clock_has_scheduled_is_due() {
 fn only_content_of_the_current_password_is_shared_whatever_the_clock_showed() {
     let id = UpstreamId(1);
     for (pulled_at, rotated_at) in [(NOW.after(YEAR), NOW), (NOW, NOW.after(YEAR))] {
-        let mut world = World { now: pulled_at, ..World::new() };
+        let mut world = StateFixture { now: pulled_at, ..StateFixture::new() };
         let registry = world.registry("1", "hub");
         world.propose(create_upstream(registry, upstream_with_account("hub", 1, 1))).unwrap();
         world.pull(&by_digest(id, "private", b"earlier"), b"earlier", ContentKind::Manifest);

@@ -81,7 +81,7 @@ pub struct Completion {
     /// Content that was received completely, verified, and written to the object store.
     pub fetched: Option<FetchedContent>,
     /// The upstream's answer for the tag.
-    pub tag: Option<TagVerdict>,
+    pub tag: Option<TagOutcome>,
 }
 
 /// Downloaded content. It came from the cache entry's upstream, or from another region's object store.
@@ -137,7 +137,7 @@ impl FetchedContent {
 
 /// An upstream's answer for a tag.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum TagVerdict {
+pub enum TagOutcome {
     /// The upstream has the tag, and the tag points to `digest`.
     Names {
         digest: Digest,

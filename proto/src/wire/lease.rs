@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::codec::{DecodeError, Record};
 use super::field_types::WireField;
-use crate::cache::lease::{Acquired, LeaseKey, SessionId, TagVerdict};
+use crate::cache::lease::{Acquired, LeaseKey, SessionId, TagOutcome};
 use crate::configuration::upstream::SourceId;
 use crate::epoch::FencingToken;
 use crate::metadata::fleet::Report;
@@ -57,10 +57,10 @@ variant_by_variant! {
 }
 
 variant_by_variant! {
-    TagVerdict => complete::Tag;
+    TagOutcome => complete::Tag;
     messages {
-        [TagVerdict::Names { digest, upstream_etag, registry, not_here, routing, age: age_ms, group }] =
+        [TagOutcome::Names { digest, upstream_etag, registry, not_here, routing, age: age_ms, group }] =
             Names { digest, upstream_etag, registry, not_here, routing, age_ms, group },
-        [TagVerdict::NotHere { forbidden, registry }] = NotHere { forbidden, registry },
+        [TagOutcome::NotHere { forbidden, registry }] = NotHere { forbidden, registry },
     }
 }

@@ -23,7 +23,7 @@ use crate::checksums::{BLOCK_BYTES, ChecksumKey};
 use crate::config::DiskConfig;
 use crate::local_files::free_space::{FreeSpaceFloor, volume_of};
 use crate::local_files::verified_files::VerifiedFiles;
-use crate::memory_use::buffer_pool::Pool;
+use crate::memory_use::buffer_pool::BufferPool;
 use crate::memory_use::caches::{Chunk, ChunkKey};
 use crate::metrics::{DiskEvent, DiskMetrics};
 use crate::paths;
@@ -45,7 +45,7 @@ pub(super) struct Folder {
     index: Mutex<Index>,
     /// Most bytes that the disk cache may take, as computed at the last change of its files.
     limit: AtomicU64,
-    pool: Arc<Pool>,
+    pool: Arc<BufferPool>,
 }
 
 /// The disk space that a cached file with `bytes` of content takes, including its checksums, rounded up to 4 KiB.

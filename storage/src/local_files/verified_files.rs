@@ -26,7 +26,7 @@ use rustix::fs::{Mode, OFlags};
 use tokio::time::{Instant, timeout};
 
 use crate::checksums::BLOCK_BYTES;
-use crate::memory_use::buffer_pool::Pool;
+use crate::memory_use::buffer_pool::BufferPool;
 
 /// A read from a local disk that takes longer than this is slow. The disk tier then requests the chunk from the bucket
 /// too, which needs about half this time.
@@ -98,7 +98,7 @@ impl VerifiedFile {
 pub struct VerifiedFiles {
     /// Keyed by the object and its size in bytes.
     files: Cache<(ObjectKey, u64), Arc<VerifiedFile>>,
-    pool: Arc<Pool>,
+    pool: Arc<BufferPool>,
 }
 
 impl Default for VerifiedFiles {

@@ -16,7 +16,7 @@ use crate::checksums::BLOCK_BYTES;
 const IDLE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 #[derive(Debug, Default)]
-pub(crate) struct Pool {
+pub(crate) struct BufferPool {
     /// The oldest buffer comes first. Never locked across an await or a read.
     idle: Mutex<Vec<Vec<u8>>>,
 }
@@ -24,10 +24,10 @@ pub(crate) struct Pool {
 /// A block that returns its buffer to the pool when its last slice is dropped.
 struct Pooled {
     buffer: Vec<u8>,
-    pool: Arc<Pool>,
+    pool: Arc<BufferPool>,
 }
 
-impl Pool {
+impl BufferPool {
     /// Returns an empty buffer with capacity for `len` bytes.
     pub(crate) fn take(&self, len: usize) -> Vec<u8> {
         let mut buffer = self.reuse(len);

@@ -22,7 +22,7 @@ use super::handle::Inner;
 use crate::checksums::{BLOCK_BYTES, ChecksumBuilder, ChecksumKeys, Checksums};
 use crate::error::{Damage, Operation, Result, StorageError, TaskAborted};
 use crate::local_files::verified_files::VerifiedFile;
-use crate::memory_use::buffer_pool::Pool;
+use crate::memory_use::buffer_pool::BufferPool;
 use crate::paths;
 
 /// The number of file blocks that are read per call to a blocking thread. That is enough to make the cost of the call
@@ -33,7 +33,7 @@ const BLOCKS_PER_CALL: usize = 4;
 pub(super) struct Blocks {
     key: ObjectKey,
     source: ObjectSource,
-    pool: Arc<Pool>,
+    pool: Arc<BufferPool>,
     /// Each block is verified against these checksums. Without them, the caller verifies the whole object.
     pub(super) checksums: Option<Arc<Checksums>>,
     /// For a local file: the record of its verified blocks, which lets later readers skip the hashing.
@@ -189,7 +189,7 @@ impl Blocks {
 /// Reads consecutive blocks from offset `from`. Each of the `buffers` comes with the number of bytes to read into it.
 fn read_file(
     mut file: &File,
-    pool: &Arc<Pool>,
+    pool: &Arc<BufferPool>,
     from: u64,
     buffers: Vec<(u64, Vec<u8>)>,
 ) -> std::io::Result<VecDeque<Bytes>> {
@@ -208,7 +208,7 @@ fn read_file(
 async fn read_stream(
     stream: &mut BoxStream<'static, object_store::Result<Bytes>>,
     buffered: &mut Bytes,
-    pool: &Arc<Pool>,
+    pool: &Arc<BufferPool>,
     requested: usize,
 ) -> object_store::Result<Bytes> {
     let mut block = pool.take(requested);

@@ -18,7 +18,7 @@ use super::upload_concurrency::Options;
 use crate::checksums::ChecksumKeys;
 use crate::error::{Operation, Result, StorageError};
 use crate::local_files::verified_files::VerifiedFiles;
-use crate::memory_use::buffer_pool::Pool;
+use crate::memory_use::buffer_pool::BufferPool;
 use crate::memory_use::caches::ChecksumMemory;
 use crate::paths;
 
@@ -37,7 +37,7 @@ pub(super) struct Inner {
     pub(super) checksum_keys: ChecksumKeys,
     pub(super) checksums: ChecksumMemory,
     pub(super) verified_files: Arc<VerifiedFiles>,
-    pub(super) pool: Arc<Pool>,
+    pub(super) pool: Arc<BufferPool>,
     /// Limits the memory of all uploads. One permit stands for `options.part_bytes`, the size of the smallest part.
     pub(super) upload_budget: Arc<Semaphore>,
     pub(super) writers: Arc<Writers>,

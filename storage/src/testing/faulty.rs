@@ -122,7 +122,7 @@ impl FaultyStore {
     }
 
     /// Builds the whole stack over this store, like [`crate::open()`]. Ignores the configured backend.
-    pub async fn stack(self: &Arc<Self>, config: &Config, meter: &Meter) -> crate::open::Opened {
+    pub async fn stack(self: &Arc<Self>, config: &Config, meter: &Meter) -> crate::open::OpenedStorage {
         let options = Options::local(config.upload_bytes, config.checksum_bytes());
         let uploads = self.uploads.is_some().then(|| Arc::clone(self) as _);
         let objects = ObjectTier::open(Arc::clone(self) as _, uploads, &checksum_keys(), options).await;

@@ -16,12 +16,12 @@ use tempfile::TempDir;
 
 use crate::stores::{MIB, meter, tier_over};
 
-struct World {
+struct DiskTierFixture {
     folder: TempDir,
     bucket: Arc<CountingStore>,
 }
 
-impl World {
+impl DiskTierFixture {
     async fn new() -> Self {
         Self {
             folder: TempDir::new().unwrap(),
@@ -66,7 +66,7 @@ impl World {
 
 #[tokio::test(start_paused = true)]
 async fn each_chunk_is_read_from_the_bucket_once_also_over_a_restart() {
-    let world = World::new().await;
+    let world = DiskTierFixture::new().await;
     let sample = world.stored(9 * MIB + 1, 1).await;
     let store = world.start(100 * MIB, 0).await;
     collect(store.get(&sample.key, sample.size(), 5 * MIB..6 * MIB).await.unwrap()).await.unwrap();
@@ -82,7 +82,7 @@ async fn each_chunk_is_read_from_the_bucket_once_also_over_a_restart() {
 
 #[tokio::test(start_paused = true)]
 async fn a_damaged_file_is_replaced() {
-    let world = World::new().await;
+    let world = DiskTierFixture::new().await;
     let store = world.start(100 * MIB, 0).await;
     let sample = world.stored(300_000, 1).await;
     let other = world.stored(300_000, 2).await;
@@ -106,7 +106,7 @@ async fn a_damaged_file_is_replaced() {
 
 #[tokio::test(start_paused = true)]
 async fn a_full_disk_keeps_nothing() {
-    let world = World::new().await;
+    let world = DiskTierFixture::new().await;
     let store = world.start(100 * MIB, u64::MAX).await;
     world.read(&store, &world.stored(1000, 1).await).await;
     assert!(world.files().is_empty());
@@ -114,7 +114,7 @@ async fn a_full_disk_keeps_nothing() {
 
 #[tokio::test]
 async fn a_disk_that_hangs_is_passed_by() {
-    let world = World::new().await;
+    let world = DiskTierFixture::new().await;
     let store = world.start(100 * MIB, 0).await;
     let sample = world.stored(1000, 1).await;
     world.read(&store, &sample).await;
@@ -130,7 +130,7 @@ async fn a_disk_that_hangs_is_passed_by() {
 
 #[tokio::test(start_paused = true)]
 async fn one_pass_over_a_huge_image_evicts_nothing_that_is_reused_but_new_favourites_do() {
-    let world = World::new().await;
+    let world = DiskTierFixture::new().await;
     let store = world.start(1_000_000, 0).await;
     let favourite = world.stored(600_000, 1).await;
     world.read(&store, &favourite).await;
@@ -152,7 +152,7 @@ async fn a_link_in_the_folder_changes_no_file_outside_of_it() {
     let links: [fn(&Path, &Path) -> std::io::Result<()>; 2] =
         [|from, to| std::os::unix::fs::symlink(from, to), |from, to| fs::hard_link(from, to)];
     for link in links {
-        let world = World::new().await;
+        let world = DiskTierFixture::new().await;
         let store = world.start(100 * MIB, 0).await;
         let sample = world.stored(1000, 1).await;
         let outside = tempfile::NamedTempFile::new().unwrap();

@@ -7,7 +7,7 @@ use roadstead_proto::configuration::secret::Secret;
 use roadstead_storage::config::{Cloud, S3, S3Credentials, Service};
 use roadstead_storage::error::StorageErrorKind;
 use roadstead_storage::open;
-use roadstead_storage::open::{OpenError, Opened};
+use roadstead_storage::open::{OpenError, OpenedStorage};
 use roadstead_storage::testing::sample::{Sample, checksum_keys};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
@@ -30,7 +30,7 @@ struct Bucket {
 }
 
 impl Bucket {
-    async fn open(behaviour: Behaviour) -> (Self, Result<Opened, OpenError>) {
+    async fn open(behaviour: Behaviour) -> (Self, Result<OpenedStorage, OpenError>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoint = format!("http://{}", listener.local_addr().unwrap());
         let bucket = Self { behaviour: Arc::new(Mutex::new(behaviour)), served: watch::Sender::default() };
@@ -87,7 +87,7 @@ fn answer(method: &str, target: &str, marker: &str) -> (u16, String) {
     }
 }
 
-async fn open_at(endpoint: String) -> Result<Opened, OpenError> {
+async fn open_at(endpoint: String) -> Result<OpenedStorage, OpenError> {
     let credentials = Some(S3Credentials { access_key_id: "AKID".to_owned(), secret_access_key: Secret::new("x") });
     let s3 = S3 { bucket: "images".to_owned(), region: None, path_style: None, credentials };
     let service = Service::S3(s3);

@@ -22,13 +22,13 @@ async fn soon<T>(event: impl Future<Output = T>) -> T {
     tokio::time::timeout(Duration::from_secs(60), event).await.expect("the event did not happen in time")
 }
 
-struct World {
+struct MemoryTierFixture {
     faulty: Arc<FaultyStore>,
     counted: Arc<CountingStore>,
     store: Arc<TieredStore>,
 }
 
-impl World {
+impl MemoryTierFixture {
     async fn with(memory_bytes: u64, reader_bytes: u64) -> Self {
         let faulty = FaultyStore::new(Arc::new(InMemory::new()));
         let counted = CountingStore::new(Arc::new(tier_over(Arc::clone(&faulty) as _).await));
@@ -60,7 +60,7 @@ impl World {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_readers_of_an_uncached_chunk_share_one_read() {
     for len in [1000, CHUNK, 2 * CHUNK] {
-        let world = World::with(64 * MIB, 64 * MIB).await;
+        let world = MemoryTierFixture::with(64 * MIB, 64 * MIB).await;
         let sample = world.stored(len, 1).await;
         let gate = world.hold_reads(&sample, When::Always);
         let readers: Vec<_> = (0..64)
@@ -88,7 +88,7 @@ async fn concurrent_readers_of_an_uncached_chunk_share_one_read() {
 /// The first reader loads the chunk for all others. The load must continue if that reader is dropped.
 #[tokio::test]
 async fn a_load_continues_when_its_first_reader_is_dropped() {
-    let world = World::with(64 * MIB, 64 * MIB).await;
+    let world = MemoryTierFixture::with(64 * MIB, 64 * MIB).await;
     let sample = world.stored(2 * CHUNK, 1).await;
     let gate = world.hold_reads(&sample, When::Always);
     let first = world.store.get(&sample.key, sample.size(), 0..1);
@@ -107,7 +107,7 @@ async fn a_load_continues_when_its_first_reader_is_dropped() {
 
 #[tokio::test]
 async fn a_failed_load_is_reported_to_all_waiting_readers_and_not_cached() {
-    let world = World::with(64 * MIB, 64 * MIB).await;
+    let world = MemoryTierFixture::with(64 * MIB, 64 * MIB).await;
     let sample = world.stored(2 * CHUNK, 1).await;
     let gate = Gate::default();
     world.faulty.fail_at(Op::Get, ".sums", When::Once, FaultKind::Held(gate.clone()));
@@ -135,7 +135,7 @@ async fn a_failed_load_is_reported_to_all_waiting_readers_and_not_cached() {
 
 #[tokio::test(start_paused = true)]
 async fn a_read_loads_each_chunk_of_its_range_once() {
-    let world = World::with(64 * MIB, 64 * MIB).await;
+    let world = MemoryTierFixture::with(64 * MIB, 64 * MIB).await;
     let sample = world.stored(5 * CHUNK, 1).await;
     for (range, expected) in [
         (CHUNK + 5..CHUNK + 6, 1),
@@ -153,7 +153,7 @@ async fn a_read_loads_each_chunk_of_its_range_once() {
 
 #[tokio::test]
 async fn a_read_from_memory_copies_nothing() {
-    let world = World::with(64 * MIB, 128 * MIB).await;
+    let world = MemoryTierFixture::with(64 * MIB, 128 * MIB).await;
     for len in [100, CHUNK, 3 * CHUNK] {
         let sample = world.stored(len, len).await;
         sample.read(&*world.store).await.unwrap();
@@ -176,7 +176,7 @@ async fn a_read_from_memory_copies_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn the_chunks_after_the_first_are_read_side_by_side() {
-    let world = World::with(64 * MIB, 64 * MIB).await;
+    let world = MemoryTierFixture::with(64 * MIB, 64 * MIB).await;
     let sample = world.stored(5 * CHUNK, 1).await;
     let gate = world.hold_reads(&sample, When::After(1));
     let mut stream = world.store.get(&sample.key, sample.size(), 0..sample.size()).await.unwrap();
@@ -195,7 +195,7 @@ async fn the_chunks_after_the_first_are_read_side_by_side() {
 
 #[tokio::test(start_paused = true)]
 async fn a_reader_that_stalls_loses_what_was_read_ahead() {
-    let world = World::with(0, 64 * MIB).await;
+    let world = MemoryTierFixture::with(0, 64 * MIB).await;
     let sample = world.stored(3 * CHUNK, 1).await;
     let stream = world.store.get(&sample.key, sample.size(), 0..sample.size()).await.unwrap();
     assert!(world.store.bytes_in_memory() >= 3 * CHUNK);
@@ -206,7 +206,7 @@ async fn a_reader_that_stalls_loses_what_was_read_ahead() {
 
 #[tokio::test]
 async fn a_read_ahead_ends_with_its_reader() {
-    let world = World::with(0, 64 * MIB).await;
+    let world = MemoryTierFixture::with(0, 64 * MIB).await;
     let sample = world.stored(3 * CHUNK, 1).await;
     let gate = world.hold_reads(&sample, When::After(1));
     let stream = world.store.get(&sample.key, sample.size(), 0..sample.size()).await.unwrap();
@@ -218,7 +218,7 @@ async fn a_read_ahead_ends_with_its_reader() {
 
 #[tokio::test]
 async fn a_range_within_one_chunk_reads_nothing_ahead() {
-    let world = World::with(64 * MIB, 64 * MIB).await;
+    let world = MemoryTierFixture::with(64 * MIB, 64 * MIB).await;
     let sample = world.stored(3 * CHUNK, 1).await;
     let stream = world.store.get(&sample.key, sample.size(), 0..CHUNK).await.unwrap();
     for _ in 0..1000 {
@@ -230,7 +230,7 @@ async fn a_range_within_one_chunk_reads_nothing_ahead() {
 
 #[tokio::test(start_paused = true)]
 async fn a_sequential_read_without_a_memory_tier_reads_each_chunk_once() {
-    let world = World::with(0, 64 * MIB).await;
+    let world = MemoryTierFixture::with(0, 64 * MIB).await;
     let sample = world.stored(4 * CHUNK + 1, 1).await;
     for round in 1..=2 {
         assert!(sample.read(&*world.store).await.unwrap() == sample.bytes);
@@ -244,7 +244,7 @@ async fn a_sequential_read_without_a_memory_tier_reads_each_chunk_once() {
 async fn a_read_without_memory_for_a_chunk_reads_blocks() {
     // Four MiB for held chunks and as much for returned items: while one chunk is held, the next reader cannot hold
     // another.
-    let world = World::with(0, 16 * MIB).await;
+    let world = MemoryTierFixture::with(0, 16 * MIB).await;
     let first = world.stored(3 * CHUNK, 1).await;
     let second = world.stored(3 * CHUNK, 2).await;
     let mut holder = world.store.get(&first.key, first.size(), 0..CHUNK).await.unwrap();
@@ -261,7 +261,7 @@ async fn a_read_without_memory_for_a_chunk_reads_blocks() {
 
 #[tokio::test]
 async fn memory_use_stays_within_its_limit() {
-    let world = World::with(16 * MIB, 32 * MIB).await;
+    let world = MemoryTierFixture::with(16 * MIB, 32 * MIB).await;
     for seed in 0..12 {
         let sample = world.stored(2 * CHUNK, seed).await;
         let mut stream = world.store.get(&sample.key, sample.size(), 0..sample.size()).await.unwrap();
@@ -277,7 +277,7 @@ async fn memory_use_stays_within_its_limit() {
 /// full, so the frequently used objects must take more than half.)
 #[tokio::test]
 async fn one_pass_over_a_large_blob_does_not_evict_popular_chunks() {
-    let world = World::with(16 * MIB + 65_536, 64 * MIB).await;
+    let world = MemoryTierFixture::with(16 * MIB + 65_536, 64 * MIB).await;
     let hot = world.stored(3 * CHUNK, 1).await;
     for _ in 0..20 {
         hot.read(&*world.store).await.unwrap();
@@ -291,7 +291,7 @@ async fn one_pass_over_a_large_blob_does_not_evict_popular_chunks() {
 
 #[tokio::test]
 async fn a_delete_removes_chunks_of_objects_that_the_store_has_lost() {
-    let world = World::with(64 * MIB, 64 * MIB).await;
+    let world = MemoryTierFixture::with(64 * MIB, 64 * MIB).await;
     let sample = world.stored(2 * CHUNK, 1).await;
     sample.read(&*world.store).await.unwrap();
     world.counted.delete(&sample.key).await.unwrap();

@@ -15,14 +15,14 @@ use opentelemetry_sdk::metrics::SdkMeterProvider;
 use prometheus::Registry;
 use roadstead_storage::blob::{BlobStore, ITEM_MAX_BYTES};
 use roadstead_storage::config::{Config, DiskConfig};
-use roadstead_storage::open::Opened;
+use roadstead_storage::open::OpenedStorage;
 use roadstead_storage::testing::sample::{Sample, checksum_keys};
 use tempfile::TempDir;
 
 use crate::metrics::{Scrape, scraped_provider};
 use crate::stores::{MIB, tier_over};
 
-struct World {
+struct LocalStoreFixture {
     store: Arc<dyn BlobStore>,
     sample: Sample,
     file: PathBuf,
@@ -37,7 +37,7 @@ enum Place {
     DiskTier,
 }
 
-impl World {
+impl LocalStoreFixture {
     /// Reads an object of two chunks until both come from its verified file.
     async fn verified(place: Place) -> Self {
         Self::with_reader_memory(place, 192 * MIB).await
@@ -49,7 +49,7 @@ impl World {
         let (registry, provider) = scraped_provider();
         let meter = provider.meter("roadstead");
         let mut config = Config { memory_bytes: 0, reader_bytes, min_free_bytes: 0, ..Config::local(folder.path()) };
-        let (Opened { store, disk, .. }, files) = if place == Place::Directory {
+        let (OpenedStorage { store, disk, .. }, files) = if place == Place::Directory {
             let opened = roadstead_storage::open(&config, &checksum_keys(), &meter).await.unwrap();
             (opened, folder.path().join("sha256"))
         } else {
@@ -110,12 +110,12 @@ fn replace(path: &Path) {
 #[tokio::test]
 async fn a_change_is_found_in_a_directory_and_healed_in_the_disk_tier() {
     for change in [forge, replace] {
-        let world = World::verified(Place::Directory).await;
+        let world = LocalStoreFixture::verified(Place::Directory).await;
         change(&world.file);
         assert!(world.sample.read(&*world.store).await.is_err());
         drop(world);
 
-        let world = World::verified(Place::DiskTier).await;
+        let world = LocalStoreFixture::verified(Place::DiskTier).await;
         change(&world.file);
         assert_eq!(world.chunks_from_file().await, 0);
     }
@@ -123,7 +123,7 @@ async fn a_change_is_found_in_a_directory_and_healed_in_the_disk_tier() {
 
 #[tokio::test]
 async fn a_change_during_a_read_does_not_reach_the_reader() {
-    let World { store, sample, file, .. } = &World::verified(Place::DiskTier).await;
+    let LocalStoreFixture { store, sample, file, .. } = &LocalStoreFixture::verified(Place::DiskTier).await;
     let mut body = store.get(&sample.key, sample.size(), 0..sample.size()).await.unwrap();
     let first = body.try_next().await.unwrap().unwrap();
     forge(file);
@@ -132,7 +132,7 @@ async fn a_change_during_a_read_does_not_reach_the_reader() {
 
 #[tokio::test]
 async fn a_read_of_several_blocks_ends_before_one_that_was_not_verified() {
-    let world = World::verified(Place::Directory).await;
+    let world = LocalStoreFixture::verified(Place::Directory).await;
     forge(&world.file);
     let began = Instant::now();
     while world.chunks_from_file_in(2 * MIB..2 * MIB + 1).await != Some(1) {
@@ -144,7 +144,8 @@ async fn a_read_of_several_blocks_ends_before_one_that_was_not_verified() {
 #[tokio::test]
 async fn a_reader_that_keeps_its_bytes_gets_ever_smaller_reads() {
     // A quarter of this memory is for bytes that readers keep.
-    let World { store, sample, .. } = &World::with_reader_memory(Place::Directory, 16 * MIB).await;
+    let LocalStoreFixture { store, sample, .. } =
+        &LocalStoreFixture::with_reader_memory(Place::Directory, 16 * MIB).await;
     let body = store.get(&sample.key, sample.size(), 0..sample.size()).await.unwrap();
     let kept: Vec<_> = body.try_collect().await.unwrap();
     let kibibytes: Vec<_> = kept.iter().map(|bytes| bytes.len() / 1024).take(8).collect();
@@ -155,7 +156,7 @@ async fn a_reader_that_keeps_its_bytes_gets_ever_smaller_reads() {
 
 #[tokio::test]
 async fn a_file_is_hashed_again_after_ten_minutes() {
-    let world = World::verified(Place::Directory).await;
+    let world = LocalStoreFixture::verified(Place::Directory).await;
     tokio::time::pause();
     tokio::time::advance(Duration::from_secs(600)).await;
     tokio::time::resume();
@@ -164,9 +165,9 @@ async fn a_file_is_hashed_again_after_ten_minutes() {
 
 #[tokio::test]
 async fn a_file_that_other_users_may_write_is_always_hashed() {
-    let world = World::verified(Place::Directory).await;
+    let world = LocalStoreFixture::verified(Place::Directory).await;
     fs::set_permissions(&world.file, Permissions::from_mode(0o664)).unwrap();
     // This takes longer than a change needs to settle.
-    drop(World::verified(Place::Directory).await);
+    drop(LocalStoreFixture::verified(Place::Directory).await);
     assert_eq!([world.chunks_from_file().await, world.chunks_from_file().await], [0, 0]);
 }

@@ -14,7 +14,7 @@ use crate::support::{is_long, upstream_with};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_commands_of_the_page_work() {
-    let world = World::start().await;
+    let world = LoadTestFixture::start().await;
     let sandbox = &world.sandbox;
     let first_test = if is_long() {
         // Without SHA extensions, the driver needs two cores for the digests alone.
@@ -45,7 +45,7 @@ async fn the_commands_of_the_page_work() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_scenario_shows_what_it_is_for() {
-    let world = World::start().await;
+    let world = LoadTestFixture::start().await;
     let play = |scenario: &str, options: &str| {
         let servers =
             ["gw-c", "gw-b"].map(|host| format!("http://{host}:8080/virtual_registries/container/2")).join(",");
@@ -107,14 +107,14 @@ async fn its_results_are_those_of_wrk_and_skopeo() {
     }));
 }
 
-struct World {
+struct LoadTestFixture {
     gateways: Vec<Roadstead>,
     _node: Process,
     _upstream: Upstream,
     sandbox: Sandbox,
 }
 
-impl World {
+impl LoadTestFixture {
     /// The cluster, two hosts for drivers, and the registry that the page creates for a test.
     async fn start() -> Self {
         let sandbox = Sandbox::new();

@@ -53,13 +53,13 @@ fn start_moto(sandbox: &Sandbox) -> Process {
 }
 
 /// An upstream, and a gateway that can be started with different stores.
-struct World {
+struct StoreFixture {
     upstream: Upstream,
     image: Image,
     sandbox: Sandbox,
 }
 
-impl World {
+impl StoreFixture {
     async fn new() -> Self {
         let sandbox = Sandbox::new();
         sandbox.write("secret", SECRET_KEY);
@@ -109,7 +109,7 @@ fn s3_passes_the_storage_suite() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn s3_keeps_blobs_over_a_restart_and_serves_signed_redirects() {
-    let world = World::new().await;
+    let world = StoreFixture::new().await;
     let _s3 = start_s3(&world.sandbox);
     let large = world.largest();
     let roadstead = world.serve(S3_SETTINGS);
@@ -153,7 +153,7 @@ async fn s3_keeps_blobs_over_a_restart_and_serves_signed_redirects() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn s3_has_no_parts_left_of_the_upload_of_a_killed_gateway() {
-    let world = World::new().await;
+    let world = StoreFixture::new().await;
     let _s3 = start_s3(&world.sandbox);
     let uploads = format!("{OBJECTS}/uploads");
     world.upstream.set_bandwidth(Bandwidth::total(10_000_000));
@@ -177,7 +177,7 @@ async fn s3_has_no_parts_left_of_the_upload_of_a_killed_gateway() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn s3_that_is_down_does_not_stop_pulls_but_a_wrong_secret_ends_the_start() {
-    let world = World::new().await;
+    let world = StoreFixture::new().await;
     let roadstead = world.serve(S3_SETTINGS);
     roadstead.logged("the object store cannot be reached");
     world.pull();
@@ -220,7 +220,7 @@ async fn emulated_azure_passes_the_storage_suite() {
 #[tokio::test(flavor = "multi_thread")]
 async fn emulated_google_cloud_storage_keeps_blobs_over_a_restart_and_serves_signed_redirects() {
     const GCS: &str = "http://127.0.0.1:9002";
-    let world = World::new().await;
+    let world = StoreFixture::new().await;
     let sandbox = &world.sandbox;
     let _moto = start_moto(sandbox);
     let _proxy =
@@ -272,7 +272,7 @@ async fn a_full_disk_tier_makes_room_for_a_download() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn over_minio_skopeo_gets_the_right_bytes_whatever_happens_to_the_disk_tier() {
-    let World { upstream, sandbox, .. } = World::new().await;
+    let StoreFixture { upstream, sandbox, .. } = StoreFixture::new().await;
     sandbox.run("mkdir -p minio/test");
     let keys = format!("MINIO_ROOT_USER={ACCESS_KEY} MINIO_ROOT_PASSWORD={SECRET_KEY}");
     let _minio = sandbox.start("minio", &format!("env {keys} $TOOLS/minio/bin/minio server --address {S3} minio"));

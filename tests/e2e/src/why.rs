@@ -40,7 +40,7 @@ listen registry
 
 #[tokio::test(flavor = "multi_thread")]
 async fn causes_at_the_upstream_and_in_the_configuration_are_found() {
-    let world = World::start();
+    let world = DiagnosisFixture::start();
     let with_fault = |fault| Config { faults: vec![fault], ..Config::default() };
     // The timeouts of this case take most of the time, so the others run meanwhile.
     let silent = world.add_registry("alder", with_fault(Fault::new(Effect::Hold)), "").await;
@@ -85,7 +85,7 @@ async fn causes_at_the_upstream_and_in_the_configuration_are_found() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn causes_at_the_client_and_at_the_gateways_are_found() {
-    let mut world = World::start();
+    let mut world = DiagnosisFixture::start();
 
     let too_large = world.add_registry_with_layer("oak", 24_000_000, Config::default(), "").await;
     world.fails_by(&too_large, "client_disk_full");
@@ -131,7 +131,7 @@ async fn causes_at_the_client_and_at_the_gateways_are_found() {
     world.fails_by(&expired, "sign_in");
 }
 
-struct World {
+struct DiagnosisFixture {
     gateways: [Option<Roadstead>; 2],
     balancer: Process,
     _others: [Process; 2],
@@ -166,7 +166,7 @@ fn failed(pull: &Ended) -> String {
     pull.output()
 }
 
-impl World {
+impl DiagnosisFixture {
     fn start() -> Self {
         let sandbox = Sandbox::new();
         // Other tests keep the disk busy, and one sync of the node could then take longer than the second under test.

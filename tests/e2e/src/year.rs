@@ -28,7 +28,7 @@ const SIZES: [&str; 3] = ["bytes of metadata", "bytes of images", "files of the 
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_grows_after_the_first_400_days() {
     let days = std::env::var("ROADSTEAD_YEAR_DAYS").map_or(2 * RETAINED_DAYS, |days| days.parse().unwrap());
-    let mut world = World::start().await;
+    let mut world = YearFixture::start().await;
     let mut sizes = Vec::new();
     // Background work looks at the clock once a second.
     let mut pace = tokio::time::interval(Duration::from_millis(1100));
@@ -59,7 +59,7 @@ async fn nothing_grows_after_the_first_400_days() {
     }
 }
 
-struct World {
+struct YearFixture {
     gateway: Option<Roadstead>,
     node: Option<Process>,
     _upstream: Process,
@@ -89,7 +89,7 @@ fn start_gateway(sandbox: &Sandbox) -> Option<Roadstead> {
     Some(cluster::start_gateway(sandbox, "one", options))
 }
 
-impl World {
+impl YearFixture {
     async fn start() -> Self {
         let sandbox = Sandbox::new();
         for clock in ["right", "roadstead"] {

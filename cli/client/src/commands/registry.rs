@@ -11,7 +11,7 @@ use serde_json::json;
 use super::upstream::in_lookup_order;
 use crate::consent::Consent;
 use crate::error::{InputError, Result};
-use crate::find::{Identified, Named as _, find, identify};
+use crate::find::{Named as _, ResolvedObject, find, identify};
 use crate::names::{self, NamedColumn, Names};
 use crate::output::{CommandOutput, cell, optional, time};
 
@@ -193,7 +193,7 @@ pub async fn run(api: &Api, command: Command) -> Result {
 }
 
 /// The names of the upstreams of the registry's own group that no other registry uses.
-async fn unshared_upstreams(api: &Api, registry: &Identified) -> Result<Vec<String>> {
+async fn unshared_upstreams(api: &Api, registry: &ResolvedObject) -> Result<Vec<String>> {
     let group = api.call(format!("show registry {registry}"), v1::SHOW_REGISTRY.id(registry.id)).await?.group();
     let mut all = names::all::<FullUpstream>(api).await?.into_value();
     all.retain(|upstream| {
@@ -204,7 +204,7 @@ async fn unshared_upstreams(api: &Api, registry: &Identified) -> Result<Vec<Stri
 
 /// Sends the registry settings that exist only in Roadstead's own API (`/api/v1`), not in the GitLab-compatible one
 /// (`/api/v4`). Returns the registry with all its fields.
-async fn with_settings(api: &Api, registry: &Identified, settings: &Settings) -> Result<Received<FullRegistry>> {
+async fn with_settings(api: &Api, registry: &ResolvedObject, settings: &Settings) -> Result<Received<FullRegistry>> {
     let fields = FullRegistryFields {
         anonymous_pull: settings.anonymous_pull,
         prefix: settings.prefix.clone(),

@@ -5,12 +5,12 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-use crate::world::World;
+use crate::world::ServerFixture;
 use roadstead_testkit::{Roadstead, TIMEOUT, command};
 
 /// A world with a running server and an admin token.
 pub(super) struct Console {
-    pub(super) world: World,
+    pub(super) world: ServerFixture,
     pub(super) roadstead: Roadstead,
 }
 
@@ -24,7 +24,7 @@ pub(super) struct CommandOutput {
 
 impl Console {
     pub(super) async fn new() -> Self {
-        let world = World::new().await;
+        let world = ServerFixture::new().await;
         let roadstead = world.start();
         Self { world, roadstead }
     }

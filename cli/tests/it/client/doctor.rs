@@ -138,7 +138,7 @@ async fn doctor_reports_why_a_pull_failed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn doctor_stops_if_the_server_is_unreachable() {
-    let world = crate::world::World::new().await;
+    let world = crate::world::ServerFixture::new().await;
     let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let mut command = command(&world.path(""), &["doctor", "--url", &format!("http://{closed}")]);
     command.env("PATH", world.path("bin"));

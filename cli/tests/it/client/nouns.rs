@@ -264,7 +264,7 @@ async fn commands_use_the_group_of_the_token() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_token_is_required_next_to_the_data_directory() {
-    let world = crate::world::World::new().await;
+    let world = crate::world::ServerFixture::new().await;
     let upstream = world.upstream_arg();
     let args = ["serve", "--listen", "127.0.0.1:0", "--admin-listen", "127.0.0.1:0", "--upstream", &upstream];
     let serve = command(&world.path(""), &[&args[..], &crate::world::TO_LOOPBACK].concat());

@@ -3,12 +3,12 @@
 use std::net::TcpListener;
 
 use super::console::{Console, said};
-use crate::world::World;
+use crate::world::ServerFixture;
 use roadstead_testkit::command;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unreachable_server_is_reported_with_a_hint() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     // A port that was free a moment ago and has no listener.
     let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
     let url = format!("http://127.0.0.1:{port}");

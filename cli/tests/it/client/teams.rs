@@ -7,7 +7,7 @@ use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Auth, Config, Credentials, Upstream};
 
 use super::console::{Console, said};
-use crate::world::{REPOSITORY, TAG, World};
+use crate::world::{REPOSITORY, ServerFixture, TAG};
 use roadstead_testkit::Roadstead;
 
 const PAGE: &str = include_str!("../../../../docs/guides/groups.md");
@@ -32,7 +32,7 @@ fn run_page(console: &Console, private_registry: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_documented_commands_give_a_team_its_own_images() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let hub = format!("docker-hub={}", world.upstream.url());
     let roadstead = Roadstead::start(world.serve(&["--upstream", &hub, "--anonymous-pull", "false"]));
     let console = Console { world, roadstead };

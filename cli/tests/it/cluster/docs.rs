@@ -10,7 +10,7 @@ use std::time::Instant;
 use roadstead_testkit::cluster::SECRET_KEY;
 use roadstead_testkit::{Roadstead, TIMEOUT, command};
 
-use crate::world::{TAG, World};
+use crate::world::{ServerFixture, TAG};
 
 const PAGE: &str = include_str!("../../../../docs/running/cluster.md");
 
@@ -157,7 +157,7 @@ fn a_gateway_starts_in_the_shell_of_an_administrator() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn serve_grows_into_a_cluster_with_its_address_its_token_and_its_cache() {
-    let (world, page) = (World::new().await, Page::new());
+    let (world, page) = (ServerFixture::new().await, Page::new());
     let listen = &page.addresses["127.0.0.1:8080"];
     let upstream = format!("--upstream {} --allow-upstream-network 127.0.0.0/8", world.upstream_arg());
     let serve = Roadstead::start(

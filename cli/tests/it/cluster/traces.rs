@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tonic::transport::server::TcpIncoming;
 
 use super::world::Cluster;
-use crate::world::{TAG, World};
+use crate::world::{ServerFixture, TAG};
 use roadstead_testkit::{Roadstead, TIMEOUT, refused};
 
 const TRACE: u128 = 0x4bf9_2f35_77b3_4da6_a3ce_929d_0e0e_4736;
@@ -152,7 +152,7 @@ async fn a_cold_pull_through_two_gateways_is_one_trace() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failure_is_exported_although_nothing_is_sampled() {
     let (receiver, http, _) = Receiver::start().await;
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let mut serve = exporting(world.serve(&["--upstream", &world.upstream_arg()]), &http);
     serve.env("OTEL_TRACES_SAMPLER", "traceidratio").env("OTEL_TRACES_SAMPLER_ARG", "0");
     // Only the end of the process exports.
@@ -183,7 +183,7 @@ async fn a_failure_is_exported_although_nothing_is_sampled() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unknown_protocol_ends_the_start() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let mut serve = exporting(world.serve(&[]), "http://127.0.0.1:1");
     serve.env("OTEL_EXPORTER_OTLP_PROTOCOL", "http/json");
     let (_, said) = refused(serve);

@@ -5,10 +5,10 @@ use std::process::Command;
 
 use roadstead_testkit::cluster::{self, NodeProcess};
 
-use crate::world::{TO_LOOPBACK, World};
+use crate::world::{ServerFixture, TO_LOOPBACK};
 
 pub(crate) struct Cluster {
-    pub(crate) world: World,
+    pub(crate) world: ServerFixture,
     commands: cluster::Cluster,
 }
 
@@ -22,11 +22,11 @@ impl Deref for Cluster {
 
 impl Cluster {
     pub(crate) async fn new() -> Self {
-        Self::around(World::new().await)
+        Self::around(ServerFixture::new().await)
     }
 
     /// A cluster with the upstream of this world.
-    pub(crate) fn around(world: World) -> Self {
+    pub(crate) fn around(world: ServerFixture) -> Self {
         Self { commands: cluster::Cluster::new(world.path("")), world }
     }
 

@@ -2,17 +2,17 @@
 
 use super::search::Search;
 use super::{PASSWORD, USER, guarded};
-use crate::world::{TAG, World};
+use crate::world::{ServerFixture, TAG};
 use roadstead_testkit::{Roadstead, refused};
 
 /// Writes a configuration file that gets the password from `source`.
-fn configured(world: &World, source: &str) -> String {
+fn configured(world: &ServerFixture, source: &str) -> String {
     let text =
         format!("[[upstream]]\nname = 'guarded'\nurl = '{}'\nusername = '{USER}'\n{source}\n", world.upstream.url());
     world.write("serve.toml", &text)
 }
 
-fn with_password_file(world: &World) -> String {
+fn with_password_file(world: &ServerFixture) -> String {
     let path = world.write("password", &format!("{PASSWORD}\n"));
     configured(world, &format!("password_file = '{path}'"))
 }

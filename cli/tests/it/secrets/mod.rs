@@ -7,15 +7,15 @@ mod told;
 
 use roadstead_synthetic::registry::{Auth, Config, Credentials, TokenAuth};
 
-use crate::world::World;
+use crate::world::ServerFixture;
 
 const USER: &str = "somebody";
 /// JSON, URLs and forms each encode this password differently.
 const PASSWORD: &str = r#"correct "horse"/battery+staple=%"#;
 
 /// An upstream that requires this password.
-async fn guarded() -> World {
+async fn guarded() -> ServerFixture {
     let credentials = Credentials::new(USER, PASSWORD);
     let auth = TokenAuth { credentials: Some(credentials), anonymous: false, ..TokenAuth::default() };
-    World::with(Config { auth: Auth::Token(auth), ..Config::default() }).await
+    ServerFixture::with(Config { auth: Auth::Token(auth), ..Config::default() }).await
 }

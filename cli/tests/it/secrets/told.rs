@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use url::Url;
 
 use super::{PASSWORD, USER};
-use crate::world::{REPOSITORY, TAG, World};
+use crate::world::{REPOSITORY, ServerFixture, TAG};
 use roadstead_testkit::Roadstead;
 
 /// An address without a listener.
@@ -18,7 +18,7 @@ const WRONG_TOKEN: &str = "rst_a_token_that_was_never_issued";
 const JOB_TOKEN: &str = "glcbt-64_a_job_that_nobody_vouches_for";
 
 pub(crate) struct ApiSession<'a> {
-    world: &'a World,
+    world: &'a ServerFixture,
     roadstead: &'a Roadstead,
     /// An admin token.
     admin: &'a str,
@@ -33,7 +33,7 @@ type Objects = [(&'static str, Value); 6];
 
 impl<'a> ApiSession<'a> {
     /// Sends all kinds of secrets, and then reads every resource.
-    pub(crate) async fn everything(world: &'a World, roadstead: &'a Roadstead, admin: &'a str) -> Self {
+    pub(crate) async fn everything(world: &'a ServerFixture, roadstead: &'a Roadstead, admin: &'a str) -> Self {
         let mut session = Self { world, roadstead, admin, secrets: vec![admin.to_owned()], answered: String::new() };
         let (registry, upstream) = session.credentials().await;
         session.failed_requests(&upstream).await;

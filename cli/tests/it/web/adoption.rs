@@ -5,12 +5,12 @@ use reqwest::header::CONTENT_DISPOSITION;
 use roadstead_synthetic::registry::{Config, Upstream};
 
 use super::Visitor;
-use crate::world::{TAG, World};
+use crate::world::{ServerFixture, TAG};
 use roadstead_testkit::TIMEOUT;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pulled_image_with_a_counterpart_is_shown_and_a_rule_is_tried_on_it() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     let admin = Visitor::admin(&world, &roadstead).await;
     assert_eq!(admin.open("/ui/adoption").await.headline(), "No upstream of your registries is marked as hardened.");

@@ -4,11 +4,11 @@ use roadstead_testkit::Roadstead;
 
 use super::Visitor;
 use crate::cluster::world::Cluster;
-use crate::world::World;
+use crate::world::ServerFixture;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_single_server_has_a_cluster_page_and_a_reader_is_told_what_it_lacks() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     let admin = Visitor::admin(&world, &roadstead).await;
     assert_eq!(admin.open("/ui/cluster").await.headline(), "The server answers.");

@@ -3,11 +3,11 @@
 use roadstead_testkit::eventually;
 
 use super::Visitor;
-use crate::world::{TAG, World};
+use crate::world::{ServerFixture, TAG};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_headline_and_the_csv_of_the_audit_log_follow_the_filter() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     let visitor = Visitor::named(&world, &roadstead, "@formula", "maintainer").await;
     world.pull(&roadstead, TAG).await;
@@ -25,7 +25,7 @@ async fn the_headline_and_the_csv_of_the_audit_log_follow_the_filter() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_address_of_an_explanation_can_be_shared_and_has_no_secret_of_the_log() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     let error = r#"pinging container registry c: Get "https://c/v2/": http: server gave HTTP response to HTTPS client"#;
     let log = format!("PASSWORD=hunter2\n{error}\n{}", "Cleaning up\n".repeat(500));

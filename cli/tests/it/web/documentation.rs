@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use url::Url;
 
 use super::Visitor;
-use crate::world::World;
+use crate::world::ServerFixture;
 
 /// The values of an attribute in the content of a page.
 fn values<'a>(html: &'a str, attribute: &str) -> Vec<&'a str> {
@@ -15,7 +15,7 @@ fn values<'a>(html: &'a str, attribute: &str) -> Vec<&'a str> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_token_every_link_leads_to_a_page_and_its_heading() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     let stranger = Visitor { client: world.client.clone(), url: roadstead.url.clone(), cookie: String::new() };
     let start = stranger.open("/ui/docs").await.location;

@@ -1,13 +1,13 @@
 //! The list of images, the page of one, and the search.
 
 use super::Visitor;
-use crate::world::{TAG, World};
+use crate::world::{ServerFixture, TAG};
 
 const PAGE: &str = "/ui/images/library/demo:1?registry=1";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_image_is_downloaded_listed_and_purged_after_a_question() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     let maintainer = Visitor::with_role(&world, &roadstead, "maintainer").await;
     let name = world.full_name("library/demo");
@@ -29,7 +29,7 @@ async fn an_image_is_downloaded_listed_and_purged_after_a_question() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_list_has_a_column_of_tags_and_no_filter_without_images() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     world.pull(&roadstead, TAG).await;
     world.until_recorded(&roadstead).await;
@@ -39,7 +39,7 @@ async fn the_list_has_a_column_of_tags_and_no_filter_without_images() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reader_can_neither_purge_nor_download() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     world.pull(&roadstead, TAG).await;
     world.until_recorded(&roadstead).await;
@@ -55,7 +55,7 @@ async fn a_reader_can_neither_purge_nor_download() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_search_with_one_hit_leads_to_it() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     world.pull(&roadstead, TAG).await;
     world.until_recorded(&roadstead).await;
@@ -80,7 +80,7 @@ async fn a_search_with_one_hit_leads_to_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_fresh_tag_is_checked_at_its_upstream_on_request() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     world.pull(&roadstead, "1").await;
     world.until_recorded(&roadstead).await;

@@ -17,7 +17,7 @@ mod upstreams;
 use reqwest::header::{COOKIE, LOCATION, ORIGIN, SET_COOKIE};
 use reqwest::{Client, Method, RequestBuilder};
 
-use crate::world::World;
+use crate::world::ServerFixture;
 use roadstead_testkit::Roadstead;
 
 /// A browser with a session.
@@ -36,7 +36,7 @@ struct Page {
 }
 
 impl Visitor {
-    async fn sign_in(world: &World, roadstead: &Roadstead, token: &str) -> Self {
+    async fn sign_in(world: &ServerFixture, roadstead: &Roadstead, token: &str) -> Self {
         let visitor = Self { client: world.client.clone(), url: roadstead.url.clone(), cookie: String::new() };
         let response = visitor.form("/ui/sign-in", &[("token", token)]).send().await.unwrap();
         assert_eq!(response.status(), 303);
@@ -44,16 +44,16 @@ impl Visitor {
         Self { cookie, ..visitor }
     }
 
-    async fn admin(world: &World, roadstead: &Roadstead) -> Self {
+    async fn admin(world: &ServerFixture, roadstead: &Roadstead) -> Self {
         Self::sign_in(world, roadstead, &world.admin_token()).await
     }
 
     /// Signs in with a new token of the first group, which is named like its role.
-    async fn with_role(world: &World, roadstead: &Roadstead, role: &str) -> Self {
+    async fn with_role(world: &ServerFixture, roadstead: &Roadstead, role: &str) -> Self {
         Self::named(world, roadstead, role, role).await
     }
 
-    async fn named(world: &World, roadstead: &Roadstead, name: &str, role: &str) -> Self {
+    async fn named(world: &ServerFixture, roadstead: &Roadstead, name: &str, role: &str) -> Self {
         let request = world.client.post(format!("{}/api/v1/tokens?name={name}&role={role}&group_id=1", roadstead.url));
         let answer = request.bearer_auth(world.admin_token()).send().await.unwrap().text().await.unwrap();
         let answer: serde_json::Value = serde_json::from_str(&answer).unwrap();

@@ -6,7 +6,7 @@ use roadstead_synthetic::registry::{Config, Effect, Fault, Upstream};
 use tokio::task::JoinSet;
 
 use super::{Page, Visitor};
-use crate::world::{TAG, World};
+use crate::world::{ServerFixture, TAG};
 
 const PAGES: [&str; 12] = [
     "/ui/",
@@ -25,7 +25,7 @@ const PAGES: [&str; 12] = [
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_a_browser_is_led_from_the_root_to_the_pages() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     let browser = Page::of(world.client.get(&roadstead.url).header(ACCEPT, "text/html,*/*")).await;
     assert_eq!(browser.location, "/ui/");
@@ -36,7 +36,7 @@ async fn only_a_browser_is_led_from_the_root_to_the_pages() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_page_needs_a_session_and_the_api_ignores_it() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     for page in PAGES {
         let answer = Page::of(world.client.get(format!("{}{page}", roadstead.url))).await;
@@ -48,7 +48,7 @@ async fn every_page_needs_a_session_and_the_api_ignores_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_form_of_another_site_changes_nothing() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     let admin = Visitor::admin(&world, &roadstead).await;
     let forged = world.client.post(format!("{}/ui/upstreams/1/delete", roadstead.url)).body("confirmed=local");
@@ -59,7 +59,7 @@ async fn a_form_of_another_site_changes_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reader_cannot_send_the_forms_that_its_pages_lack() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     let reader = Visitor::with_role(&world, &roadstead, "reader").await;
     for (target, fields) in [
@@ -76,7 +76,7 @@ async fn a_reader_cannot_send_the_forms_that_its_pages_lack() {
 #[tokio::test(flavor = "multi_thread")]
 async fn markup_in_names_is_shown_as_text_under_a_strict_policy() {
     const MARKUP: &str = r#""'><marquee>"#;
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     world.pull(&roadstead, TAG).await;
     let admin = Visitor::admin(&world, &roadstead).await;
@@ -99,7 +99,7 @@ async fn markup_in_names_is_shown_as_text_under_a_strict_policy() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_group_runs_at_most_four_downloads_from_pages() {
     const IMAGE: &str = "/ui/images/library/demo:1?registry=1";
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     let maintainer = Visitor::with_role(&world, &roadstead, "maintainer").await;
     world.upstream.set_faults([Fault::new(Effect::Hold)]);
@@ -116,7 +116,7 @@ async fn a_group_runs_at_most_four_downloads_from_pages() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stored_password_is_not_sent_to_a_changed_address() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     let admin = Visitor::admin(&world, &roadstead).await;
     let send = async |url: &str, password: &str, action: &str| {

@@ -4,12 +4,12 @@ use reqwest::header::SET_COOKIE;
 use tokio::task::JoinSet;
 
 use super::Visitor;
-use crate::world::{TAG, World};
+use crate::world::{ServerFixture, TAG};
 use roadstead_testkit::{TIMEOUT, command};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upstream_whose_test_fails_is_added_only_on_request() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     let admin = Visitor::admin(&world, &roadstead).await;
     let add = async |action| {
@@ -26,7 +26,7 @@ async fn an_upstream_whose_test_fails_is_added_only_on_request() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rule_applies_after_its_confirmation_and_explains_the_pulls_that_it_refuses() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     let admin = Visitor::admin(&world, &roadstead).await;
     let rule = ("rule", "deny library/demo");
@@ -47,7 +47,7 @@ async fn a_rule_applies_after_its_confirmation_and_explains_the_pulls_that_it_re
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_of_simultaneous_rules_is_saved_or_reported_as_not_saved() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     let admin = Visitor::admin(&world, &roadstead).await;
     admin.send("/ui/settings/gitlab", &[("url", "http://127.0.0.1:1")]).await;
@@ -69,7 +69,7 @@ async fn each_of_simultaneous_rules_is_saved_or_reported_as_not_saved() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_of_a_registry_has_the_files_that_client_config_prints() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     let page = Visitor::admin(&world, &roadstead).await.open("/ui/registries/1").await.html.replace("&#34;", "\"");
 
@@ -82,7 +82,7 @@ async fn the_page_of_a_registry_has_the_files_that_client_config_prints() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_registry_is_deleted_only_after_its_name_was_typed() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     let admin = Visitor::admin(&world, &roadstead).await;
 
@@ -93,7 +93,7 @@ async fn a_registry_is_deleted_only_after_its_name_was_typed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_warm_up_reports_each_image() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     let admin = Visitor::admin(&world, &roadstead).await;
 
@@ -104,7 +104,7 @@ async fn a_warm_up_reports_each_image() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upstream_that_changes_working_pulls_is_added_only_after_a_confirmation() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     let admin = Visitor::admin(&world, &roadstead).await;
     let url = format!("{}/hub", world.upstream.url());

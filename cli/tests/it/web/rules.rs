@@ -3,7 +3,7 @@
 use roadstead_synthetic::image::Image;
 
 use super::{Page, Visitor};
-use crate::world::{TAG, World};
+use crate::world::{ServerFixture, TAG};
 
 const FORM: &str = "/ui/registries/1/rules";
 const LIST: &str = "/ui/registries/1#rules";
@@ -31,7 +31,7 @@ async fn edit(visitor: &Visitor, label: &str, changes: &[(&str, &str)]) -> Page 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rule_is_added_in_one_step_or_the_form_says_why_not() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     let admin = Visitor::admin(&world, &roadstead).await;
     let deny = async |image, add| admin.send(FORM, &[("effect", "deny"), ("image", image), ("add", add)]).await;
@@ -55,7 +55,7 @@ async fn a_rule_is_added_in_one_step_or_the_form_says_why_not() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_warning_is_edited_and_then_turned_into_a_replacement() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let hardened = Image::builder(2).layers(&[100]).build();
     world.upstream.push("hardened/demo", TAG, &hardened);
     let roadstead = world.start();
@@ -74,7 +74,7 @@ async fn a_warning_is_edited_and_then_turned_into_a_replacement() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_form_names_the_rule_that_a_new_one_displaces() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     let admin = Visitor::admin(&world, &roadstead).await;
     let send =

@@ -3,7 +3,7 @@
 use reqwest::header::SET_COOKIE;
 
 use super::{Page, Visitor};
-use crate::world::{TAG, World};
+use crate::world::{ServerFixture, TAG};
 
 const TOKENS: &str = "/ui/settings/tokens";
 
@@ -14,7 +14,7 @@ fn shown_token(html: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_token_is_shown_once_and_its_revocation_ends_its_session() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     let admin = Visitor::admin(&world, &roadstead).await;
     let fields = [("name", "ci"), ("role", "reader"), ("group_id", "1"), ("days", "7")];
@@ -38,7 +38,7 @@ async fn a_token_is_shown_once_and_its_revocation_ends_its_session() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_visitor_who_replaces_the_admin_token_stays_signed_in() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     let mut admin = Visitor::admin(&world, &roadstead).await;
 
@@ -55,7 +55,7 @@ async fn the_visitor_who_replaces_the_admin_token_stays_signed_in() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn jobs_are_accepted_once_their_provider_or_instance_has_a_rule() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     let admin = Visitor::admin(&world, &roadstead).await;
     let grant = |name, value| [(name, value), ("group_id", "shop"), ("role", "reader")];
@@ -79,7 +79,7 @@ async fn jobs_are_accepted_once_their_provider_or_instance_has_a_rule() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rule_that_may_admit_strangers_is_saved_only_after_a_question() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     let admin = Visitor::admin(&world, &roadstead).await;
     let fields = [("name", "SSO"), ("kind", "generic"), ("issuer", "http://127.0.0.1:1"), ("audience", "cache")];
@@ -100,7 +100,7 @@ async fn a_rule_that_may_admit_strangers_is_saved_only_after_a_question() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_maintainer_sets_the_cleanup_policy_and_reads_which_role_the_rest_takes() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     let maintainer = Visitor::with_role(&world, &roadstead, "maintainer").await;
     let reader = Visitor::with_role(&world, &roadstead, "reader").await;
@@ -121,7 +121,7 @@ async fn a_maintainer_sets_the_cleanup_policy_and_reads_which_role_the_rest_take
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_of_work_on_the_store_ends_with_its_result() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     world.pull(&roadstead, TAG).await;
     world.until_recorded(&roadstead).await;
@@ -136,7 +136,7 @@ async fn the_page_of_work_on_the_store_ends_with_its_result() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_is_written_at_the_press_of_a_button() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     let admin = Visitor::admin(&world, &roadstead).await;
     assert_eq!(admin.send("/ui/settings/maintenance/backup", &[]).await.status, 303);

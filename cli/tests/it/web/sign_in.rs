@@ -11,13 +11,13 @@ use tokio::task::JoinSet;
 
 use super::issuer::{CLIENT_ID, CLIENT_SECRET, Issuer, UNANSWERED_CODE};
 use super::{Page, Visitor};
-use crate::world::World;
+use crate::world::ServerFixture;
 use roadstead_testkit::Roadstead;
 
 /// A page that needs a session and no data.
 const PAGE: &str = "/ui/keys";
 
-fn stranger(world: &World, roadstead: &Roadstead) -> Visitor {
+fn stranger(world: &ServerFixture, roadstead: &Roadstead) -> Visitor {
     Visitor { client: world.client.clone(), url: roadstead.url.clone(), cookie: String::new() }
 }
 
@@ -34,14 +34,14 @@ async fn begin(visitor: &mut Visitor) -> String {
     follow(visitor.request(Method::GET, &format!("/ui/sign-in/oidc?next={PAGE}")), visitor).await
 }
 
-async fn api(world: &World, roadstead: &Roadstead, method: Method, path: &str, body: Value) -> Value {
+async fn api(world: &ServerFixture, roadstead: &Roadstead, method: Method, path: &str, body: Value) -> Value {
     let request = world.client.request(method, format!("{}/api/v1/{path}", roadstead.url));
     let request = request.bearer_auth(world.admin_token()).header(CONTENT_TYPE, "application/json");
     let response = request.body(body.to_string()).send().await.unwrap().error_for_status().unwrap();
     serde_json::from_str(&response.text().await.unwrap()).unwrap_or_default()
 }
 
-fn start_with(world: &World, issuer: &Issuer) -> Roadstead {
+fn start_with(world: &ServerFixture, issuer: &Issuer) -> Roadstead {
     let secret = world.write("oidc.secret", CLIENT_SECRET);
     let args = ["--oidc-issuer", &issuer.url, "--oidc-client-id", CLIENT_ID, "--oidc-client-secret-file", &secret];
     Roadstead::start(world.serve(&args))
@@ -52,8 +52,8 @@ fn rule(group: &str, role: &str) -> Value {
 }
 
 /// A server at which members of `platform` are maintainers.
-async fn with_provider() -> (World, Arc<Issuer>, Roadstead) {
-    let (world, issuer) = (World::new().await, Issuer::start().await);
+async fn with_provider() -> (ServerFixture, Arc<Issuer>, Roadstead) {
+    let (world, issuer) = (ServerFixture::new().await, Issuer::start().await);
     let roadstead = start_with(&world, &issuer);
     let provider = json!({"name": "Company", "kind": "generic", "issuer": issuer.url, "audience": CLIENT_ID});
     api(&world, &roadstead, Method::POST, "identity_providers", provider).await;
@@ -87,7 +87,7 @@ async fn a_person_has_the_role_of_the_claim_rule_until_its_claims_change() {
     assert!(visitor.open(PAGE).await.location.starts_with("/ui/sign-in"), "the session stays ended");
 }
 
-async fn person(world: &World, issuer: &Issuer, roadstead: &Roadstead, sub: &str) -> Visitor {
+async fn person(world: &ServerFixture, issuer: &Issuer, roadstead: &Roadstead, sub: &str) -> Visitor {
     let mut visitor = stranger(world, roadstead);
     let claims = json!({"sub": sub, "preferred_username": "ada", "groups": ["platform"]});
     let callback = issuer.authorize(&begin(&mut visitor).await, claims);
@@ -134,7 +134,7 @@ async fn the_audit_log_has_each_sign_in_and_tells_people_of_one_name_apart() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_session_stays_ended_when_its_revoked_token_is_created_again() {
     const TOKEN: &str = "rst_0123456789abcdef0123456789abcdef";
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     let token = json!({"name": "ci", "group_id": 1, "role": "reader", "token": TOKEN});
     let created = api(&world, &roadstead, Method::POST, "tokens", token.clone()).await;
@@ -205,7 +205,7 @@ async fn id_tokens_and_tokens_for_pulls_begin_no_session() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_link_of_the_first_start_signs_in_once() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     assert_eq!(roadstead.field("Web UI"), format!("{}/ui/", roadstead.url));
     let line = roadstead.printed_line(&format!("  {}/ui/sign-in/once?code=", roadstead.url));
@@ -224,7 +224,7 @@ async fn the_link_of_the_first_start_signs_in_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_of_the_cookie_is_refused_after_sign_out() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     let (visitor, colleague) = (Visitor::admin(&world, &roadstead).await, Visitor::admin(&world, &roadstead).await);
 
@@ -245,7 +245,7 @@ async fn a_copy_of_the_cookie_is_refused_after_sign_out() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_link_of_the_command_line_signs_in_once_also_at_another_process() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     let mut command = roadstead_testkit::command(&world.path(""), &["ui", "--url", &roadstead.url]);
     let printed =
@@ -264,7 +264,7 @@ async fn the_link_of_the_command_line_signs_in_once_also_at_another_process() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_link_replaces_the_session_of_another_token_only_after_a_question() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     let link_of = async |token: &str| {
         let request = world.client.get(format!("{}/ui/sign-in/link", roadstead.url)).header("private-token", token);

@@ -9,20 +9,20 @@ use roadstead_testkit::{Roadstead, command, eventually};
 use serde_json::Value;
 
 use super::{Page, Visitor};
-use crate::world::{REPOSITORY, TAG, World};
+use crate::world::{REPOSITORY, ServerFixture, TAG};
 
 /// Registry 1 asks `local` and the hardened `dhi`. Registry 2 belongs to the group `shop`, and asks `local` too. Both have pulled
 /// `library/demo:1`. Only the first has pulled `library/old:1`, which `local` denies by now.
 struct Installation {
     roadstead: Roadstead,
-    world: World,
+    world: ServerFixture,
     hardened: Upstream,
     admin: Visitor,
 }
 
 impl Installation {
     async fn new() -> Self {
-        let world = World::new().await;
+        let world = ServerFixture::new().await;
         world.upstream.push("library/old", TAG, &world.image);
         let hardened = Upstream::start(Config::default()).await.unwrap();
         hardened.push("demo", "1-debian13", &world.image);

@@ -3,7 +3,7 @@
 use roadstead_synthetic::registry::{Auth, Credentials, Fault, TokenAuth};
 
 use super::Visitor;
-use crate::world::{TAG, World};
+use crate::world::{ServerFixture, TAG};
 use roadstead_testkit::TIMEOUT;
 
 /// The fields that the form of an upstream always has, and the button that skips the test.
@@ -18,7 +18,7 @@ const SETTINGS: [(&str, &str); 6] = [
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pull_limit_that_runs_low_is_a_problem_on_the_overview() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     let admin = Visitor::admin(&world, &roadstead).await;
     assert!(!admin.open("/ui/upstreams").await.html.contains("Pulls left"));
@@ -37,7 +37,7 @@ async fn a_pull_limit_that_runs_low_is_a_problem_on_the_overview() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_form_asks_what_a_common_registry_needs() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     let admin = Visitor::admin(&world, &roadstead).await;
     let form = async |kind| admin.open(&format!("/ui/registries/1/add?kind={kind}")).await.html;
@@ -47,7 +47,7 @@ async fn the_form_asks_what_a_common_registry_needs() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_test_of_plain_http_claims_no_valid_certificate() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     let admin = Visitor::admin(&world, &roadstead).await;
 
@@ -59,7 +59,7 @@ async fn the_test_of_plain_http_claims_no_valid_certificate() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_of_a_failed_pull_draws_when_the_failures_began() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     let admin = Visitor::admin(&world, &roadstead).await;
     world.upstream.set_faults([Fault::status(503, "UNAVAILABLE").on_manifests()]);
@@ -76,7 +76,7 @@ async fn the_page_of_a_failed_pull_draws_when_the_failures_began() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pasted_key_keeps_its_lines_and_goes_to_a_token_host_only_if_it_is_typed() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     let admin = Visitor::admin(&world, &roadstead).await;
     let key = "{\n\"}".repeat(4096);
@@ -106,7 +106,7 @@ async fn a_pasted_key_keeps_its_lines_and_goes_to_a_token_host_only_if_it_is_typ
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_form_opens_an_account_to_anonymous_clients_unasked() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     let admin = Visitor::admin(&world, &roadstead).await;
     let (url, warning) = (world.upstream.url() + "/paid", "can then pull, without a token");
@@ -130,7 +130,7 @@ async fn no_form_opens_an_account_to_anonymous_clients_unasked() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_form_does_not_empty_a_cache_unasked() {
-    let world = World::new().await;
+    let world = ServerFixture::new().await;
     let roadstead = world.start();
     world.pull(&roadstead, TAG).await;
     world.until_recorded(&roadstead).await;

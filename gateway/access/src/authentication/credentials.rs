@@ -6,13 +6,13 @@ use roadstead_proto::configuration::secret::Secret;
 
 /// The credentials in `Authorization`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Presented {
+pub enum PresentedCredentials {
     /// The password of Basic credentials. The user name is ignored.
     Basic(Secret),
     Bearer(Secret),
 }
 
-impl Presented {
+impl PresentedCredentials {
     /// Parses a value of `Authorization`. Returns `None` unless it holds Basic or Bearer credentials.
     pub fn parse(value: &str) -> Option<Self> {
         let (scheme, credentials) = value.split_once(' ')?;
@@ -46,7 +46,7 @@ mod tests {
     fn other_schemes_and_malformed_credentials_are_rejected() {
         let no_colon = format!("Basic {}", STANDARD.encode("nocolon"));
         for value in ["", "Bearer", "Digest x", "Basic !!!", &no_colon] {
-            assert_eq!(Presented::parse(value), None, "{value}");
+            assert_eq!(PresentedCredentials::parse(value), None, "{value}");
         }
     }
 
@@ -60,7 +60,7 @@ mod tests {
             bearer in "(?i-u:bearer) {1,3}",
         ) {
             let pair = STANDARD.encode(format!("{user}:{token}"));
-            let parsed = |value: String| Presented::parse(&value).map(|parsed| parsed.secret().expose().to_owned());
+            let parsed = |value: String| PresentedCredentials::parse(&value).map(|parsed| parsed.secret().expose().to_owned());
             prop_assert_eq!(parsed(format!("{basic}{pair}")), Some(token.clone()));
             prop_assert_eq!(parsed(format!("{bearer}{token}")), Some(token));
         }

@@ -45,7 +45,7 @@ pub enum Subject {
 /// A JWT records this version, and is refused once the version changes. Undoing the change does not make the JWT valid
 /// again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Admission(pub u64);
+pub struct SignInSettingsVersion(pub u64);
 
 /// The content of a JWT.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,7 +53,7 @@ pub struct JwtGrant {
     pub subject: Subject,
     /// The version of the sign-in settings under which the CI job or person signed in. The JWT is refused once these
     /// settings change. `None` if the JWT was issued for a stored access token.
-    pub admission: Option<Admission>,
+    pub admission: Option<SignInSettingsVersion>,
     /// The principal's name in logs and audit records.
     pub name: String,
     /// The repositories that may be pulled. `None` for a login token: a JWT that is valid for all repositories, and
@@ -90,7 +90,7 @@ struct JwtClaims {
     access: Option<Vec<JwtAccess>>,
     roadstead: Subject,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    admission: Option<Admission>,
+    admission: Option<SignInSettingsVersion>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

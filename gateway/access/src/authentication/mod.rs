@@ -24,7 +24,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use credential_kind::CredentialKind;
-use credentials::Presented;
+use credentials::PresentedCredentials;
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderValue};
 use jwt::{Subject, VerifiedJwt};
@@ -71,7 +71,7 @@ impl Authenticator {
             return of_jwt(jwt, snapshot, now);
         }
 
-        let credentials = value.to_str().ok().and_then(Presented::parse).ok_or(AuthError::Malformed)?;
+        let credentials = value.to_str().ok().and_then(PresentedCredentials::parse).ok_or(AuthError::Malformed)?;
         let secret = credentials.secret();
         if CredentialKind::of(secret.expose()) == CredentialKind::Jwt
             && let Some(jwt) = jwt::verify(&snapshot.signing, secret, now)

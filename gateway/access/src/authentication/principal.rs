@@ -1,7 +1,7 @@
 //! Who a request comes from, and which role that principal has in which group.
 
 use super::identity_providers::external_identity::{ExternalIdentity, job_account};
-use super::jwt::{Admission, Subject, VerifiedJwt};
+use super::jwt::{SignInSettingsVersion, Subject, VerifiedJwt};
 use roadstead_api::PrincipalLine;
 use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::registry::{ClaimRuleId, GroupId, RegistryId, TokenId};
@@ -36,7 +36,7 @@ pub struct AuthenticatedPrincipal {
 enum PrincipalSource {
     Token(Arc<Token>),
     /// A CI job or a person that an identity provider confirmed. A configured sign-in rule assigns its group and role.
-    External(ExternalIdentity, Admission),
+    External(ExternalIdentity, SignInSettingsVersion),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -111,7 +111,7 @@ impl AuthenticatedPrincipal {
     /// changed since, this returns `None` too.
     pub(super) fn of_identity(
         identity: ExternalIdentity,
-        admission: Option<Admission>,
+        admission: Option<SignInSettingsVersion>,
         snapshot: &Snapshot,
     ) -> Option<Self> {
         let (revision, group, role) = match &identity.subject {
@@ -127,7 +127,7 @@ impl AuthenticatedPrincipal {
             Subject::Token(_) | Subject::Anonymous => return None,
         };
 
-        let current = Admission(revision.0);
+        let current = SignInSettingsVersion(revision.0);
         if admission.is_some_and(|earlier| earlier != current) {
             return None;
         }
@@ -198,7 +198,7 @@ impl AuthenticatedPrincipal {
 
     /// The version of the sign-in settings under which the CI job or person signed in. `None` for a stored access
     /// token.
-    pub fn admission(&self) -> Option<Admission> {
+    pub fn admission(&self) -> Option<SignInSettingsVersion> {
         match &self.source {
             PrincipalSource::Token(_) => None,
             PrincipalSource::External(_, admission) => Some(*admission),

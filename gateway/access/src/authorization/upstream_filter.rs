@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use roadstead_metadata::snapshot::RegistryView;
-use roadstead_proto::configuration::rule::RuleVerdict;
+use roadstead_proto::configuration::rule::FilterDecision;
 use roadstead_proto::image::name::{RepositoryName, Tag};
 
 use super::denial::Denial;
@@ -41,8 +41,8 @@ pub(super) fn apply(
             continue;
         }
         match upstream.policy.decide(repository, tag) {
-            RuleVerdict { allowed: true, .. } => allowed.push(Arc::clone(upstream)),
-            RuleVerdict { rule, .. } => denials.push(Denial::of_upstream(upstream, rule)),
+            FilterDecision { allowed: true, .. } => allowed.push(Arc::clone(upstream)),
+            FilterDecision { rule, .. } => denials.push(Denial::of_upstream(upstream, rule)),
         }
     }
 

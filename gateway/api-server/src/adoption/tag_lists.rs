@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use roadstead_base::limits::concurrency::{ConcurrencyLimits, Requester, Requesters};
-use roadstead_base::memory::ttl_cache::Remembered;
+use roadstead_base::memory::ttl_cache::TtlCache;
 use roadstead_base::single_flight::SingleFlight;
 use roadstead_base::telemetry::log_limit::LogLimit;
 use roadstead_proto::clock::Clock;
@@ -54,10 +54,10 @@ pub(super) enum TagList {
 /// Fetches and caches lists of tags for reports.
 pub struct TagLists {
     client: Arc<UpstreamClient>,
-    cached: Remembered<TagListKey, TagList>,
+    cached: TtlCache<TagListKey, TagList>,
     /// The upstreams that recently failed to deliver a tag list. No further lists are requested from them until the
     /// entry expires.
-    failing: Remembered<UpstreamId, ()>,
+    failing: TtlCache<UpstreamId, ()>,
     flights: SingleFlight<TagListKey, ()>,
     started: ConcurrencyLimits<GroupId>,
     running: ConcurrencyLimits<GroupId>,
@@ -82,8 +82,8 @@ impl TagLists {
     pub fn new(client: Arc<UpstreamClient>, clock: Arc<dyn Clock>) -> Self {
         Self {
             client,
-            failing: Remembered::new(limits::SOURCES_IN_MEMORY, Arc::clone(&clock)),
-            cached: Remembered::weighed(LISTS_MEMORY, clock, weight),
+            failing: TtlCache::new(limits::SOURCES_IN_MEMORY, Arc::clone(&clock)),
+            cached: TtlCache::weighed(LISTS_MEMORY, clock, weight),
             flights: SingleFlight::default(),
             started: ConcurrencyLimits::new(GROUPS_AT_ONCE * STARTED_PER_GROUP, STARTED_PER_GROUP),
             running: ConcurrencyLimits::new(GROUPS_AT_ONCE * RUNNING_PER_GROUP, RUNNING_PER_GROUP),

@@ -32,7 +32,7 @@ use crate::error::ApiError;
 use crate::pagination::{ListExtent, PageParams};
 use crate::reply::Reply;
 use crate::services::{
-    AccessServices, Common, DiagnosisServices, MaintenanceServices, ReportServices, Services, SettingsServices,
+    AccessServices, CommonServices, DiagnosisServices, MaintenanceServices, ReportServices, Services, SettingsServices,
     newest_available,
 };
 
@@ -41,7 +41,7 @@ const NO_ROOM_FOR_RECORDS: &str = "the group has made too many changes today, an
 /// A call of the management API with verified credentials and parsed parameters.
 #[derive(Clone)]
 pub(crate) struct Call {
-    pub(crate) common: Arc<Common>,
+    pub(crate) common: Arc<CommonServices>,
     pub(crate) caller: AuthenticatedPrincipal,
     /// The ID in the path; null if the path has none.
     pub(crate) id: Value,

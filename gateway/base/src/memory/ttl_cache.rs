@@ -39,18 +39,18 @@ impl<V> Timed<V> {
 
 /// A cache of upstream answers that expire. An answer's lifetime starts when it is inserted, so only the code that has
 /// just received it from the upstream may insert it.
-pub struct Remembered<K, V> {
+pub struct TtlCache<K, V> {
     answers: Cache<K, Timed<V>>,
     clock: Arc<dyn Clock>,
 }
 
-impl<K, V> Clone for Remembered<K, V> {
+impl<K, V> Clone for TtlCache<K, V> {
     fn clone(&self) -> Self {
         Self { answers: self.answers.clone(), clock: Arc::clone(&self.clock) }
     }
 }
 
-impl<K, V> Remembered<K, V>
+impl<K, V> TtlCache<K, V>
 where
     K: Hash + Eq + Send + Sync + 'static,
     V: Clone + Send + Sync + 'static,
@@ -115,7 +115,7 @@ mod tests {
     #[test]
     fn reading_an_answer_does_not_renew_it() {
         let clock = Arc::new(ManualClock::at(Timestamp(0)));
-        let answers = Remembered::new(10, Arc::clone(&clock) as _);
+        let answers = TtlCache::new(10, Arc::clone(&clock) as _);
         answers.insert("a", 1, Duration::from_secs(10));
         for _ in 0..3 {
             assert_eq!(answers.get(&"a"), Some(1));

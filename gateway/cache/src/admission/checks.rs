@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_access::authorization::{Candidate, Denial};
-use roadstead_base::memory::ttl_cache::Remembered;
+use roadstead_base::memory::ttl_cache::TtlCache;
 use roadstead_base::telemetry::log_limit::LogLimit;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::UpstreamId;
@@ -29,7 +29,7 @@ pub struct CheckRequests {
     meta: Arc<dyn MetaStore>,
     /// How long a refusal waits for the metadata.
     patience: Duration,
-    requested: Remembered<CheckRun, ()>,
+    requested: TtlCache<CheckRun, ()>,
 }
 
 /// Queues the checks of one group, and logs a failure.
@@ -43,7 +43,7 @@ pub async fn queue(meta: &dyn MetaStore, runs: Vec<CheckRun>) -> Result<(), Meta
 
 impl CheckRequests {
     pub fn new(meta: Arc<dyn MetaStore>, clock: Arc<dyn Clock>, patience: Duration) -> Self {
-        Self { meta, patience, requested: Remembered::new(limits::NEGATIVE_ANSWERS_MAX, clock) }
+        Self { meta, patience, requested: TtlCache::new(limits::NEGATIVE_ANSWERS_MAX, clock) }
     }
 
     /// Requests the checks for the `history` of the candidate's tag, and the one that `denial` misses. Adds to the

@@ -15,7 +15,7 @@ use roadstead_api::Platform;
 use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_base::headers::loop_detection;
 use roadstead_base::limits::concurrency::{ClientKey, ConcurrencyLimits};
-use roadstead_base::memory::ttl_cache::Remembered;
+use roadstead_base::memory::ttl_cache::TtlCache;
 use roadstead_base::oci::manifest::{self, EntryPlatform, IndexEntry};
 use roadstead_proto::cache::entry::EntryRef;
 use roadstead_proto::clock::Clock;
@@ -45,7 +45,7 @@ pub struct HeldImages {
     warm_up: Arc<WarmUp>,
     /// Remembers recently started background downloads, so that not every pull starts one. The key consists of the
     /// served manifest and the tag's newest digest.
-    started: Remembered<(EntryRef, Option<Digest>), ()>,
+    started: TtlCache<(EntryRef, Option<Digest>), ()>,
     pending: ConcurrencyLimits<GroupId>,
     running: ConcurrencyLimits<GroupId>,
 }
@@ -54,7 +54,7 @@ impl HeldImages {
     pub fn new(warm_up: Arc<WarmUp>, clock: Arc<dyn Clock>) -> Self {
         Self {
             warm_up,
-            started: Remembered::new(limits::NEGATIVE_ANSWERS_MAX, clock),
+            started: TtlCache::new(limits::NEGATIVE_ANSWERS_MAX, clock),
             pending: ConcurrencyLimits::new(8 * PENDING_MAX, PENDING_MAX),
             running: ConcurrencyLimits::new(8 * TAGS_AT_ONCE, TAGS_AT_ONCE),
         }
@@ -106,7 +106,7 @@ impl HeldImages {
         tokio::spawn(loop_detection::carried(async move {
             let _slots = (place, running.take(&permit.group()).await);
             if let Some((tag, digest)) = tag.as_ref().zip(abandoned) {
-                warm_up.pins_and_cooldowns.confirmations.confirm(&permit, &view, Some(tag), digest).await;
+                warm_up.admission.confirmations.confirm(&permit, &view, Some(tag), digest).await;
                 return;
             }
             let platforms = platforms_in_use(&warm_up, &permit, &served).await;
@@ -114,7 +114,7 @@ impl HeldImages {
             // served.
             for digest in held.into_iter().rev() {
                 if let Some(tag) = tag.as_ref().filter(|_| is_stale || key.1 != Some(digest))
-                    && !warm_up.pins_and_cooldowns.confirmations.confirm(&permit, &view, Some(tag), digest).await
+                    && !warm_up.admission.confirmations.confirm(&permit, &view, Some(tag), digest).await
                 {
                     continue;
                 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_access::authorization::{Candidate, Candidates};
-use roadstead_base::memory::ttl_cache::Remembered;
+use roadstead_base::memory::ttl_cache::TtlCache;
 use roadstead_proto::cache::entry::EntryRef;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
@@ -27,8 +27,8 @@ type Key = (RegistryId, bool, RepositoryName, EntryRef);
 pub struct CooldownHistory {
     meta: Arc<dyn MetaStore>,
     metadata: Arc<MetadataCache>,
-    previous: Remembered<Key, Option<EntryRef>>,
-    digest_tags: Remembered<Key, Arc<DigestTags>>,
+    previous: TtlCache<Key, Option<EntryRef>>,
+    digest_tags: TtlCache<Key, Arc<DigestTags>>,
 }
 
 fn key(candidates: &Candidates, entry: &EntryRef) -> Key {
@@ -38,8 +38,8 @@ fn key(candidates: &Candidates, entry: &EntryRef) -> Key {
 
 impl CooldownHistory {
     pub fn new(meta: Arc<dyn MetaStore>, metadata: Arc<MetadataCache>, clock: Arc<dyn Clock>) -> Self {
-        let previous = Remembered::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock));
-        Self { meta, metadata, previous, digest_tags: Remembered::new(limits::NEGATIVE_ANSWERS_MAX, clock) }
+        let previous = TtlCache::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock));
+        Self { meta, metadata, previous, digest_tags: TtlCache::new(limits::NEGATIVE_ANSWERS_MAX, clock) }
     }
 
     /// Whether the name is known not to have had another image before the tag `entry`. Does no I/O.

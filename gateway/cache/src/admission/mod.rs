@@ -25,16 +25,16 @@ use roadstead_proto::trace;
 
 use self::checks::CheckRequests;
 use self::history::CooldownHistory;
-use self::withdrawal::Confirmations;
+use self::withdrawal::WithdrawalProbe;
 use crate::fetch::error::FetchError;
 use crate::fetch::record::Recorder;
 use crate::resolve::{ResolveResult, Resolved, Resolver, ServeError};
 
-pub struct PinsAndCooldowns {
+pub struct Admission {
     pub resolver: Arc<Resolver>,
     pub recorder: Arc<Recorder>,
     pub history: CooldownHistory,
-    pub confirmations: Arc<Confirmations>,
+    pub confirmations: Arc<WithdrawalProbe>,
     pub checks: CheckRequests,
 }
 
@@ -100,7 +100,7 @@ fn may_refuse(rules: &ImageRules, resolved: &Resolved) -> bool {
     rules.has_cooldown() || rules.may_lack_check(resolved.manifest.digest)
 }
 
-impl PinsAndCooldowns {
+impl Admission {
     /// Answers a manifest request from memory. `None` if that needs I/O, or if a rule refuses the manifest.
     pub fn in_memory(&self, candidates: &Candidates, candidate: &Candidate) -> Option<Served> {
         let (permit, reference) = (&candidate.permit, candidate.reference.as_ref()?);

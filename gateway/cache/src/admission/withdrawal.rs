@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_access::authorization::Permit;
-use roadstead_base::memory::ttl_cache::Remembered;
+use roadstead_base::memory::ttl_cache::TtlCache;
 use roadstead_base::single_flight::SingleFlight;
 use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::cache::entry::EntryRef;
@@ -29,18 +29,18 @@ use crate::metadata_cache::MetadataCache;
 
 type Key = (GroupId, EntryRef);
 
-pub struct Confirmations {
+pub struct WithdrawalProbe {
     client: Arc<UpstreamClient>,
     meta: Arc<dyn MetaStore>,
     metadata: Arc<MetadataCache>,
     clock: Arc<dyn Clock>,
     /// How long a pull waits for the answer before it gets the older image.
     patience: Duration,
-    unconfirmed: Remembered<Key, ()>,
+    unconfirmed: TtlCache<Key, ()>,
     running: SingleFlight<(Key, Option<Tag>), bool>,
 }
 
-impl Confirmations {
+impl WithdrawalProbe {
     pub fn new(
         client: Arc<UpstreamClient>,
         meta: Arc<dyn MetaStore>,
@@ -48,7 +48,7 @@ impl Confirmations {
         clock: Arc<dyn Clock>,
         patience: Duration,
     ) -> Self {
-        let unconfirmed = Remembered::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock));
+        let unconfirmed = TtlCache::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock));
         Self { client, meta, metadata, clock, patience, unconfirmed, running: SingleFlight::default() }
     }
 

@@ -30,7 +30,7 @@ use tracing::warn;
 use super::blob_bytes::{BlobBytes, BlobSource, BodyFailure, ByteOrigin};
 use super::blobs::Blobs;
 use super::error::FetchError;
-use crate::stored_objects::{ClientRead, Patience};
+use crate::stored_objects::{ClientRead, SlowClientLimit};
 
 /// Ranges that are at most this far apart are read in one request. The store loads whole chunks, so separate requests
 /// would load the same chunk again.
@@ -297,11 +297,11 @@ impl ClientRead for ReleasableSource {
         self.0.lock().source.as_ref()?.source.kept_object()
     }
 
-    fn release_beyond(&self, patience: Patience) {
+    fn release_beyond(&self, patience: SlowClientLimit) {
         let mut current = self.0.lock();
         let is_slow = match patience {
-            Patience::Pause(duration) => current.read_at.elapsed() >= duration,
-            Patience::Speed(bytes_per_second) => {
+            SlowClientLimit::Pause(duration) => current.read_at.elapsed() >= duration,
+            SlowClientLimit::Speed(bytes_per_second) => {
                 let read = std::mem::take(&mut current.read_bytes);
                 let duration = current.counted_from.elapsed();
                 current.counted_from = Instant::now();

@@ -33,7 +33,7 @@ use crate::metadata_cache::{AccessibleContent, DigestLookup, MetadataCache};
 use crate::stored_objects::StoredObjects;
 
 /// Whether a repository may read bytes that were downloaded for another one.
-pub(super) enum Admission {
+pub(super) enum ReuseDecision {
     Admitted,
     /// The bytes may not be shared. The blob has to be downloaded again from this repository, to prove that the
     /// repository really has it.
@@ -90,28 +90,33 @@ impl ContentAccessChecker {
 
     /// Asks the upstream of `target` whether its repository has the blob, with the size `size` if that is given. Only
     /// then may the repository use bytes that were downloaded for another one.
-    pub(super) async fn confirms(&self, target: &BlobTarget, size: Option<u64>) -> Admission {
+    pub(super) async fn confirms(&self, target: &BlobTarget, size: Option<u64>) -> ReuseDecision {
         match self.probe(target, size).await {
-            UpstreamAnswer::Here(Some(_)) => Admission::Admitted,
-            UpstreamAnswer::Here(None) => Admission::MustDownload,
-            UpstreamAnswer::NotHere(miss) => Admission::NotHere(miss),
+            UpstreamAnswer::Here(Some(_)) => ReuseDecision::Admitted,
+            UpstreamAnswer::Here(None) => ReuseDecision::MustDownload,
+            UpstreamAnswer::NotHere(miss) => ReuseDecision::NotHere(miss),
         }
     }
 
     /// Decides whether `target` may read a running download that was started for another upstream or repository. The
     /// upstream of `target` must confirm that it has the blob.
-    pub(super) async fn admit(&self, target: &BlobTarget, looked_up: &DigestLookup, download: &Download) -> Admission {
+    pub(super) async fn admit(
+        &self,
+        target: &BlobTarget,
+        looked_up: &DigestLookup,
+        download: &Download,
+    ) -> ReuseDecision {
         if download.admits(target.view.upstream.id, &target.repository) {
-            return Admission::Admitted;
+            return ReuseDecision::Admitted;
         }
         if !self.group_rules_allow_reuse(target, &download.target.repository) {
-            return Admission::MustDownload;
+            return ReuseDecision::MustDownload;
         }
 
         let confirmed = match self.probe(target, download.size()).await {
             UpstreamAnswer::Here(Some(size)) => size,
-            UpstreamAnswer::Here(None) => return Admission::MustDownload,
-            UpstreamAnswer::NotHere(miss) => return Admission::NotHere(miss),
+            UpstreamAnswer::Here(None) => return ReuseDecision::MustDownload,
+            UpstreamAnswer::NotHere(miss) => return ReuseDecision::NotHere(miss),
         };
         if download.size().is_none() {
             // The running download's size is not known yet, so this waits for its response headers. That size is then
@@ -122,14 +127,14 @@ impl ContentAccessChecker {
         // If the download's size differs from the size that this repository's upstream has confirmed, its bytes must
         // not be shared. The check is skipped for a download that has failed or found no blob.
         if !download.has_no_bytes() && download.size().is_some_and(|size| size != confirmed) {
-            return Admission::MustDownload;
+            return ReuseDecision::MustDownload;
         }
 
         let reader = AdmittedReader { target: target.clone(), began: looked_up.revision };
         if download.admit(reader.clone()) {
             self.record(&reader).await;
         }
-        Admission::Admitted
+        ReuseDecision::Admitted
     }
 
     /// Called once a download's blob is in the object store, and its metadata record is written or queued. Updates the

@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::blob_target::BlobTarget;
-use super::coordinator::{Coordination, Coordinator, State};
+use super::coordinator::{Coordination, Coordinator, CoordinatorState};
 use super::error::{FetchError, upstream_fault};
 use super::in_flight::priority::DownloadPriority;
 use super::in_flight::{AdmittedReader, Download};
@@ -213,8 +213,11 @@ impl RunningDownloads {
             // the new download does not ask for it if another one is running here (`current`). That happens when this
             // request could not join the other download, for example because its first bytes were already discarded.
             let asks_for_lease = current.is_none() && shared_by == SharedBy::Region;
-            let state =
-                if asks_for_lease { State::AcquireLease(None) } else { State::Lead(Coordination::Uncoordinated) };
+            let state = if asks_for_lease {
+                CoordinatorState::AcquireLease(None)
+            } else {
+                CoordinatorState::Lead(Coordination::Uncoordinated)
+            };
             let download = Arc::new(Download::new(
                 target.clone(),
                 self.metadata.generation(),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use futures::TryStreamExt as _;
 use roadstead_proto::cache::entry::{ContentAccess, ContentKind, EntryRef, ObjectKey};
-use roadstead_proto::cache::lease::{FetchedContent, LeaseKey, TagVerdict};
+use roadstead_proto::cache::lease::{FetchedContent, LeaseKey, TagOutcome};
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::epoch::{FencingToken, Revision};
@@ -355,7 +355,7 @@ impl ManifestRequest<'_> {
 
     /// Saves the upstream's answer for a tag in the metadata. Used when no manifest was downloaded, for example because
     /// the tag is unchanged or missing.
-    pub fn record(&mut self, verdict: TagVerdict) {
+    pub fn record(&mut self, verdict: TagOutcome) {
         let target = self.target();
         self.manifests.recorder.confirm_tag(self.lease.take(), target, verdict);
     }
@@ -372,7 +372,7 @@ impl ManifestRequest<'_> {
     /// background. `verdict` computes what to record for the requested tag.
     pub async fn get(
         &mut self,
-        verdict: impl FnOnce(&FetchedManifest) -> Option<TagVerdict>,
+        verdict: impl FnOnce(&FetchedManifest) -> Option<TagOutcome>,
         supersedes: Supersedes,
     ) -> Result<UpstreamAnswer<Manifest>, FetchError> {
         if let Some(stored) = self.stored.take() {

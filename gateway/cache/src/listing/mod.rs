@@ -11,7 +11,7 @@ mod tags;
 use std::sync::Arc;
 
 use roadstead_base::limits::concurrency::{ConcurrencyLimits, Requester};
-use roadstead_base::memory::ttl_cache::Remembered;
+use roadstead_base::memory::ttl_cache::TtlCache;
 use roadstead_proto::cache::entry::{EntryRef, TagEntry};
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::UpstreamId;
@@ -32,7 +32,7 @@ pub struct Lister {
     meta: Arc<dyn MetaStore>,
     tags: ListCache,
     /// The histories of the newest tags of repositories under a strict cooldown.
-    newest: Remembered<(UpstreamId, RepositoryName), Arc<DigestTags>>,
+    newest: TtlCache<(UpstreamId, RepositoryName), Arc<DigestTags>>,
     /// Limits the referrer lists that are merged at once.
     unions: ConcurrencyLimits<Requester>,
 }
@@ -55,7 +55,7 @@ impl Lister {
             metadata,
             resolver,
             meta,
-            newest: Remembered::new(NEWEST_IN_MEMORY, Arc::clone(&clock)),
+            newest: TtlCache::new(NEWEST_IN_MEMORY, Arc::clone(&clock)),
             tags: ListCache::new(clock),
             unions: ConcurrencyLimits::new(CONCURRENT_UNIONS, CONCURRENT_UNIONS),
         }

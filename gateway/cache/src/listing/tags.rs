@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use roadstead_access::authorization::Permit;
 use roadstead_base::headers::cache_status::CacheStatus;
-use roadstead_base::memory::ttl_cache::Remembered;
+use roadstead_base::memory::ttl_cache::TtlCache;
 use roadstead_base::single_flight::{FlightRole, SingleFlight};
 use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::clock::Clock;
@@ -73,10 +73,10 @@ fn sorted(mut tags: Vec<Tag>) -> Tags {
 pub(super) struct ListCache {
     /// The cached lists, each with the credentials that it was fetched with. A list is stale once the credentials have
     /// changed.
-    cached: Remembered<ListKey, (UpstreamAnswer<Tags>, CredentialId)>,
+    cached: TtlCache<ListKey, (UpstreamAnswer<Tags>, CredentialId)>,
     /// Recent failures to fetch a tag list. They are cached so that a client's rapid retries do not all reach the
     /// upstream.
-    failures: Remembered<(ListKey, CredentialId), FetchError>,
+    failures: TtlCache<(ListKey, CredentialId), FetchError>,
     clock: Arc<dyn Clock>,
     flights: SingleFlight<(ListKey, CredentialId), Result<UpstreamAnswer<Tags>, FetchError>>,
 }
@@ -93,8 +93,8 @@ impl ListCache {
             u32::try_from(content + OVERHEAD).unwrap_or(u32::MAX)
         };
 
-        let cached = Remembered::weighed(LISTING_MEMORY, Arc::clone(&clock), weigh);
-        let failures = Remembered::new(limits::TOKENS_IN_MEMORY, Arc::clone(&clock));
+        let cached = TtlCache::weighed(LISTING_MEMORY, Arc::clone(&clock), weigh);
+        let failures = TtlCache::new(limits::TOKENS_IN_MEMORY, Arc::clone(&clock));
         Self { cached, failures, clock, flights: SingleFlight::default() }
     }
 

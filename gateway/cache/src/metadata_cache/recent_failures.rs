@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use roadstead_base::memory::bounded_cache::Cache;
-use roadstead_base::memory::ttl_cache::{Remembered, Timed};
+use roadstead_base::memory::ttl_cache::{Timed, TtlCache};
 use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::cache::entry::{ContentKind, EntryRef, ObjectKey};
 use roadstead_proto::clock::Clock;
@@ -61,7 +61,7 @@ type Failure = Result<UpstreamMiss, UpstreamFault>;
 
 /// Remembers which upstreams recently did not have a manifest or blob, or failed.
 pub struct RecentFailures {
-    pub(super) entries: Remembered<RequestKey, ((Epoch, CredentialId), Failure)>,
+    pub(super) entries: TtlCache<RequestKey, ((Epoch, CredentialId), Failure)>,
     /// For each repository, when its upstream was last found to have deleted an image. A deletion is assumed if the
     /// upstream lacks content that a cached manifest refers to.
     deleted_images: Cache<(UpstreamId, RepositoryName), Timestamp>,
@@ -70,12 +70,12 @@ pub struct RecentFailures {
     /// Whether `deleted_images` has any entries. This is nearly always false, which saves cached pulls a lookup in that
     /// map.
     has_deleted_images: AtomicBool,
-    downloads: Remembered<EntryRef, Monotonic>,
+    downloads: TtlCache<EntryRef, Monotonic>,
     /// Blobs that recently arrived with a wrong digest or size. Such a blob is not downloaded again until a pause has
     /// passed. The value holds the length of the pause (as an index into `DAMAGE_PAUSES`), its start, and the error
     /// message.
-    damaged: Remembered<(EntryRef, Epoch), (usize, Monotonic, String)>,
-    silent_objects: Remembered<ObjectKey, ()>,
+    damaged: TtlCache<(EntryRef, Epoch), (usize, Monotonic, String)>,
+    silent_objects: TtlCache<ObjectKey, ()>,
     clock: Arc<dyn Clock>,
 }
 
@@ -88,13 +88,13 @@ fn account(view: &UpstreamView) -> (Epoch, CredentialId) {
 impl RecentFailures {
     pub(super) fn new(clock: Arc<dyn Clock>) -> Self {
         Self {
-            entries: Remembered::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock)),
+            entries: TtlCache::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock)),
             deleted_images: Cache::new(limits::TOKENS_IN_MEMORY),
             reported: Mutex::default(),
             has_deleted_images: AtomicBool::new(false),
-            silent_objects: Remembered::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock)),
-            damaged: Remembered::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock)),
-            downloads: Remembered::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock)),
+            silent_objects: TtlCache::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock)),
+            damaged: TtlCache::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock)),
+            downloads: TtlCache::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock)),
             clock,
         }
     }

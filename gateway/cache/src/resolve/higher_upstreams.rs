@@ -9,7 +9,7 @@ use std::time::Duration;
 use roadstead_access::authorization::Permit;
 use roadstead_base::limits::concurrency::ConcurrencyLimits;
 use roadstead_metadata::snapshot::UpstreamView;
-use roadstead_proto::cache::lease::TagVerdict;
+use roadstead_proto::cache::lease::TagOutcome;
 use roadstead_proto::cache::recheck_interval::Absence;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::image::name::{Reference, Tag};
@@ -108,7 +108,7 @@ impl HigherUpstreams {
             ),
             UpstreamAnswer::NotHere(miss) => {
                 let forbidden = miss == UpstreamMiss::Forbidden;
-                request.record(TagVerdict::NotHere { forbidden, registry: Some(registry.registry.id) });
+                request.record(TagOutcome::NotHere { forbidden, registry: Some(registry.registry.id) });
             }
         }
         Ok(())

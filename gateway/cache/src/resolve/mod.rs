@@ -27,7 +27,7 @@ use roadstead_access::authorization::Permit;
 use roadstead_base::config::Timeouts;
 use roadstead_base::limits::concurrency::{ConcurrencyLimits, Requesters};
 use roadstead_base::memory::bounded_cache::Cache;
-use roadstead_base::memory::ttl_cache::Remembered;
+use roadstead_base::memory::ttl_cache::TtlCache;
 use roadstead_base::single_flight::SingleFlight;
 use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::image::digest::Digest;
@@ -71,7 +71,7 @@ impl Resolver {
         let timeout = timeouts.answer;
 
         let digests = Arc::new(DigestResolver::new(Arc::clone(&metadata), Arc::clone(&manifests), timeout));
-        let slow_lookups = Remembered::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock));
+        let slow_lookups = TtlCache::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock));
         let copies = Arc::new(CachedCopies { client: Arc::clone(&client), metadata, manifests, clock });
         let lookups =
             Arc::new(UpstreamLookups { copies: Arc::clone(&copies), timeout, running: SingleFlight::default() });

@@ -2,7 +2,7 @@
 
 use super::result::LookupKey;
 use roadstead_access::authorization::Permit;
-use roadstead_base::memory::ttl_cache::Remembered;
+use roadstead_base::memory::ttl_cache::TtlCache;
 use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::limits;
 use roadstead_upstream::error::UpstreamFault;
@@ -15,7 +15,7 @@ pub(super) struct StaleWait {
     pub(super) timeout: Duration,
     /// Tags whose upstream lookup recently took longer than `timeout`. Requests for such a tag get the stale copy
     /// at once.
-    pub(super) slow_lookups: Remembered<LookupKey, ()>,
+    pub(super) slow_lookups: TtlCache<LookupKey, ()>,
 }
 
 impl StaleWait {

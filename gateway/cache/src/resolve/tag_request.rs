@@ -6,7 +6,7 @@ use std::time::Duration;
 use roadstead_access::authorization::Permit;
 use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_proto::cache::entry::TagEntry;
-use roadstead_proto::cache::lease::TagVerdict;
+use roadstead_proto::cache::lease::TagOutcome;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::Reference;
 use roadstead_proto::metadata::query::Consistency;
@@ -125,7 +125,7 @@ impl TagRequest<'_> {
         match &answer {
             Ok(UpstreamAnswer::NotHere(_)) if self.is_first_missing_signature().await && request.may_add_entry() => {
                 cached.set_entry(TagEntry::missing(view.upstream.epoch));
-                request.record(TagVerdict::NotHere { forbidden: false, registry: None });
+                request.record(TagOutcome::NotHere { forbidden: false, registry: None });
             }
             Ok(UpstreamAnswer::NotHere(miss)) => self.record_missing(&mut request, *miss == UpstreamMiss::Forbidden),
             Err(error) if error.denial().is_some() && !error.is_loop() => self.record_missing(&mut request, true),
@@ -198,9 +198,9 @@ impl TagRequest<'_> {
         TagEntry::confirmed(cached.entry().as_ref(), digest, view.upstream.epoch, self.copies.clock.now())
     }
 
-    fn verdict(&self, digest: Digest, upstream_etag: Option<String>) -> TagVerdict {
+    fn verdict(&self, digest: Digest, upstream_etag: Option<String>) -> TagOutcome {
         let higher = &self.state.upstreams[..self.position];
-        TagVerdict::Names {
+        TagOutcome::Names {
             digest,
             upstream_etag,
             registry: (!self.permit.registry().is_narrowed).then_some(self.permit.registry_id()),
@@ -249,6 +249,6 @@ impl TagRequest<'_> {
         }
 
         cached.set_entry(entry);
-        request.record(TagVerdict::NotHere { forbidden, registry: None });
+        request.record(TagOutcome::NotHere { forbidden, registry: None });
     }
 }

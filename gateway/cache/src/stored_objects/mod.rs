@@ -102,13 +102,13 @@ pub trait ClientRead: Send + Sync {
 
     /// Lets go of the stored object or download that this response streams from, if the client is slower than
     /// `patience` allows.
-    fn release_beyond(&self, patience: Patience);
+    fn release_beyond(&self, patience: SlowClientLimit);
 }
 
 /// How slowly a client may read a blob before its response lets go of the stored object or download that it streams
 /// from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Patience {
+pub enum SlowClientLimit {
     /// The client may pause for less than this time.
     Pause(Duration),
     /// The client must have read this many bytes a second on average since the previous check of its speed.
@@ -251,15 +251,18 @@ impl StoredObjects {
         let mut patience = HashMap::new();
         for (object, (_, size)) in retired {
             let has_room = *size <= room;
-            let allowed =
-                if has_room { Patience::Pause(RETIRED_UNREAD_MAX) } else { Patience::Speed(RETIRED_SPEED_MIN) };
+            let allowed = if has_room {
+                SlowClientLimit::Pause(RETIRED_UNREAD_MAX)
+            } else {
+                SlowClientLimit::Speed(RETIRED_SPEED_MIN)
+            };
             patience.insert(*object, allowed);
             room = room.saturating_sub(*size);
         }
 
         for client in clients.iter().filter_map(Weak::upgrade) {
             let patience = client.object().and_then(|object| patience.get(&object));
-            client.release_beyond(*patience.unwrap_or(&Patience::Pause(UNREAD_MAX)));
+            client.release_beyond(*patience.unwrap_or(&SlowClientLimit::Pause(UNREAD_MAX)));
         }
     }
 
@@ -308,14 +311,14 @@ mod tests {
     }
 
     /// A client that notes how slowly it may read.
-    struct Client(ObjectKey, Mutex<Option<Patience>>);
+    struct Client(ObjectKey, Mutex<Option<SlowClientLimit>>);
 
     impl ClientRead for Client {
         fn object(&self) -> Option<ObjectKey> {
             Some(self.0)
         }
 
-        fn release_beyond(&self, patience: Patience) {
+        fn release_beyond(&self, patience: SlowClientLimit) {
             *self.1.lock() = Some(patience);
         }
     }
@@ -333,9 +336,9 @@ mod tests {
             objects.released();
             clients.each_ref().map(|client| client.1.lock().unwrap())
         };
-        let normal = Patience::Pause(UNREAD_MAX);
-        let short = Patience::Pause(RETIRED_UNREAD_MAX);
-        let slow = Patience::Speed(RETIRED_SPEED_MIN);
+        let normal = SlowClientLimit::Pause(UNREAD_MAX);
+        let short = SlowClientLimit::Pause(RETIRED_UNREAD_MAX);
+        let slow = SlowClientLimit::Speed(RETIRED_SPEED_MIN);
         assert_eq!(patience(), [normal; 3]);
         let retired = |object, revision| Retired {
             revision: Revision(revision),

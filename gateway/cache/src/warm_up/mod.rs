@@ -33,7 +33,7 @@ use tracing::warn;
 
 pub use self::error::WarmUpError;
 use self::rate_limit::within_rate_limit;
-use crate::admission::{PinsAndCooldowns, Served};
+use crate::admission::{Admission, Served};
 use crate::fetch::blobs::Blobs;
 use crate::fetch::error::{FetchError, upstream_fault};
 use crate::fetch::fallthrough::may_be_skipped;
@@ -63,7 +63,7 @@ static NO_SIGNATURES: LogLimit = LogLimit::new();
 /// Downloads images and other content without a client.
 pub struct WarmUp {
     pub resolver: Arc<Resolver>,
-    pub pins_and_cooldowns: Arc<PinsAndCooldowns>,
+    pub admission: Arc<Admission>,
     pub clock: Arc<dyn Clock>,
     pub blobs: Arc<Blobs>,
     pub metadata: Arc<MetadataCache>,
@@ -227,7 +227,7 @@ impl WarmUp {
     async fn resolve<'a>(&self, candidates: &'a Candidates) -> Result<(&'a Candidate, Served), WarmUpError> {
         let attempt = |candidate: &'a Candidate| async move {
             let current = self.manifest(&candidate.permit, &candidate.manifest().ok_or(FetchError::NotFound)?).await;
-            self.pins_and_cooldowns.select(candidates, candidate, current).await
+            self.admission.select(candidates, candidate, current).await
         };
         let (candidate, result) = self.resolver.candidates.run(candidates, Recheck::Now, attempt).await;
 

@@ -17,7 +17,7 @@ use roadstead_state::memory::InMemoryMeta;
 use roadstead_synthetic::image::{Image, Manifest};
 use roadstead_synthetic::registry::{self, Effect, Fault, Kind};
 
-use crate::support::world::{OtherGateway, World, blob, client, eventually, manifest, pause_time, read};
+use crate::support::world::{GatewayFixture, OtherGateway, blob, client, eventually, manifest, pause_time, read};
 
 fn image(seed: u64) -> Image {
     Image::builder(seed).layers(&[500_000]).build()
@@ -26,7 +26,7 @@ fn image(seed: u64) -> Image {
 #[tokio::test]
 async fn a_manifest_does_not_grant_access_to_its_layers() {
     // The second upstream is hostile: its manifest refers to a layer that only the first one has.
-    let world = World::with(vec![registry::Config::default(), registry::Config::default()], |_| {}).await;
+    let world = GatewayFixture::with(vec![registry::Config::default(), registry::Config::default()], |_| {}).await;
     let secret = image(1);
     world.upstreams[0].push("tenant/secret", "x", &secret);
     let layer = secret.layers()[0].digest();
@@ -47,7 +47,7 @@ async fn a_manifest_does_not_grant_access_to_its_layers() {
 
 #[tokio::test]
 async fn a_running_download_requires_content_access() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let secret = image(2);
     world.upstream().push("tenant/secret", "x", &secret);
     let layer = secret.layers()[0].digest();
@@ -73,7 +73,7 @@ async fn a_running_download_requires_content_access() {
 
 #[tokio::test]
 async fn a_stored_blob_of_the_same_registry_costs_one_head() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let shared = image(3);
     world.upstream().push("one", "x", &shared);
     world.upstream().push("two", "x", &shared);
@@ -95,7 +95,7 @@ async fn a_stored_blob_of_the_same_registry_costs_one_head() {
 #[tokio::test]
 async fn a_blob_that_was_stored_while_waiting_is_not_downloaded_again() {
     pause_time();
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let shared = image(12);
     world.upstream().push("one", "x", &shared);
     world.upstream().push("two", "x", &shared);
@@ -153,7 +153,7 @@ impl MetaStore for Overtaken {
 
 #[tokio::test]
 async fn a_blob_whose_content_access_was_recorded_after_the_lease_is_not_downloaded_again() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let shared = image(13);
     world.upstream().push("one", "x", &shared);
     world.upstream().push("two", "x", &shared);
@@ -172,7 +172,7 @@ async fn a_blob_whose_content_access_was_recorded_after_the_lease_is_not_downloa
 #[tokio::test]
 async fn a_redirect_does_not_prove_content_access() {
     // Without access to the blob, the upstream redirects to a sign-in page.
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let secret = image(9);
     world.upstream().push("tenant/secret", "x", &secret);
     let layer = secret.layers()[0].digest();
@@ -198,7 +198,7 @@ async fn a_redirect_does_not_prove_content_access() {
 #[tokio::test]
 async fn one_byte_from_the_redirect_target_proves_content_access() {
     let redirect = Some(registry::Redirect { heads: true, ..registry::Redirect::default() });
-    let world = World::with(vec![registry::Config { redirect, ..registry::Config::default() }], |_| {}).await;
+    let world = GatewayFixture::with(vec![registry::Config { redirect, ..registry::Config::default() }], |_| {}).await;
     let shared = image(11);
     world.upstream().push("one", "x", &shared);
     world.upstream().push("two", "x", &shared);
@@ -217,7 +217,7 @@ fn layer_size(image: &Image) -> u64 {
 
 #[tokio::test]
 async fn a_purged_entry_is_downloaded_again() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = image(4);
     world.upstream().push("a", "x", &image);
     world.get(&manifest("a", "x")).await;
@@ -239,7 +239,7 @@ async fn a_purged_entry_is_downloaded_again() {
 
 #[tokio::test]
 async fn a_changed_url_invalidates_cached_content() {
-    let world = World::with(vec![registry::Config::default()], |_| {}).await;
+    let world = GatewayFixture::with(vec![registry::Config::default()], |_| {}).await;
     let old = image(5);
     let new = image(6);
     world.upstream().push("a", "x", &old);
@@ -256,7 +256,7 @@ async fn a_changed_url_invalidates_cached_content() {
 
 #[tokio::test]
 async fn downloads_are_counted_in_batches() {
-    let mut world = World::start().await;
+    let mut world = GatewayFixture::start().await;
     let image = image(7);
     world.upstream().push("a", "x", &image);
     for _ in 0..3 {
@@ -272,7 +272,7 @@ async fn downloads_are_counted_in_batches() {
 #[tokio::test]
 async fn a_refusal_of_one_repository_does_not_affect_another() {
     for fault in [Fault::status(404, "BLOB_UNKNOWN"), Fault::status(503, "UNKNOWN")] {
-        let world = World::start().await;
+        let world = GatewayFixture::start().await;
         let image = image(8);
         world.upstream().push("has/it", "x", &image);
         let layer = image.layers()[0].digest();
@@ -299,7 +299,7 @@ async fn a_refusal_of_one_repository_does_not_affect_another() {
 
 #[tokio::test]
 async fn a_redirect_does_not_allow_joining_a_pending_download() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let secret = image(13);
     world.upstream().push("tenant/secret", "x", &secret);
     let layer = secret.layers()[0].digest();
@@ -323,8 +323,9 @@ async fn a_redirect_does_not_allow_joining_a_pending_download() {
 
 #[tokio::test]
 async fn what_an_earlier_password_delivered_is_not_shared() {
-    let credentials = Some(World::credentials("robot", "strong"));
-    let world = World::with(vec![registry::Config::default()], |settings| settings[0].credentials = credentials).await;
+    let credentials = Some(GatewayFixture::credentials("robot", "strong"));
+    let world =
+        GatewayFixture::with(vec![registry::Config::default()], |settings| settings[0].credentials = credentials).await;
     let mut office = crate::management_api::ManagementWorld::over(world).await;
     let image = Image::builder(1).layers(&[500_000, 600_000]).build();
     let world = &office.world;

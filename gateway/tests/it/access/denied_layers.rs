@@ -8,7 +8,7 @@ use roadstead_synthetic::registry::{Effect, Fault, Kind};
 use serde_json::{Value, json};
 
 use crate::management_api::ManagementWorld;
-use crate::support::world::{World, blob, manifest, read};
+use crate::support::world::{GatewayFixture, blob, manifest, read};
 
 const SECRET: &str = "secret/app";
 /// A repository that really has the layer.
@@ -25,7 +25,7 @@ fn deny_to_guests() -> Value {
 }
 
 /// Gives a group these rules, and pushes one image to all three repositories.
-async fn with_rules(mut office: ManagementWorld, group: u64, rules: Value) -> (World, Image) {
+async fn with_rules(mut office: ManagementWorld, group: u64, rules: Value) -> (GatewayFixture, Image) {
     let changed = office.admin().patch(&format!("/api/v1/groups/{group}/rules"), json!({ "add": rules })).await;
     assert_eq!(changed.status, 200, "{changed:?}");
     // A gateway starts with the current configuration.
@@ -39,12 +39,12 @@ async fn with_rules(mut office: ManagementWorld, group: u64, rules: Value) -> (W
     (office.world, image)
 }
 
-async fn with_denied_image() -> (World, Image) {
+async fn with_denied_image() -> (GatewayFixture, Image) {
     with_rules(ManagementWorld::open().await, 1, json!([deny_to_guests()])).await
 }
 
 /// Pulls the image's layer from the secret repository, and returns its digest.
-async fn store_layer<'a>(world: &World, image: &'a Image) -> &'a str {
+async fn store_layer<'a>(world: &GatewayFixture, image: &'a Image) -> &'a str {
     let layer = image.layers()[0].digest();
     assert_eq!(world.get(&blob(SECRET, layer)).await.digest(), layer);
     world.settle(layer).await;

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use tracing::{Event, Metadata, Subscriber, span};
 
 use crate::management_api::{ManagementWorld, of_group, v4};
-use crate::support::world::{World, eventually, pause_time};
+use crate::support::world::{GatewayFixture, eventually, pause_time};
 
 const REGISTRY: &str = "/api/v1/registries/1";
 const RULES: &str = "/api/v1/groups/1/rules";
@@ -23,7 +23,7 @@ const WARM_UP: &str = "/api/v1/registries/1/warm_up";
 
 /// The audit log has its smallest daily limit, 2 MiB.
 async fn with_small_log() -> ManagementWorld {
-    ManagementWorld::over(World::with_budget(100_000_000).await).await
+    ManagementWorld::over(GatewayFixture::with_budget(100_000_000).await).await
 }
 
 /// Ten rules of 2 kB, which differ from those of other rounds.
@@ -223,7 +223,7 @@ async fn the_requested_warm_ups_of_a_group_take_turns() {
 #[tokio::test]
 async fn the_passwords_of_a_group_are_renewed_a_few_at_a_time() {
     pause_time();
-    let mut world = World::start().await;
+    let mut world = GatewayFixture::start().await;
     world.stop().await;
     for number in 0..24 {
         // Their address belongs to no cloud, so each renewal fails without a request.

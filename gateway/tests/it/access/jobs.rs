@@ -21,7 +21,7 @@ use roadstead_synthetic::image::Image;
 use serde_json::{Value, json};
 
 use crate::support::ci_system::{self, Ci, Key};
-use crate::support::world::{World, eventually, manifest};
+use crate::support::world::{GatewayFixture, eventually, manifest};
 
 const SCOPE: &str = "repository:virtual_registries/container/1/a/b:pull";
 const KEYS: &str = "/keys";
@@ -30,7 +30,7 @@ const JOB_TOKEN: &str = "glcbt-64_Tk5YqWJz";
 
 /// A gateway that requires tokens, with an image at `a/b:x`, and a CI system.
 struct JobWorld {
-    world: World,
+    world: GatewayFixture,
     ci: Ci,
     key: Key,
     image: Image,
@@ -46,7 +46,7 @@ impl JobWorld {
     }
 
     async fn over(ci: Ci, jwks: Jwks) -> Self {
-        let mut world = World::closed().await;
+        let mut world = GatewayFixture::closed().await;
         let image = Image::builder(1).layers(&[1000]).build();
         world.upstream().push("a/b", "x", &image);
         let key = Key::new("first");
@@ -130,7 +130,7 @@ impl JobWorld {
 }
 
 /// Configures a provider with the issuer of `ci`.
-async fn put_provider(world: &World, name: &str, ci: &Ci, jwks: Jwks) -> IdentityProviderId {
+async fn put_provider(world: &GatewayFixture, name: &str, ci: &Ci, jwks: Jwks) -> IdentityProviderId {
     let settings = ProviderSettings {
         name: name.parse().unwrap(),
         kind: ProviderKind::GitLab,
@@ -143,12 +143,12 @@ async fn put_provider(world: &World, name: &str, ci: &Ci, jwks: Jwks) -> Identit
     provider
 }
 
-async fn put_rule(world: &World, provider: IdentityProviderId, claims: &[(&str, &str)]) -> ClaimRuleId {
+async fn put_rule(world: &GatewayFixture, provider: IdentityProviderId, claims: &[(&str, &str)]) -> ClaimRuleId {
     change_rule(world, None, provider, claims).await
 }
 
 async fn change_rule(
-    world: &World,
+    world: &GatewayFixture,
     id: Option<ClaimRuleId>,
     provider: IdentityProviderId,
     claims: &[(&str, &str)],
@@ -161,7 +161,7 @@ async fn change_rule(
     id
 }
 
-async fn put_gitlab(world: &World, ci: &Ci, projects: &[&str]) {
+async fn put_gitlab(world: &GatewayFixture, ci: &Ci, projects: &[&str]) {
     let rule =
         |project: &&str| ProjectRule { project: project.parse().unwrap(), group: GroupId(1), role: Role::Reader };
     let rules = ProjectRules::new(projects.iter().map(rule).collect()).unwrap();

@@ -11,7 +11,7 @@ use roadstead_synthetic::content::digest_of;
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{self, Kind};
 
-use crate::support::world::{World, blob, eventually, manifest, read};
+use crate::support::world::{GatewayFixture, blob, eventually, manifest, read};
 
 pub(crate) fn deny(image: &str, tag: Option<&str>, instead: Option<&str>) -> Rule {
     Rule {
@@ -27,9 +27,9 @@ fn image(seed: u64) -> Image {
 }
 
 /// Two upstreams, of which the first has these rules.
-async fn ruled(rules: Vec<Rule>) -> World {
+async fn ruled(rules: Vec<Rule>) -> GatewayFixture {
     let configs = vec![registry::Config::default(), registry::Config::default()];
-    World::with(configs, |settings| settings[0].rules = Rules::new(rules).unwrap()).await
+    GatewayFixture::with(configs, |settings| settings[0].rules = Rules::new(rules).unwrap()).await
 }
 
 #[tokio::test]
@@ -61,7 +61,7 @@ async fn an_image_that_one_upstream_denies_is_requested_from_the_next() {
 }
 
 /// Replaces the rules of the first upstream.
-async fn add_rule(world: &World, rule: Rule) {
+async fn add_rule(world: &GatewayFixture, rule: Rule) {
     let configuration = world.meta.configuration(Consistency::Local).await.unwrap();
     let mut settings: UpstreamSettings = configuration.upstreams[0].settings.clone();
     settings.rules = Rules::new(vec![rule]).unwrap();
@@ -105,7 +105,7 @@ async fn a_new_rule_applies_to_cached_content() {
 #[tokio::test]
 async fn an_allow_rule_denies_all_other_images() {
     let allow = Rule { effect: Effect::Allow, ..deny("library/*", None, None) };
-    let world = World::with(vec![registry::Config::default()], |settings| {
+    let world = GatewayFixture::with(vec![registry::Config::default()], |settings| {
         settings[0].rules = Rules::new(vec![allow]).unwrap();
     })
     .await;
@@ -128,7 +128,7 @@ async fn one_word_in_a_rule_is_an_official_image_at_a_mirror_of_docker_hub_only(
             deny("tool", None, None),
             deny("docker.io/library/redis", None, None),
         ];
-        let world = World::with(vec![registry::Config::default()], |settings| {
+        let world = GatewayFixture::with(vec![registry::Config::default()], |settings| {
             settings[0].rules = Rules::new(rules).unwrap();
             settings[0].stands_for = stands_for;
         })

@@ -10,14 +10,14 @@ use roadstead_synthetic::registry::{Effect, Fault, Kind};
 
 use crate::prefetch::pushed;
 use crate::store::full_store::until_evicted;
-use crate::support::world::{World, blob, eventually, manifest, pause_time};
+use crate::support::world::{GatewayFixture, blob, eventually, manifest, pause_time};
 
 /// The registries of the group that owns the upstream, and of the one that it is shared with.
 const OWNER: RegistryId = RegistryId(1);
 const OTHER_GROUP: RegistryId = RegistryId(2);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-async fn with_other(mut world: World) -> World {
+async fn with_other(mut world: GatewayFixture) -> GatewayFixture {
     let group = "other".parse().unwrap();
     let name = "other".parse().unwrap();
     let create = CreateRegistry { group, create_group: true, name, description: None, at_most: 10 };
@@ -28,27 +28,27 @@ async fn with_other(mut world: World) -> World {
     world
 }
 
-async fn get(world: &World, registry: RegistryId, path: &str) {
+async fn get(world: &GatewayFixture, registry: RegistryId, path: &str) {
     let answer = world.get_url(&format!("{}/v2/virtual_registries/container/{registry}/{path}", world.base())).await;
     assert_eq!(answer.status.as_u16(), 200, "{path}");
 }
 
 /// Pulls an image of four entries: a tag, a manifest, a configuration and a layer.
-async fn pull(world: &World, registry: RegistryId, repository: &str, image: &Image) {
+async fn pull(world: &GatewayFixture, registry: RegistryId, repository: &str, image: &Image) {
     get(world, registry, &manifest(repository, "x")).await;
     for part in image.blobs() {
         get(world, registry, &blob(repository, part.digest())).await;
     }
 }
 
-async fn pull_new(world: &World, registry: RegistryId, repository: &str, seed: u64) -> Image {
+async fn pull_new(world: &GatewayFixture, registry: RegistryId, repository: &str, seed: u64) -> Image {
     let image = pushed(world, repository, seed, &[300_000]);
     pull(world, registry, repository, &image).await;
     image
 }
 
 /// Pulls an image from a gateway that has nothing in memory, while the upstream is down.
-async fn assert_cached(world: &mut World, registry: RegistryId, repository: &str, image: &Image) {
+async fn assert_cached(world: &mut GatewayFixture, registry: RegistryId, repository: &str, image: &Image) {
     world.restart().await;
     world.upstream().stop().await;
     pull(world, registry, repository, image).await;
@@ -59,7 +59,7 @@ async fn an_image_stays_for_the_other_group_when_the_first_has_to_make_room() {
     const BUDGET: u64 = 4_000_000;
     pause_time();
     for (busy, quiet) in [(OTHER_GROUP, OWNER), (OWNER, OTHER_GROUP)] {
-        let mut world = with_other(World::with_budget(BUDGET).await).await;
+        let mut world = with_other(GatewayFixture::with_budget(BUDGET).await).await;
         let common = pull_new(&world, busy, "common", 1).await;
         // This client has the layers already.
         get(&world, quiet, &manifest("common", "x")).await;
@@ -77,7 +77,7 @@ async fn an_image_stays_for_the_other_group_when_the_first_has_to_make_room() {
 #[tokio::test]
 async fn a_group_over_its_quota_loses_only_entries_that_the_other_has_not_used() {
     for (busy, quiet) in [(OTHER_GROUP, OWNER), (OWNER, OTHER_GROUP)] {
-        let mut world = with_other(World::start().await).await;
+        let mut world = with_other(GatewayFixture::start().await).await;
         let own = pull_new(&world, quiet, "own", 1).await;
         let common = pull_new(&world, busy, "common", 2).await;
         pull(&world, quiet, "common", &common).await;
@@ -95,7 +95,7 @@ async fn a_group_over_its_quota_loses_only_entries_that_the_other_has_not_used()
 
 #[tokio::test]
 async fn a_other_far_over_its_quota_does_not_keep_the_owner_from_storing() {
-    let mut world = with_other(World::start().await).await;
+    let mut world = with_other(GatewayFixture::start().await).await;
     pull_new(&world, OTHER_GROUP, "first", 1).await;
     world.limits.entries_per_group = 2;
     world.restart().await;
@@ -108,7 +108,7 @@ async fn a_other_far_over_its_quota_does_not_keep_the_owner_from_storing() {
 
 #[tokio::test]
 async fn a_limit_that_a_other_reaches_does_not_stop_the_owner() {
-    let world = with_other(World::start().await).await;
+    let world = with_other(GatewayFixture::start().await).await;
     world.upstream().set_faults([Fault::status(429, "TOOMANYREQUESTS").in_repository("limited")]);
     let limited =
         format!("{}/v2/virtual_registries/container/{OTHER_GROUP}/{}", world.base(), manifest("limited", "x"));
@@ -118,7 +118,7 @@ async fn a_limit_that_a_other_reaches_does_not_stop_the_owner() {
 
 #[tokio::test]
 async fn a_other_does_not_learn_when_the_owner_pulled_a_tag() {
-    let world = with_other(World::start().await).await;
+    let world = with_other(GatewayFixture::start().await).await;
     pull_new(&world, OWNER, "a", 1).await;
     world.clock.advance(Duration::from_secs(100));
     for (registry, age) in [(OWNER, "100"), (OTHER_GROUP, "")] {
@@ -129,7 +129,7 @@ async fn a_other_does_not_learn_when_the_owner_pulled_a_tag() {
 
 #[tokio::test]
 async fn a_change_of_another_group_does_not_repeat_a_request() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = pushed(&world, "a", 1, &[1000]);
     world.upstream().set_faults([Fault::new(Effect::Hold).times(1)]);
     let change = async {

@@ -10,13 +10,13 @@ use roadstead_proto::metadata::command::{Command, PutToken};
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{self, Auth, Credentials, Fault, Kind, TokenAuth, TokenField};
 
-use crate::support::world::{OtherGateway, World, blob, eventually, manifest};
+use crate::support::world::{GatewayFixture, OtherGateway, blob, eventually, manifest};
 
 fn image(seed: u64) -> Image {
     Image::builder(seed).layers(&[200_000]).build()
 }
 
-async fn pull(world: &World, image: &Image) {
+async fn pull(world: &GatewayFixture, image: &Image) {
     world.upstream().push("team/app", "x", image);
     assert_eq!(world.get(&manifest("team/app", "x")).await.digest(), image.digest());
     for part in image.blobs() {
@@ -30,7 +30,7 @@ async fn a_token_is_fetched_once_and_used_for_the_whole_repository() {
         let auth =
             TokenAuth { field, challenge_scope: Some("repository:user/image:pull".into()), ..TokenAuth::default() };
         let config = registry::Config { auth: Auth::Token(auth), ..registry::Config::default() };
-        let world = World::with(vec![config], |_| {}).await;
+        let world = GatewayFixture::with(vec![config], |_| {}).await;
         pull(&world, &image(1)).await;
         let counters = world.upstream().counters();
         assert_eq!(counters.of(Kind::Token), 1, "{field:?}");
@@ -44,8 +44,8 @@ async fn stored_credentials_work_with_tokens_and_basic_authentication() {
     let token = TokenAuth { credentials: Some(credentials.clone()), anonymous: false, ..TokenAuth::default() };
     for auth in [Auth::Token(token), Auth::Basic(credentials)] {
         let config = registry::Config { auth, ..registry::Config::default() };
-        let world = World::with(vec![config], |settings| {
-            settings[0].credentials = Some(World::credentials("robot", "pass:word"));
+        let world = GatewayFixture::with(vec![config], |settings| {
+            settings[0].credentials = Some(GatewayFixture::credentials("robot", "pass:word"));
         })
         .await;
         pull(&world, &image(2)).await;
@@ -55,7 +55,7 @@ async fn stored_credentials_work_with_tokens_and_basic_authentication() {
 #[tokio::test]
 async fn a_revoked_token_is_replaced() {
     let config = registry::Config { auth: Auth::Token(TokenAuth::default()), ..registry::Config::default() };
-    let world = World::with(vec![config], |_| {}).await;
+    let world = GatewayFixture::with(vec![config], |_| {}).await;
     pull(&world, &image(3)).await;
     world.upstream().revoke_tokens();
     let next = image(4);
@@ -69,8 +69,8 @@ async fn a_revoked_token_is_replaced() {
 async fn a_404_for_an_anonymous_request_is_retried_with_credentials() {
     let credentials = Credentials::new("robot", "right");
     let auth = Auth::Token(TokenAuth { credentials: Some(credentials), anonymous: false, ..TokenAuth::default() });
-    let world = World::with(vec![registry::Config { auth, ..registry::Config::default() }], |settings| {
-        settings[0].credentials = Some(World::credentials("robot", "right"));
+    let world = GatewayFixture::with(vec![registry::Config { auth, ..registry::Config::default() }], |settings| {
+        settings[0].credentials = Some(GatewayFixture::credentials("robot", "right"));
     })
     .await;
     let hidden = [Fault::status(403, "DENIED"), Fault::status(404, "NAME_UNKNOWN"), Fault::bare_status(401, "")];
@@ -88,8 +88,8 @@ async fn a_404_for_an_anonymous_request_is_retried_with_credentials() {
 async fn a_token_endpoint_may_redirect() {
     let credentials = Credentials::new("robot", "right");
     let auth = Auth::Token(TokenAuth { credentials: Some(credentials), anonymous: false, ..TokenAuth::default() });
-    let world = World::with(vec![registry::Config { auth, ..registry::Config::default() }], |settings| {
-        settings[0].credentials = Some(World::credentials("robot", "right"));
+    let world = GatewayFixture::with(vec![registry::Config { auth, ..registry::Config::default() }], |settings| {
+        settings[0].credentials = Some(GatewayFixture::credentials("robot", "right"));
     })
     .await;
     let to_itself = Fault::redirect_to("{registry}{target}").on(Kind::Token).times(2);
@@ -104,14 +104,14 @@ async fn a_token_endpoint_may_redirect() {
     assert_eq!(world.upstream().counters().of(Kind::Token), 5);
 }
 
-async fn token(world: &World, group: u64, role: Role, text: &str) {
+async fn token(world: &GatewayFixture, group: u64, role: Role, text: &str) {
     let put = PutToken { name: text.into(), hash: TokenHash::of(text), group: GroupId(group), role, expires_at: None };
     world.meta.propose(Command::PutToken(put)).await.unwrap();
 }
 
 #[tokio::test]
 async fn a_gateway_without_anonymous_access_requires_a_token() {
-    let world = World::closed().await;
+    let world = GatewayFixture::closed().await;
     let image = image(7);
     world.upstream().push("a", "x", &image);
     for url in [world.url(&manifest("a", "x")), format!("{}/v2/", world.base())] {
@@ -131,9 +131,9 @@ async fn a_gateway_without_anonymous_access_requires_a_token() {
 }
 
 /// A registry that requires tokens.
-async fn with_tokens() -> World {
+async fn with_tokens() -> GatewayFixture {
     let auth = Auth::Token(TokenAuth::default());
-    World::with(vec![registry::Config { auth, ..registry::Config::default() }], |_| {}).await
+    GatewayFixture::with(vec![registry::Config { auth, ..registry::Config::default() }], |_| {}).await
 }
 
 #[tokio::test]
@@ -205,7 +205,7 @@ async fn a_revoked_token_is_replaced_once_for_concurrent_requests() {
 
 #[tokio::test]
 async fn only_the_code_denied_means_not_found() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     for (n, (status, code, expected)) in
         [(401, "UNAUTHORIZED", 502), (403, "UNAUTHORIZED", 502), (403, "DENIED", 404)].into_iter().enumerate()
     {
@@ -218,7 +218,7 @@ async fn only_the_code_denied_means_not_found() {
 
 #[tokio::test]
 async fn failed_sign_ins_are_recorded_with_the_client_address() {
-    let world = World::closed().await;
+    let world = GatewayFixture::closed().await;
     token(&world, 1, Role::Admin, "rst_admin").await;
     for _ in 0..3 {
         let refused =
@@ -236,7 +236,7 @@ async fn failed_sign_ins_are_recorded_with_the_client_address() {
 
 #[tokio::test]
 async fn a_proxy_does_not_extend_loopback_access_to_other_machines() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     world.upstream().push("a", "x", &Image::builder(1).build());
     let (mut config, components) = world.parts("local", Telemetry::new().unwrap());
     config.anonymous_pull = AnonymousPull::Local;
@@ -252,7 +252,7 @@ async fn a_proxy_does_not_extend_loopback_access_to_other_machines() {
 
 #[tokio::test]
 async fn a_web_page_does_not_get_the_access_of_local_clients() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     world.upstream().push("a", "x", &Image::builder(1).build());
     let (mut config, components) = world.parts("local", Telemetry::new().unwrap());
     config.anonymous_pull = AnonymousPull::Local;

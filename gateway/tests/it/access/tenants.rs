@@ -12,7 +12,7 @@ use serde_json::json;
 
 use crate::management_api::{ManagementWorld, of_group, v4};
 use crate::support::answer::Answer;
-use crate::support::world::{World, blob, manifest, read};
+use crate::support::world::{GatewayFixture, blob, manifest, read};
 
 const SIZE: u64 = 500_000;
 
@@ -55,27 +55,27 @@ impl Tenant {
     }
 
     /// Sends a request to the gateway at `base` and returns after the headers.
-    async fn begin(&self, world: &World, base: &str, (method, path, range): (Method, &str, &str)) -> Response {
+    async fn begin(&self, world: &GatewayFixture, base: &str, (method, path, range): (Method, &str, &str)) -> Response {
         let url = format!("{base}/v2/virtual_registries/container/{}/{path}", self.registry);
         let bearer = format!("Bearer {}", self.token);
         let headers = [("authorization", bearer.as_str()), ("range", range)];
         world.send(method, &url, &headers[..if range.is_empty() { 1 } else { 2 }]).await.unwrap()
     }
 
-    async fn pull(&self, world: &World, base: &str, path: &str) -> Answer {
+    async fn pull(&self, world: &GatewayFixture, base: &str, path: &str) -> Answer {
         Answer::of(self.begin(world, base, (Method::GET, path, "")).await).await
     }
 }
 
 impl TwoTenants {
-    async fn over(world: World) -> Self {
+    async fn over(world: GatewayFixture) -> Self {
         let account = Credentials::new("owner", "secret");
         let guarded = TokenAuth { credentials: Some(account), anonymous: false, ..TokenAuth::default() };
         Self::with_registry(world, Config { auth: Auth::Token(guarded), ..Config::default() }).await
     }
 
     /// Creates the two tenants, with `registry` as the owner's upstream.
-    async fn with_registry(world: World, registry: Config) -> Self {
+    async fn with_registry(world: GatewayFixture, registry: Config) -> Self {
         let office = ManagementWorld::over(world).await;
         let owner = Tenant::create(&office, "owner", registry, Some(("owner", "secret"))).await;
         let thief = Tenant::create(&office, "thief", Config::default(), None).await;
@@ -86,7 +86,7 @@ impl TwoTenants {
         Self { office, owner, thief, secret }
     }
 
-    fn world(&self) -> &World {
+    fn world(&self) -> &GatewayFixture {
         &self.office.world
     }
 
@@ -156,7 +156,7 @@ impl TwoTenants {
 
 #[tokio::test]
 async fn a_stored_layer_is_only_served_to_its_owner() {
-    let tenants = TwoTenants::over(World::closed().await).await;
+    let tenants = TwoTenants::over(GatewayFixture::closed().await).await;
     tenants.store().await;
     let second = tenants.world().second_gateway().await;
     for base in [&tenants.world().base(), second.base()] {
@@ -171,7 +171,7 @@ async fn a_stored_layer_is_only_served_to_its_owner() {
 /// proxy projects of some registries do.
 #[tokio::test]
 async fn a_registry_that_confirms_every_digest_gives_no_access() {
-    let tenants = TwoTenants::with_registry(World::closed().await, Config::default()).await;
+    let tenants = TwoTenants::with_registry(GatewayFixture::closed().await, Config::default()).await;
     let world = tenants.world();
     let registry = &tenants.owner.upstream;
     let whole = registry.url();
@@ -213,7 +213,7 @@ async fn a_registry_that_confirms_every_digest_gives_no_access() {
 async fn only_the_owner_is_redirected_to_the_store() {
     let networks = vec!["127.0.0.0/8".parse().unwrap()];
     let rules = Redirects { min_size: 1_000, networks, expiry: Duration::from_secs(90) };
-    let tenants = TwoTenants::over(World::closed().await.redirecting(Some(rules)).await).await;
+    let tenants = TwoTenants::over(GatewayFixture::closed().await.redirecting(Some(rules)).await).await;
     tenants.store().await;
     let base = tenants.world().base();
     tenants.assert_no_access(&base).await;
@@ -223,7 +223,7 @@ async fn only_the_owner_is_redirected_to_the_store() {
 
 #[tokio::test]
 async fn a_layer_is_only_served_to_its_owner_during_its_download() {
-    let tenants = TwoTenants::over(World::closed().await).await;
+    let tenants = TwoTenants::over(GatewayFixture::closed().await).await;
     let world = tenants.world();
     let second = tenants.world().second_gateway().await;
     tenants.owner.upstream.set_faults([Fault::new(Effect::Hang { after: 200_000 }).on(Kind::BlobGet)]);
@@ -245,7 +245,7 @@ async fn a_layer_is_only_served_to_its_owner_during_its_download() {
 
 #[tokio::test]
 async fn the_upstream_of_another_group_requires_its_account() {
-    let tenants = TwoTenants::over(World::closed().await).await;
+    let tenants = TwoTenants::over(GatewayFixture::closed().await).await;
     tenants.store().await;
     let world = tenants.world();
     let path = blob("team/secret", tenants.layer());

@@ -16,23 +16,23 @@ use roadstead_proto::time::Timestamp;
 use roadstead_synthetic::image::Image;
 use serde_json::Value;
 
-use crate::support::world::{World, blob, eventually, manifest};
+use crate::support::world::{GatewayFixture, blob, eventually, manifest};
 
 const PULL: &str = "repository:virtual_registries/container/1/a/b:pull";
 
 /// A gateway that requires tokens, with an image at `a/b:x`.
-async fn closed() -> (World, Image) {
-    let world = World::closed().await;
+async fn closed() -> (GatewayFixture, Image) {
+    let world = GatewayFixture::closed().await;
     let image = Image::builder(1).layers(&[1000]).build();
     world.upstream().push("a/b", "x", &image);
     (world, image)
 }
 
-async fn token(world: &World, group: u64, text: &str) -> TokenId {
+async fn token(world: &GatewayFixture, group: u64, text: &str) -> TokenId {
     token_until(world, group, text, None).await
 }
 
-async fn token_until(world: &World, group: u64, text: &str, expires_at: Option<Timestamp>) -> TokenId {
+async fn token_until(world: &GatewayFixture, group: u64, text: &str, expires_at: Option<Timestamp>) -> TokenId {
     let create = CreateToken {
         check: None,
         name: text.parse().unwrap(),
@@ -48,7 +48,7 @@ async fn token_until(world: &World, group: u64, text: &str, expires_at: Option<T
 }
 
 /// Creates a second group with a registry.
-async fn another_group(world: &World) -> GroupId {
+async fn another_group(world: &GatewayFixture) -> GroupId {
     let create = CreateRegistry {
         group: "platform/other".parse::<GroupRef>().unwrap(),
         create_group: true,
@@ -63,7 +63,7 @@ async fn another_group(world: &World) -> GroupId {
     group
 }
 
-async fn login(world: &World, password: Option<&str>, query: &str) -> Response {
+async fn login(world: &GatewayFixture, password: Option<&str>, query: &str) -> Response {
     let url = format!("{}/jwt/auth?service=dependency_proxy&account=x&{query}", world.base());
     let basic = password.map(|password| format!("Basic {}", STANDARD.encode(format!("anybody:{password}"))));
     let headers: Vec<(&str, &str)> = basic.iter().map(|basic| ("authorization", basic.as_str())).collect();
@@ -75,7 +75,7 @@ async fn json(response: Response) -> Value {
 }
 
 /// Exchanges a password for a JWT, once the gateway has received the configuration.
-async fn jwt(world: &World, password: Option<&str>, query: &str) -> String {
+async fn jwt(world: &GatewayFixture, password: Option<&str>, query: &str) -> String {
     let is_known = async || login(world, password, query).await.status().is_success();
     eventually("the gateway signs a token", is_known).await;
     let answer: Value = json(login(world, password, query).await).await;
@@ -85,7 +85,7 @@ async fn jwt(world: &World, password: Option<&str>, query: &str) -> String {
     answer["token"].as_str().unwrap().to_owned()
 }
 
-async fn status(world: &World, path: &str, jwt: &str) -> u16 {
+async fn status(world: &GatewayFixture, path: &str, jwt: &str) -> u16 {
     let bearer = format!("Bearer {jwt}");
     world.request(Method::GET, path, &[("authorization", &bearer)]).await.status.as_u16()
 }
@@ -228,7 +228,7 @@ async fn a_pull_token_expires_with_its_access_token() {
 async fn the_challenge_uses_the_address_that_a_trusted_proxy_reports() {
     let (world, _) = closed().await;
     let claims = [("x-forwarded-proto", "https"), ("x-forwarded-host", "images.example")];
-    let realm = async |world: &World, headers: &[(&str, &str)]| {
+    let realm = async |world: &GatewayFixture, headers: &[(&str, &str)]| {
         let refused = world.send(Method::GET, &format!("{}/v2/", world.base()), headers).await.unwrap();
         let challenge = refused.headers()["www-authenticate"].to_str().unwrap().to_owned();
         challenge.split('"').nth(1).unwrap().to_owned()
@@ -283,7 +283,7 @@ async fn the_last_use_of_a_token_is_recorded() {
 }
 
 /// Waits until the current time is recorded as the last use of the token.
-async fn wait_until_recorded(world: &World, id: roadstead_proto::configuration::registry::TokenId) {
+async fn wait_until_recorded(world: &GatewayFixture, id: roadstead_proto::configuration::registry::TokenId) {
     let now = world.clock.now();
     let wait_until_recorded = async || {
         let tokens = world.meta.tokens(None, Consistency::Local).await.unwrap();

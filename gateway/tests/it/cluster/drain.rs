@@ -15,7 +15,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::support::world::World;
+use crate::support::world::GatewayFixture;
 
 /// The listener of the gateway.
 struct TestListener(UnboundedReceiver<DuplexStream>);
@@ -45,7 +45,7 @@ async fn status(connections: &UnboundedSender<DuplexStream>, path: &str) -> u16 
 async fn during_the_drain_delay_connections_are_accepted_and_readiness_fails() {
     const DELAY: Duration = Duration::from_secs(5);
     const MOMENT: Duration = Duration::from_millis(2);
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let (mut config, components) = world.parts("draining", Telemetry::new().unwrap());
     config.drain_delay = DELAY;
     let gateway = Gateway::start(config, components).await.unwrap();

@@ -9,14 +9,14 @@ use roadstead_proto::metadata::fleet::{FleetMember, Registration, Report};
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Effect, Fault, Kind};
 
-use crate::support::world::{OtherGateway, World, blob, eventually, manifest, read};
+use crate::support::world::{GatewayFixture, OtherGateway, blob, eventually, manifest, read};
 
 const VALIDITY: Duration = Duration::from_secs(24 * 3600);
 
 /// A world with a second gateway that has sent a request to the upstream. Its gauges have the upstream's name only
 /// after that.
-async fn two(image: &Image) -> (World, OtherGateway) {
-    let world = World::start().await;
+async fn two(image: &Image) -> (GatewayFixture, OtherGateway) {
+    let world = GatewayFixture::start().await;
     let second = world.second_gateway().await;
     world.upstream().push("a", "x", image);
     world.upstream().push("b", "y", &Image::builder(99).build());
@@ -27,7 +27,7 @@ async fn two(image: &Image) -> (World, OtherGateway) {
 }
 
 /// The gateways in the report that another one receives.
-async fn gateways(world: &World) -> Vec<FleetMember> {
+async fn gateways(world: &GatewayFixture) -> Vec<FleetMember> {
     let observer = Registration::alone(GatewayId("observer".into()), RegionId::default_region());
     let session = world.meta.open_session(&observer).await.unwrap();
     let mut fleet = world.meta.keep_alive(session, &Report::default()).await.unwrap();
@@ -36,7 +36,7 @@ async fn gateways(world: &World) -> Vec<FleetMember> {
     fleet.gateways
 }
 
-async fn report_of(world: &World, name: &str) -> Option<Report> {
+async fn report_of(world: &GatewayFixture, name: &str) -> Option<Report> {
     let gateways = gateways(world).await;
     gateways.into_iter().find(|member| member.registration.gateway.0 == name).and_then(|member| member.report)
 }
@@ -92,7 +92,7 @@ async fn a_low_rate_budget_extends_validity_at_all_gateways() {
 
 #[tokio::test]
 async fn the_fleet_lists_gateways_with_their_load() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let mut second = world.second_gateway().await;
     eventually("both gateways are in the fleet", async || gateways(&world).await.len() == 2).await;
     let both = gateways(&world).await;
@@ -128,7 +128,7 @@ async fn the_fleet_lists_gateways_with_their_load() {
 
 #[tokio::test]
 async fn a_gateway_detects_a_metadata_outage() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     eventually("the gateway is connected to the metadata", async || {
         world.counted("roadstead_fleet_present", " 1").await
     })

@@ -23,7 +23,7 @@ use roadstead_synthetic::content::digest_of;
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Authority, Effect, Fault, Kind, Signed};
 
-use crate::support::world::{OtherGateway, World, blob, eventually, manifest, read};
+use crate::support::world::{GatewayFixture, OtherGateway, blob, eventually, manifest, read};
 
 const SIZE: u64 = 3_000_000;
 
@@ -32,8 +32,8 @@ fn hang(after: u64) -> Fault {
 }
 
 /// Three gateways that are peers.
-async fn three_gateways() -> (World, [OtherGateway; 2], Image) {
-    let world = World::start().await;
+async fn three_gateways() -> (GatewayFixture, [OtherGateway; 2], Image) {
+    let world = GatewayFixture::start().await;
     let others = [world.gateway_named("second").await, world.gateway_named("third").await];
     let image = Image::builder(1).layers(&[SIZE]).build();
     world.upstream().push("a", "x", &image);
@@ -53,7 +53,7 @@ fn purge(digest: &str) -> Command {
     Command::PurgeEntry(EntryRef { upstream: UpstreamId(1), repository: "a".parse().unwrap(), reference })
 }
 
-async fn bodies(world: &World, others: &[OtherGateway], path: &str) -> Vec<reqwest::Response> {
+async fn bodies(world: &GatewayFixture, others: &[OtherGateway], path: &str) -> Vec<reqwest::Response> {
     let mut bodies = vec![world.begin(path).await];
     for other in others {
         bodies.push(world.send(Method::GET, &other.url(path), &[]).await.unwrap());
@@ -184,7 +184,7 @@ async fn a_leader_without_metadata_completes_the_download_for_its_followers() {
 
 #[tokio::test]
 async fn pending_results_are_counted_as_unrecorded() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(3).layers(&[SIZE, 1_000]).build();
     world.upstream().push("a", "x", &image);
     world.meta.set_outage(true);
@@ -230,7 +230,7 @@ async fn a_replaced_object_is_the_one_that_is_recorded() {
         std::fs::write(path, bytes).unwrap();
     };
     for (harm, harms) in [("gone", &is_gone as &dyn Fn(&Path)), ("damaged", &is_unreadable)] {
-        let mut world = World::start().await;
+        let mut world = GatewayFixture::start().await;
         let image = Image::builder(2).layers(&[SIZE]).build();
         world.upstream().push("a", "x", &image);
         let digest = image.layers()[0].digest();
@@ -259,7 +259,7 @@ async fn a_replaced_object_is_the_one_that_is_recorded() {
 
 #[tokio::test]
 async fn content_that_was_purged_before_the_outage_is_recorded_again() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(1).layers(&[SIZE]).build();
     world.upstream().push("a", "x", &image);
     let digest = image.layers()[0].digest();
@@ -284,7 +284,7 @@ async fn content_that_was_purged_before_the_outage_is_recorded_again() {
 
 #[tokio::test]
 async fn a_gateway_without_metadata_is_ready_and_reports_the_outage() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let probe =
         async || String::from_utf8(world.get_url(&format!("{}/readyz", world.base())).await.body.to_vec()).unwrap();
     assert_eq!(probe().await, "ready\n");
@@ -300,7 +300,7 @@ async fn a_gateway_without_metadata_is_ready_and_reports_the_outage() {
 
 #[tokio::test]
 async fn tokens_are_accepted_for_an_hour_without_metadata() {
-    let world = World::closed().await;
+    let world = GatewayFixture::closed().await;
     world.meta.propose(token("rst_ci")).await.unwrap();
     let headers = [("authorization", "Bearer rst_ci")];
     let status = async || {
@@ -329,7 +329,7 @@ fn token(text: &str) -> Command {
 
 #[tokio::test]
 async fn a_gateway_whose_certificate_has_expired_is_not_ready_without_metadata() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let authority = Authority::new("authority");
     let Signed { certificate, key } = authority.client("gateway");
     let identity =

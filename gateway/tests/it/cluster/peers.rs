@@ -10,7 +10,7 @@ use roadstead_synthetic::image::{Blob, Image};
 use roadstead_synthetic::registry::{Effect, Fault, Kind};
 
 use crate::support::lease_connection::LeaseConnection;
-use crate::support::world::{OtherGateway, World, blob, eventually, manifest, pause_time, read};
+use crate::support::world::{GatewayFixture, OtherGateway, blob, eventually, manifest, pause_time, read};
 
 const SIZE: u64 = 3_000_000;
 
@@ -19,8 +19,8 @@ fn hang(after: u64) -> Fault {
 }
 
 /// An upstream with one layer, whose first download hangs after a million bytes.
-async fn start_stalled_download() -> (World, Image) {
-    let world = World::start().await;
+async fn start_stalled_download() -> (GatewayFixture, Image) {
+    let world = GatewayFixture::start().await;
     let image = Image::builder(1).layers(&[SIZE]).build();
     world.upstream().push("a", "x", &image);
     world.upstream().set_faults([hang(1_000_000).times(1)]);
@@ -32,7 +32,7 @@ fn layer(image: &Image) -> &Blob {
 }
 
 /// Starts a pull through another gateway and returns after the headers.
-async fn begin_at(world: &World, gateway: &OtherGateway, path: &str) -> reqwest::Response {
+async fn begin_at(world: &GatewayFixture, gateway: &OtherGateway, path: &str) -> reqwest::Response {
     world.send(Method::GET, &gateway.url(path), &[]).await.unwrap()
 }
 
@@ -143,7 +143,7 @@ async fn of_two_followers_one_takes_over_and_the_other_follows_it() {
 async fn a_leader_with_a_new_session_resumes_the_download_at_its_offset() {
     // In memory, and in a file of the store.
     for size in [SIZE, 6_000_000] {
-        let world = World::start().await;
+        let world = GatewayFixture::start().await;
         let image = Image::builder(size).layers(&[size]).build();
         let digest = layer(&image).digest();
         world.upstream().push("a", "x", &image);
@@ -175,7 +175,7 @@ async fn a_leader_with_a_new_session_resumes_the_download_at_its_offset() {
 
 #[tokio::test]
 async fn a_leader_that_lost_its_session_follows_the_new_leader() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(6).layers(&[SIZE]).build();
     let digest = layer(&image).digest();
     let path = blob("a", digest);
@@ -235,7 +235,7 @@ async fn one_gateway_resumes_when_the_leader_lost_its_session() {
 
 #[tokio::test]
 async fn followed_downloads_do_not_use_download_slots() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let slots = limits::DOWNLOADS_OF_A_SOURCE_MAX;
     let second = world.second_gateway().await;
     let sizes: Vec<u64> = (1_000..).take(slots + 1).collect();
@@ -279,7 +279,7 @@ async fn a_draining_leader_hands_over_without_interrupting_its_clients() {
 
 #[tokio::test]
 async fn a_failed_download_fails_for_all_followers() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let second = world.second_gateway().await;
     let image = Image::builder(3).layers(&[SIZE]).build();
     world.upstream().push("a", "x", &image);
@@ -332,7 +332,7 @@ async fn content_access_is_verified_before_following_for_another_repository() {
 
 #[tokio::test]
 async fn corrupt_bodies_are_interrupted_at_all_gateways() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let second = world.second_gateway().await;
     let image = Image::builder(4).layers(&[SIZE]).build();
     world.upstream().push("a", "x", &image);
@@ -366,7 +366,7 @@ async fn an_unreachable_leader_is_bypassed_after_a_delay() {
 
 #[tokio::test]
 async fn a_tag_is_fetched_and_revalidated_once_for_all_gateways() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let second = world.gateway_named("second").await;
     let third = world.gateway_named("third").await;
     let image = Image::builder(5).build();

@@ -20,7 +20,7 @@ use roadstead_storage::error::StorageError;
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Fault, Kind};
 
-use crate::support::world::{OtherGateway, World, blob, eventually, manifest, pause_time};
+use crate::support::world::{GatewayFixture, OtherGateway, blob, eventually, manifest, pause_time};
 
 /// The state of the connection to the other region.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -109,7 +109,7 @@ impl BlobStore for RemoteRegion {
 }
 
 /// A gateway in the region "west", and its connection to the world's own region.
-async fn west(world: &World) -> (OtherGateway, Arc<RemoteRegion>) {
+async fn west(world: &GatewayFixture) -> (OtherGateway, Arc<RemoteRegion>) {
     let mut remote = None;
     let gateway = world.gateway_in("west", |store| {
         let region =
@@ -126,7 +126,7 @@ fn image(seed: u64) -> Image {
 }
 
 /// Pulls an image completely through the world's own gateway and waits until it is recorded.
-async fn pulled(world: &World, repository: &str, image: &Image) {
+async fn pulled(world: &GatewayFixture, repository: &str, image: &Image) {
     world.upstream().push(repository, "x", image);
     assert_eq!(world.get(&manifest(repository, "x")).await.digest(), image.digest());
     world.tag_recorded(repository, "x").await;
@@ -136,7 +136,7 @@ async fn pulled(world: &World, repository: &str, image: &Image) {
     }
 }
 
-async fn content(world: &World, region: &str, repository: &str, digest: &str) -> ContentView {
+async fn content(world: &GatewayFixture, region: &str, repository: &str, digest: &str) -> ContentView {
     let query = ContentQuery {
         upstreams: vec![UpstreamId(1)],
         repository: repository.parse().unwrap(),
@@ -146,7 +146,7 @@ async fn content(world: &World, region: &str, repository: &str, digest: &str) ->
     world.meta.content(&query, Consistency::Local).await.unwrap()
 }
 
-async fn wait_until_recorded_in(world: &World, region: &str, digest: &str) {
+async fn wait_until_recorded_in(world: &GatewayFixture, region: &str, digest: &str) {
     let recorded = async || content(world, region, "a", digest).await.location.is_some();
     eventually("the region has its own copy", recorded).await;
 }
@@ -154,7 +154,7 @@ async fn wait_until_recorded_in(world: &World, region: &str, digest: &str) {
 #[tokio::test]
 async fn a_slow_copy_continues_in_ranges() {
     pause_time();
-    let mut world = World::start().await;
+    let mut world = GatewayFixture::start().await;
     let image = Image::builder(1).layers(&[6 << 20]).build();
     let layer = image.layers()[0].digest();
     pulled(&world, "a", &image).await;
@@ -169,7 +169,7 @@ async fn a_slow_copy_continues_in_ranges() {
 
 #[tokio::test]
 async fn a_region_copies_content_from_the_other_without_upstream_requests() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = image(1);
     pulled(&world, "a", &image).await;
     let requests = world.upstream().counters().total();
@@ -206,7 +206,7 @@ async fn a_region_copies_content_from_the_other_without_upstream_requests() {
 
 #[tokio::test]
 async fn a_copy_requires_content_access() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = image(2);
     pulled(&world, "a", &image).await;
     let (gateway, remote) = west(&world).await;
@@ -218,7 +218,7 @@ async fn a_copy_requires_content_access() {
 
 #[tokio::test]
 async fn content_is_copied_while_the_upstream_is_down() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = image(3);
     pulled(&world, "a", &image).await;
     let (gateway, _) = west(&world).await;
@@ -239,7 +239,7 @@ async fn content_is_copied_while_the_upstream_is_down() {
 #[tokio::test]
 async fn a_hanging_region_delays_only_one_pull() {
     pause_time();
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = image(4);
     pulled(&world, "a", &image).await;
     let (gateway, remote) = west(&world).await;
@@ -259,7 +259,7 @@ async fn a_hanging_region_delays_only_one_pull() {
 #[tokio::test]
 async fn a_missing_or_interrupted_copy_is_completed_from_the_upstream() {
     for (state, ranged) in [(RegionState::Missing, 0), (RegionState::BreakingAfter(2), 1)] {
-        let world = World::start().await;
+        let world = GatewayFixture::start().await;
         let image = image(5);
         pulled(&world, "a", &image).await;
         let (gateway, remote) = west(&world).await;
@@ -278,7 +278,7 @@ async fn a_missing_or_interrupted_copy_is_completed_from_the_upstream() {
 
 #[tokio::test]
 async fn each_region_works_without_the_other() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let (gateway, remote) = west(&world).await;
     remote.set_state(RegionState::Hanging);
     let image = image(6);

@@ -15,7 +15,7 @@ use roadstead_synthetic::content::digest_of;
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Effect, Fault, Kind};
 
-use crate::support::world::{OtherGateway, World, blob, eventually, manifest, read};
+use crate::support::world::{GatewayFixture, OtherGateway, blob, eventually, manifest, read};
 
 const SIZE: u64 = 1_000_000;
 const TAKEOVER: Duration = Duration::from_millis(300);
@@ -60,16 +60,16 @@ impl HttpExchange for Exchange {
     }
 }
 
-async fn start(takeover: Duration) -> (World, Image) {
+async fn start(takeover: Duration) -> (GatewayFixture, Image) {
     let timeouts =
         Timeouts { takeover, headers: takeover / 3, answer: 2 * TIMEOUT, stale: 2 * TIMEOUT, ..Timeouts::default() };
-    let world = World::with_timeouts_and_settings(vec![Default::default()], timeouts, |_| {}).await;
+    let world = GatewayFixture::with_timeouts_and_settings(vec![Default::default()], timeouts, |_| {}).await;
     let image = Image::builder(1).layers(&[SIZE]).build();
     world.upstream().push("a", "x", &image);
     (world, image)
 }
 
-async fn gateway_on(world: &World, line: Line) -> OtherGateway {
+async fn gateway_on(world: &GatewayFixture, line: Line) -> OtherGateway {
     let (config, mut components) = world.parts("cut off", Telemetry::new().unwrap());
     components.exchange = Arc::new(Exchange(components.exchange, line));
     OtherGateway::start("cut off", config, components).await

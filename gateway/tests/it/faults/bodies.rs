@@ -3,11 +3,11 @@
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{self, Effect, Fault, Kind, Redirect};
 
-use crate::support::world::{World, blob, manifest, read};
+use crate::support::world::{GatewayFixture, blob, manifest, read};
 
 #[tokio::test]
 async fn a_corrupt_body_never_ends_cleanly_and_is_not_stored() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(1).layers(&[1_000_000, 1_000]).build();
     world.upstream().push("a", "x", &image);
     for layer in image.layers() {
@@ -25,7 +25,7 @@ async fn a_corrupt_body_never_ends_cleanly_and_is_not_stored() {
 
 #[tokio::test]
 async fn a_large_body_is_written_to_one_file() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(20).layers(&[9_000_000]).build();
     world.upstream().push("a", "x", &image);
     let layer = image.layers()[0].digest();
@@ -60,7 +60,7 @@ async fn a_large_body_that_fails_leaves_no_file() {
     for (seed, faults) in
         [(21, vec![corrupt]), (22, vec![late, Fault::status(404, "BLOB_UNKNOWN").on(Kind::BlobGet).skip(1)])]
     {
-        let mut world = World::start().await;
+        let mut world = GatewayFixture::start().await;
         let image = Image::builder(seed).layers(&[9_000_000]).build();
         world.upstream().push("a", "x", &image);
         world.upstream().set_faults(faults.clone());
@@ -74,7 +74,7 @@ async fn a_large_body_that_fails_leaves_no_file() {
 
 #[tokio::test]
 async fn an_interrupted_body_is_resumed_at_its_offset() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(2).layers(&[8_000_000]).build();
     world.upstream().push("a", "x", &image);
     let layer = image.layers()[0].digest();
@@ -89,7 +89,7 @@ async fn an_interrupted_body_is_resumed_at_its_offset() {
 
 #[tokio::test]
 async fn an_interrupted_body_is_resumed_without_range_support() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(3).layers(&[2_000_000]).build();
     world.upstream().push("a", "x", &image);
     let layer = image.layers()[0].digest();
@@ -100,7 +100,7 @@ async fn an_interrupted_body_is_resumed_without_range_support() {
 
 #[tokio::test]
 async fn an_upstream_that_is_down_is_not_a_missing_image() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(4).layers(&[1_000]).build();
     world.upstream().push("a", "x", &image);
     world.upstream().stop().await;
@@ -116,7 +116,7 @@ async fn an_upstream_that_is_down_is_not_a_missing_image() {
 
 #[tokio::test]
 async fn upstream_statuses_are_mapped_to_client_statuses() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     for (fault, status) in [
         (Fault::status(429, "TOOMANYREQUESTS"), 429),
         (Fault::status(500, "UNKNOWN"), 502),
@@ -134,7 +134,7 @@ async fn upstream_statuses_are_mapped_to_client_statuses() {
 
 #[tokio::test]
 async fn pulls_succeed_during_a_metadata_outage() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(5).layers(&[100_000]).build();
     world.upstream().push("a", "warm", &image);
     world.get(&manifest("a", "warm")).await;
@@ -154,7 +154,7 @@ async fn pulls_succeed_during_a_metadata_outage() {
 
 #[tokio::test]
 async fn a_manifest_with_a_wrong_digest_is_refused() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(7).layers(&[10]).build();
     world.upstream().push("a", "x", &image);
     world.upstream().set_faults([Fault::new(Effect::Corrupt { at: 10 }).on(Kind::ManifestGet)]);
@@ -167,7 +167,7 @@ async fn a_manifest_with_a_wrong_digest_is_refused() {
 
 #[tokio::test]
 async fn a_dropped_connection_is_retried_once() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(8).layers(&[10_000]).build();
     world.upstream().push("a", "x", &image);
     world.upstream().set_faults([Fault::new(Effect::Disconnect).on(Kind::BlobGet).times(1)]);
@@ -179,7 +179,7 @@ async fn a_dropped_connection_is_retried_once() {
 async fn errors_of_a_redirect_target_do_not_mean_that_the_blob_is_missing() {
     for status in [401, 403, 404] {
         let redirecting = registry::Config { redirect: Some(Redirect::default()), ..registry::Config::default() };
-        let world = World::with(vec![redirecting], |_| {}).await;
+        let world = GatewayFixture::with(vec![redirecting], |_| {}).await;
         let image = Image::builder(9).layers(&[10_000]).build();
         world.upstream().push("a", "x", &image);
         let layer = image.layers()[0].digest();

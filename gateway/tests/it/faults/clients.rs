@@ -10,7 +10,7 @@ use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Effect, Fault, Kind};
 
 use super::play::DocumentedFault;
-use crate::support::world::{World, blob, eventually, read};
+use crate::support::world::{GatewayFixture, blob, eventually, read};
 
 const SIZE: u64 = 9_000_000;
 
@@ -69,7 +69,7 @@ pub(super) fn documented_faults() -> (&'static str, Vec<DocumentedFault>) {
     ("Clients", lines)
 }
 
-async fn cold(world: &World, faults: impl IntoIterator<Item = Fault>) -> String {
+async fn cold(world: &GatewayFixture, faults: impl IntoIterator<Item = Fault>) -> String {
     let image = Image::builder(1).layers(&[SIZE]).build();
     world.upstream().push("a/b", "x", &image);
     world.upstream().set_faults(faults);
@@ -81,7 +81,7 @@ fn hang(after: u64) -> Fault {
 }
 
 /// Checks the number of upstream requests and that no temporary file is left.
-async fn ends_with(mut world: World, layer: &str, gets: u64, stored: bool) {
+async fn ends_with(mut world: GatewayFixture, layer: &str, gets: u64, stored: bool) {
     world.stop().await;
     assert_eq!((world.upstream().counters().blob_gets(layer), world.is_recorded(layer).await), (gets, stored));
     let left: Vec<String> = world.files().into_iter().filter(|file| file.contains('#')).collect();
@@ -90,7 +90,7 @@ async fn ends_with(mut world: World, layer: &str, gets: u64, stored: bool) {
 
 #[tokio::test]
 async fn the_only_client_disconnects() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let layer = cold(&world, [hang(5_000_000)]).await;
     let mut leaving = world.begin(&blob("a/b", &layer)).await;
     leaving.chunk().await.unwrap().unwrap();
@@ -102,7 +102,7 @@ async fn the_only_client_disconnects() {
 
 #[tokio::test]
 async fn a_client_stalls() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let layer = cold(&world, []).await;
     let standing = world.begin(&blob("a/b", &layer)).await;
     assert_eq!(world.get(&blob("a/b", &layer)).await.digest(), layer);
@@ -112,7 +112,7 @@ async fn a_client_stalls() {
 
 #[tokio::test]
 async fn ranges_of_an_uncached_blob() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let layer = cold(&world, [hang(5_000_000)]).await;
     let whole = Image::builder(1).layers(&[SIZE]).build();
     let whole = whole.layers()[0].content();
@@ -144,7 +144,7 @@ async fn ranges_of_an_uncached_blob() {
 
 #[tokio::test]
 async fn a_head_of_an_uncached_blob() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let layer = cold(&world, []).await;
     let head = world.head(&blob("a/b", &layer)).await;
     assert_eq!((head.status, head.header("content-length")), (StatusCode::OK, "9000000"));
@@ -155,7 +155,7 @@ async fn a_head_of_an_uncached_blob() {
 
 #[tokio::test]
 async fn sixty_four_clients_with_full_disks() {
-    let world = World::start().await.with_full_disk().await;
+    let world = GatewayFixture::start().await.with_full_disk().await;
     let layer = cold(&world, [hang(1_000_000)]).await;
     let mut bodies = Vec::new();
     for _ in 0..64 {
@@ -167,9 +167,9 @@ async fn sixty_four_clients_with_full_disks() {
     ends_with(world, &layer, 1, false).await;
 }
 
-async fn with_full_disk(standstill: Duration) -> World {
+async fn with_full_disk(standstill: Duration) -> GatewayFixture {
     let timeouts = Timeouts { standstill, ..Timeouts::default() };
-    World::start().await.with_timeouts(timeouts, Duration::from_secs(20)).await.with_full_disk().await
+    GatewayFixture::start().await.with_timeouts(timeouts, Duration::from_secs(20)).await.with_full_disk().await
 }
 
 #[tokio::test]
@@ -190,7 +190,7 @@ async fn a_client_stalls_with_full_disks() {
 
 #[tokio::test]
 async fn a_client_arrives_late_with_full_disks() {
-    let world = World::start().await.with_full_disk().await;
+    let world = GatewayFixture::start().await.with_full_disk().await;
     let layer = cold(&world, [hang(8_500_000).times(1)]).await;
     let mut first = world.begin(&blob("a/b", &layer)).await;
     let mut came = Vec::new();

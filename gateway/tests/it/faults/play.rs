@@ -9,7 +9,7 @@ use roadstead_synthetic::content::digest_of;
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{self, Fault, Kind};
 
-use crate::support::world::{StoreKind, World, blob, eventually, manifest, pause_time, read};
+use crate::support::world::{GatewayFixture, StoreKind, blob, eventually, manifest, pause_time, read};
 
 /// An entry as text for the documentation.
 pub(crate) struct DocumentedFault {
@@ -217,8 +217,9 @@ impl Case {
 
     async fn play_once(&self, image: &Image, smallest_range: Option<u64>) {
         let layer = image.layers()[0].digest().to_owned();
-        let mut world = World::with(vec![self.upstream.clone()], |settings| {
-            settings[0].credentials = self.credentials.map(|(user, password)| World::credentials(user, password));
+        let mut world = GatewayFixture::with(vec![self.upstream.clone()], |settings| {
+            settings[0].credentials =
+                self.credentials.map(|(user, password)| GatewayFixture::credentials(user, password));
         })
         .await;
         world.upstream().push("a/b", "x", image);
@@ -269,7 +270,7 @@ impl Case {
         world.stop().await;
     }
 
-    async fn shape(&self, world: World) -> World {
+    async fn shape(&self, world: GatewayFixture) -> GatewayFixture {
         let timeouts = Timeouts {
             resume_pause: Duration::from_millis(1),
             resume_pause_max: Duration::from_millis(2),
@@ -292,7 +293,7 @@ impl Case {
         if self.room { world } else { world.with_full_disk().await }
     }
 
-    async fn check_client(&self, world: &World, path: &str, digest: &str) {
+    async fn check_client(&self, world: &GatewayFixture, path: &str, digest: &str) {
         let response = world.send(Method::GET, &world.url(path), &[]).await.unwrap();
         let status = response.status();
         match self.client {
@@ -322,7 +323,7 @@ impl Case {
         }
     }
 
-    fn check_upstream(&self, world: &World, layer: &str) {
+    fn check_upstream(&self, world: &GatewayFixture, layer: &str) {
         let counters = world.upstream().counters();
         let requests: Vec<(Kind, u64)> =
             KINDS.iter().map(|kind| (*kind, counters.of(*kind))).filter(|requests| requests.1 > 0).collect();
@@ -340,7 +341,7 @@ impl Case {
 }
 
 /// Waits until no download runs and all results are recorded.
-async fn wait_until_idle(world: &World) {
+async fn wait_until_idle(world: &GatewayFixture) {
     eventually("all downloads have ended", async || {
         let metrics = world.metrics().await;
         ["roadstead_downloads_running", "roadstead_unrecorded"].iter().all(|gauge| {

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 use super::{ManagementWorld, v4};
 use crate::support::webhook_receiver::Receiver;
-use crate::support::world::{World, manifest};
+use crate::support::world::{GatewayFixture, manifest};
 
 /// The objects that an endpoint accesses.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -66,7 +66,7 @@ impl ManagementWorld {
     async fn create_upstream(&self, registry: u64, number: u64, name: &str) -> (u64, u64) {
         // All upstreams have the same URL. The accounts differ, because a group must not have two identical upstreams.
         let mut settings = UpstreamSettings::new(name, self.world.upstream().url().parse().unwrap());
-        settings.credentials = Some(World::credentials(&format!("{name}{number}"), "p"));
+        settings.credentials = Some(GatewayFixture::credentials(&format!("{name}{number}"), "p"));
         let create = Command::CreateUpstream { registry: RegistryId(registry), settings, at_most: 9 };
         match self.does(create).await {
             Outcome::UpstreamCreated { upstream, link, .. } => (upstream.0, link.0),

@@ -6,7 +6,7 @@ use roadstead_synthetic::image::Image;
 use serde_json::{Value, json};
 
 use super::{ManagementWorld, Reply, is_time, v4};
-use crate::support::world::{World, blob, eventually, manifest};
+use crate::support::world::{GatewayFixture, blob, eventually, manifest};
 
 const POLICY: &str = "/api/v4/groups/1/-/virtual_registries/cleanup/policy";
 
@@ -82,7 +82,7 @@ async fn invalid_policy_periods_are_refused() {
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// Pulls everything of an image, like a client with an empty store.
-async fn pull(world: &World, image: &Image, tag: &str) {
+async fn pull(world: &GatewayFixture, image: &Image, tag: &str) {
     let mut paths = vec![manifest("a", tag), manifest("a", image.digest())];
     paths.extend(image.blobs().map(|content| blob("a", content.digest())));
     for path in paths {

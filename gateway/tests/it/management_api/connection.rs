@@ -12,7 +12,7 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpListener;
 
 use super::{ManagementWorld, of_group, v4};
-use crate::support::world::{World, blob, eventually, manifest};
+use crate::support::world::{GatewayFixture, blob, eventually, manifest};
 
 /// An upstream that issues tokens to one account only.
 fn by_token() -> registry::Config {
@@ -74,8 +74,10 @@ async fn basic_and_anonymous_access_are_tested() {
 /// With a short upstream timeout.
 async fn impatient() -> ManagementWorld {
     let timeouts = Timeouts { answer: Duration::from_millis(200), ..Timeouts::default() };
-    ManagementWorld::over(World::with_timeouts_and_settings(vec![registry::Config::default()], timeouts, |_| {}).await)
-        .await
+    ManagementWorld::over(
+        GatewayFixture::with_timeouts_and_settings(vec![registry::Config::default()], timeouts, |_| {}).await,
+    )
+    .await
 }
 
 #[tokio::test]
@@ -117,8 +119,8 @@ async fn open_and_closed_ports_are_indistinguishable() {
 
 #[tokio::test]
 async fn stored_credentials_are_only_sent_to_their_upstream() {
-    let world = World::with(vec![by_token(), by_token()], |settings| {
-        settings[0].credentials = Some(World::credentials("robot", "pass:word"));
+    let world = GatewayFixture::with(vec![by_token(), by_token()], |settings| {
+        settings[0].credentials = Some(GatewayFixture::credentials("robot", "pass:word"));
     })
     .await;
     let office = ManagementWorld::over(world).await;
@@ -151,7 +153,10 @@ async fn a_token_endpoint_on_another_domain_needs_the_setting_that_the_errors_na
     let auth =
         TokenAuth { credentials, anonymous: false, realm_host: Some("localhost".into()), ..TokenAuth::default() };
     let config = registry::Config { auth: Auth::Token(auth), ..registry::Config::default() };
-    let world = World::with(vec![config], |all| all[0].credentials = Some(World::credentials("robot", "secret"))).await;
+    let world = GatewayFixture::with(vec![config], |all| {
+        all[0].credentials = Some(GatewayFixture::credentials("robot", "secret"))
+    })
+    .await;
     let office = ManagementWorld::over(world).await;
     office.world.upstream().push("a", "1", &Image::builder(1).layers(&[100]).build());
     let test = v4("upstreams/1/test");
@@ -175,7 +180,7 @@ async fn a_token_endpoint_on_another_domain_needs_the_setting_that_the_errors_na
 /// Different errors would reveal which internal names exist.
 #[tokio::test]
 async fn internal_and_unknown_names_are_indistinguishable() {
-    let world = World::with_transport(registry::Config::default(), |_| Transport::default()).await;
+    let world = GatewayFixture::with_transport(registry::Config::default(), |_| Transport::default()).await;
     let office = ManagementWorld::over(world).await;
     let inside = office.tried(json!({ "url": "http://localhost:5000" })).await;
     let nowhere = office.tried(json!({ "url": "http://registry.invalid:5000" })).await;
@@ -197,8 +202,8 @@ async fn internal_and_unknown_names_are_indistinguishable() {
 
 #[tokio::test]
 async fn an_undecryptable_password_is_reported() {
-    let world = World::with(vec![by_token()], |settings| {
-        settings[0].credentials = Some(World::credentials("robot", "pass:word"));
+    let world = GatewayFixture::with(vec![by_token()], |settings| {
+        settings[0].credentials = Some(GatewayFixture::credentials("robot", "pass:word"));
     })
     .await;
     let office = ManagementWorld::over(world.with_keys(&"ab".repeat(32)).await).await;
@@ -254,7 +259,7 @@ async fn a_connection_test_is_recorded_when_the_client_disconnects() {
 
 #[tokio::test]
 async fn connection_tests_of_readers_delay_neither_their_maintainers_nor_other_groups() {
-    let world = World::with(vec![registry::Config::default(), registry::Config::default()], |_| {}).await;
+    let world = GatewayFixture::with(vec![registry::Config::default(), registry::Config::default()], |_| {}).await;
     let office = ManagementWorld::over(world).await;
     office.world.upstreams[0].set_faults([Fault::new(Effect::Hold)]);
     let path = of_group("1", "upstreams/test");
@@ -302,7 +307,8 @@ async fn the_audit_log_does_not_show_what_only_an_admin_learns_from_a_test() {
 async fn a_blocked_host_of_the_layers_is_named_by_the_test_and_by_the_story_of_a_pull() {
     let timeouts = Timeouts { answer: Duration::from_secs(2), ..Timeouts::default() };
     let office =
-        ManagementWorld::over(World::start().await.with_timeouts(timeouts, Duration::from_secs(20)).await).await;
+        ManagementWorld::over(GatewayFixture::start().await.with_timeouts(timeouts, Duration::from_secs(20)).await)
+            .await;
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let filter = registry::Upstream::start(registry::Config::default()).await.unwrap();
     filter.set_faults([Fault::bare_status(403, "blocked by policy")]);

@@ -7,7 +7,7 @@ use roadstead_proto::metadata::command::Command;
 use serde_json::json;
 
 use super::{ManagementWorld, Reply, v4};
-use crate::support::world::{KEY, World, eventually};
+use crate::support::world::{GatewayFixture, KEY, eventually};
 
 const KEYS: &str = "/api/v1/signing_keys";
 
@@ -39,7 +39,7 @@ async fn signing_keys_are_rotated() {
 
 #[tokio::test]
 async fn secrets_are_encrypted_again_with_a_new_key() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     // A password that was stored under the old key.
     let old = Keyring::generate().unwrap();
     let mut settings = world.configuration().await.upstreams[0].settings.clone();
@@ -75,7 +75,7 @@ async fn secrets_are_encrypted_again_with_a_new_key() {
     let credentials = upstream.settings.credentials.unwrap();
     let keyring = Keyring::from_hex(KEY).unwrap();
     assert_eq!(keyring.open(Purpose::UpstreamPassword, &credentials.password).unwrap().expose(), "hunter2");
-    assert_eq!(credentials.id, World::credentials("robot", "hunter2").id);
+    assert_eq!(credentials.id, GatewayFixture::credentials("robot", "hunter2").id);
     assert_eq!(upstream.epoch, epoch, "nothing that is cached is invalidated");
     assert_eq!(admin.post("/api/v1/secrets/reseal", json!({})).await.body, json!({ "resealed": 0, "left": 0 }));
 }

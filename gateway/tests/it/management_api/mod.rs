@@ -28,17 +28,17 @@ use roadstead_proto::metadata::command::{Command, CreateRegistry, PutToken};
 use roadstead_synthetic::registry;
 use serde_json::{Value, json};
 
-use crate::support::world::{World, eventually};
+use crate::support::world::{GatewayFixture, eventually};
 
 /// A gateway with two groups and their tokens: `default` has registry 1 and upstream 1, `other` has registry 2.
 pub(crate) struct ManagementWorld {
-    pub(crate) world: World,
+    pub(crate) world: GatewayFixture,
 }
 
 /// An API client with a token.
 #[derive(Clone, Copy)]
 pub(crate) struct ApiClient<'a> {
-    world: &'a World,
+    world: &'a GatewayFixture,
     token: Option<&'static str>,
 }
 
@@ -61,15 +61,15 @@ pub(crate) const TOKENS: [(&str, u64, Role); 5] = [
 
 impl ManagementWorld {
     pub(crate) async fn open() -> Self {
-        Self::over(World::start().await).await
+        Self::over(GatewayFixture::start().await).await
     }
 
     /// Starts a gateway for management tests whose upstream has this configuration.
     pub(crate) async fn with(config: registry::Config) -> Self {
-        Self::over(World::with(vec![config], |_| {}).await).await
+        Self::over(GatewayFixture::with(vec![config], |_| {}).await).await
     }
 
-    pub(crate) async fn over(world: World) -> Self {
+    pub(crate) async fn over(world: GatewayFixture) -> Self {
         let registry = CreateRegistry {
             group: GroupRef::Path("other".parse().unwrap()),
             create_group: true,

@@ -11,7 +11,7 @@ use roadstead_upstream::transport::connection_settings::Transport;
 use serde_json::{Value, json};
 
 use super::{ManagementWorld, Reply, is_time, of_group, v4};
-use crate::support::world::{KEY, World};
+use crate::support::world::{GatewayFixture, KEY};
 
 const UPSTREAM: [&str; 9] =
     ["cache_validity_hours", "created_at", "description", "group_id", "id", "name", "updated_at", "url", "username"];
@@ -196,7 +196,7 @@ async fn forbidden_addresses_are_refused_when_configured() {
 
 #[tokio::test]
 async fn only_an_admin_learns_that_a_host_name_has_a_forbidden_address() {
-    let world = World::with_transport(registry::Config::default(), |_| Transport::default()).await;
+    let world = GatewayFixture::with_transport(registry::Config::default(), |_| Transport::default()).await;
     let office = ManagementWorld::over(world).await;
     let path = v4("registries/1/upstreams");
     let body = json!({ "url": "http://localhost:5000", "name": "a" });

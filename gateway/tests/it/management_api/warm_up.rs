@@ -16,7 +16,7 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpListener;
 
 use super::{ManagementWorld, of_group, v4};
-use crate::support::world::{World, blob, eventually, manifest, pause_time};
+use crate::support::world::{GatewayFixture, blob, eventually, manifest, pause_time};
 
 const PATH: &str = "/api/v1/registries/1/warm_up";
 
@@ -178,7 +178,7 @@ async fn an_image_that_is_kept_warm_is_in_use() {
 #[tokio::test]
 async fn images_that_do_not_fit_into_the_budget_are_not_reported_as_warm() {
     pause_time();
-    let office = ManagementWorld::over(World::with_budget(4_000_000).await).await;
+    let office = ManagementWorld::over(GatewayFixture::with_budget(4_000_000).await).await;
     for seed in 0..12 {
         let image = Image::builder(seed).layers(&[600_000]).build();
         office.world.upstream().push(&format!("team/app{seed}"), "1", &image);

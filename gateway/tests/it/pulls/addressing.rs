@@ -7,11 +7,11 @@ use roadstead_proto::metadata::command::Command;
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Config, Fault, Kind};
 
-use crate::support::world::{Answer, World, blob, eventually, manifest};
+use crate::support::world::{Answer, GatewayFixture, blob, eventually, manifest};
 
 /// Two upstreams with different images under the same name. The second one is called `second.example`.
-async fn two_upstreams() -> (World, Image, Image) {
-    let world = World::with(vec![Config::default(), Config::default()], |settings| {
+async fn two_upstreams() -> (GatewayFixture, Image, Image) {
+    let world = GatewayFixture::with(vec![Config::default(), Config::default()], |settings| {
         settings[1].name = "second.example".into();
     })
     .await;
@@ -22,7 +22,7 @@ async fn two_upstreams() -> (World, Image, Image) {
     (world, first, second)
 }
 
-async fn bare(world: &World, method: Method, path: &str) -> Answer {
+async fn bare(world: &GatewayFixture, method: Method, path: &str) -> Answer {
     world.request_url(method, &format!("{}/v2/{path}", world.base()), &[]).await
 }
 
@@ -40,7 +40,7 @@ async fn a_path_without_prefix_selects_the_mirror_registry() {
 
 #[tokio::test]
 async fn without_a_mirror_registry_a_path_without_prefix_is_unknown() {
-    let mut world = World::start().await;
+    let mut world = GatewayFixture::start().await;
     world.mirror = None;
     world.restart().await;
     let answer = bare(&world, Method::GET, &manifest("library/demo", "1")).await;
@@ -153,7 +153,8 @@ async fn the_only_upstream_of_a_registry_serves_docker_hub_only_if_it_stands_for
     let path = |namespace: &str| format!("{}?ns={namespace}", manifest("library/demo", "1"));
     for (stands_for, expected) in [("docker.io", 200), ("quay.io", 404), ("", 404)] {
         let world =
-            World::with(vec![Config::default()], |settings| settings[0].stands_for = stands_for.parse().ok()).await;
+            GatewayFixture::with(vec![Config::default()], |settings| settings[0].stands_for = stands_for.parse().ok())
+                .await;
         world.upstream().push("library/demo", "1", &image);
         let answer = world.get(&path("docker.io")).await;
         assert_eq!(answer.status, expected, "{stands_for}");
@@ -167,7 +168,8 @@ async fn the_only_upstream_of_a_registry_serves_docker_hub_only_if_it_stands_for
 async fn a_missing_name_of_one_word_at_a_mirror_points_to_library() {
     for (stands_for, has_hint) in [("docker.io", true), ("quay.io", false)] {
         let world =
-            World::with(vec![Config::default()], |settings| settings[0].stands_for = stands_for.parse().ok()).await;
+            GatewayFixture::with(vec![Config::default()], |settings| settings[0].stands_for = stands_for.parse().ok())
+                .await;
         let message = world.get(&manifest("redis", "7")).await.message();
         assert_eq!(message.contains("official images of Docker Hub are under library/"), has_hint, "{message}");
     }

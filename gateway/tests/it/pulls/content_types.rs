@@ -4,7 +4,7 @@ use reqwest::StatusCode;
 use roadstead_synthetic::image::{Image, Manifest};
 use roadstead_synthetic::registry::Kind;
 
-use crate::support::world::{World, blob, manifest};
+use crate::support::world::{GatewayFixture, blob, manifest};
 
 const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
 const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
@@ -23,7 +23,7 @@ fn index_of(entries: &[(&Manifest, &str)]) -> Manifest {
 
 #[tokio::test]
 async fn a_nested_index_with_attestations_is_served() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(1).layers(&[1000]).build();
     let attestation = Image::builder(2).layers(&[500]).platform("unknown", "unknown").build();
     let inner = index_of(&[
@@ -54,7 +54,7 @@ async fn a_nested_index_with_attestations_is_served() {
 
 #[tokio::test]
 async fn signatures_and_artifacts_are_served() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(3).layers(&[10]).build();
     let signature = Image::builder(4).layers(&[20]).build();
     let artifact = Image::artifact(5, "application/vnd.example.config", image.manifest(), 0);
@@ -71,7 +71,7 @@ async fn signatures_and_artifacts_are_served() {
 
 #[tokio::test]
 async fn content_with_sha512_digests_is_served() {
-    let mut world = World::start().await;
+    let mut world = GatewayFixture::start().await;
     let image = Image::builder(6).layers(&[5_000_000, 10]).sha512().build();
     assert!(image.digest().starts_with("sha512:"));
     world.upstream().push("a", "1", &image);

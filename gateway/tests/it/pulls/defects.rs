@@ -7,7 +7,7 @@ use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{self, Auth, Config, Effect, Fault, Kind, Redirect, TokenAuth};
 use serde_json::Value;
 
-use crate::support::world::{World, blob, manifest};
+use crate::support::world::{GatewayFixture, blob, manifest};
 
 const VALIDITY: Duration = Duration::from_secs(24 * 3600);
 const ABSENT: &str = "sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
@@ -16,12 +16,12 @@ fn image(seed: u64) -> Image {
     Image::builder(seed).layers(&[2_000]).build()
 }
 
-async fn two() -> World {
-    World::with(vec![Config::default(), Config::default()], |_| {}).await
+async fn two() -> GatewayFixture {
+    GatewayFixture::with(vec![Config::default(), Config::default()], |_| {}).await
 }
 
 /// Pulls by tag, with every blob, and waits until everything is recorded.
-async fn pulled(world: &World, image: &Image) {
+async fn pulled(world: &GatewayFixture, image: &Image) {
     world.upstream().push("a", "x", image);
     assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest());
     for part in image.blobs() {
@@ -33,7 +33,7 @@ async fn pulled(world: &World, image: &Image) {
 
 #[tokio::test]
 async fn defect_01_head_of_a_cached_manifest_has_length_and_digest() {
-    let mut world = World::start().await;
+    let mut world = GatewayFixture::start().await;
     let image = image(1);
     pulled(&world, &image).await;
     for round in ["in memory", "stored"] {
@@ -50,7 +50,7 @@ async fn defect_01_head_of_a_cached_manifest_has_length_and_digest() {
 
 #[tokio::test]
 async fn defect_02_a_refreshed_tag_comes_with_its_new_body() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let old = image(2);
     let new = image(3);
     pulled(&world, &old).await;
@@ -67,7 +67,7 @@ async fn defect_02_a_refreshed_tag_comes_with_its_new_body() {
 
 #[tokio::test]
 async fn defect_03_a_quoted_etag_downloads_nothing_again() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = image(4);
     world.upstream().set_faults([Fault::header("etag", "\"quoted\"").on_manifests()]);
     pulled(&world, &image).await;
@@ -83,7 +83,7 @@ async fn defect_03_a_quoted_etag_downloads_nothing_again() {
 
 #[tokio::test]
 async fn defect_04_the_digest_is_computed_and_no_upstreams_etag() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = image(5);
     world.upstream().set_faults([
         Fault::header("etag", "\"sha256:of-something-else\"").on_manifests(),
@@ -99,7 +99,7 @@ async fn defect_04_the_digest_is_computed_and_no_upstreams_etag() {
 
 #[tokio::test]
 async fn defect_05_a_fleet_is_one_request_and_a_cached_image_survives_429() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = image(6);
     world.upstream().push("a", "x", &image);
     let fleet = async |path: String| {
@@ -130,7 +130,7 @@ async fn defect_05_a_fleet_is_one_request_and_a_cached_image_survives_429() {
 
 #[tokio::test]
 async fn defect_06_a_cached_image_outlives_its_validity_while_the_upstream_is_down() {
-    let mut world = World::start().await;
+    let mut world = GatewayFixture::start().await;
     let image = image(7);
     pulled(&world, &image).await;
     world.upstream().stop().await;
@@ -204,7 +204,7 @@ async fn defect_09_authorization_does_not_cross_to_the_redirect_target() {
             redirect: Some(Redirect { status, heads: true }),
             ..Config::default()
         };
-        let world = World::with(vec![config], |_| {}).await;
+        let world = GatewayFixture::with(vec![config], |_| {}).await;
         pulled(&world, &image(9)).await;
         let counters = world.upstream().counters();
         assert!(counters.of(Kind::CdnGet) > 0, "{status}");
@@ -215,7 +215,7 @@ async fn defect_09_authorization_does_not_cross_to_the_redirect_target() {
 #[tokio::test]
 async fn defect_10_accept_is_sent_to_registries_that_need_no_token_too() {
     for auth in [Auth::None, Auth::Token(TokenAuth::default())] {
-        let world = World::with(vec![Config { auth, ..Config::default() }], |_| {}).await;
+        let world = GatewayFixture::with(vec![Config { auth, ..Config::default() }], |_| {}).await;
         pulled(&world, &image(10)).await;
         world.clock.advance(VALIDITY);
         world.get(&manifest("a", "x")).await;
@@ -228,7 +228,7 @@ async fn defect_10_accept_is_sent_to_registries_that_need_no_token_too() {
         }
     }
     // GHCR answers 404 if the media type is not listed in `Accept`.
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     world.upstream().set_faults([Fault::new(Effect::StrictAccept)]);
     pulled(&world, &image(11)).await;
 }

@@ -12,7 +12,7 @@ use roadstead_synthetic::image::{Image, Manifest};
 use roadstead_synthetic::registry::{Config, Effect, Fault, Kind};
 use serde_json::Value;
 
-use crate::support::world::{Answer, World, blob, eventually, manifest};
+use crate::support::world::{Answer, GatewayFixture, blob, eventually, manifest};
 
 const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
 const ABSENT: &str = "sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
@@ -36,7 +36,7 @@ fn tag_numbers(count: usize) -> Vec<String> {
     tags
 }
 
-async fn with_tags(world: World, count: usize) -> World {
+async fn with_tags(world: GatewayFixture, count: usize) -> GatewayFixture {
     let image = Image::builder(1).build();
     for tag in tag_numbers(count) {
         world.upstream().push("a/b", &tag, &image);
@@ -47,7 +47,7 @@ async fn with_tags(world: World, count: usize) -> World {
 #[tokio::test]
 async fn tags_of_all_upstream_pages_are_listed_in_order() {
     // One page has a thousand tags.
-    let world = with_tags(World::start().await, 2500).await;
+    let world = with_tags(GatewayFixture::start().await, 2500).await;
     let answer = world.get("a/b/tags/list").await;
     assert_eq!((answer.status, answer.header("content-type")), (StatusCode::OK, "application/json"));
     assert_eq!(tags_of(&answer), tag_numbers(2500));
@@ -60,7 +60,7 @@ async fn tags_of_all_upstream_pages_are_listed_in_order() {
 
 #[tokio::test]
 async fn pages_are_linked_and_cause_no_further_upstream_requests() {
-    let world = with_tags(World::start().await, 25).await;
+    let world = with_tags(GatewayFixture::start().await, 25).await;
     let mut seen = Vec::new();
     let mut path = "/v2/a/b/tags/list?n=10&ns=first.example".to_owned();
     let mut parts = Vec::new();
@@ -87,7 +87,7 @@ async fn pages_are_linked_and_cause_no_further_upstream_requests() {
 
 #[tokio::test]
 async fn tag_lists_are_cached_for_a_minute_and_served_stale() {
-    let world = with_tags(World::start().await, 1).await;
+    let world = with_tags(GatewayFixture::start().await, 1).await;
     assert_eq!(tags_of(&world.get("a/b/tags/list").await), ["v0"]);
     world.upstream().push("a/b", "v1", &Image::builder(2).build());
     assert_eq!(world.get("a/b/tags/list").await.header("cache-status"), "roadstead; hit");
@@ -105,7 +105,7 @@ async fn tag_lists_are_cached_for_a_minute_and_served_stale() {
 
 #[tokio::test]
 async fn a_purge_of_another_upstream_does_not_invalidate_lists() {
-    let world = World::with(vec![Config::default(), Config::default()], |_| {}).await;
+    let world = GatewayFixture::with(vec![Config::default(), Config::default()], |_| {}).await;
     let image = Image::builder(1).build();
     world.upstreams[0].push("a", "x", &image);
     world.upstreams[1].push("b", "y", &image);
@@ -121,7 +121,7 @@ async fn a_purge_of_another_upstream_does_not_invalidate_lists() {
 
 #[tokio::test]
 async fn the_first_upstream_with_the_repository_provides_the_tags() {
-    let world = World::with(vec![Config::default(), Config::default()], |_| {}).await;
+    let world = GatewayFixture::with(vec![Config::default(), Config::default()], |_| {}).await;
     let image = Image::builder(1).build();
     world.upstreams[0].push("both", "first", &image);
     world.upstreams[1].push("both", "second", &image);
@@ -137,7 +137,7 @@ async fn the_first_upstream_with_the_repository_provides_the_tags() {
 
 #[tokio::test]
 async fn invalid_tag_lists_are_upstream_errors() {
-    let world = with_tags(World::start().await, 1).await;
+    let world = with_tags(GatewayFixture::start().await, 1).await;
     let link = |target: &str| Effect::Headers { headers: vec![("link".into(), format!("<{target}>; rel=\"next\""))] };
     for effect in [link("/v2/a/b/tags/list?n=1000"), link("/v2/a/b/tags/list"), Effect::Truncate { after: 3 }] {
         world.upstream().set_faults([Fault::new(effect.clone()).on(Kind::Tags)]);
@@ -166,7 +166,7 @@ fn signed(seed: u64) -> (Image, Image, Image) {
 
 #[tokio::test]
 async fn referrers_are_listed_unchanged_and_can_be_pulled() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let (image, signature, materials) = signed(10);
     for (tag, pushed) in [("1", &image), ("sig", &signature), ("sbom", &materials)] {
         world.upstream().push("a", tag, pushed);
@@ -194,7 +194,7 @@ async fn referrers_are_listed_unchanged_and_can_be_pulled() {
 
 #[tokio::test]
 async fn an_image_without_referrers_has_an_empty_index() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     world.upstream().push("a", "1", &Image::builder(1).build());
     for path in [format!("a/referrers/{ABSENT}"), format!("unknown/referrers/{ABSENT}")] {
         let answer = world.get(&path).await;
@@ -221,7 +221,7 @@ async fn the_fallback_tag_is_used_without_the_referrers_api() {
         Fault::bare_status(400, "bad request"),
         Fault::new(Effect::Headers { headers: vec![("content-type".into(), "text/html".into())] }),
     ] {
-        let world = World::start().await;
+        let world = GatewayFixture::start().await;
         let (image, signature, _) = signed(20);
         let (tag, list) = fallback(&signature);
         world.upstream().push("a", "1", &image);
@@ -235,7 +235,7 @@ async fn the_fallback_tag_is_used_without_the_referrers_api() {
 
 #[tokio::test]
 async fn referrers_under_the_fallback_tag_are_at_most_a_minute_old() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let (image, signature, other) = signed(30);
     let (tag, old) = fallback(&signature);
     let (_, new) = fallback(&other);
@@ -258,7 +258,7 @@ async fn referrers_under_the_fallback_tag_are_at_most_a_minute_old() {
 
 #[tokio::test]
 async fn incomplete_referrers_are_not_cacheable() {
-    let world = World::with(vec![Config::default(), Config::default()], |_| {}).await;
+    let world = GatewayFixture::with(vec![Config::default(), Config::default()], |_| {}).await;
     let (image, signature, _) = signed(40);
     world.upstreams[1].push("a", "1", &image);
     world.upstreams[1].push("a", "sig", &signature);
@@ -289,7 +289,7 @@ async fn incomplete_referrers_are_not_cacheable() {
 
 #[tokio::test]
 async fn referrers_of_a_lower_upstream_do_not_hide_those_of_a_higher_one() {
-    let world = World::with(vec![Config::default(), Config::default()], |_| {}).await;
+    let world = GatewayFixture::with(vec![Config::default(), Config::default()], |_| {}).await;
     let (image, signature, _) = signed(50);
     world.upstreams[0].push("a", "sig", &signature);
     // The second upstream lists a manifest that it does not have.

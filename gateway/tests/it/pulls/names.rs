@@ -11,14 +11,14 @@ use roadstead_synthetic::registry::{Config, Fault};
 use serde_json::{Value, json};
 
 use crate::management_api::{ManagementWorld, of_group, v4};
-use crate::support::world::{Answer, World, eventually};
+use crate::support::world::{Answer, GatewayFixture, eventually};
 
 const HUB: usize = 0;
 const HARDENED: usize = 1;
 const GHCR: usize = 2;
 
 async fn three_upstreams() -> ManagementWorld {
-    let world = World::with(vec![Config::default(); 3], |settings| {
+    let world = GatewayFixture::with(vec![Config::default(); 3], |settings| {
         settings[HUB].stands_for = "docker.io".parse().ok();
         settings[GHCR].stands_for = "ghcr.io".parse().ok();
         settings[GHCR].host_only = true;
@@ -133,7 +133,7 @@ async fn a_host_with_a_port_has_one_full_name_in_all_its_forms() {
 
 #[tokio::test]
 async fn upstreams_that_are_created_as_in_the_tutorial_of_gitlab_are_asked_in_order() {
-    let office = ManagementWorld::over(World::with(vec![Config::default(); 4], |_| {}).await).await;
+    let office = ManagementWorld::over(GatewayFixture::with(vec![Config::default(); 4], |_| {}).await).await;
     let maintainer = office.other_maintainer();
     let id = maintainer.post(&of_group("2", "registries"), json!({ "name": "tutorial" })).await.id();
     let hosts = ["docker.io", "dhi.io", "mcr.microsoft.com", "quay.io"];

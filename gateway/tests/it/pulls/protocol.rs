@@ -10,16 +10,16 @@ use roadstead_synthetic::registry::{Config, Effect, Fault, Kind, Redirect};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::support::world::{Answer, StoreKind, World, blob, manifest};
+use crate::support::world::{Answer, GatewayFixture, StoreKind, blob, manifest};
 
 /// A request to virtual registry 1 by an engine that uses the registry's prefix as a mirror.
-async fn mirror(world: &World, path: &str) -> Answer {
+async fn mirror(world: &GatewayFixture, path: &str) -> Answer {
     world.get_url(&format!("{}/virtual_registries/container/1/v2/{path}", world.base())).await
 }
 
 #[tokio::test]
 async fn a_manifest_is_not_served_as_a_blob() {
-    let mut world = World::start().await;
+    let mut world = GatewayFixture::start().await;
     let index = Index::of_platforms(3, &[("linux", "amd64")], &[1000]);
     world.upstream().push("a", "x", &index);
     let child = index.images()[0].digest().to_owned();
@@ -45,7 +45,7 @@ async fn a_manifest_is_not_served_as_a_blob() {
 #[tokio::test]
 async fn an_uncached_manifest_is_not_served_as_a_blob() {
     for redirect in [None, Some(Redirect::default())] {
-        let world = World::with(vec![Config { redirect, ..Config::default() }], |_| {}).await;
+        let world = GatewayFixture::with(vec![Config { redirect, ..Config::default() }], |_| {}).await;
         let image = Image::builder(1).layers(&[100]).build();
         world.upstream().push("a", "x", &image);
         let path = blob("a", image.digest());
@@ -64,7 +64,7 @@ async fn an_uncached_manifest_is_not_served_as_a_blob() {
 
 #[tokio::test]
 async fn a_virtual_registry_can_be_used_as_a_mirror_by_its_prefix() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(1).layers(&[1000]).build();
     for tag in ["1", "2", "3"] {
         world.upstream().push("library/demo", tag, &image);
@@ -86,7 +86,7 @@ async fn a_virtual_registry_can_be_used_as_a_mirror_by_its_prefix() {
 
 #[tokio::test]
 async fn a_mirror_url_with_an_extra_v2_gets_a_hint() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let answer = world.get("v2/library/demo/manifests/1").await;
     assert_eq!(answer.status, StatusCode::NOT_FOUND);
     assert!(answer.message().contains("must not contain /v2"), "{}", answer.message());
@@ -116,7 +116,7 @@ fn parts(answer: &Answer) -> Vec<(String, Vec<u8>)> {
 #[tokio::test]
 async fn several_ranges_get_a_multipart_response() {
     for with_store in [StoreKind::Directory, StoreKind::Signing] {
-        let mut world = World::start().await.with_store(with_store).await;
+        let mut world = GatewayFixture::start().await.with_store(with_store).await;
         let image = Image::builder(7).layers(&[9_000_000]).build();
         world.upstream().push("a", "x", &image);
         let path = blob("a", image.layers()[0].digest());
@@ -147,7 +147,7 @@ async fn several_ranges_get_a_multipart_response() {
 
 #[tokio::test]
 async fn unknown_credentials_do_not_fail_an_anonymous_pull() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(1).layers(&[1000]).build();
     world.upstream().push("a", "x", &image);
     let docker_hub = "Basic c29tZWJvZHk6cGFzc3dvcmQ=";
@@ -164,7 +164,7 @@ async fn unknown_credentials_do_not_fail_an_anonymous_pull() {
 
 /// Sends a request over HTTP/1.0 and reads until the connection ends. Returns the bytes, and whether the connection was
 /// closed cleanly.
-async fn over_http_1_0(world: &World, path: &str) -> (Vec<u8>, bool) {
+async fn over_http_1_0(world: &GatewayFixture, path: &str) -> (Vec<u8>, bool) {
     let mut connection = TcpStream::connect(world.base().trim_start_matches("http://")).await.unwrap();
     let request = format!("GET /v2/virtual_registries/container/1/{path} HTTP/1.0\r\nHost: cache\r\n\r\n");
     connection.write_all(request.as_bytes()).await.unwrap();
@@ -180,7 +180,7 @@ async fn over_http_1_0(world: &World, path: &str) -> (Vec<u8>, bool) {
 
 #[tokio::test]
 async fn an_interrupted_body_is_reset_over_http_1_0() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(5).layers(&[300_000]).build();
     world.upstream().push("a", "x", &image);
     let path = blob("a", image.layers()[0].digest());
@@ -199,7 +199,7 @@ async fn an_interrupted_body_is_reset_over_http_1_0() {
 
 #[tokio::test]
 async fn a_blob_response_has_a_location_header() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(5).layers(&[1000]).build();
     world.upstream().push("a", "x", &image);
     let layer = image.layers()[0].digest();
@@ -213,7 +213,7 @@ async fn a_blob_response_has_a_location_header() {
 
 #[tokio::test]
 async fn an_error_contains_the_request_id() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let answer = world.request(Method::GET, &manifest("a", "missing"), &[("x-request-id", "ci-4711")]).await;
     assert_eq!(answer.header("x-request-id"), "ci-4711");
     assert!(answer.message().contains("a:missing"), "{}", answer.message());

@@ -4,11 +4,11 @@ use reqwest::{Method, StatusCode};
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Effect, Fault, Kind};
 
-use crate::support::world::{World, blob, manifest};
+use crate::support::world::{GatewayFixture, blob, manifest};
 
 #[tokio::test]
 async fn a_range_of_a_manifest_is_served_cold_and_warm_by_tag_and_by_digest() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     for (seed, is_by_tag) in [(1, true), (2, false)] {
         let image = Image::builder(seed).layers(&[10]).build();
         let tag = seed.to_string();
@@ -36,7 +36,7 @@ async fn a_range_of_a_manifest_is_served_cold_and_warm_by_tag_and_by_digest() {
 
 #[tokio::test]
 async fn a_range_of_a_manifest_follows_the_method_and_the_conditions() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(1).layers(&[10]).build();
     world.upstream().push("a", "x", &image);
     let path = manifest("a", "x");
@@ -68,7 +68,7 @@ async fn a_range_of_a_manifest_follows_the_method_and_the_conditions() {
 
 #[tokio::test]
 async fn a_range_of_a_download_without_a_length_is_served() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(1).layers(&[3_000_000]).build();
     world.upstream().push("a", "x", &image);
     let on_get = |effect| Fault::new(effect).on(Kind::BlobGet);
@@ -83,7 +83,7 @@ async fn a_range_of_a_download_without_a_length_is_served() {
 
 #[tokio::test]
 async fn a_range_may_be_cached_only_after_its_blob_is_verified() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(1).layers(&[3_000_000]).build();
     world.upstream().push("a", "x", &image);
     world.upstream().set_faults([Fault::new(Effect::Hang { after: 2_000_000 }).on(Kind::BlobGet)]);

@@ -6,7 +6,7 @@ use reqwest::{Method, StatusCode};
 use roadstead_base::config::Redirects;
 use roadstead_synthetic::image::Image;
 
-use crate::support::world::{World, blob, manifest};
+use crate::support::world::{GatewayFixture, blob, manifest};
 
 fn rules(network: &str) -> Redirects {
     Redirects { min_size: 1_000, networks: vec![network.parse().unwrap()], expiry: Duration::from_secs(90) }
@@ -17,8 +17,8 @@ fn image() -> Image {
 }
 
 /// A gateway over a store with presigned URLs, and an image that was pulled and stored.
-async fn stored(network: &str) -> (World, Image) {
-    let world = World::start().await.redirecting(Some(rules(network))).await;
+async fn stored(network: &str) -> (GatewayFixture, Image) {
+    let world = GatewayFixture::start().await.redirecting(Some(rules(network))).await;
     let image = image();
     world.upstream().push("a", "x", &image);
     for layer in image.layers() {
@@ -110,7 +110,7 @@ async fn a_missing_object_is_not_redirected_to() {
 
 #[tokio::test]
 async fn without_content_access_there_is_no_redirect() {
-    let world = World::closed().await.redirecting(Some(rules("127.0.0.0/8"))).await;
+    let world = GatewayFixture::closed().await.redirecting(Some(rules("127.0.0.0/8"))).await;
     let image = image();
     world.upstream().push("a", "x", &image);
     let answer = world.get(&blob("a", image.layers()[0].digest())).await;

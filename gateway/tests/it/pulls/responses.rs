@@ -10,13 +10,13 @@ use roadstead_synthetic::index::Index;
 use roadstead_synthetic::registry::{Config, Effect, Fault, Kind, Redirect};
 
 use crate::management_api::ManagementWorld;
-use crate::support::world::{World, blob, eventually, manifest, read};
+use crate::support::world::{GatewayFixture, blob, eventually, manifest, read};
 
 const ABSENT: &str = "sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 
 #[tokio::test]
 async fn an_image_is_served_unchanged_and_the_second_pull_makes_no_upstream_request() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(1).layers(&[300_000, 10]).build();
     world.upstream().push("library/demo", "1.0", &image);
 
@@ -48,7 +48,7 @@ async fn an_image_is_served_unchanged_and_the_second_pull_makes_no_upstream_requ
 
 #[tokio::test]
 async fn cached_content_survives_a_restart_without_the_upstream() {
-    let mut world = World::start().await;
+    let mut world = GatewayFixture::start().await;
     let image = Image::builder(2).layers(&[5_000_000]).form(Form::Docker).build();
     world.upstream().push("library/demo", "1.0", &image);
     world.get(&manifest("library/demo", "1.0")).await;
@@ -71,7 +71,7 @@ async fn cached_content_survives_a_restart_without_the_upstream() {
 
 #[tokio::test]
 async fn an_index_and_its_images_are_served() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let index = Index::of_platforms(3, &[("linux", "amd64"), ("linux", "arm64")], &[1000]);
     world.upstream().push("library/multi", "latest", &index);
     let answer = world.get(&manifest("library/multi", "latest")).await;
@@ -84,7 +84,7 @@ async fn an_index_and_its_images_are_served() {
 
 #[tokio::test]
 async fn head_has_the_headers_of_get_and_downloads_no_blob() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(4).layers(&[70_000]).build();
     world.upstream().push("a/b", "x", &image);
     let layer = &image.layers()[0];
@@ -106,7 +106,7 @@ async fn head_has_the_headers_of_get_and_downloads_no_blob() {
 #[tokio::test]
 async fn head_of_a_redirected_blob_has_its_size() {
     let redirect = Some(Redirect { status: 307, heads: true });
-    let world = World::with(vec![Config { redirect, ..Config::default() }], |_| {}).await;
+    let world = GatewayFixture::with(vec![Config { redirect, ..Config::default() }], |_| {}).await;
     let image = Image::builder(40).layers(&[70_000]).build();
     world.upstream().push("a", "x", &image);
     let layer = image.layers()[0].digest();
@@ -118,7 +118,7 @@ async fn head_of_a_redirected_blob_has_its_size() {
 
 #[tokio::test]
 async fn a_matching_etag_is_answered_without_a_download() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(41).layers(&[70_000]).build();
     world.upstream().push("a", "x", &image);
     let layer = image.layers()[0].digest();
@@ -130,7 +130,7 @@ async fn a_matching_etag_is_answered_without_a_download() {
 
 #[tokio::test]
 async fn ranges_of_uncached_and_stored_blobs_are_served() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(5).layers(&[9_000_000]).build();
     world.upstream().push("a", "x", &image);
     let layer = image.layers()[0].digest().to_owned();
@@ -161,7 +161,7 @@ async fn ranges_of_uncached_and_stored_blobs_are_served() {
 
 #[tokio::test]
 async fn a_matching_etag_is_answered_with_304() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(6).layers(&[100]).build();
     world.upstream().push("a", "x", &image);
     let layer = image.layers()[0].digest();
@@ -179,7 +179,7 @@ async fn a_matching_etag_is_answered_with_304() {
 
 #[tokio::test]
 async fn invalid_requests_get_oci_errors_without_upstream_requests() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let tag = "x".repeat(129);
     for (method, path, status, code) in [
         (Method::PUT, manifest("a", "x"), 405, "UNSUPPORTED"),
@@ -213,7 +213,7 @@ async fn invalid_requests_get_oci_errors_without_upstream_requests() {
 
 #[tokio::test]
 async fn missing_content_is_404_and_cached_briefly() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let absent = world.get(&manifest("a", "missing")).await;
     assert_eq!((absent.status.as_u16(), absent.code().as_str()), (404, "MANIFEST_UNKNOWN"));
     assert!(absent.message().contains("a:missing"), "{}", absent.message());
@@ -231,7 +231,7 @@ async fn missing_content_is_404_and_cached_briefly() {
 
 #[tokio::test]
 async fn ping_and_probes_are_answered() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     for path in ["/v2/", "/v2", "/v2/virtual_registries/container/1/", "/livez", "/readyz"] {
         let response = world.send(Method::GET, &format!("{}{path}", world.base()), &[]).await.unwrap();
         assert_eq!(response.status().as_u16(), 200, "{path}");
@@ -253,7 +253,7 @@ async fn ping_and_probes_are_answered() {
 
 #[tokio::test]
 async fn a_lost_or_corrupt_object_is_downloaded_again() {
-    let mut world = World::start().await;
+    let mut world = GatewayFixture::start().await;
     let image = Image::builder(8).layers(&[9_000_000, 40_000]).build();
     world.upstream().push("a", "x", &image);
     world.get(&manifest("a", "x")).await;
@@ -288,7 +288,7 @@ async fn a_lost_or_corrupt_object_is_downloaded_again() {
 
 #[tokio::test]
 async fn a_body_continues_from_the_upstream_if_its_object_is_damaged_in_the_middle() {
-    let mut world = World::start().await;
+    let mut world = GatewayFixture::start().await;
     let image = Image::builder(9).layers(&[13_000_000]).build();
     world.upstream().push("a", "x", &image);
     let layer = image.layers()[0].digest();
@@ -319,7 +319,7 @@ async fn a_body_continues_from_the_upstream_if_its_object_is_damaged_in_the_midd
 /// The attacker can write to the object store, and runs another Roadstead there, but has no secret key.
 #[tokio::test]
 async fn a_forged_layer_is_downloaded_again() {
-    let mut world = World::start().await;
+    let mut world = GatewayFixture::start().await;
     let image = Image::builder(9).layers(&[9_000_000]).build();
     world.upstream().push("a", "x", &image);
     let layer = image.layers()[0].digest();
@@ -344,7 +344,7 @@ async fn a_forged_layer_is_downloaded_again() {
 
 #[tokio::test]
 async fn head_is_404_after_get_was_404() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(10).layers(&[1_000]).build();
     world.upstream().push("a", "x", &image);
     world.get(&manifest("a", "x")).await;
@@ -356,7 +356,7 @@ async fn head_is_404_after_get_was_404() {
 
 #[tokio::test]
 async fn unfinished_requests_are_limited_per_client() {
-    let mut world = World::start().await;
+    let mut world = GatewayFixture::start().await;
     world.limits.requests_per_client = 2;
     world.restart().await;
     let office = ManagementWorld::over(world).await;

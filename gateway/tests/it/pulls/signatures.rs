@@ -11,7 +11,7 @@ use roadstead_synthetic::registry::{Config, Effect, Fault, Kind};
 use serde_json::{Value, json};
 
 use crate::management_api::ManagementWorld;
-use crate::support::world::{World, blob, manifest};
+use crate::support::world::{GatewayFixture, blob, manifest};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const MONTH: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -25,21 +25,21 @@ fn cosign_tag(image: &Image) -> String {
 }
 
 /// Pushes an image to the last upstream, with a signature in each of cosign's formats.
-fn push_signed(world: &World, tag: &str, image: &Image, seed: u64) {
+fn push_signed(world: &GatewayFixture, tag: &str, image: &Image, seed: u64) {
     let upstream = world.upstreams.last().unwrap();
     upstream.push("a", tag, image);
     upstream.push("a", &format!("bundle{seed}"), &Image::artifact(seed, "application/x-bundle", image.manifest(), 50));
     upstream.push("a", &cosign_tag(image), &self::image(seed + 1));
 }
 
-async fn json_of(world: &World, path: &str) -> Option<Value> {
+async fn json_of(world: &GatewayFixture, path: &str) -> Option<Value> {
     let answer = world.get(path).await;
     assert!(matches!(answer.status.as_u16(), 200 | 404), "{path}: {answer:?}");
     answer.status.is_success().then(|| serde_json::from_slice(&answer.body).unwrap())
 }
 
 /// Reads all signatures as a verifying client does, and returns their number.
-async fn verify(world: &World, image: &Image) -> usize {
+async fn verify(world: &GatewayFixture, image: &Image) -> usize {
     let list = json_of(world, &format!("a/referrers/{}", image.digest())).await.unwrap();
     let mut references = vec![cosign_tag(image)];
     references
@@ -54,7 +54,7 @@ async fn verify(world: &World, image: &Image) -> usize {
     found
 }
 
-async fn restart_in_a_long_outage(world: &mut World) {
+async fn restart_in_a_long_outage(world: &mut GatewayFixture) {
     world.restart().await;
     for upstream in &world.upstreams {
         upstream.stop().await;
@@ -64,7 +64,7 @@ async fn restart_in_a_long_outage(world: &mut World) {
 
 #[tokio::test]
 async fn what_a_client_verified_is_there_after_a_restart_in_an_outage() {
-    let mut world = World::with(vec![Config::default(); 2], |_| {}).await;
+    let mut world = GatewayFixture::with(vec![Config::default(); 2], |_| {}).await;
     let (signed, unsigned) = (image(1), image(2));
     push_signed(&world, "signed", &signed, 10);
     world.upstreams[1].push("a", "unsigned", &unsigned);
@@ -75,7 +75,7 @@ async fn what_a_client_verified_is_there_after_a_restart_in_an_outage() {
 
 #[tokio::test]
 async fn a_warm_up_stores_signatures_and_that_there_are_none() {
-    let mut office = ManagementWorld::over(World::with(vec![Config::default(); 2], |_| {}).await).await;
+    let mut office = ManagementWorld::over(GatewayFixture::with(vec![Config::default(); 2], |_| {}).await).await;
     let (signed, unsigned) = (image(3), image(4));
     push_signed(&office.world, "signed", &signed, 20);
     office.world.upstreams[1].push("a", "unsigned", &unsigned);
@@ -86,7 +86,7 @@ async fn a_warm_up_stores_signatures_and_that_there_are_none() {
 
 #[tokio::test]
 async fn a_warm_up_stores_signatures_that_another_upstream_has() {
-    let mut office = ManagementWorld::over(World::with(vec![Config::default(); 2], |_| {}).await).await;
+    let mut office = ManagementWorld::over(GatewayFixture::with(vec![Config::default(); 2], |_| {}).await).await;
     let image = image(12);
     office.world.upstreams[0].push("a", "x", &image);
     push_signed(&office.world, "x", &image, 60);
@@ -97,7 +97,7 @@ async fn a_warm_up_stores_signatures_that_another_upstream_has() {
 
 #[tokio::test]
 async fn a_firewall_in_front_of_the_referrers_withdraws_no_signature() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = image(13);
     push_signed(&world, "x", &image, 70);
     assert_eq!(verify(&world, &image).await, 2);
@@ -122,7 +122,7 @@ async fn a_warm_up_fails_for_signatures_only_if_another_attempt_may_get_them() {
 
 #[tokio::test]
 async fn an_outage_does_not_make_an_image_unsigned() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let (signed, uncached) = (image(6), image(7));
     push_signed(&world, "x", &signed, 30);
     world.get(&manifest("a", "x")).await;
@@ -136,7 +136,8 @@ async fn an_outage_does_not_make_an_image_unsigned() {
 
 #[tokio::test]
 async fn signatures_in_both_formats_come_and_go_within_a_minute() {
-    let mut world = World::with(vec![Config::default()], |settings| settings[0].validity = Duration::ZERO).await;
+    let mut world =
+        GatewayFixture::with(vec![Config::default()], |settings| settings[0].validity = Duration::ZERO).await;
     let image = image(8);
     world.upstream().push("a", "x", &image);
     assert_eq!(verify(&world, &image).await, 0);
@@ -156,7 +157,7 @@ async fn signatures_in_both_formats_come_and_go_within_a_minute() {
 async fn a_silent_upstream_delays_the_answer_that_there_is_none_as_briefly_as_a_stale_copy() {
     let timeouts =
         roadstead_base::config::Timeouts { stale: Duration::from_millis(200), answer: MONTH, ..Default::default() };
-    let world = World::with_timeouts_and_settings(vec![Config::default()], timeouts, |_| {}).await;
+    let world = GatewayFixture::with_timeouts_and_settings(vec![Config::default()], timeouts, |_| {}).await;
     let image = image(9);
     world.upstream().push("a", "x", &image);
     assert_eq!(verify(&world, &image).await, 0);
@@ -168,7 +169,7 @@ async fn a_silent_upstream_delays_the_answer_that_there_is_none_as_briefly_as_a_
 
 #[tokio::test]
 async fn a_limit_for_manifests_does_not_keep_a_client_from_the_referrers_of_an_uncached_image() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = image(14);
     push_signed(&world, "x", &image, 80);
     world.upstream().set_faults([Fault::status(429, "TOOMANYREQUESTS").on_manifests()]);
@@ -179,7 +180,7 @@ async fn a_limit_for_manifests_does_not_keep_a_client_from_the_referrers_of_an_u
 async fn a_silent_upstream_delays_a_signature_without_its_image_only_briefly() {
     let timeouts =
         roadstead_base::config::Timeouts { stale: Duration::from_millis(200), answer: MONTH, ..Default::default() };
-    let world = World::with_timeouts_and_settings(vec![Config::default()], timeouts, |_| {}).await;
+    let world = GatewayFixture::with_timeouts_and_settings(vec![Config::default()], timeouts, |_| {}).await;
     let tag = cosign_tag(&image(15));
     world.upstream().push("signatures", &tag, &image(16));
     assert!(json_of(&world, &manifest("signatures", &tag)).await.is_some());
@@ -192,7 +193,7 @@ async fn a_silent_upstream_delays_a_signature_without_its_image_only_briefly() {
 #[tokio::test]
 async fn a_rule_that_allows_some_tags_allows_their_signatures() {
     let rules = Rules::new(vec!["allow a:1.*".parse().unwrap()]).unwrap();
-    let world = World::with(vec![Config::default()], |settings| settings[0].rules = rules).await;
+    let world = GatewayFixture::with(vec![Config::default()], |settings| settings[0].rules = rules).await;
     let image = image(11);
     push_signed(&world, "1.0", &image, 50);
     assert_eq!(verify(&world, &image).await, 2);
@@ -200,7 +201,7 @@ async fn a_rule_that_allows_some_tags_allows_their_signatures() {
 
 #[tokio::test]
 async fn an_index_that_is_served_under_its_own_fallback_tag_has_no_referrers() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let index = Index::of_platforms(1, &[("linux", "amd64"), ("linux", "arm64")], &[100]);
     let fallback_tag = index.digest().replace(':', "-");
     world.upstream().push("a", &fallback_tag, &index);

@@ -5,7 +5,7 @@ use roadstead_synthetic::content::digest_of;
 use roadstead_synthetic::image::{Image, Manifest};
 use roadstead_synthetic::registry::Kind;
 
-use crate::support::world::{World, blob, eventually, manifest, read};
+use crate::support::world::{GatewayFixture, blob, eventually, manifest, read};
 
 /// A client that sends all requests over one HTTP/2 connection, and takes few bytes of a response before it is read.
 fn idle_client() -> reqwest::Client {
@@ -20,7 +20,7 @@ fn idle_client() -> reqwest::Client {
 
 #[tokio::test]
 async fn unread_lists_make_room_for_others() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let idle = idle_client();
     let image = Image::builder(1).build();
     world.upstream().push("few", "x", &image);
@@ -41,7 +41,7 @@ async fn unread_lists_make_room_for_others() {
 
 #[tokio::test]
 async fn unread_manifests_make_room_for_others() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let idle = idle_client();
     let mut unread = Vec::new();
     for number in 0..20 {
@@ -60,7 +60,7 @@ async fn unread_manifests_make_room_for_others() {
 
 #[tokio::test]
 async fn clients_that_read_nothing_keep_no_objects() {
-    let world = World::with_budget(4_000_000).await;
+    let world = GatewayFixture::with_budget(4_000_000).await;
     let idle = idle_client();
     let images: Vec<Image> = (0..40).map(|seed| Image::builder(seed).layers(&[300_000]).build()).collect();
     let mut unread = Vec::new();

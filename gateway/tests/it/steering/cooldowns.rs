@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::{DAY, HARDENED, HUB, SHOP, image, with_one_upstream, with_python};
 use crate::management_api::ManagementWorld;
-use crate::support::world::{World, eventually};
+use crate::support::world::{GatewayFixture, eventually};
 
 /// With a cooldown of three days, `app:1` has had image 1 for four days, and image 2 since today.
 pub(super) async fn with_held_image() -> ManagementWorld {
@@ -251,7 +251,7 @@ async fn deleting_a_tag_from_the_cache_does_not_release_its_held_image() {
 
 #[tokio::test]
 async fn a_second_take_over_does_not_release_the_image_of_the_first() {
-    let office = ManagementWorld::over(World::with(vec![Config::default(); 3], |_| ()).await).await;
+    let office = ManagementWorld::over(GatewayFixture::with(vec![Config::default(); 3], |_| ()).await).await;
     office.add_rule("cooldown ** 3d").await;
     let key = TagKey { registry: RegistryId(1), repository: "app".parse().unwrap(), tag: "1".parse().unwrap() };
     for (upstream, days) in [(3, 4), (2, 2), (1, 0)] {

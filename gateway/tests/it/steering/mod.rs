@@ -28,7 +28,7 @@ use roadstead_synthetic::registry::Config;
 use serde_json::{Value, json};
 
 use crate::management_api::{ManagementWorld, of_group};
-use crate::support::world::{Answer, World, eventually};
+use crate::support::world::{Answer, GatewayFixture, eventually};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const RULES: &str = "/api/v1/groups/1/rules";
@@ -42,13 +42,14 @@ const HARDENED: usize = 1;
 
 /// One upstream, at which the full name of `app` is `corp.example/app`.
 async fn with_one_upstream() -> ManagementWorld {
-    let world = World::with(vec![Config::default()], |settings| settings[0].stands_for = "corp.example".parse().ok());
+    let world =
+        GatewayFixture::with(vec![Config::default()], |settings| settings[0].stands_for = "corp.example".parse().ok());
     ManagementWorld::over(world.await).await
 }
 
 /// Docker Hub has `library/python:3.9`, which is image 1. The hardened upstream has `python:3.13`, which is image 2.
 async fn with_python() -> ManagementWorld {
-    let world = World::with(vec![Config::default(); 2], |settings| {
+    let world = GatewayFixture::with(vec![Config::default(); 2], |settings| {
         settings[HUB].stands_for = "docker.io".parse().ok();
         settings[HARDENED].stands_for = "dhi.io".parse().ok();
         settings[HARDENED].hardened = true;

@@ -8,12 +8,12 @@ use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Effect, Fault, Kind};
 
 use crate::support::lease_connection::LeaseConnection;
-use crate::support::world::{StoreKind, World, blob, eventually, manifest, read};
+use crate::support::world::{GatewayFixture, StoreKind, blob, eventually, manifest, read};
 
 /// A bucket that breaks off every read of an object, and an upstream with one layer.
-async fn with_broken_reads() -> (World, String) {
+async fn with_broken_reads() -> (GatewayFixture, String) {
     let bucket = FaultyStore::in_memory();
-    let world = World::start().await.with_store(StoreKind::Bucket(Arc::clone(&bucket))).await;
+    let world = GatewayFixture::start().await.with_store(StoreKind::Bucket(Arc::clone(&bucket))).await;
     bucket.fail_at(Op::Get, "sha256", When::Always, FaultKind::Reset(1000));
     let image = Image::builder(1).layers(&[600_000]).build();
     world.upstream().push("a", "x", &image);
@@ -55,7 +55,7 @@ async fn a_download_continues_if_the_object_that_another_gateway_stored_cannot_b
 #[tokio::test]
 async fn all_gateways_serve_the_image_that_one_has_found_after_the_loss_of_a_manifest() {
     let bucket = FaultyStore::in_memory();
-    let world = World::start().await.with_store(StoreKind::Bucket(Arc::clone(&bucket))).await;
+    let world = GatewayFixture::start().await.with_store(StoreKind::Bucket(Arc::clone(&bucket))).await;
     let [old, new] = [1, 2].map(|seed| Image::builder(seed).build());
     let path = manifest("a", "x");
     world.upstream().push("a", "x", &old);

@@ -8,14 +8,14 @@ use roadstead_proto::metadata::command::Command;
 use roadstead_storage::testing::faulty::{FaultKind, FaultyStore, Op, When};
 use roadstead_synthetic::image::Image;
 
-use crate::support::world::{StoreKind, World, blob, eventually, pause_time};
+use crate::support::world::{GatewayFixture, StoreKind, blob, eventually, pause_time};
 
 #[tokio::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs O_TMPFILE")]
 async fn a_download_is_served_from_the_disk_after_a_restart_until_it_is_purged() {
     pause_time();
     let bucket = FaultyStore::in_memory();
-    let mut world = World::start().await.with_store(StoreKind::BucketAndDisk(Arc::clone(&bucket))).await;
+    let mut world = GatewayFixture::start().await.with_store(StoreKind::BucketAndDisk(Arc::clone(&bucket))).await;
     let folder = world.folder.path().join("cache");
     let files = || std::fs::read_dir(&folder).unwrap().count();
     // One fits into the memory of a spool, and one has a file.

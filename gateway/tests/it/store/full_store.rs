@@ -14,17 +14,17 @@ use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Effect, Fault, Kind};
 
 use crate::prefetch::{pull_manifest, pushed, settle_all};
-use crate::support::world::{World, blob, eventually, manifest, pause_time};
+use crate::support::world::{GatewayFixture, blob, eventually, manifest, pause_time};
 
 /// Waits until the store takes less than 92 % of its budget.
-pub(crate) async fn until_evicted(world: &World, budget: u64) {
+pub(crate) async fn until_evicted(world: &GatewayFixture, budget: u64) {
     let query = StorageQuery { region: RegionId::default_region(), after: Revision(0) };
     let used = async || world.meta.storage(&query, Consistency::Local).await.unwrap().usage.bytes();
     eventually("there is room in the store", async || used().await < budget / 100 * 92).await;
 }
 
 /// A client pulls a new manifest and not its layers, which are prefetched. Returns when the store has room again.
-async fn pull_new_manifest(world: &World, repository: &str, seed: u64, budget: u64) -> Image {
+async fn pull_new_manifest(world: &GatewayFixture, repository: &str, seed: u64, budget: u64) -> Image {
     world.clock.advance(Duration::from_secs(1));
     let image = pushed(world, repository, seed, &[150_000, 150_001]);
     pull_manifest(world, repository, "x").await;
@@ -37,7 +37,7 @@ async fn pull_new_manifest(world: &World, repository: &str, seed: u64, budget: u
 async fn layers_that_no_client_has_read_make_room_for_others() {
     const BUDGET: u64 = 8_000_000;
     pause_time();
-    let world = World::with_budget(BUDGET).await.prefetching(4).await;
+    let world = GatewayFixture::with_budget(BUDGET).await.prefetching(4).await;
     let used = pushed(&world, "used", 300, &[1_000_000, 1_100_000, 1_200_000]);
     pull_manifest(&world, "used", "x").await;
     settle_all(&world, &used).await;
@@ -59,7 +59,7 @@ async fn layers_that_no_client_has_read_make_room_for_others() {
 async fn a_client_finds_its_prefetched_layers_although_the_store_is_full() {
     const BUDGET: u64 = 8_000_000;
     pause_time();
-    let world = World::with_budget(BUDGET).await.prefetching(4).await;
+    let world = GatewayFixture::with_budget(BUDGET).await.prefetching(4).await;
     for seed in 400..440 {
         let repository = format!("image{seed}");
         // The client requests the layers only after all were stored, and others were evicted for them.
@@ -75,7 +75,7 @@ async fn a_client_finds_its_prefetched_layers_although_the_store_is_full() {
 async fn a_group_takes_no_images_in_use_from_another() {
     const BUDGET: u64 = 4_000_000;
     pause_time();
-    let mut world = World::with_budget(BUDGET).await;
+    let mut world = GatewayFixture::with_budget(BUDGET).await;
     // The operator means images of the group `default`.
     world.storage.protected_images = vec!["group default base/**".parse().unwrap()];
     world.restart().await;
@@ -120,7 +120,7 @@ async fn a_layer_that_no_manifest_announces_takes_at_most_half_of_the_store() {
     const BUDGET: u64 = 20_000_000;
     // The upstream states the size, or not even that.
     for faults in [vec![], vec![Fault::new(Effect::Chunked).on(Kind::BlobGet)]] {
-        let mut world = World::with_budget(BUDGET).await;
+        let mut world = GatewayFixture::with_budget(BUDGET).await;
         world.upstream().set_faults(faults);
         let image = pushed(&world, "a", 600, &[BUDGET / 10, BUDGET / 4 * 3]);
         for layer in image.layers() {

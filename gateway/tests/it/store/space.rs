@@ -19,11 +19,11 @@ use roadstead_storage::testing::sample::Sample;
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::Kind;
 
-use crate::support::world::{StoreKind, World, blob, eventually, manifest, pause_time};
+use crate::support::world::{GatewayFixture, StoreKind, blob, eventually, manifest, pause_time};
 
 const PURGE: Command = Command::PurgeUpstream(UpstreamId(1));
 
-impl World {
+impl GatewayFixture {
     /// Sizes of the stored objects.
     fn stored(&self) -> Vec<u64> {
         let folder = self.folder.path().join("blobs/sha256");
@@ -53,7 +53,7 @@ impl World {
 
 #[tokio::test]
 async fn a_purge_frees_the_space() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(1).layers(&[300_000]).build();
     world.upstream().push("a", "x", &image);
     world.pull_image("x", &image).await;
@@ -64,7 +64,7 @@ async fn a_purge_frees_the_space() {
 
 #[tokio::test]
 async fn a_purge_of_an_upstream_without_a_registry_frees_the_space() {
-    let mut world = World::start().await;
+    let mut world = GatewayFixture::start().await;
     let image = Image::builder(1).layers(&[300_000]).build();
     world.upstream().push("a", "x", &image);
     world.pull_image("x", &image).await;
@@ -78,7 +78,7 @@ async fn a_purge_of_an_upstream_without_a_registry_frees_the_space() {
 
 #[tokio::test]
 async fn a_damaged_object_of_a_full_store_is_stored_again() {
-    let mut world = World::start().await;
+    let mut world = GatewayFixture::start().await;
     world.storage.protected_images = vec!["group default **".parse().unwrap()];
     world.storage.limit = StorageLimit::Budget(4_000_000);
     world.restart().await;
@@ -100,7 +100,7 @@ async fn a_damaged_object_of_a_full_store_is_stored_again() {
 
 #[tokio::test]
 async fn an_object_is_deleted_only_after_it_has_been_read() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(2).layers(&[40_000_000]).build();
     let layer = &image.layers()[0];
     world.upstream().push("a", "x", &image);
@@ -125,7 +125,7 @@ async fn an_object_is_deleted_only_after_it_has_been_read() {
 
 #[tokio::test]
 async fn a_slow_reader_of_a_download_keeps_the_stored_object() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let slow = Image::builder(3).layers(&[40_000_000]).build();
     let other = Image::builder(4).layers(&[300_000]).build();
     let layer = slow.layers()[0].digest();
@@ -150,7 +150,7 @@ async fn a_slow_reader_of_a_download_keeps_the_stored_object() {
 
 #[tokio::test]
 async fn a_purge_of_a_full_store_does_not_pause_evictions() {
-    let world = World::with_budget(4_000_000).await;
+    let world = GatewayFixture::with_budget(4_000_000).await;
     let images: Vec<Image> = (50..80).map(|seed| Image::builder(seed).layers(&[300_000]).build()).collect();
     for (number, image) in images.iter().enumerate() {
         let tag = format!("v{number}");
@@ -167,7 +167,7 @@ async fn a_purge_of_a_full_store_does_not_pause_evictions() {
 
 #[tokio::test]
 async fn a_full_store_evicts_the_images_that_were_not_used_for_longest() {
-    let world = World::with_budget(4_000_000).await;
+    let world = GatewayFixture::with_budget(4_000_000).await;
     let images: Vec<Image> = (10..30).map(|seed| Image::builder(seed).layers(&[300_000]).build()).collect();
     for (number, image) in images.iter().enumerate() {
         let tag = format!("v{number}");
@@ -183,7 +183,7 @@ async fn a_full_store_evicts_the_images_that_were_not_used_for_longest() {
 
 #[tokio::test]
 async fn images_that_are_no_longer_protected_are_evicted_after_a_restart() {
-    let mut world = World::with_budget(4_000_000).await;
+    let mut world = GatewayFixture::with_budget(4_000_000).await;
     world.storage.protected_images = vec!["group default **".parse().unwrap()];
     world.restart().await;
     for seed in 80..93 {
@@ -214,7 +214,7 @@ async fn images_that_are_no_longer_protected_are_evicted_after_a_restart() {
 #[tokio::test]
 async fn warm_pulls_read_no_metadata_while_other_images_are_evicted() {
     pause_time();
-    let mut world = World::start().await;
+    let mut world = GatewayFixture::start().await;
     let base = Image::builder(1).layers(&[1000]).build();
     let images: Vec<_> = (2..7).map(|seed| Image::builder(seed).base(&base).layers(&[1000]).build()).collect();
     for (number, image) in [&base].into_iter().chain(&images).enumerate() {
@@ -243,7 +243,7 @@ async fn warm_pulls_read_no_metadata_while_other_images_are_evicted() {
 
 #[tokio::test]
 async fn an_image_that_is_pulled_again_keeps_the_layer_that_it_shares() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let first = Image::builder(60).layers(&[300_000]).build();
     let second = Image::builder(61).base(&first).layers(&[400_000]).build();
     for (repository, image) in [("a", &first), ("b", &second)] {
@@ -282,7 +282,7 @@ async fn an_image_that_is_pulled_again_keeps_the_layer_that_it_shares() {
 async fn nothing_is_stored_in_the_bucket_of_another_cluster() {
     let bucket = FaultyStore::in_memory_bucket();
     bucket.cluster_objects().set_owner("another cluster").await.unwrap();
-    let mut world = World::start().await.with_store(StoreKind::Bucket(Arc::clone(&bucket))).await;
+    let mut world = GatewayFixture::start().await.with_store(StoreKind::Bucket(Arc::clone(&bucket))).await;
     for seed in 62..72 {
         let image = Image::builder(seed).layers(&[300_000]).build();
         world.upstream().push("a", "x", &image);
@@ -307,7 +307,7 @@ async fn the_unfinished_upload_of_a_dead_gateway_is_aborted() {
     let store = bucket.stack(&config, &Telemetry::new().unwrap().meter()).await.store;
     Sample::new(3 << 20, 1).put_until_killed(store).await;
     assert_eq!(bucket.running_uploads(), 1);
-    let mut world = World::start().await;
+    let mut world = GatewayFixture::start().await;
     world.storage.unknown_after = std::time::Duration::from_millis(200);
     // The bucket has the real time.
     world.clock.advance(std::time::UNIX_EPOCH.elapsed().unwrap() + std::time::Duration::from_secs(3600));
@@ -317,7 +317,7 @@ async fn the_unfinished_upload_of_a_dead_gateway_is_aborted() {
 
 #[tokio::test]
 async fn the_remains_of_a_dead_gateway_and_damaged_objects_are_found() {
-    let mut world = World::start().await;
+    let mut world = GatewayFixture::start().await;
     world.storage.unknown_after = std::time::Duration::from_millis(200);
     // The files have real times.
     world.clock.advance(std::time::UNIX_EPOCH.elapsed().unwrap() + std::time::Duration::from_secs(3600));
@@ -345,7 +345,7 @@ async fn the_remains_of_a_dead_gateway_and_damaged_objects_are_found() {
 #[tokio::test]
 async fn a_manifest_that_the_store_has_refused_is_stored_later() {
     let bucket = FaultyStore::in_memory_bucket();
-    let mut world = World::start().await.with_store(StoreKind::Bucket(Arc::clone(&bucket))).await;
+    let mut world = GatewayFixture::start().await.with_store(StoreKind::Bucket(Arc::clone(&bucket))).await;
     let image = Image::builder(41).layers(&[300_000]).build();
     world.upstream().push("a", "x", &image);
     bucket.fail(Op::Put, When::Always, FaultKind::Unavailable);
@@ -361,7 +361,7 @@ async fn a_manifest_that_the_store_has_refused_is_stored_later() {
 
 #[tokio::test]
 async fn a_response_with_several_parts_is_complete_although_one_is_damaged() {
-    let mut world = World::start().await;
+    let mut world = GatewayFixture::start().await;
     let image = Image::builder(42).layers(&[30_000_000]).build();
     let layer = image.layers()[0].digest();
     world.upstream().push("a", "x", &image);

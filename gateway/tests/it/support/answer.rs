@@ -6,7 +6,7 @@ use http::HeaderMap;
 use reqwest::{Method, StatusCode};
 use roadstead_synthetic::content::digest_of;
 
-use crate::support::world::World;
+use crate::support::world::GatewayFixture;
 
 /// A completely received answer.
 #[derive(Debug)]
@@ -55,7 +55,7 @@ pub(crate) async fn read(response: reqwest::Response) -> reqwest::Result<Vec<u8>
 }
 
 /// Sending requests.
-impl World {
+impl GatewayFixture {
     pub(crate) async fn request(&self, method: Method, path: &str, headers: &[(&str, &str)]) -> Answer {
         self.request_url(method, &self.url(path), headers).await
     }

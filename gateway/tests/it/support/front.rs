@@ -11,7 +11,7 @@ use roadstead_base::http_exchange::{ExchangeError, ForbiddenAddress, HttpExchang
 use roadstead_base::telemetry::Telemetry;
 use roadstead_proto::configuration::upstream::UpstreamUrl;
 
-use crate::support::world::{OtherGateway, World};
+use crate::support::world::{GatewayFixture, OtherGateway};
 
 /// What a request is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,7 +54,7 @@ pub(crate) struct Front {
 
 impl Front {
     /// Starts a gateway that reaches the first upstream through a script.
-    pub(crate) async fn start(world: &World, script: Script) -> (Arc<Self>, OtherGateway) {
+    pub(crate) async fn start(world: &GatewayFixture, script: Script) -> (Arc<Self>, OtherGateway) {
         let (config, mut components) = world.parts("behind", Telemetry::new().unwrap());
         let port = world.upstream().addr().port();
         let front = Arc::new(Self { inner: components.exchange, port, script: Mutex::new(script) });

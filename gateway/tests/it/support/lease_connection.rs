@@ -12,7 +12,7 @@ use roadstead_proto::metadata::{Leases, MetaError};
 use roadstead_state::memory::InMemoryMeta;
 use tokio::sync::watch;
 
-use crate::support::world::World;
+use crate::support::world::GatewayFixture;
 
 pub(crate) struct LeaseConnection {
     meta: Arc<InMemoryMeta>,
@@ -22,7 +22,7 @@ pub(crate) struct LeaseConnection {
 }
 
 impl LeaseConnection {
-    pub(crate) fn of(world: &World) -> Arc<Self> {
+    pub(crate) fn of(world: &GatewayFixture) -> Arc<Self> {
         let granted = Mutex::default();
         let completed = Mutex::default();
         let is_silent = watch::Sender::new(false);

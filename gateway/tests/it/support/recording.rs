@@ -6,9 +6,9 @@ use roadstead_proto::configuration::registry::{RegionId, UpstreamId};
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::query::{Consistency, ContentQuery};
 
-use crate::support::world::{World, eventually};
+use crate::support::world::{GatewayFixture, eventually};
 
-impl World {
+impl GatewayFixture {
     /// The current location of a digest.
     pub(crate) async fn live(&self, digest: &str) -> Option<BlobLocation> {
         let query = ContentQuery {

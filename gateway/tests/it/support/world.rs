@@ -55,7 +55,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const STALE: Duration = Duration::from_secs(10);
 
 /// A gateway with upstreams. Tests choose the names of upstreams and images; the registry has the id 1.
-pub(crate) struct World {
+pub(crate) struct GatewayFixture {
     pub(crate) upstreams: Vec<Upstream>,
     pub(crate) meta: Arc<InMemoryMeta>,
     pub(crate) clock: Arc<ManualClock>,
@@ -111,7 +111,7 @@ struct Running {
     served: JoinHandle<()>,
 }
 
-impl World {
+impl GatewayFixture {
     /// One upstream, without authentication on either side.
     pub(crate) async fn start() -> Self {
         Self::with(vec![registry::Config::default()], |_| {}).await
@@ -588,7 +588,7 @@ impl OtherGateway {
     }
 
     /// Kills the gateway, and ends its session in the metadata.
-    pub(crate) async fn kill_and_end_session(self, world: &World) {
+    pub(crate) async fn kill_and_end_session(self, world: &GatewayFixture) {
         let name = self.name.clone();
         self.kill();
         world.meta.lose(&name).await.unwrap();

@@ -7,7 +7,7 @@ use roadstead_proto::limits;
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Config, Effect, Fault, Kind};
 
-use crate::support::world::{World, blob, eventually, manifest, pause_time, read};
+use crate::support::world::{GatewayFixture, blob, eventually, manifest, pause_time, read};
 
 const VALIDITY: Duration = Duration::from_secs(24 * 3600);
 
@@ -15,7 +15,7 @@ fn image(seed: u64) -> Image {
     Image::builder(seed).layers(&[100_000]).build()
 }
 
-async fn pulled(world: &World, tag: &str, image: &Image) {
+async fn pulled(world: &GatewayFixture, tag: &str, image: &Image) {
     world.upstream().push("a", tag, image);
     assert_eq!(world.get(&manifest("a", tag)).await.digest(), image.digest());
     world.tag_recorded("a", tag).await;
@@ -37,12 +37,12 @@ fn limited(retry_after: &str) -> Vec<Fault> {
 
 #[tokio::test]
 async fn a_tag_of_a_cached_manifest_costs_a_head_request_only() {
-    let mut world = World::start().await;
+    let mut world = GatewayFixture::start().await;
     let one = image(1);
     let two = image(2);
     pulled(&world, "1.0", &one).await;
     pulled(&world, "2.0", &two).await;
-    let gets = |world: &World| world.upstream().counters().of(Kind::ManifestGet);
+    let gets = |world: &GatewayFixture| world.upstream().counters().of(Kind::ManifestGet);
     assert_eq!(gets(&world), 2);
     // A tag that is not cached.
     world.upstream().retag("a", "latest", one.digest());
@@ -64,7 +64,7 @@ async fn a_tag_of_a_cached_manifest_costs_a_head_request_only() {
 
 #[tokio::test]
 async fn validity_is_extended_when_the_rate_budget_is_low() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = image(3);
     pulled(&world, "x", &image).await;
     // Another pull reports the remaining budget: with 5 of 100 left, a day becomes 3.4 days.
@@ -92,7 +92,7 @@ async fn validity_is_extended_when_the_rate_budget_is_low() {
 
 #[tokio::test]
 async fn an_exhausted_budget_extends_validity_until_its_window_ends() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     pulled(&world, "x", &image(5)).await;
     world.clock.advance(VALIDITY * 6);
     world.upstream().set_faults(left(0));
@@ -110,7 +110,7 @@ async fn an_exhausted_budget_extends_validity_until_its_window_ends() {
 async fn after_a_429_no_requests_are_sent_until_retry_after() {
     // In seconds, as a date (the clock is at 00:16:40), and with 503, once there are several in a row.
     for retry_after in ["30", "Thu, 01 Jan 1970 00:17:10 GMT"] {
-        let world = World::start().await;
+        let world = GatewayFixture::start().await;
         let image = image(6);
         world.upstream().push("a", "x", &image);
         world.upstream().set_faults(limited(retry_after));
@@ -132,7 +132,7 @@ async fn after_a_429_no_requests_are_sent_until_retry_after() {
 
 #[tokio::test]
 async fn stale_copies_are_served_while_the_circuit_breaker_is_open() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let cold = image(8);
     let image = image(7);
     pulled(&world, "x", &image).await;
@@ -150,7 +150,7 @@ async fn stale_copies_are_served_while_the_circuit_breaker_is_open() {
 
 #[tokio::test]
 async fn consecutive_faults_open_the_circuit_breaker_and_one_probe_closes_it() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = image(9);
     world.upstream().push("a", "x", &image);
     world.upstream().set_faults([Fault::status(500, "UNKNOWN")]);
@@ -182,7 +182,7 @@ async fn consecutive_faults_open_the_circuit_breaker_and_one_probe_closes_it() {
 async fn missing_content_and_slow_blobs_do_not_open_the_circuit_breaker() {
     pause_time();
     let timeouts = Timeouts { answer: Duration::from_secs(2), ..Timeouts::default() };
-    let world = World::with_timeouts_and_settings(vec![Config::default()], timeouts, |_| {}).await;
+    let world = GatewayFixture::with_timeouts_and_settings(vec![Config::default()], timeouts, |_| {}).await;
     let slow = image(11);
     let image = image(10);
     world.upstream().push("a", "x", &image);
@@ -203,7 +203,7 @@ async fn missing_content_and_slow_blobs_do_not_open_the_circuit_breaker() {
 
 #[tokio::test]
 async fn manifests_and_blobs_have_separate_circuit_breakers() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let images: Vec<Image> = (20..27).map(image).collect();
     for (number, image) in images.iter().enumerate() {
         world.upstream().push("a", &format!("v{number}"), image);
@@ -224,7 +224,7 @@ async fn manifests_and_blobs_have_separate_circuit_breakers() {
 
 #[tokio::test]
 async fn a_running_download_continues_while_the_circuit_breaker_is_open() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let large = Image::builder(30).layers(&[2_000_000]).build();
     let small = image(31);
     world.upstream().push("a", "large", &large);
@@ -250,7 +250,7 @@ async fn a_running_download_continues_while_the_circuit_breaker_is_open() {
 async fn stalled_manifest_bodies_open_the_circuit_breaker() {
     pause_time();
     let timeouts = Timeouts { answer: Duration::from_millis(300), ..Timeouts::default() };
-    let world = World::with_timeouts_and_settings(vec![Config::default()], timeouts, |_| {}).await;
+    let world = GatewayFixture::with_timeouts_and_settings(vec![Config::default()], timeouts, |_| {}).await;
     for n in 0..12 {
         world.upstream().push("a", &format!("t{n}"), &Image::builder(200 + n).layers(&[10]).build());
     }

@@ -15,7 +15,7 @@ use roadstead_synthetic::image::Image;
 use serde_json::json;
 
 use crate::management_api::{ManagementWorld, is_time, v4};
-use crate::support::world::{World, eventually, manifest};
+use crate::support::world::{GatewayFixture, eventually, manifest};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const POLICY: &str = "/api/v4/groups/1/-/virtual_registries/cleanup/policy";
@@ -41,7 +41,7 @@ impl HttpExchange for RightTime {
     }
 }
 
-impl World {
+impl GatewayFixture {
     fn set_clock_ahead(&self, by: Duration) {
         self.clock.set(self.clock.right_time().after(by));
     }
@@ -68,7 +68,7 @@ impl World {
 
 #[tokio::test]
 async fn a_tag_that_was_checked_in_the_future_is_checked_again() {
-    let mut world = World::start().await;
+    let mut world = GatewayFixture::start().await;
     world.set_clock_ahead(300 * DAY);
     assert_eq!(world.move_tag(1), world.pull_tag().await);
     world.set_clock_ahead(Duration::ZERO);
@@ -80,7 +80,7 @@ async fn a_tag_that_was_checked_in_the_future_is_checked_again() {
 
 #[tokio::test]
 async fn a_tag_from_the_future_is_served_while_its_upstream_is_down() {
-    let mut world = World::start().await;
+    let mut world = GatewayFixture::start().await;
     world.set_clock_ahead(300 * DAY);
     let digest = world.move_tag(1);
     world.pull_tag().await;
@@ -92,7 +92,7 @@ async fn a_tag_from_the_future_is_served_while_its_upstream_is_down() {
 
 #[tokio::test]
 async fn tags_are_still_cached_while_the_clock_is_behind() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     world.clock.advance(10 * DAY);
     world.move_tag(1);
     world.pull_tag().await;
@@ -103,7 +103,7 @@ async fn tags_are_still_cached_while_the_clock_is_behind() {
 
 #[tokio::test]
 async fn a_remembered_answer_ends_in_time_although_the_clock_is_set_back() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     world.clock.advance(DAY);
     assert_eq!(world.get(&manifest("a", "x")).await.status, 404);
     world.clock.set(Timestamp(0));
@@ -114,7 +114,7 @@ async fn a_remembered_answer_ends_in_time_although_the_clock_is_set_back() {
 
 #[tokio::test]
 async fn a_wrong_clock_is_reported_until_it_is_right() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     world.move_tag(1);
     world.pull_tag().await;
     let readyz = format!("{}/readyz", world.base());

@@ -15,7 +15,7 @@ use roadstead_synthetic::registry::{Auth, Config, Credentials, Effect, Fault, Ki
 use serde_json::json;
 
 use crate::management_api::{ManagementWorld, v4};
-use crate::support::world::{OtherGateway, StoreKind, World, blob, eventually, manifest};
+use crate::support::world::{GatewayFixture, OtherGateway, StoreKind, blob, eventually, manifest};
 
 const VALIDITY: Duration = Duration::from_secs(24 * 3600);
 
@@ -23,12 +23,12 @@ fn image(seed: u64) -> Image {
     Image::builder(seed).layers(&[1_000]).build()
 }
 
-async fn two_upstreams() -> World {
-    World::with(vec![Config::default(), Config::default()], |_| {}).await
+async fn two_upstreams() -> GatewayFixture {
+    GatewayFixture::with(vec![Config::default(), Config::default()], |_| {}).await
 }
 
 /// A second gateway that has served `a:x` from this upstream, like the first one.
-async fn both_have_served(world: &World, upstream: usize, image: &Image) -> OtherGateway {
+async fn both_have_served(world: &GatewayFixture, upstream: usize, image: &Image) -> OtherGateway {
     world.upstreams[upstream].push("a", "x", image);
     assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest());
     world.tag_recorded_at(UpstreamId(upstream as u64 + 1), "a", "x").await;
@@ -38,7 +38,7 @@ async fn both_have_served(world: &World, upstream: usize, image: &Image) -> Othe
 }
 
 /// What the second gateway serves first, after the first one has found a new image at the first upstream.
-async fn first_answer_after_push(world: &World, other: &OtherGateway, new: &Image) -> String {
+async fn first_answer_after_push(world: &GatewayFixture, other: &OtherGateway, new: &Image) -> String {
     world.upstream().push("a", "x", new);
     eventually("the first gateway has the new image", async || {
         world.get(&manifest("a", "x")).await.digest() == new.digest()
@@ -72,7 +72,7 @@ async fn no_gateway_goes_back_to_the_image_of_a_lower_upstream() {
 
 #[tokio::test]
 async fn no_gateway_goes_back_to_the_previous_image_of_a_tag() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let other = both_have_served(&world, 0, &image(1)).await;
     world.clock.advance(VALIDITY - Duration::from_secs(60));
     assert_eq!(first_answer_after_push(&world, &other, &image(2)).await, image(2).digest());
@@ -81,7 +81,7 @@ async fn no_gateway_goes_back_to_the_previous_image_of_a_tag() {
 #[tokio::test]
 async fn no_gateway_goes_back_while_the_store_takes_no_manifests() {
     let store = FaultyStore::in_memory();
-    let world = World::start().await.with_store(StoreKind::Bucket(Arc::clone(&store))).await;
+    let world = GatewayFixture::start().await.with_store(StoreKind::Bucket(Arc::clone(&store))).await;
     let other = both_have_served(&world, 0, &image(1)).await;
     store.fail_everything();
     world.clock.advance(VALIDITY - Duration::from_secs(60));
@@ -91,7 +91,7 @@ async fn no_gateway_goes_back_while_the_store_takes_no_manifests() {
 #[tokio::test]
 async fn a_tag_that_one_gateway_has_found_is_no_longer_missing_at_the_others() {
     let validity = Duration::from_secs(2);
-    let world = World::with(vec![Config::default()], |settings| settings[0].validity = validity).await;
+    let world = GatewayFixture::with(vec![Config::default()], |settings| settings[0].validity = validity).await;
     let other = world.second_gateway().await;
     let pull = async || world.get_url(&other.url(&manifest("a", "x"))).await;
     assert_eq!(pull().await.status, 404);
@@ -103,7 +103,7 @@ async fn a_tag_that_one_gateway_has_found_is_no_longer_missing_at_the_others() {
 
 #[tokio::test]
 async fn a_layer_is_no_longer_missing_once_a_manifest_names_it() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = image(1);
     let layer = image.layers()[0].digest();
     assert_eq!(world.get(&blob("a", layer)).await.status, 404);
@@ -273,7 +273,7 @@ async fn a_deleted_image_is_noticed_while_another_upstream_fails() {
 
 #[tokio::test]
 async fn a_loop_does_not_end_the_copy() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     world.upstream().push("a", "x", &image(1));
     for (fault, status) in [(None, 200), (Some(508), 508), (Some(503), 200)] {
         world.upstream().set_faults(fault.map(|status| Fault::status(status, "UNKNOWN")));
@@ -286,7 +286,7 @@ async fn a_loop_does_not_end_the_copy() {
 #[tokio::test]
 async fn a_new_tag_ends_a_missing_list_although_its_manifest_is_not_stored() {
     let store = FaultyStore::in_memory();
-    let world = World::start().await.with_store(StoreKind::Bucket(Arc::clone(&store))).await;
+    let world = GatewayFixture::start().await.with_store(StoreKind::Bucket(Arc::clone(&store))).await;
     store.fail_everything();
     assert_eq!(world.get("a/tags/list").await.status, 404);
     world.upstream().push("a", "x", &image(1));

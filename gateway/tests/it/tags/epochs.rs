@@ -10,7 +10,7 @@ use roadstead_proto::metadata::query::{Consistency, ContentQuery};
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{self, Effect, Fault, Kind};
 
-use crate::support::world::{Answer, World, blob, eventually, manifest};
+use crate::support::world::{Answer, GatewayFixture, blob, eventually, manifest};
 
 fn image(seed: u64) -> Image {
     Image::builder(seed).layers(&[300_000]).build()
@@ -22,7 +22,7 @@ fn purge(reference: &str) -> Command {
 }
 
 /// Whether the metadata has a location of this digest, or content access to it.
-async fn is_recorded(world: &World, digest: &str) -> bool {
+async fn is_recorded(world: &GatewayFixture, digest: &str) -> bool {
     let query = ContentQuery {
         upstreams: vec![UpstreamId(1)],
         repository: "a".parse().unwrap(),
@@ -33,14 +33,14 @@ async fn is_recorded(world: &World, digest: &str) -> bool {
     found.location.is_some() || found.upstreams.iter().any(|at| at.access.is_some())
 }
 
-async fn is_tag_known(world: &World) -> bool {
+async fn is_tag_known(world: &GatewayFixture) -> bool {
     let repository = "a".parse().unwrap();
     let tag = "x".parse().unwrap();
     world.meta.tag_entry(UpstreamId(1), &repository, &tag, Consistency::Local).await.unwrap().is_some()
 }
 
 /// Pulls while the upstream holds its answer, executes the commands, and releases the answer.
-async fn pull_during(world: &World, path: &str, kind: Kind, commands: Vec<Command>) -> Answer {
+async fn pull_during(world: &GatewayFixture, path: &str, kind: Kind, commands: Vec<Command>) -> Answer {
     world.upstream().set_faults([Fault::new(Effect::Hold).on(kind)]);
     let change = async {
         world.upstream().wait_for(|counters| counters.of(kind) == 1).await;
@@ -55,7 +55,7 @@ async fn pull_during(world: &World, path: &str, kind: Kind, commands: Vec<Comman
 
 #[tokio::test]
 async fn a_manifest_that_is_purged_during_its_download_is_served_and_not_recorded() {
-    let mut world = World::start().await;
+    let mut world = GatewayFixture::start().await;
     let image = image(1);
     world.upstream().push("a", "x", &image);
     let commands = vec![purge("x"), purge(image.digest())];
@@ -73,7 +73,7 @@ async fn a_manifest_that_is_purged_during_its_download_is_served_and_not_recorde
 
 #[tokio::test]
 async fn a_manifest_that_is_purged_during_its_download_is_not_cached_in_memory() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = image(2);
     world.upstream().push("a", "x", &image);
     let commands = vec![purge("x"), purge(image.digest())];
@@ -88,7 +88,7 @@ async fn a_manifest_that_is_purged_during_its_download_is_not_cached_in_memory()
 
 #[tokio::test]
 async fn a_blob_that_is_purged_during_its_download_is_served_and_not_recorded() {
-    let mut world = World::start().await;
+    let mut world = GatewayFixture::start().await;
     let image = image(3);
     world.upstream().push("a", "x", &image);
     let layer = image.layers()[0].digest();
@@ -102,7 +102,7 @@ async fn a_blob_that_is_purged_during_its_download_is_served_and_not_recorded() 
 
 #[tokio::test]
 async fn a_purge_of_the_upstream_invalidates_running_downloads() {
-    let mut world = World::start().await;
+    let mut world = GatewayFixture::start().await;
     let image = image(4);
     world.upstream().push("a", "x", &image);
     let layer = image.layers()[0].digest();
@@ -117,7 +117,7 @@ async fn a_purge_of_the_upstream_invalidates_running_downloads() {
 
 #[tokio::test]
 async fn a_changed_address_invalidates_running_downloads() {
-    let mut world = World::start().await;
+    let mut world = GatewayFixture::start().await;
     let old = image(5);
     let new = image(6);
     world.upstream().push("a", "x", &old);
@@ -135,7 +135,7 @@ async fn a_changed_address_invalidates_running_downloads() {
 
 #[tokio::test]
 async fn a_pull_after_a_change_does_not_join_an_older_upstream_request() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let old = image(7);
     let new = image(8);
     world.upstream().push("a", "x", &old);

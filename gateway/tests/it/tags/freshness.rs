@@ -10,11 +10,11 @@ use roadstead_synthetic::image::Image;
 use roadstead_synthetic::index::Index;
 use roadstead_synthetic::registry::{self, Effect, Fault, Kind};
 
-use crate::support::world::{World, blob, eventually, manifest, pause_time};
+use crate::support::world::{GatewayFixture, blob, eventually, manifest, pause_time};
 
 const VALIDITY: Duration = Duration::from_secs(24 * 3600);
 
-async fn pulled(world: &World, image: &Image) {
+async fn pulled(world: &GatewayFixture, image: &Image) {
     world.upstream().push("a", "x", image);
     assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest());
     world.tag_recorded("a", "x").await;
@@ -22,7 +22,7 @@ async fn pulled(world: &World, image: &Image) {
 
 #[tokio::test]
 async fn row_digest_addressed_content_is_never_stale_and_never_revalidated() {
-    let mut world = World::start().await;
+    let mut world = GatewayFixture::start().await;
     let image = Image::builder(20).layers(&[10]).build();
     pulled(&world, &image).await;
     let layer = image.layers()[0].digest();
@@ -42,7 +42,7 @@ async fn row_digest_addressed_content_is_never_stale_and_never_revalidated() {
 
 #[tokio::test]
 async fn row_tag_fresh_makes_no_upstream_contact() {
-    let mut world = World::start().await;
+    let mut world = GatewayFixture::start().await;
     let image = Image::builder(21).layers(&[10]).build();
     pulled(&world, &image).await;
     world.clock.advance(Duration::from_secs(100));
@@ -58,7 +58,7 @@ async fn row_tag_fresh_makes_no_upstream_contact() {
 
 #[tokio::test]
 async fn row_tag_fresh_is_checked_again_if_its_image_was_deleted_upstream() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let [old, new] = [1, 2].map(|seed| Index::of_platforms(seed, &[("linux", "amd64")], &[1000]));
     let manifest_of = |index: &Index| index.images()[0].digest().to_owned();
     for is_layer_deleted in [false, true] {
@@ -82,7 +82,7 @@ async fn row_tag_fresh_is_checked_again_if_its_image_was_deleted_upstream() {
 
 #[tokio::test]
 async fn all_gateways_check_a_tag_whose_image_was_deleted_although_the_rate_budget_is_low() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let second = world.second_gateway().await;
     let budget = [("ratelimit-limit", "100;w=21600"), ("ratelimit-remaining", "5;w=21600")];
     world.upstream().set_faults(budget.map(|(name, value)| Fault::header(name, value)));
@@ -100,7 +100,7 @@ async fn all_gateways_check_a_tag_whose_image_was_deleted_although_the_rate_budg
 
 #[tokio::test]
 async fn row_tag_expired_with_the_same_digest_is_extended_by_head_alone() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(1).layers(&[10]).build();
     world.upstream().push("a", "x", &image);
     let first = world.get(&manifest("a", "x")).await;
@@ -118,7 +118,7 @@ async fn row_tag_expired_with_the_same_digest_is_extended_by_head_alone() {
 
 #[tokio::test]
 async fn row_tag_expired_with_a_new_digest_is_swapped_in_one_step() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let old = Image::builder(2).layers(&[10]).build();
     let new = Image::builder(3).layers(&[10]).build();
     pulled(&world, &old).await;
@@ -145,7 +145,7 @@ async fn row_tag_expired_and_the_upstream_fails_is_the_stale_copy_for_seven_days
     pause_time();
     // The last fault is an upstream that does not answer, which takes this long.
     let timeouts = Timeouts { stale: Duration::from_secs(8), ..Timeouts::default() };
-    let world = World::with_timeouts_and_settings(vec![registry::Config::default()], timeouts, |_| {}).await;
+    let world = GatewayFixture::with_timeouts_and_settings(vec![registry::Config::default()], timeouts, |_| {}).await;
     let image = Image::builder(4).layers(&[10]).build();
     pulled(&world, &image).await;
     world.get(&blob("a", image.layers()[0].digest())).await;
@@ -194,7 +194,7 @@ async fn row_tag_expired_and_the_upstream_slow_has_one_deadline_for_the_whole_lo
     let timeouts = Timeouts { stale: DEADLINE, ..Timeouts::default() };
     let mut configs = vec![registry::Config::default(); 3];
     configs[1].auth = registry::Auth::Token(registry::TokenAuth { expires_in: Some(60), ..Default::default() });
-    let world = World::with_timeouts_and_settings(configs, timeouts, |_| {}).await;
+    let world = GatewayFixture::with_timeouts_and_settings(configs, timeouts, |_| {}).await;
     let image = Image::builder(22).layers(&[10]).build();
     world.upstreams[1].push("a", "x", &image);
     assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest());
@@ -226,7 +226,7 @@ async fn row_tag_expired_and_the_upstream_slow_has_one_deadline_for_the_whole_lo
 
 #[tokio::test]
 async fn a_failed_revalidation_is_not_repeated_for_each_pull() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(5).layers(&[10]).build();
     pulled(&world, &image).await;
     world.clock.advance(VALIDITY);
@@ -239,7 +239,7 @@ async fn a_failed_revalidation_is_not_repeated_for_each_pull() {
 
 #[tokio::test]
 async fn row_tag_expired_and_the_upstream_says_404_is_stale_for_a_day() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(6).layers(&[10]).build();
     pulled(&world, &image).await;
     world.upstream().remove("a", "x");
@@ -264,7 +264,8 @@ async fn row_tag_expired_and_the_upstream_says_404_is_stale_for_a_day() {
 #[tokio::test]
 async fn row_tag_expired_and_the_upstream_says_404_can_be_404_at_once() {
     let world =
-        World::with(vec![registry::Config::default()], |settings| settings[0].on_not_found = OnNotFound::Gone).await;
+        GatewayFixture::with(vec![registry::Config::default()], |settings| settings[0].on_not_found = OnNotFound::Gone)
+            .await;
     let image = Image::builder(7).layers(&[10]).build();
     pulled(&world, &image).await;
     world.upstream().remove("a", "x");
@@ -274,7 +275,7 @@ async fn row_tag_expired_and_the_upstream_says_404_can_be_404_at_once() {
 
 #[tokio::test]
 async fn a_tag_that_was_restored_is_served_again() {
-    let mut world = World::start().await;
+    let mut world = GatewayFixture::start().await;
     let image = Image::builder(23).layers(&[10]).build();
     pulled(&world, &image).await;
     world.upstream().remove("a", "x");
@@ -292,7 +293,8 @@ async fn a_tag_that_was_restored_is_served_again() {
 
 #[tokio::test]
 async fn validity_zero_means_no_revalidation() {
-    let world = World::with(vec![registry::Config::default()], |settings| settings[0].validity = Duration::ZERO).await;
+    let world =
+        GatewayFixture::with(vec![registry::Config::default()], |settings| settings[0].validity = Duration::ZERO).await;
     let image = Image::builder(8).layers(&[10]).build();
     pulled(&world, &image).await;
     world.clock.advance(Duration::from_secs(400 * 24 * 3600));
@@ -301,7 +303,7 @@ async fn validity_zero_means_no_revalidation() {
 
 #[tokio::test]
 async fn revalidation_works_without_head_and_without_digest_headers() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(9).layers(&[10]).build();
     pulled(&world, &image).await;
     world.clock.advance(VALIDITY);
@@ -317,7 +319,8 @@ async fn revalidation_works_without_head_and_without_digest_headers() {
 #[tokio::test]
 async fn a_deleted_tag_is_not_served_during_an_outage() {
     let world =
-        World::with(vec![registry::Config::default()], |settings| settings[0].on_not_found = OnNotFound::Gone).await;
+        GatewayFixture::with(vec![registry::Config::default()], |settings| settings[0].on_not_found = OnNotFound::Gone)
+            .await;
     let image = Image::builder(61).layers(&[10]).build();
     world.upstream().push("a", "x", &image);
     world.get(&manifest("a", "x")).await;

@@ -8,7 +8,7 @@ use roadstead_proto::configuration::upstream::OnNotFound;
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Config, Effect, Fault, Kind};
 
-use crate::support::world::{World, eventually, manifest};
+use crate::support::world::{GatewayFixture, eventually, manifest};
 
 const VALIDITY: Duration = Duration::from_secs(24 * 3600);
 /// After the refresh time of every gateway, and before the expiry.
@@ -18,7 +18,7 @@ fn image(seed: u64) -> Image {
     Image::builder(seed).layers(&[10]).build()
 }
 
-async fn pulled(world: &World, image: &Image) {
+async fn pulled(world: &GatewayFixture, image: &Image) {
     world.upstream().push("a", "x", image);
     assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest());
     world.tag_recorded("a", "x").await;
@@ -26,7 +26,7 @@ async fn pulled(world: &World, image: &Image) {
 
 #[tokio::test]
 async fn row_soon_to_expire_is_refreshed_by_head_in_the_background() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = image(1);
     pulled(&world, &image).await;
     world.clock.advance(VALIDITY * 89 / 100);
@@ -55,7 +55,7 @@ async fn row_soon_to_expire_is_refreshed_by_head_in_the_background() {
 
 #[tokio::test]
 async fn row_soon_to_expire_a_new_digest_is_fetched_and_swapped_in_one_step() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let old = image(2);
     let new = image(3);
     pulled(&world, &old).await;
@@ -74,7 +74,7 @@ async fn row_soon_to_expire_a_new_digest_is_fetched_and_swapped_in_one_step() {
 
 #[tokio::test]
 async fn row_soon_to_expire_is_one_check_per_window_per_cluster() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = image(4);
     pulled(&world, &image).await;
     let second = world.second_gateway().await;
@@ -99,7 +99,7 @@ async fn row_soon_to_expire_is_one_check_per_window_per_cluster() {
 
 #[tokio::test]
 async fn row_soon_to_expire_a_failed_refresh_has_no_effect_and_is_not_repeated() {
-    let mut world = World::start().await;
+    let mut world = GatewayFixture::start().await;
     let image = image(5);
     pulled(&world, &image).await;
     world.clock.advance(BEFORE_EXPIRY);
@@ -118,14 +118,15 @@ async fn row_soon_to_expire_a_failed_refresh_has_no_effect_and_is_not_repeated()
 
 #[tokio::test]
 async fn row_soon_to_expire_is_not_refreshed_with_unlimited_validity_or_without_use() {
-    let mut world = World::with(vec![Config::default()], |settings| settings[0].validity = Duration::ZERO).await;
+    let mut world =
+        GatewayFixture::with(vec![Config::default()], |settings| settings[0].validity = Duration::ZERO).await;
     pulled(&world, &image(6)).await;
     world.clock.advance(VALIDITY * 1000);
     assert_eq!(world.get(&manifest("a", "x")).await.header("cache-status"), "roadstead; hit");
     world.stop().await;
     assert_eq!(world.upstream().counters().of(Kind::ManifestHead), 0);
 
-    let mut world = World::start().await;
+    let mut world = GatewayFixture::start().await;
     pulled(&world, &image(7)).await;
     world.clock.advance(BEFORE_EXPIRY);
     // The manifest is in use by digest, the tag is not.
@@ -136,7 +137,7 @@ async fn row_soon_to_expire_is_not_refreshed_with_unlimited_validity_or_without_
 
 #[tokio::test]
 async fn row_soon_to_expire_is_not_refreshed_while_the_circuit_breaker_is_open() {
-    let mut world = World::start().await;
+    let mut world = GatewayFixture::start().await;
     pulled(&world, &image(8)).await;
     world.clock.advance(BEFORE_EXPIRY);
     world.upstream().set_faults([Fault::status(429, "TOOMANYREQUESTS")]);
@@ -149,7 +150,8 @@ async fn row_soon_to_expire_is_not_refreshed_while_the_circuit_breaker_is_open()
 #[tokio::test]
 async fn row_soon_to_expire_a_deleted_tag_is_handled_by_on_not_found() {
     for (on_not_found, expected) in [(OnNotFound::Stale, 200), (OnNotFound::Gone, 404)] {
-        let world = World::with(vec![Config::default()], |settings| settings[0].on_not_found = on_not_found).await;
+        let world =
+            GatewayFixture::with(vec![Config::default()], |settings| settings[0].on_not_found = on_not_found).await;
         pulled(&world, &image(9)).await;
         world.upstream().remove("a", "x");
         world.clock.advance(BEFORE_EXPIRY);

@@ -14,7 +14,7 @@ use roadstead_proto::metadata::query::{Consistency, EntryQuery};
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{self, Fault, Kind};
 
-use crate::support::world::{World, blob, eventually, manifest};
+use crate::support::world::{GatewayFixture, blob, eventually, manifest};
 
 const VALIDITY: Duration = Duration::from_secs(24 * 3600);
 
@@ -22,8 +22,8 @@ fn tag_key(repository: &str, tag: &str) -> TagKey {
     TagKey { registry: RegistryId(1), repository: repository.parse().unwrap(), tag: tag.parse().unwrap() }
 }
 
-async fn two_upstreams() -> World {
-    World::with(vec![registry::Config::default(), registry::Config::default()], |_| {}).await
+async fn two_upstreams() -> GatewayFixture {
+    GatewayFixture::with(vec![registry::Config::default(), registry::Config::default()], |_| {}).await
 }
 
 fn image(seed: u64) -> Image {
@@ -61,7 +61,7 @@ async fn the_recorded_route_survives_a_restart_and_an_outage() {
 #[tokio::test]
 async fn a_failing_upstream_can_be_skipped() {
     let configs = vec![registry::Config::default(), registry::Config::default()];
-    let world = World::with(configs, |settings| settings[0].on_error = OnError::Next).await;
+    let world = GatewayFixture::with(configs, |settings| settings[0].on_error = OnError::Next).await;
     let other = image(5);
     world.upstreams[1].push("a", "x", &other);
     world.upstreams[0].set_faults([Fault::status(500, "UNKNOWN")]);
@@ -77,7 +77,7 @@ async fn at_expiry_the_lookup_restarts_at_the_first_upstream() {
     world.upstreams[1].push("a", "x", &below);
     assert_eq!(world.get(&manifest("a", "x")).await.digest(), below.digest());
     let key = tag_key("a", "x");
-    let route = async |world: &World, key: &TagKey| world.meta.route(key, Consistency::Local).await.unwrap();
+    let route = async |world: &GatewayFixture, key: &TagKey| world.meta.route(key, Consistency::Local).await.unwrap();
     eventually("the route is recorded", async || route(&world, &key).await.is_some()).await;
     let recorded = route(&world, &key).await.unwrap();
     assert_eq!((recorded.served.upstream, recorded.not_here[0].upstream), (UpstreamId(2), UpstreamId(1)));
@@ -130,7 +130,7 @@ async fn a_changed_address_of_a_higher_upstream_invalidates_the_route() {
 #[tokio::test]
 async fn a_copy_of_a_lower_upstream_is_refreshed_while_the_higher_one_fails() {
     let configs = vec![registry::Config::default(), registry::Config::default()];
-    let world = World::with(configs, |settings| settings[0].on_error = OnError::Next).await;
+    let world = GatewayFixture::with(configs, |settings| settings[0].on_error = OnError::Next).await;
     let old = image(31);
     let new = image(32);
     world.upstreams[0].set_faults([Fault::status(500, "UNKNOWN")]);
@@ -286,7 +286,7 @@ async fn a_cached_copy_is_served_while_the_metadata_is_unavailable() {
 #[tokio::test]
 async fn a_skipped_upstream_is_asked_again() {
     let configs = vec![registry::Config::default(), registry::Config::default()];
-    let world = World::with(configs, |settings| settings[0].on_error = OnError::Next).await;
+    let world = GatewayFixture::with(configs, |settings| settings[0].on_error = OnError::Next).await;
     let above = image(48);
     let below = image(49);
     world.upstreams[0].push("a", "x", &above);
@@ -308,7 +308,7 @@ async fn a_skipped_upstream_is_asked_again() {
 #[tokio::test]
 async fn an_upstream_that_owns_names_is_asked_for_no_others() {
     let owns = OwnedImages::parse(&["platform/**"]).unwrap();
-    let world = World::with(vec![registry::Config::default(); 2], |settings| settings[0].owns = owns).await;
+    let world = GatewayFixture::with(vec![registry::Config::default(); 2], |settings| settings[0].owns = owns).await;
     world.upstreams[0].set_faults([Fault::status(503, "UNAVAILABLE")]);
     world.upstreams[1].push("library/nginx", "1", &image(46));
     assert_eq!(world.get(&manifest("library/nginx", "1")).await.digest(), image(46).digest());
@@ -320,7 +320,7 @@ async fn an_upstream_that_owns_names_is_asked_for_no_others() {
 
 #[tokio::test]
 async fn a_named_registry_is_served_by_its_next_upstream_if_the_first_owns_other_names() {
-    let world = World::with(vec![registry::Config::default(); 2], |settings| {
+    let world = GatewayFixture::with(vec![registry::Config::default(); 2], |settings| {
         settings[0].owns = OwnedImages::parse(&["platform/**"]).unwrap();
         settings[1].url = settings[0].url.clone();
     })
@@ -334,7 +334,7 @@ async fn a_named_registry_is_served_by_its_next_upstream_if_the_first_owns_other
 #[tokio::test]
 async fn only_the_owning_upstream_is_asked_for_owned_names() {
     let configs = vec![registry::Config::default(), registry::Config::default()];
-    let world = World::with(configs, |settings| {
+    let world = GatewayFixture::with(configs, |settings| {
         settings[1].owns = OwnedImages::parse(&["platform/**"]).unwrap();
     })
     .await;
@@ -356,7 +356,7 @@ async fn only_the_owning_upstream_is_asked_for_owned_names() {
 
 #[tokio::test]
 async fn an_image_that_is_requested_all_the_time_is_found_once_it_is_pushed() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let path = manifest("a", "x");
     assert_eq!(world.get(&path).await.status.as_u16(), 404);
     world.upstream().push("a", "x", &image(60));

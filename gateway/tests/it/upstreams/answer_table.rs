@@ -9,7 +9,7 @@ use crate::support::front::Reply::{
 };
 use crate::support::front::To::{self, Login, RedirectTarget, Repository, Root, Token};
 use crate::support::front::{Front, Script};
-use crate::support::world::{World, blob, manifest};
+use crate::support::world::{GatewayFixture, blob, manifest};
 
 const PAGE: &str = include_str!("../../../../docs/reference/cache.md");
 const SCHEMA_1: &str = r#"{"schemaVersion":1,"name":"a","tag":"x","fsLayers":[],"signatures":[{"protected":"e30"}]}"#;
@@ -100,8 +100,9 @@ fn rows() -> Vec<Vec<&'static str>> {
 
 /// What the gateway does, if the row says something else. Only the second upstream has the image.
 async fn deviation(row: &[&str], has_credentials: bool, script: Script, path: &str) -> Option<String> {
-    let credentials = has_credentials.then(|| World::credentials("robot", "secret"));
-    let world = World::with(vec![Config::default(); 2], |settings| settings[0].credentials = credentials).await;
+    let credentials = has_credentials.then(|| GatewayFixture::credentials("robot", "secret"));
+    let world =
+        GatewayFixture::with(vec![Config::default(); 2], |settings| settings[0].credentials = credentials).await;
     world.upstreams[1].push("a", "x", &Image::builder(1).layers(&[10]).build());
     let (_front, gateway) = Front::start(&world, script).await;
     let answer = world.get_url(&gateway.url(path)).await;
@@ -143,7 +144,7 @@ async fn every_answer_means_what_the_table_says() {
 
 #[tokio::test]
 async fn a_page_is_no_blob_and_no_list_of_referrers() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(1).layers(&[10]).build();
     let (_front, gateway) = Front::start(&world, |_, _| Page(200)).await;
     for path in [blob("a", image.layers()[0].digest()), format!("a/referrers/{}", image.digest())] {
@@ -155,7 +156,7 @@ async fn a_page_is_no_blob_and_no_list_of_referrers() {
 
 #[tokio::test]
 async fn the_404_page_of_the_last_upstream_is_passed_on_and_not_remembered() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(1).layers(&[10]).build();
     world.upstream().push("a", "x", &image);
     let (front, gateway) = Front::start(&world, |_, _| Page(404)).await;

@@ -10,7 +10,7 @@ use roadstead_proto::configuration::upstream::OnError;
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Auth, Config, Credentials, Effect, Fault, Kind, TokenAuth, TokenRefusal};
 
-use crate::support::world::{Answer, World, blob, eventually, manifest, pause_time};
+use crate::support::world::{Answer, GatewayFixture, blob, eventually, manifest, pause_time};
 
 /// A short timeout for silent upstreams, and the default ones otherwise, because machines may be slow.
 fn timeouts_for(case: &Case) -> Timeouts {
@@ -47,33 +47,34 @@ struct Case {
     name: &'static str,
     auth: Auth,
     credentials: Option<(&'static str, &'static str)>,
-    faults: fn(&World) -> Vec<Fault>,
+    faults: fn(&GatewayFixture) -> Vec<Fault>,
 }
 
-fn case(name: &'static str, faults: fn(&World) -> Vec<Fault>) -> Case {
+fn case(name: &'static str, faults: fn(&GatewayFixture) -> Vec<Fault>) -> Case {
     Case { name, auth: Auth::None, credentials: None, faults }
 }
 
-fn with_tokens(name: &'static str, faults: fn(&World) -> Vec<Fault>) -> Case {
+fn with_tokens(name: &'static str, faults: fn(&GatewayFixture) -> Vec<Fault>) -> Case {
     let auth = TokenAuth { credentials: Some(Credentials::new("user", "right")), ..TokenAuth::default() };
     Case { name, auth: Auth::Token(auth), credentials: Some(("user", "right")), faults }
 }
 
 /// A registry that answers 401 with this error, whatever credentials it receives.
-fn always_unauthorized(world: &World, error: &str) -> Vec<Fault> {
+fn always_unauthorized(world: &GatewayFixture, error: &str) -> Vec<Fault> {
     let realm = format!("{}/token", world.upstreams[0].url());
     let challenge = format!("Bearer realm=\"{realm}\",service=\"synthetic\",error=\"{error}\"");
     vec![Fault::status(401, "UNAUTHORIZED").on_content(), Fault::header("www-authenticate", &challenge).on_content()]
 }
 
-async fn world(case: &Case, on_error: OnError) -> World {
+async fn world(case: &Case, on_error: OnError) -> GatewayFixture {
     let first = Config { auth: case.auth.clone(), ..Config::default() };
-    let credentials = case.credentials.map(|(user, password)| World::credentials(user, password));
-    let world = World::with_timeouts_and_settings(vec![first, Config::default()], timeouts_for(case), |settings| {
-        settings[0].credentials = credentials;
-        settings[0].on_error = on_error;
-    })
-    .await;
+    let credentials = case.credentials.map(|(user, password)| GatewayFixture::credentials(user, password));
+    let world =
+        GatewayFixture::with_timeouts_and_settings(vec![first, Config::default()], timeouts_for(case), |settings| {
+            settings[0].credentials = credentials;
+            settings[0].on_error = on_error;
+        })
+        .await;
     world.upstreams[1].push("a", "x", &image());
     world.upstreams[0].set_faults((case.faults)(&world));
     world
@@ -282,7 +283,7 @@ async fn row_nothing_cached_and_not_here_asks_the_next_upstream() {
 
 #[tokio::test]
 async fn row_nothing_cached_and_no_upstream_has_it_is_404_and_cached_briefly() {
-    let world = World::with(vec![Config::default(), Config::default()], |_| {}).await;
+    let world = GatewayFixture::with(vec![Config::default(), Config::default()], |_| {}).await;
     for (path, code, named) in [
         (manifest("a/b", "missing"), "MANIFEST_UNKNOWN", "a/b:missing"),
         (blob("a/b", image().digest()), "BLOB_UNKNOWN", image().digest()),
@@ -307,7 +308,7 @@ async fn row_nothing_cached_and_no_upstream_has_it_is_404_and_cached_briefly() {
 
 #[tokio::test]
 async fn row_nothing_cached_a_name_without_library_at_docker_hub_gets_a_hint() {
-    let world = World::as_docker_hub().await;
+    let world = GatewayFixture::as_docker_hub().await;
     world.upstream().push("library/alpine", "3", &image());
     let answer = world.get(&manifest("alpine", "3")).await;
     assert_eq!((answer.status, answer.code().as_str()), (StatusCode::NOT_FOUND, "MANIFEST_UNKNOWN"));
@@ -324,9 +325,12 @@ async fn referrers_are_an_error_when_the_upstream_of_the_image_fails() {
         if case.credentials.is_some() {
             continue;
         }
-        let world =
-            World::with_timeouts_and_settings(vec![Config::default(), Config::default()], timeouts_for(&case), |_| {})
-                .await;
+        let world = GatewayFixture::with_timeouts_and_settings(
+            vec![Config::default(), Config::default()],
+            timeouts_for(&case),
+            |_| {},
+        )
+        .await;
         let signature = Image::artifact(2, "application/x-signature", image().manifest(), 50);
         world.upstreams[0].push("a", "x", &image());
         world.upstreams[1].push("a", "sig", &signature);

@@ -16,7 +16,7 @@ use serde_json::json;
 
 use crate::management_api::{ManagementWorld, v4};
 use crate::support::answer::Answer;
-use crate::support::world::{World, blob, manifest, to_loopback};
+use crate::support::world::{GatewayFixture, blob, manifest, to_loopback};
 
 /// Host names whose owner can change their address at any time.
 #[derive(Debug, Default)]
@@ -41,7 +41,7 @@ fn allowing(network: &str) -> Transport {
 }
 
 /// The number of requests that were not sent because their address is forbidden.
-async fn blocked_requests(world: &World) -> u64 {
+async fn blocked_requests(world: &GatewayFixture) -> u64 {
     let metrics = world.metrics().await;
     let counts = metrics.lines().filter(|line| line.starts_with("roadstead_upstream_requests_total"));
     let counts = counts.filter(|line| line.contains("forbidden_address"));
@@ -49,7 +49,7 @@ async fn blocked_requests(world: &World) -> u64 {
 }
 
 /// Pulls a tag through a gateway that may only connect to this network.
-async fn pulled(world: &World) -> (u16, Answer) {
+async fn pulled(world: &GatewayFixture) -> (u16, Answer) {
     let image = Image::builder(1).build();
     world.upstream().push("a", "x", &image);
     let answer = world.get(&manifest("a", "x")).await;
@@ -58,7 +58,7 @@ async fn pulled(world: &World) -> (u16, Answer) {
 
 #[tokio::test]
 async fn no_request_is_sent_to_a_forbidden_address() {
-    let world = World::with_transport(registry::Config::default(), |_| allowing("10.0.0.0/8")).await;
+    let world = GatewayFixture::with_transport(registry::Config::default(), |_| allowing("10.0.0.0/8")).await;
     let (status, answer) = pulled(&world).await;
     assert_eq!(status, 502);
     assert!(!answer.message().contains("127.0.0.1"), "clients do not see internal addresses");
@@ -68,10 +68,10 @@ async fn no_request_is_sent_to_a_forbidden_address() {
 
 #[tokio::test]
 async fn no_request_is_sent_to_a_name_with_a_forbidden_address() {
-    let world = World::with_host_name("localhost", allowing("10.0.0.0/8")).await;
+    let world = GatewayFixture::with_host_name("localhost", allowing("10.0.0.0/8")).await;
     assert_eq!(pulled(&world).await.0, 502);
     assert_eq!(world.upstream().counters().total(), 0);
-    let world = World::with_host_name("localhost", to_loopback()).await;
+    let world = GatewayFixture::with_host_name("localhost", to_loopback()).await;
     assert_eq!(pulled(&world).await.0, 200, "where it is open the name does");
 }
 
@@ -79,7 +79,7 @@ async fn no_request_is_sent_to_a_name_with_a_forbidden_address() {
 #[tokio::test]
 async fn a_name_that_changes_to_a_forbidden_address_is_blocked() {
     let closed = Transport { network: NetworkPolicy::default(), ..to_loopback() };
-    let world = World::with_transport(registry::Config::default(), |_| closed).await;
+    let world = GatewayFixture::with_transport(registry::Config::default(), |_| closed).await;
     let names = Arc::new(FakeDns::default());
     let office = ManagementWorld::over(world.resolving(Arc::clone(&names) as Arc<_>).await).await;
     let url = format!("http://rebinds.example:{}", office.world.upstream().addr().port());
@@ -104,7 +104,7 @@ async fn a_name_that_changes_to_a_forbidden_address_is_blocked() {
 async fn a_redirect_to_a_forbidden_address_is_not_followed() {
     let names = Arc::new(FakeDns::default());
     names.set_address("inner.example", "127.0.0.2");
-    let world = World::with_transport(registry::Config::default(), |_| allowing("127.0.0.1/32")).await;
+    let world = GatewayFixture::with_transport(registry::Config::default(), |_| allowing("127.0.0.1/32")).await;
     let world = world.resolving(names).await;
     let image = Image::builder(1).layers(&[100_000]).build();
     world.upstream().push("a", "x", &image);
@@ -134,7 +134,7 @@ async fn no_credentials_are_sent_to_a_token_endpoint_at_a_forbidden_address() {
         names.set_address("inner.example", "127.0.0.2");
         let auth = TokenAuth { anonymous: true, realm_host: Some(realm.to_owned()), ..TokenAuth::default() };
         let config = registry::Config { auth: Auth::Token(auth), ..registry::Config::default() };
-        let world = World::with_transport(config, |_| allowing("127.0.0.1/32")).await.resolving(names).await;
+        let world = GatewayFixture::with_transport(config, |_| allowing("127.0.0.1/32")).await.resolving(names).await;
         assert_eq!(pulled(&world).await.0, 502, "{realm}");
         assert!(blocked_requests(&world).await > 0, "{realm}");
         assert_eq!(world.upstream().counters().of(Kind::Token), 0, "{realm}");
@@ -147,7 +147,8 @@ async fn only_an_internal_upstream_can_redirect_to_an_allowed_internal_network()
     let transport = || Transport { network: NetworkPolicy::opening(opened.into()), ..to_loopback() };
     let names = Arc::new(FakeDns::default());
     names.set_address("inner.example", "127.0.0.2");
-    let world = World::with_transport(registry::Config::default(), |_| transport()).await.resolving(names).await;
+    let world =
+        GatewayFixture::with_transport(registry::Config::default(), |_| transport()).await.resolving(names).await;
     let image = Image::builder(1).layers(&[100_000]).build();
     world.upstream().push("a", "x", &image);
     let digest = image.layers()[0].digest();
@@ -177,7 +178,7 @@ impl NameResolver for Rebinding {
 async fn a_rebinding_name_cannot_redirect_to_an_internal_network() {
     let opened = ["127.0.0.1/32", "127.0.0.2/32"].map(|network| network.parse().unwrap());
     let transport = || Transport { network: NetworkPolicy::opening(opened.into()), ..to_loopback() };
-    let world = World::with_transport(registry::Config::default(), |_| transport()).await;
+    let world = GatewayFixture::with_transport(registry::Config::default(), |_| transport()).await;
     let world = world.resolving(Arc::new(Rebinding::default())).await;
     let image = Image::builder(1).layers(&[100_000]).build();
     world.upstream().push("a", "x", &image);
@@ -203,7 +204,8 @@ impl NameResolver for ResolvesToInternal {
 async fn the_address_that_answered_decides_and_not_the_current_one() {
     let opened = ["127.0.0.1/32", "127.0.0.2/32"].map(|network| network.parse().unwrap());
     let transport = Transport { network: NetworkPolicy::opening(opened.into()), ..to_loopback() };
-    let world = World::with_host_name("moves.example", transport).await.resolving(Arc::new(ResolvesToInternal)).await;
+    let world =
+        GatewayFixture::with_host_name("moves.example", transport).await.resolving(Arc::new(ResolvesToInternal)).await;
     let image = Image::builder(1).layers(&[100_000]).build();
     world.upstream().push("a", "x", &image);
     world.upstream().set_faults([Fault::redirect_to("http://127.0.0.2/secret").on(Kind::BlobGet)]);
@@ -227,8 +229,10 @@ impl NameResolver for MovesToInternal {
 async fn a_redirect_to_the_same_name_is_checked_too() {
     let opened = ["127.0.0.1/32", "127.0.0.2/32"].map(|network| network.parse().unwrap());
     let transport = Transport { network: NetworkPolicy::opening(opened.into()), ..to_loopback() };
-    let world =
-        World::with_host_name("moves.example", transport).await.resolving(Arc::new(MovesToInternal::default())).await;
+    let world = GatewayFixture::with_host_name("moves.example", transport)
+        .await
+        .resolving(Arc::new(MovesToInternal::default()))
+        .await;
     let image = Image::builder(1).layers(&[100_000]).build();
     world.upstream().push("a", "x", &image);
     let port = world.upstream().addr().port();

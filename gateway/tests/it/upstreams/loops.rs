@@ -9,25 +9,25 @@ use roadstead_proto::metadata::command::{Command, CreateRegistry};
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Config, Fault, Kind};
 
-use crate::support::world::{OtherGateway, World, blob, eventually, manifest};
+use crate::support::world::{GatewayFixture, OtherGateway, blob, eventually, manifest};
 
 /// The address of a virtual registry for use as an upstream.
-fn registry_of(world: &World, registry: u64) -> String {
+fn registry_of(world: &GatewayFixture, registry: u64) -> String {
     format!("{}/v2/virtual_registries/container/{registry}", world.base())
 }
 
 /// Changes the URL of an upstream.
-async fn lead(world: &World, upstream: u64, url: &str) {
+async fn lead(world: &GatewayFixture, upstream: u64, url: &str) {
     let settings = UpstreamSettings::new(format!("number-{upstream}"), url.parse().unwrap());
     let update = Command::UpdateUpstream { id: UpstreamId(upstream), settings, if_updated_at: None };
     world.meta.propose(update).await.unwrap();
 }
 
-async fn status(world: &World, path: &str) -> u16 {
+async fn status(world: &GatewayFixture, path: &str) -> u16 {
     world.get(path).await.status.as_u16()
 }
 
-async fn pulls(world: &World) -> u64 {
+async fn pulls(world: &GatewayFixture) -> u64 {
     let metrics = world.metrics().await;
     let counts = metrics.lines().filter(|line| line.starts_with("roadstead_pulls_total"));
     counts.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()).sum()
@@ -35,7 +35,7 @@ async fn pulls(world: &World) -> u64 {
 
 #[tokio::test]
 async fn a_pull_through_upstreams_that_lead_back_causes_few_requests() {
-    let world = World::with(vec![Config::default(), Config::default()], |_| {}).await;
+    let world = GatewayFixture::with(vec![Config::default(), Config::default()], |_| {}).await;
     for (upstream, prefix) in [(1, "x"), (2, "y")] {
         lead(&world, upstream, &format!("{}/{prefix}", registry_of(&world, 1))).await;
     }
@@ -55,7 +55,7 @@ async fn a_pull_through_upstreams_that_lead_back_causes_few_requests() {
 
 #[tokio::test]
 async fn an_upstream_may_be_another_registry_of_the_same_cluster() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(1).layers(&[200_000]).build();
     world.upstream().push("a", "x", &image);
     let create = CreateRegistry {
@@ -78,8 +78,8 @@ async fn an_upstream_may_be_another_registry_of_the_same_cluster() {
 
 #[tokio::test]
 async fn clusters_may_be_upstreams_of_each_other_unless_they_form_a_loop() {
-    let regional = World::start().await;
-    let central = World::start().await.with_keys(&"5".repeat(64)).await;
+    let regional = GatewayFixture::start().await;
+    let central = GatewayFixture::start().await.with_keys(&"5".repeat(64)).await;
     let image = Image::builder(2).layers(&[200_000]).build();
     central.upstream().push("a", "x", &image);
     lead(&regional, 1, &registry_of(&central, 1)).await;
@@ -98,7 +98,7 @@ async fn clusters_may_be_upstreams_of_each_other_unless_they_form_a_loop() {
 
 #[tokio::test]
 async fn a_blob_that_is_redirected_back_does_not_wait_for_its_own_download() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let second = world.second_gateway().await;
     let [one, other] = ["1", "2"].map(|digit| blob("a", &format!("sha256:{}", digit.repeat(64))));
     for (path, target) in [(&one, world.url(&one)), (&other, second.url(&other))] {
@@ -109,7 +109,7 @@ async fn a_blob_that_is_redirected_back_does_not_wait_for_its_own_download() {
 
 #[tokio::test]
 async fn the_loop_of_one_client_does_not_fail_another_that_has_joined_its_download() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = Image::builder(1).layers(&[1000]).build();
     world.upstream().push("a", "x", &image);
     let faults = [Fault::latency(std::time::Duration::from_secs(1)), Fault::status(508, "UNSUPPORTED")];
@@ -124,7 +124,7 @@ async fn the_loop_of_one_client_does_not_fail_another_that_has_joined_its_downlo
 
 #[tokio::test]
 async fn an_upstream_does_not_get_the_access_of_local_clients() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     world.upstream().push("a", "x", &Image::builder(1).build());
     let (mut config, components) = world.parts("local", Telemetry::new().unwrap());
     config.anonymous_pull = AnonymousPull::Local;

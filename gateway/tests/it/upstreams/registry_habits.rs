@@ -8,23 +8,26 @@ use serde_json::json;
 use crate::management_api::ManagementWorld;
 use crate::support::front::Reply::{AskForPassword, AskForToken, Code, Issue, Pass};
 use crate::support::front::{Front, Script, To};
-use crate::support::world::{World, blob, manifest};
+use crate::support::world::{GatewayFixture, blob, manifest};
 
 fn image(seed: u64) -> Image {
     Image::builder(seed).layers(&[200_000]).build()
 }
 
 /// The `GET`s of blobs without `Range`. The gateway sends that header with no other request.
-fn whole_downloads(world: &World) -> u64 {
+fn whole_downloads(world: &GatewayFixture) -> u64 {
     let counters = world.upstream().counters();
     counters.of(Kind::BlobGet) - counters.ranged()
 }
 
-async fn signed_in(config: Config) -> World {
-    World::with(vec![config], |settings| settings[0].credentials = Some(World::credentials("user", "secret"))).await
+async fn signed_in(config: Config) -> GatewayFixture {
+    GatewayFixture::with(vec![config], |settings| {
+        settings[0].credentials = Some(GatewayFixture::credentials("user", "secret"))
+    })
+    .await
 }
 
-async fn is_paused(world: &World) -> bool {
+async fn is_paused(world: &GatewayFixture) -> bool {
     world.counted("roadstead_upstream_breaker", "} 2").await
 }
 
@@ -56,7 +59,7 @@ async fn a_failed_head_of_a_layer_decides_nothing() {
         [(400, "UNKNOWN"), (403, "DENIED"), (404, "BLOB_UNKNOWN"), (429, "TOOMANYREQUESTS"), (500, "UNKNOWN")];
     let others = [Fault::new(Effect::Disconnect), Fault::new(Effect::Garbage), Fault::header("content-length", "0")];
     for fault in statuses.map(|(status, code)| Fault::status(status, code)).into_iter().chain(others) {
-        let world = World::start().await;
+        let world = GatewayFixture::start().await;
         let image = image(2);
         let layer = image.layers()[0].digest();
         world.upstream().set_faults([fault.clone().on(Kind::BlobHead)]);
@@ -72,7 +75,7 @@ async fn a_failed_head_of_a_layer_decides_nothing() {
 
 #[tokio::test]
 async fn heads_of_a_layer_without_a_stated_length_share_its_one_download() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = image(5);
     let layer = image.layers()[0].digest();
     world.upstream().push("a", "x", &image);
@@ -89,7 +92,7 @@ async fn heads_of_a_layer_without_a_stated_length_share_its_one_download() {
 #[tokio::test]
 async fn a_refused_head_of_a_manifest_is_repeated_as_get() {
     for status in [400, 401, 404, 500] {
-        let world = World::start().await;
+        let world = GatewayFixture::start().await;
         world.upstream().set_faults([Fault::status(status, "MANIFEST_UNKNOWN").on(Kind::ManifestHead)]);
         for (seed, tag) in [(20, "x"), (21, "y")] {
             world.upstream().push("a", tag, &image(seed));
@@ -101,7 +104,7 @@ async fn a_refused_head_of_a_manifest_is_repeated_as_get() {
 #[tokio::test]
 async fn a_layer_is_downloaded_again_if_no_probe_confirms_it() {
     for (is_stored, status) in [(true, 400), (true, 403), (false, 400)] {
-        let world = World::start().await;
+        let world = GatewayFixture::start().await;
         let image = image(3);
         let layer = image.layers()[0].digest();
         world.upstream().push("one", "x", &image);
@@ -120,7 +123,7 @@ async fn a_layer_is_downloaded_again_if_no_probe_confirms_it() {
 
 #[tokio::test]
 async fn repositories_that_no_probe_confirms_download_a_layer_once_each() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = image(6);
     let layer = image.layers()[0].digest();
     world.upstream().push("one", "x", &image);
@@ -141,7 +144,7 @@ async fn repositories_that_no_probe_confirms_download_a_layer_once_each() {
 
 #[tokio::test]
 async fn a_layer_that_no_probe_confirmed_during_its_download_is_there_in_an_outage() {
-    let mut world = World::start().await;
+    let mut world = GatewayFixture::start().await;
     let image = image(7);
     let layer = image.layers()[0].digest();
     world.upstream().push("one", "x", &image);
@@ -160,7 +163,7 @@ async fn a_layer_that_no_probe_confirmed_during_its_download_is_there_in_an_outa
 
 #[tokio::test]
 async fn head_and_get_of_a_deleted_layer_agree_and_are_remembered() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let image = image(4);
     world.upstream().push("a", "x", image.manifest());
     world.get(&manifest("a", "x")).await;
@@ -182,7 +185,7 @@ async fn a_token_has_the_reading_scopes_of_the_challenge_for_its_repository() {
         ("repository:user/image:pull registry:catalog:*", "repository:a/b:pull"),
     ] {
         let auth = Auth::Token(TokenAuth { challenge_scope: Some(asked.into()), ..TokenAuth::default() });
-        let world = World::with(vec![Config { auth, ..Config::default() }], |_| {}).await;
+        let world = GatewayFixture::with(vec![Config { auth, ..Config::default() }], |_| {}).await;
         world.get(&manifest("a/b", "x")).await;
         assert_eq!(world.upstream().counters().of_key(Kind::Token, requested), 1, "{asked}");
     }
@@ -272,7 +275,7 @@ async fn a_list_that_the_password_does_not_open_pauses_no_sign_in() {
 
 #[tokio::test]
 async fn failing_lists_and_signatures_pause_no_pulls() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let digest = image(10).digest().to_owned();
     // An answer would end the series of faults, so the images are cached first.
     for seed in 10..16 {
@@ -295,7 +298,7 @@ async fn failing_lists_and_signatures_pause_no_pulls() {
 #[tokio::test]
 async fn the_limit_of_a_web_site_behind_referrers_pauses_no_pulls() {
     for target in ["{cdn}/-/packages", "{cdn}{target}"] {
-        let world = World::start().await;
+        let world = GatewayFixture::start().await;
         world.upstream().push("a", "x", &image(17));
         let site = [Fault::bare_status(429, "later"), Fault::header("content-type", "text/html")];
         let redirect = Fault::redirect_to(target).on(Kind::Referrers);
@@ -309,7 +312,7 @@ async fn the_limit_of_a_web_site_behind_referrers_pauses_no_pulls() {
 async fn a_name_that_an_upstream_cannot_have_is_not_there() {
     let with_tokens = Config { auth: Auth::Token(TokenAuth::default()), ..Config::default() };
     for (config, kind) in [(Config::default(), Kind::ManifestGet), (with_tokens, Kind::Token)] {
-        let world = World::with(vec![config, Config::default()], |_| {}).await;
+        let world = GatewayFixture::with(vec![config, Config::default()], |_| {}).await;
         world.upstreams[0].set_faults([Fault::status(400, "NAME_INVALID").on(kind)]);
         world.upstreams[1].push("library/demo", "x", &image(18));
         assert_eq!(world.get(&manifest("library/demo", "x")).await.status, StatusCode::OK, "{kind:?}");
@@ -319,7 +322,7 @@ async fn a_name_that_an_upstream_cannot_have_is_not_there() {
 
 #[tokio::test]
 async fn tags_are_listed_by_a_registry_that_refuses_the_page_size() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     world.upstream().push("a", "x", &image(19));
     world.upstream().set_faults([Fault::status(400, "PAGINATION_NUMBER_INVALID").on(Kind::Tags).times(1)]);
     assert_eq!(world.get("a/tags/list").await.status, StatusCode::OK);

@@ -11,15 +11,15 @@ use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Auth, Config, Credentials, Effect, Fault, Kind};
 
 use crate::support::front::{Front, Reply, Script, To};
-use crate::support::world::{OtherGateway, World, eventually, manifest, pause_time};
+use crate::support::world::{GatewayFixture, OtherGateway, eventually, manifest, pause_time};
 
 const SECOND: Duration = Duration::from_secs(1);
 const UPSTREAM: &str = "api/v4/virtual_registries/container/upstreams/1";
 
 /// An upstream with stored credentials that has `a:x` and `b:x`.
-async fn world() -> World {
-    let credentials = Some(World::credentials("robot", "secret"));
-    let world = World::with(vec![Config::default()], |settings| settings[0].credentials = credentials).await;
+async fn world() -> GatewayFixture {
+    let credentials = Some(GatewayFixture::credentials("robot", "secret"));
+    let world = GatewayFixture::with(vec![Config::default()], |settings| settings[0].credentials = credentials).await;
     for (seed, repository) in [(1, "a"), (2, "b")] {
         world.upstream().push(repository, "x", &Image::builder(seed).layers(&[10]).build());
     }
@@ -29,18 +29,18 @@ async fn world() -> World {
     world
 }
 
-async fn pull(world: &World, gateway: &OtherGateway, repository: &str) -> u16 {
+async fn pull(world: &GatewayFixture, gateway: &OtherGateway, repository: &str) -> u16 {
     world.get_url(&gateway.url(&manifest(repository, "x"))).await.status.as_u16()
 }
 
-async fn manage(world: &World, method: Method, path: &str, body: &str) {
+async fn manage(world: &GatewayFixture, method: Method, path: &str, body: &str) {
     let headers = [("private-token", "rst_admin"), ("content-type", "application/json")];
     let url = format!("{}/{UPSTREAM}{path}", world.base());
     world.send_body(method, &url, &headers, body.into()).await.unwrap().error_for_status().unwrap();
 }
 
 /// A second gateway that pauses because the registry refused the password a second ago.
-async fn paused() -> (World, OtherGateway) {
+async fn paused() -> (GatewayFixture, OtherGateway) {
     let world = world().await;
     let second = world.second_gateway().await;
     world.upstream().set_auth(Auth::Basic(Credentials::new("robot", "other")));
@@ -51,7 +51,7 @@ async fn paused() -> (World, OtherGateway) {
     (world, second)
 }
 
-async fn until_pulled(world: &World, gateway: &OtherGateway) {
+async fn until_pulled(world: &GatewayFixture, gateway: &OtherGateway) {
     eventually("the pause ends", async || {
         tokio::time::sleep(SECOND / 20).await;
         pull(world, gateway, "a").await == 200
@@ -132,7 +132,7 @@ async fn a_registry_that_begins_to_hide_its_images_gets_the_password_at_once() {
 
 #[tokio::test]
 async fn a_remembered_challenge_does_not_turn_a_blocked_address_into_a_missing_image() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let (front, gateway) =
         Front::start(&world, |to, _| if to == To::Token { Reply::Issue("a") } else { Reply::AskForToken }).await;
     assert_eq!(pull(&world, &gateway, "a").await, 404);
@@ -143,7 +143,7 @@ async fn a_remembered_challenge_does_not_turn_a_blocked_address_into_a_missing_i
 
 #[tokio::test]
 async fn a_remembered_token_does_not_turn_a_blocked_address_into_a_missing_image() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let (front, gateway) =
         Front::start(&world, |to, _| if to == To::Token { Reply::Issue("a") } else { Reply::AskForToken }).await;
     assert_eq!(pull(&world, &gateway, "a").await, 404);

@@ -22,7 +22,7 @@ use roadstead_upstream::transport::connection_settings::{
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
-use crate::support::world::{World, blob, eventually, manifest, to_loopback};
+use crate::support::world::{GatewayFixture, blob, eventually, manifest, to_loopback};
 
 const LAYERS: usize = 4;
 
@@ -53,14 +53,14 @@ fn with_tls(tls: Tls) -> registry::Config {
     registry::Config { tls: Some(tls), ..registry::Config::default() }
 }
 
-fn pushed(world: &World) -> Image {
+fn pushed(world: &GatewayFixture) -> Image {
     let image = Image::builder(1).layers(&[300_000; LAYERS]).build();
     world.upstream().push("a", "x", &image);
     image
 }
 
 /// Pulls the whole image, with the layers in parallel.
-async fn pull(world: &World, image: &Image) {
+async fn pull(world: &GatewayFixture, image: &Image) {
     assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest());
     let paths: Vec<String> = image.layers().iter().map(|layer| blob("a", layer.digest())).collect();
     for (answer, layer) in join_all(paths.iter().map(|path| world.get(path))).await.iter().zip(image.layers()) {
@@ -69,7 +69,7 @@ async fn pull(world: &World, image: &Image) {
 }
 
 /// A pull that fails with a generic upstream error, without details for the client.
-async fn refused(world: &World) {
+async fn refused(world: &GatewayFixture) {
     let answer = world.get(&manifest("a", "x")).await;
     assert_eq!((answer.status.as_u16(), answer.code().as_str()), (502, "UNAVAILABLE"), "{}", answer.message());
     assert!(!answer.message().contains("ertificate"), "{}", answer.message());
@@ -83,14 +83,14 @@ async fn refused(world: &World) {
 async fn an_authority_is_trusted_where_it_is_configured() {
     let authority = authority();
     let everywhere = Transport { authorities: trusting(&authority), ..to_loopback() };
-    let world = World::with_transport(with_tls(Tls::new(Arc::clone(&authority))), |_| everywhere).await;
+    let world = GatewayFixture::with_transport(with_tls(Tls::new(Arc::clone(&authority))), |_| everywhere).await;
     let image = pushed(&world);
     pull(&world, &image).await;
 
     let here = |upstream: &Upstream| {
         only_for(upstream, ConnectionSettings { authorities: trusting(&authority), ..ConnectionSettings::default() })
     };
-    let world = World::with_transport(with_tls(Tls::new(Arc::clone(&authority))), here).await;
+    let world = GatewayFixture::with_transport(with_tls(Tls::new(Arc::clone(&authority))), here).await;
     let image = pushed(&world);
     pull(&world, &image).await;
 }
@@ -98,7 +98,7 @@ async fn an_authority_is_trusted_where_it_is_configured() {
 #[tokio::test]
 async fn an_upstream_can_have_an_authority_of_its_own() {
     let authority = authority();
-    let world = World::with_transport(with_tls(Tls::new(Arc::clone(&authority))), |_| to_loopback()).await;
+    let world = GatewayFixture::with_transport(with_tls(Tls::new(Arc::clone(&authority))), |_| to_loopback()).await;
     let image = pushed(&world);
     refused(&world).await;
     let upstream = world.meta.configuration(Consistency::Local).await.unwrap().upstreams.remove(0);
@@ -112,7 +112,7 @@ async fn an_upstream_can_have_an_authority_of_its_own() {
 async fn a_certificate_of_another_authority_is_not_trusted() {
     for named in [None, trusting(&Authority::new("somebody else"))] {
         let transport = Transport { authorities: named, ..to_loopback() };
-        let world = World::with_transport(with_tls(Tls::new(authority())), |_| transport).await;
+        let world = GatewayFixture::with_transport(with_tls(Tls::new(authority())), |_| transport).await;
         pushed(&world);
         refused(&world).await;
     }
@@ -124,7 +124,7 @@ async fn blobs_use_separate_connections() {
     let auth = Auth::Token(TokenAuth::default());
     let config = registry::Config { auth, ..with_tls(Tls::new(Arc::clone(&authority))) };
     let transport = Transport { authorities: trusting(&authority), ..to_loopback() };
-    let world = World::with_transport(config, |_| transport).await;
+    let world = GatewayFixture::with_transport(config, |_| transport).await;
     let image = pushed(&world);
     world.upstream().set_faults([Fault::new(Effect::Hold).on(Kind::BlobGet)]);
     let at_once = async {
@@ -150,7 +150,7 @@ async fn a_second_repository_needs_no_new_connection_to_the_registry_and_no_chal
     let redirect = Some(Redirect::default());
     let config = registry::Config { auth, redirect, ..with_tls(Tls::new(Arc::clone(&authority))) };
     let transport = Transport { authorities: trusting(&authority), ..to_loopback() };
-    let world = World::with_transport(config, |_| transport).await;
+    let world = GatewayFixture::with_transport(config, |_| transport).await;
     pull(&world, &pushed(&world)).await;
     let other = Image::builder(99).layers(&[1000]).build();
     world.upstream().push("other", "x", &other);
@@ -207,7 +207,7 @@ async fn the_configured_http_version_is_used() {
         let tls = Tls { protocols: offered, ..Tls::new(Arc::clone(&authority)) };
         let settings =
             ConnectionSettings { http: named, authorities: trusting(&authority), ..ConnectionSettings::default() };
-        let world = World::with_transport(with_tls(tls), |upstream| only_for(upstream, settings)).await;
+        let world = GatewayFixture::with_transport(with_tls(tls), |upstream| only_for(upstream, settings)).await;
         let image = pushed(&world);
         pull(&world, &image).await;
         let counters = world.upstream().counters();
@@ -223,7 +223,8 @@ async fn a_server_without_the_configured_http_version_is_an_error() {
     let authority = authority();
     let tls = Tls { protocols: vec![Protocol::Http1], ..Tls::new(Arc::clone(&authority)) };
     let settings = ConnectionSettings { http: HttpVersion::Http2, ..ConnectionSettings::default() };
-    let world = World::with_transport(with_tls(tls), |upstream| among_trusted(&authority, upstream, settings)).await;
+    let world =
+        GatewayFixture::with_transport(with_tls(tls), |upstream| among_trusted(&authority, upstream, settings)).await;
     pushed(&world);
     refused(&world).await;
 }
@@ -237,7 +238,8 @@ async fn the_configured_client_certificate_is_presented() {
         let identity = identity(&clients.client("roadstead"));
         let settings = ConnectionSettings { identity, ..ConnectionSettings::default() };
         let world =
-            World::with_transport(with_tls(tls), |upstream| among_trusted(&authority, upstream, settings)).await;
+            GatewayFixture::with_transport(with_tls(tls), |upstream| among_trusted(&authority, upstream, settings))
+                .await;
         let image = pushed(&world);
         pull(&world, &image).await;
         let counters = world.upstream().counters();
@@ -253,7 +255,7 @@ async fn another_group_cannot_use_the_client_certificate() {
     let settings =
         ConnectionSettings { identity: identity(&clients.client("roadstead")), ..ConnectionSettings::default() };
     let mut world =
-        World::with_transport(with_tls(tls), |upstream| among_trusted(&authority, upstream, settings)).await;
+        GatewayFixture::with_transport(with_tls(tls), |upstream| among_trusted(&authority, upstream, settings)).await;
     let image = pushed(&world);
     let group = "other".parse().unwrap();
     let name = "other".parse().unwrap();
@@ -281,7 +283,8 @@ async fn pulls_fail_without_a_valid_client_certificate() {
         let tls = Tls { clients: Some(Arc::clone(&clients)), ..Tls::new(Arc::clone(&authority)) };
         let settings = ConnectionSettings { identity, ..ConnectionSettings::default() };
         let world =
-            World::with_transport(with_tls(tls), |upstream| among_trusted(&authority, upstream, settings)).await;
+            GatewayFixture::with_transport(with_tls(tls), |upstream| among_trusted(&authority, upstream, settings))
+                .await;
         pushed(&world);
         refused(&world).await;
     }
@@ -351,7 +354,7 @@ async fn the_client_certificate_is_not_presented_to_redirect_targets() {
     let config = registry::Config { redirect: Some(Redirect::default()), ..with_tls(tls) };
     let settings =
         ConnectionSettings { identity: identity(&clients.client("roadstead")), ..ConnectionSettings::default() };
-    let world = World::with_transport(config, |upstream| among_trusted(&authority, upstream, settings)).await;
+    let world = GatewayFixture::with_transport(config, |upstream| among_trusted(&authority, upstream, settings)).await;
     let image = pushed(&world);
     pull(&world, &image).await;
     let counters = world.upstream().counters();

@@ -7,27 +7,27 @@ use reqwest::Method;
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{self, Auth, Credentials, Effect, Fault, Kind};
 
-use crate::support::world::{World, manifest};
+use crate::support::world::{GatewayFixture, manifest};
 
 /// More than one client may send at a time.
 const FLOOD: usize = 200;
 
 /// An upstream with a password. Clients differ by the address that a proxy reports.
-async fn world() -> Arc<World> {
+async fn world() -> Arc<GatewayFixture> {
     let auth = Auth::Basic(Credentials::new("me", "secret"));
-    let world = World::with(vec![registry::Config { auth, ..registry::Config::default() }], |settings| {
-        settings[0].credentials = Some(World::credentials("me", "secret"));
+    let world = GatewayFixture::with(vec![registry::Config { auth, ..registry::Config::default() }], |settings| {
+        settings[0].credentials = Some(GatewayFixture::credentials("me", "secret"));
     })
     .await;
     Arc::new(world.behind(&["127.0.0.0/8"]).await)
 }
 
-async fn get(world: &World, client: &str, path: &str) -> u16 {
+async fn get(world: &GatewayFixture, client: &str, path: &str) -> u16 {
     world.request(Method::GET, path, &[("x-forwarded-for", client)]).await.status.as_u16()
 }
 
 /// One client requests many tags, which the upstream does not answer. `sent` of these requests reach it.
-async fn others_pull_during_a_flood(world: Arc<World>, sent: u64) {
+async fn others_pull_during_a_flood(world: Arc<GatewayFixture>, sent: u64) {
     world.upstream().push("a", "x", &Image::builder(1).layers(&[1_000]).build());
     world.upstream().set_faults([Fault::new(Effect::Hold).in_repository("flood")]);
     let flood = Arc::clone(&world);

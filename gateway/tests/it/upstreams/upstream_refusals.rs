@@ -11,7 +11,7 @@ use roadstead_proto::metadata::command::{Command, PutToken};
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Auth, Config, Credentials, Effect, Fault, Kind, TokenAuth};
 
-use crate::support::world::{World, blob, eventually, manifest};
+use crate::support::world::{GatewayFixture, blob, eventually, manifest};
 
 const VALIDITY: Duration = Duration::from_secs(24 * 3600);
 
@@ -22,9 +22,9 @@ fn requiring_token() -> Config {
     Config { auth, ..Config::default() }
 }
 
-async fn world(config: Config, password: &str) -> World {
-    World::with(vec![config, Config::default()], |settings| {
-        settings[0].credentials = Some(World::credentials("robot", password));
+async fn world(config: Config, password: &str) -> GatewayFixture {
+    GatewayFixture::with(vec![config, Config::default()], |settings| {
+        settings[0].credentials = Some(GatewayFixture::credentials("robot", password));
         settings[0].on_error = OnError::Next;
     })
     .await
@@ -80,7 +80,7 @@ async fn a_forbidden_tag_is_not_served_stale() {
 
 #[tokio::test]
 async fn a_schema_1_manifest_is_refused_with_its_type() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     let text = r#"{"schemaVersion":1,"name":"a","tag":"x","fsLayers":[],"signatures":[{"protected":"e30"}]}"#;
     world.upstream().set_faults([Fault::bare_status(200, text).on(Kind::ManifestGet)]);
     let answer = world.get(&manifest("a", "x")).await;
@@ -140,8 +140,8 @@ async fn a_refused_basic_password_is_paused_for_a_minute() {
 async fn an_expired_password_does_not_mean_not_found() {
     let auth = Auth::Basic(Credentials::new("robot", "right"));
     let configs = vec![Config { auth, ..Config::default() }, Config::default()];
-    let world = World::with(configs, |settings| {
-        settings[0].credentials = Some(World::credentials("robot", "right"));
+    let world = GatewayFixture::with(configs, |settings| {
+        settings[0].credentials = Some(GatewayFixture::credentials("robot", "right"));
     })
     .await;
     let private = Image::builder(60).layers(&[100]).build();
@@ -173,7 +173,7 @@ async fn a_refused_layer_is_not_taken_from_the_next_upstream_on_a_retry() {
 
 #[tokio::test]
 async fn the_refusal_of_an_expired_copy_is_recorded() {
-    let world = World::start().await;
+    let world = GatewayFixture::start().await;
     world.upstream().push("a", "x", &Image::builder(1).layers(&[100]).build());
     world.get(&manifest("a", "x")).await;
     world.tag_recorded("a", "x").await;
@@ -185,7 +185,7 @@ async fn the_refusal_of_an_expired_copy_is_recorded() {
 
 #[tokio::test]
 async fn a_page_with_the_header_of_a_registry_is_a_fault_for_head_too() {
-    let world = World::with(vec![Config::default(), Config::default()], |_| ()).await;
+    let world = GatewayFixture::with(vec![Config::default(), Config::default()], |_| ()).await;
     world.upstream().push("a", "cached", &Image::builder(1).layers(&[100]).build());
     world.get(&manifest("a", "cached")).await;
     world.tag_recorded("a", "cached").await;

@@ -47,9 +47,9 @@ impl Bar {
         {%- for (index, class) in faults %}<rect x="{{ index * 3 }}" width="2" height="16" class="{{ class }}"/>{% endfor -%}
         </svg>"#
 )]
-pub struct Strip {
+pub struct FailureTimeline {
     /// For each half hour with failed upstream requests: its index (0 is the oldest) and its CSS fill class.
     pub faults: Vec<(u64, &'static str)>,
 }
 
-html_safe!(Bar, Strip);
+html_safe!(Bar, FailureTimeline);

@@ -16,7 +16,7 @@ mod names;
 mod pagination;
 mod status_mark;
 
-pub use bar::{Bar, Strip};
+pub use bar::{Bar, FailureTimeline};
 pub use chart::{Chart, Series};
 pub use confirmation::Question;
 pub use form::Form;

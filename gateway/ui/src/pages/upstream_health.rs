@@ -6,7 +6,7 @@ use roadstead_api::{
 };
 use roadstead_proto::time::DAY;
 
-use crate::components::{Bar, Sign, State, Strip};
+use crate::components::{Bar, FailureTimeline, Sign, State};
 use crate::format::{self, LocalClock, count, counted, timestamp};
 use crate::visit::Visit;
 
@@ -15,7 +15,7 @@ pub const HALF_HOUR_MS: u64 = 1_800_000;
 pub struct UpstreamHealth {
     pub upstream: FullUpstream,
     pub state: State,
-    pub strip: Strip,
+    pub strip: FailureTimeline,
     /// The upstream's mean response time as text, or a dash if it is unknown.
     pub answers_in: String,
     pub manifest_downloads: u64,
@@ -64,7 +64,7 @@ impl UpstreamHealth {
 
         Self {
             state,
-            strip: Strip { faults: own.iter().filter_map(mark).collect() },
+            strip: FailureTimeline { faults: own.iter().filter_map(mark).collect() },
             answers_in: if requests == 0 {
                 "–".to_owned()
             } else {

@@ -9,7 +9,7 @@ use axum::routing::get;
 use axum::{Extension, Router};
 use http::StatusCode;
 use http::header::SET_COOKIE;
-use roadstead_access::authentication::identity_providers::code_flow::{Attempt, SignInError};
+use roadstead_access::authentication::identity_providers::code_flow::{SignInAttempt, SignInError};
 use roadstead_proto::configuration::secret::Secret;
 
 use crate::api::Api;
@@ -137,7 +137,7 @@ async fn finish(Extension(browser): Extension<Arc<Browser>>, Extension(api): Ext
     let provider = browser.backend.provider.as_ref().ok_or_else(PageError::not_found)?;
     let query = &browser.query;
 
-    let parse = |cookie: Unsealed| serde_json::from_str::<(Attempt, String)>(cookie.content.expose()).ok();
+    let parse = |cookie: Unsealed| serde_json::from_str::<(SignInAttempt, String)>(cookie.content.expose()).ok();
     let attempt = ATTEMPT.get(&browser).and_then(parse);
     // Checking `state` prevents login CSRF: another site can send the browser here with the code of its own account,
     // but it does not know the state.

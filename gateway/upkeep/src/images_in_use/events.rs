@@ -19,10 +19,10 @@ const FAILURES_MIN: u32 = 2;
 pub(super) const MOVED: &str = "moved";
 
 /// The runs of a group by full name and digest.
-pub(super) type Runs = HashMap<(String, String), Vec<CheckRun>>;
+pub(super) type CheckRunsByImage = HashMap<(String, String), Vec<CheckRun>>;
 
 /// A digest that an account has got.
-pub(super) struct Use<'a> {
+pub(super) struct ImageUse<'a> {
     pub name: &'a str,
     pub tag: Option<&'a Tag>,
     pub digest: Digest,
@@ -53,22 +53,22 @@ pub(super) struct Event {
 #[derive(Default)]
 pub(super) struct Events(pub BTreeMap<String, Event>);
 
-impl Use<'_> {
+impl ImageUse<'_> {
     fn event(&self, kind: &'static str, predicate: String) -> Event {
         let (name, tag) = (self.name.to_owned(), self.tag.map(Tag::to_string));
         Event { kind, name, tag, digest: self.digest, new_digest: None, predicate, at: None, accounts: BTreeSet::new() }
     }
 
-    fn runs<'a>(&self, all: &'a Runs, digest: Digest) -> &'a [CheckRun] {
+    fn runs<'a>(&self, all: &'a CheckRunsByImage, digest: Digest) -> &'a [CheckRun] {
         all.get(&(self.name.to_owned(), digest.to_string())).map_or(&[], Vec::as_slice)
     }
 
-    fn failed<'a>(&self, all: &'a Runs, digest: Digest) -> impl Iterator<Item = &'a CheckRun> {
+    fn failed<'a>(&self, all: &'a CheckRunsByImage, digest: Digest) -> impl Iterator<Item = &'a CheckRun> {
         self.runs(all, digest).iter().filter(|run| run.failures >= FAILURES_MIN)
     }
 
     /// The rules that will hit the image soon. Each event comes with what distinguishes it from others of its kind.
-    fn of_rules(&self, runs: &Runs) -> Vec<(String, Event)> {
+    fn of_rules(&self, runs: &CheckRunsByImage) -> Vec<(String, Event)> {
         let newest = self.entry.map_or(self.digest, |entry| entry.digest);
         let mut events = Vec::new();
         for rule in self.rules.coming(self.tag).into_iter().map(|coming| &coming.rule) {
@@ -96,7 +96,7 @@ impl Use<'_> {
         events
     }
 
-    fn of_digest(&self, runs: &Runs) -> Vec<(String, Event)> {
+    fn of_digest(&self, runs: &CheckRunsByImage) -> Vec<(String, Event)> {
         let (digest, short) = (self.digest, short_id(&self.digest.to_string()));
         if let Some(recall) = self.rules.blocking(digest).filter(|verdict| verdict.kind == VerdictKind::Recalled) {
             let reason = recall.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
@@ -125,7 +125,7 @@ impl Use<'_> {
         events
     }
 
-    fn of_tag(&self, runs: &Runs) -> Vec<(String, Event)> {
+    fn of_tag(&self, runs: &CheckRunsByImage) -> Vec<(String, Event)> {
         let (Some(tag), Some(entry)) = (self.tag, self.entry) else { return Vec::new() };
 
         let mut events = Vec::new();
@@ -166,7 +166,7 @@ impl Use<'_> {
 }
 
 impl Events {
-    pub(super) fn add(&mut self, used: &Use<'_>, runs: &Runs) {
+    pub(super) fn add(&mut self, used: &ImageUse<'_>, runs: &CheckRunsByImage) {
         for (subject, event) in [used.of_rules(runs), used.of_digest(runs), used.of_tag(runs)].concat() {
             let known = self.0.entry(format!("{} {} {subject}", event.kind, event.name)).or_insert(event);
             known.accounts.insert(used.account.to_owned());

@@ -29,7 +29,7 @@ use roadstead_proto::time::{DAY, Timestamp};
 use tokio::time::{Instant, sleep};
 use tracing::debug;
 
-use self::events::{Events, Runs, Use};
+use self::events::{CheckRunsByImage, Events, ImageUse};
 use crate::metrics::UpkeepMetrics;
 use crate::webhook_client::WebhookClient;
 
@@ -56,7 +56,7 @@ fn required_checks(group: &Group, now: Timestamp) -> HashSet<String> {
     rules.filter_map(|rule| Some(rule.check?.to_string())).collect()
 }
 
-fn lacks_worker(runs: &Runs, check: &str, now: Timestamp) -> bool {
+fn lacks_worker(runs: &CheckRunsByImage, check: &str, now: Timestamp) -> bool {
     let of_check = || runs.values().flatten().filter(|run| run.check == check);
     let is_old = |at| now.since(Timestamp(at)) >= WORKER_SILENCE;
     of_check().any(|run| is_old(run.due_at)) && of_check().all(|run| is_old(run.claimed_at))
@@ -98,9 +98,14 @@ impl ImagesInUse {
     }
 
     /// Requests the missing checks of a group's images. Returns the runs of its checks, and what has happened.
-    async fn examine(&self, snapshot: &Snapshot, group: &Group, now: Timestamp) -> Result<(Runs, Events), MetaError> {
+    async fn examine(
+        &self,
+        snapshot: &Snapshot,
+        group: &Group,
+        now: Timestamp,
+    ) -> Result<(CheckRunsByImage, Events), MetaError> {
         let of_group = Some(group.id.0);
-        let mut runs = Runs::new();
+        let mut runs = CheckRunsByImage::new();
         for run in
             self.meta.checks(&ChecksQuery { group: of_group, ..Default::default() }, Consistency::Local).await?.runs
         {
@@ -156,7 +161,7 @@ impl ImagesInUse {
 
                 if !group.webhooks.is_empty() {
                     let (account, tag) = (&row.account, tag.as_ref());
-                    events.add(&Use { name: &name, tag, digest, account, is_recent, entry, rules: &rules }, &runs);
+                    events.add(&ImageUse { name: &name, tag, digest, account, is_recent, entry, rules: &rules }, &runs);
                 }
             }
         }

@@ -15,7 +15,7 @@ pub(super) const VOLUME_IN_USE: u64 = 85;
 
 /// The size limit of an object store, and the sizes at which eviction begins and ends, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Marks {
+pub struct EvictionThresholds {
     /// The size limit of the store.
     pub limit: u64,
     /// Eviction begins at this size.
@@ -28,7 +28,7 @@ pub(super) fn percent(bytes: u64, percent: u64) -> u64 {
     (u128::from(bytes) * u128::from(percent) / 100) as u64
 }
 
-impl Marks {
+impl EvictionThresholds {
     pub fn of_budget(budget: u64) -> Self {
         Self { limit: budget, high: percent(budget, HIGH_MARK), low: percent(budget, LOW_MARK) }
     }
@@ -57,7 +57,7 @@ mod tests {
 
     #[test]
     fn eviction_begins_at_the_high_mark_and_ends_at_the_low_one() {
-        let marks = Marks::of_budget(100 * GB);
+        let marks = EvictionThresholds::of_budget(100 * GB);
         for (live, retired, target) in [
             (91, 0, None),
             (92, 0, Some(89 * GB)),
@@ -76,7 +76,11 @@ mod tests {
             // What the store itself takes makes no difference.
             for stored in [0, (1000 - others) / 2] {
                 let volume = Volume { total: 1000 * GB, free: (1000 - others - stored) * GB };
-                assert_eq!(Marks::of_volume(volume, stored * GB), Marks::of_budget(limit * GB), "{others}");
+                assert_eq!(
+                    EvictionThresholds::of_volume(volume, stored * GB),
+                    EvictionThresholds::of_budget(limit * GB),
+                    "{others}"
+                );
             }
         }
     }

@@ -46,7 +46,7 @@ use roadstead_cache::stored_objects::StoredObjects;
 
 use crate::metrics::UpkeepMetrics;
 pub use bucket_owner::{BucketOwner, OwnerError};
-pub use eviction_thresholds::Marks;
+pub use eviction_thresholds::EvictionThresholds;
 pub use scrubber::{ListedObjects, ScrubError, Scrubber, VerifiedObjects};
 
 /// The background verification of stored objects runs for this long, and then pauses for as long. After each pause, the
@@ -311,11 +311,11 @@ impl SpaceManager {
         }
     }
 
-    fn marks(&self, usage: StoreUsage) -> Option<Marks> {
+    fn marks(&self, usage: StoreUsage) -> Option<EvictionThresholds> {
         match &self.settings.limit {
-            StorageLimit::Budget(bytes) => Some(Marks::of_budget(*bytes)),
+            StorageLimit::Budget(bytes) => Some(EvictionThresholds::of_budget(*bytes)),
             StorageLimit::Volume(path) => match volume_of(path) {
-                Ok(volume) => Some(Marks::of_volume(volume, usage.bytes() + self.audit.space.stored())),
+                Ok(volume) => Some(EvictionThresholds::of_volume(volume, usage.bytes() + self.audit.space.stored())),
                 Err(error) => {
                     debug!(path = %path.display(), %error, "the free space of the volume is unknown");
                     None

@@ -9,7 +9,7 @@ use super::*;
 
 const REFUSED: UpstreamFault = UpstreamFault::CredentialsRefused(StatusCode::UNAUTHORIZED);
 
-struct World {
+struct GuardFixture {
     guard: CredentialGuard,
     clock: Arc<ManualClock>,
     refusals: mpsc::UnboundedReceiver<RefusedCredentials>,
@@ -17,7 +17,7 @@ struct World {
     sign_ins: AtomicUsize,
 }
 
-impl World {
+impl GuardFixture {
     fn new() -> Self {
         let clock = Arc::new(ManualClock::at(Timestamp(1_000_000)));
         let metrics = UpstreamMetrics::default();
@@ -59,7 +59,7 @@ impl World {
 
 #[tokio::test]
 async fn a_wrong_password_is_sent_once_however_many_pulls_need_it() {
-    let mut world = World::new();
+    let mut world = GuardFixture::new();
     let answers = world.sign_in_fifty_times(&Err(REFUSED)).await;
     assert!(answers.iter().all(Result::is_err));
     assert_eq!(world.sign_in_count(), 1);
@@ -69,7 +69,7 @@ async fn a_wrong_password_is_sent_once_however_many_pulls_need_it() {
 
 #[tokio::test]
 async fn a_refused_password_is_tried_again_after_increasing_pauses() {
-    let world = World::new();
+    let world = GuardFixture::new();
     assert_eq!(world.sign_in(Err(REFUSED)).await, Err(REFUSED));
     for (sign_in_count, minutes) in (1..).zip([1, 2, 4, 8, 15, 15]) {
         let pause = Duration::from_secs(minutes * 60);
@@ -85,7 +85,7 @@ async fn a_refused_password_is_tried_again_after_increasing_pauses() {
 
 #[tokio::test]
 async fn a_password_change_at_the_registry_causes_few_failed_sign_ins() {
-    let world = World::new();
+    let world = GuardFixture::new();
     assert_eq!(world.sign_in(Ok(())).await, Ok(()));
     assert!(world.sign_in_fifty_times(&Err(REFUSED)).await.iter().all(Result::is_err));
     let failed = world.sign_in_count() - 1;
@@ -94,7 +94,7 @@ async fn a_password_change_at_the_registry_causes_few_failed_sign_ins() {
 
 #[tokio::test]
 async fn more_sign_ins_run_at_a_time_while_they_are_accepted() {
-    let world = World::new();
+    let world = GuardFixture::new();
     assert!(world.sign_in_fifty_times(&Ok(())).await.iter().all(Result::is_ok));
     let free = || {
         let attempts = world.guard.attempts.get_or_default(&world.account.source);
@@ -109,7 +109,7 @@ async fn more_sign_ins_run_at_a_time_while_they_are_accepted() {
 
 #[tokio::test]
 async fn accepted_credentials_and_changed_ones_are_not_delayed() {
-    let mut world = World::new();
+    let mut world = GuardFixture::new();
     assert!(world.sign_in_fifty_times(&Ok(())).await.iter().all(Result::is_ok));
     assert_eq!(world.sign_in(Err(REFUSED)).await, Err(REFUSED));
     world.account.source.credential = CredentialId([8; 16]);

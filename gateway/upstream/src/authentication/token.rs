@@ -10,7 +10,7 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use roadstead_base::http_exchange::{HttpExchange, HttpRequest, HttpResponse, ReferredBy};
 use roadstead_base::limits::buffer_memory::{Buffer, BufferBudget, BufferOwner};
 use roadstead_base::limits::concurrency::SourceLimits;
-use roadstead_base::memory::ttl_cache::Remembered;
+use roadstead_base::memory::ttl_cache::TtlCache;
 use roadstead_base::single_flight::SingleFlight;
 use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::clock::Clock;
@@ -86,7 +86,7 @@ pub(crate) struct UpstreamTokens {
     requests: Arc<SourceLimits>,
     exchange: Arc<dyn HttpExchange>,
     clock: Arc<dyn Clock>,
-    cache: Remembered<TokenKey, HeaderValue>,
+    cache: TtlCache<TokenKey, HeaderValue>,
     flights: SingleFlight<TokenKey, TokenFetchResult>,
     /// Time limit of a token request.
     pub(crate) timeout: Duration,
@@ -158,7 +158,7 @@ impl UpstreamTokens {
         buffers: Arc<BufferBudget>,
         passwords: Arc<Passwords>,
     ) -> Arc<Self> {
-        let cache = Remembered::weighed(limits::TOKENS_MEMORY, Arc::clone(&clock), weight);
+        let cache = TtlCache::weighed(limits::TOKENS_MEMORY, Arc::clone(&clock), weight);
         Arc::new(Self {
             requests,
             exchange,

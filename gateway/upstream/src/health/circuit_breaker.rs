@@ -92,7 +92,7 @@ enum PauseScope {
 
 /// The circuit breaker's permission to send one request. It is handed back with the request's result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Admission {
+pub struct BreakerPermit {
     generation: u64,
     probe: bool,
     /// Hash of the requested content. Server errors and timeouts open the breaker only if they occur for more than one
@@ -178,7 +178,7 @@ impl CircuitBreaker {
     ///
     /// # Errors
     /// While the breaker is open, and while another request probes.
-    pub fn admit(&mut self, subject: u64, attempt: Attempt, now: Monotonic) -> Result<Admission, UpstreamFault> {
+    pub fn admit(&mut self, subject: u64, attempt: Attempt, now: Monotonic) -> Result<BreakerPermit, UpstreamFault> {
         let mut probe = false;
         if attempt == Attempt::First {
             if let Some(refused) = self.refusal_of(Some(subject), now) {
@@ -190,11 +190,11 @@ impl CircuitBreaker {
             }
         }
 
-        Ok(Admission { generation: self.generation, probe, subject })
+        Ok(BreakerPermit { generation: self.generation, probe, subject })
     }
 
     /// Records how a request ended.
-    pub fn record(&mut self, admission: Admission, result: RequestResult, now: Monotonic) {
+    pub fn record(&mut self, admission: BreakerPermit, result: RequestResult, now: Monotonic) {
         if admission.generation != self.generation {
             return;
         }

@@ -30,7 +30,7 @@ use tokio::time::{Instant, timeout_at};
 use tracing::{info, warn};
 
 use super::circuit_breaker::{
-    Admission, Attempt, BREAKER_PROBE_WAIT, CircuitBreaker, RequestResult, counts_as_failure,
+    Attempt, BREAKER_PROBE_WAIT, BreakerPermit, CircuitBreaker, RequestResult, counts_as_failure,
 };
 use super::last_failure::LastFailure;
 use super::rate_budget::RateLimitStatus;
@@ -115,7 +115,7 @@ pub(crate) struct CircuitBreakers {
 pub(crate) struct RequestGuard {
     health: SharedHealth,
     circuit: Circuit,
-    admission: Option<Admission>,
+    admission: Option<BreakerPermit>,
     upstream: UpstreamId,
     label: Arc<Label>,
     metrics: UpstreamMetrics,

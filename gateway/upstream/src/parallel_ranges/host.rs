@@ -145,12 +145,12 @@ impl Host {
         self.delivered.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    pub(super) fn mark(&self) -> Mark {
-        Mark { at: Instant::now(), delivered: self.delivered.load(Ordering::Relaxed) }
+    pub(super) fn mark(&self) -> ThroughputMark {
+        ThroughputMark { at: Instant::now(), delivered: self.delivered.load(Ordering::Relaxed) }
     }
 
     /// The total speed of all connections to the host since `mark`, in bytes per second.
-    fn speed_since(&self, mark: Mark) -> f64 {
+    fn speed_since(&self, mark: ThroughputMark) -> f64 {
         speed(self.mark().bytes_since(mark), mark.at)
     }
 
@@ -191,7 +191,7 @@ impl Host {
     }
 
     /// Raises the host's highest known total speed, if its connections were faster than that since `mark`.
-    pub(super) fn record_speed_since(&self, mark: Mark) {
+    pub(super) fn record_speed_since(&self, mark: ThroughputMark) {
         let speed = self.speed_since(mark);
         if let Some((best, until)) = self.state.lock().gain.as_mut()
             && speed > best.host
@@ -204,12 +204,12 @@ impl Host {
 
 /// The start of a speed measurement: the time, and the bytes that the host had delivered until then.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Mark {
+pub(super) struct ThroughputMark {
     pub(super) at: Instant,
     delivered: u64,
 }
 
-impl Mark {
+impl ThroughputMark {
     /// The same moment, before the last `bytes` were counted.
     pub(super) fn before(self, bytes: u64) -> Self {
         Self { delivered: self.delivered - bytes, ..self }

@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::host::{Host, Mark, Speeds};
+use super::host::{Host, Speeds, ThroughputMark};
 use roadstead_storage::read_ahead::speed;
 
 const SHORTEST_ROUND: Duration = Duration::from_millis(50);
@@ -47,8 +47,8 @@ pub(super) struct Rounds {
     /// How many chunks the connection has delivered.
     chunks: u64,
     /// The start of the latest burst.
-    burst: watch::Sender<Mark>,
-    began: Mark,
+    burst: watch::Sender<ThroughputMark>,
+    began: ThroughputMark,
     received: u64,
     /// How long the consumer of the download has waited for bytes in the current measurement interval.
     waited: Duration,
@@ -82,7 +82,7 @@ impl Rounds {
     }
 
     /// Announces the start of each burst.
-    pub(super) fn bursts(&self) -> watch::Receiver<Mark> {
+    pub(super) fn bursts(&self) -> watch::Receiver<ThroughputMark> {
         self.burst.subscribe()
     }
 
@@ -104,7 +104,7 @@ impl Rounds {
     }
 
     /// Returns the moment just before a chunk, unless the chunk followed its predecessor much sooner than usual.
-    fn detect_burst(&mut self, host: &Host, bytes: u64, waited: Duration) -> Option<Mark> {
+    fn detect_burst(&mut self, host: &Host, bytes: u64, waited: Duration) -> Option<ThroughputMark> {
         self.chunks += 1;
         let mean_interval = self.opened_at.elapsed().div_f64(self.chunks as f64);
         // A stall inflates the mean, after which a smooth connection would look like one endless burst.
@@ -118,7 +118,7 @@ impl Rounds {
     }
 
     /// Ends the round at `end`, if it has lasted long enough.
-    fn end_round(&mut self, end: Mark) -> Option<Plateau> {
+    fn end_round(&mut self, end: ThroughputMark) -> Option<Plateau> {
         let took = end.at - self.began.at;
         let round = ((self.began.at - self.opened_at) / 4).clamp(SHORTEST_ROUND, LONGEST_ROUND);
         if took < round || self.received < self.round_bytes {
@@ -153,7 +153,7 @@ impl Rounds {
     }
 
     /// Discards the current measurement interval, and begins a new one.
-    fn restart(&mut self, start: Mark) {
+    fn restart(&mut self, start: ThroughputMark) {
         self.began = start;
         self.received = 0;
         self.waited = Duration::ZERO;

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::host::{Host, Mark, REMEMBERED_FOR, Speeds};
+use super::host::{Host, REMEMBERED_FOR, Speeds, ThroughputMark};
 use super::plateau::Plateau;
 use roadstead_storage::read_ahead::{RangeSource, speed};
 
@@ -59,7 +59,7 @@ impl Probes {
         host: &Arc<Host>,
         source: &Arc<dyn RangeSource<E>>,
         plateau: Plateau,
-        bursts: watch::Receiver<Mark>,
+        bursts: watch::Receiver<ThroughputMark>,
         rest: u64,
     ) {
         let Plateau { speeds, ramp, host_before } = plateau;
@@ -105,13 +105,13 @@ struct Probe {
     host: Arc<Host>,
     range: Range<u64>,
     connections: u64,
-    bursts: watch::Receiver<Mark>,
+    bursts: watch::Receiver<ThroughputMark>,
 }
 
 /// What the connections of a probe received.
 struct Transfer {
     /// The start of the download's last burst before the probe's first byte.
-    start: Mark,
+    start: ThroughputMark,
     bytes: u64,
     /// In bytes per second.
     speed: f64,

@@ -21,7 +21,7 @@ use roadstead_proto::limits;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
 
-use super::host::{Host, Mark};
+use super::host::{Host, ThroughputMark};
 use super::plateau::{Plateau, Rounds};
 use super::probe::Probes;
 use roadstead_storage::ReadBudget;
@@ -208,7 +208,7 @@ impl<E: Send + 'static> SplitBody<E> {
         }
     }
 
-    fn consider_ranges(&mut self, plateau: Plateau, bursts: watch::Receiver<Mark>) {
+    fn consider_ranges(&mut self, plateau: Plateau, bursts: watch::Receiver<ThroughputMark>) {
         let bytes_in = |time: Duration| (plateau.speeds.own * time.as_secs_f64()) as u64;
         let rest = self.rest.end.saturating_sub(self.rest.start);
         let is_short =

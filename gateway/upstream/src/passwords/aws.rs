@@ -14,7 +14,7 @@ use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::upstream::ecr_region;
 use roadstead_storage::error::error_chain;
 
-use super::cloud_api::{CloudApi, Login, Renewed, form, text, with_body};
+use super::cloud_api::{CloudApi, Login, RenewalResult, form, text, with_body};
 
 const USUAL_LIFETIME: Duration = Duration::from_hours(12);
 
@@ -53,7 +53,7 @@ impl Endpoints {
     }
 }
 
-pub(super) async fn login(api: &CloudApi, host: &str, keys: Option<Login>, role: Option<&str>) -> Renewed {
+pub(super) async fn login(api: &CloudApi, host: &str, keys: Option<Login>, role: Option<&str>) -> RenewalResult {
     let region = ecr_region(host).unwrap_or_default();
     let endpoints = Endpoints::of(host, region, variable);
 

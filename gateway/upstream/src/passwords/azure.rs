@@ -10,7 +10,7 @@ use roadstead_base::config::variable;
 use roadstead_proto::configuration::secret::Secret;
 use serde_json::Value;
 
-use super::cloud_api::{CloudApi, Login, Renewed, form, text, with_body};
+use super::cloud_api::{CloudApi, Login, RenewalResult, form, text, with_body};
 
 /// The resource that the Entra ID token is requested for. Such a token is valid only at container registries.
 const RESOURCE: &str = "https://containerregistry.azure.net";
@@ -18,7 +18,7 @@ const RESOURCE: &str = "https://containerregistry.azure.net";
 const USERNAME: &str = "00000000-0000-0000-0000-000000000000";
 const USUAL_LIFETIME: Duration = Duration::from_hours(3);
 
-pub(super) async fn login(api: &CloudApi, host: &str, client_id: Option<&str>) -> Renewed {
+pub(super) async fn login(api: &CloudApi, host: &str, client_id: Option<&str>) -> RenewalResult {
     let client_id = client_id.map(str::to_owned).or_else(|| variable("AZURE_CLIENT_ID"));
     let identity =
         of_machine(api, client_id).await.map_err(|error| format!("the machine has no identity at Azure: {error}"))?;

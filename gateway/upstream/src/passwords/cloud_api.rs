@@ -31,7 +31,7 @@ pub(crate) struct Login {
 }
 
 /// A new password with its lifetime, or the reason why there is none.
-pub(super) type Renewed = Result<(Login, Duration), String>;
+pub(super) type RenewalResult = Result<(Login, Duration), String>;
 
 /// The HTTP client for the identity services of clouds. The credential providers of `object_store` use it too, so that
 /// all requests use the gateway's proxy and certificate authorities.

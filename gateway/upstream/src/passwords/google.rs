@@ -10,11 +10,11 @@ use object_store::gcp::GoogleCloudStorageBuilder;
 use roadstead_base::config::variable;
 use roadstead_proto::configuration::secret::Secret;
 
-use super::cloud_api::{CloudApi, Login, Renewed, text, with_body};
+use super::cloud_api::{CloudApi, Login, RenewalResult, text, with_body};
 
 const USUAL_LIFETIME: Duration = Duration::from_hours(1);
 
-pub(super) async fn login(api: &CloudApi, key: Option<Login>, service_account: Option<&str>) -> Renewed {
+pub(super) async fn login(api: &CloudApi, key: Option<Login>, service_account: Option<&str>) -> RenewalResult {
     let (mut token, mut lifetime) = match key {
         // The error of `object_store` is discarded, because it may quote the key.
         Some(key) => (

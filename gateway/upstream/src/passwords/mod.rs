@@ -29,7 +29,7 @@ use roadstead_proto::limits;
 use roadstead_proto::time::Monotonic;
 use tracing::{info, warn};
 
-use self::cloud_api::{CloudApi, Login, Renewed};
+use self::cloud_api::{CloudApi, Login, RenewalResult};
 use crate::error::UpstreamFault;
 use crate::metrics::UpstreamMetrics;
 
@@ -206,7 +206,7 @@ impl Passwords {
         }
     }
 
-    async fn obtain(&self, view: &UpstreamView) -> Renewed {
+    async fn obtain(&self, view: &UpstreamView) -> RenewalResult {
         let settings = &view.upstream.settings;
         let Auth { method, account, file } = &settings.auth;
         let role = Some(account.as_str()).filter(|role| !role.is_empty());

@@ -22,7 +22,7 @@ use crate::client::UpstreamClient;
 use crate::error::{UpstreamAnswer, UpstreamFault, UpstreamMiss};
 use crate::parallel_ranges::ByteStream;
 use crate::protocol::deadline::Deadline;
-use crate::protocol::deadline::slow_proxy_wait::Preparation;
+use crate::protocol::deadline::slow_proxy_wait::SlowProxyWait;
 use crate::protocol::headers::{content_length, header};
 use crate::request_kind::RequestKind;
 
@@ -55,7 +55,7 @@ pub async fn get(
     digest: &Digest,
     offset: u64,
     deadline: &Deadline,
-    preparation: Preparation<'_>,
+    preparation: SlowProxyWait<'_>,
 ) -> Result<UpstreamAnswer<BlobBody>, UpstreamFault> {
     let mut request = UpstreamRequest::for_blob(RequestKind::BlobGet, repository, digest, deadline);
     request.preparation = Some(preparation);

@@ -30,7 +30,7 @@ use crate::health::circuit_breaker::Attempt;
 use crate::health::source::Circuit;
 use crate::protocol::challenge::Challenge;
 use crate::protocol::deadline::Deadline;
-use crate::protocol::deadline::slow_proxy_wait::Preparation;
+use crate::protocol::deadline::slow_proxy_wait::SlowProxyWait;
 use crate::protocol::error_context::host_of;
 use crate::protocol::redirect_url::{self, RedirectChain, is_redirect};
 use crate::protocol::response_body::TrackedBody;
@@ -61,7 +61,7 @@ pub(super) struct UpstreamRequest<'a> {
     deadline: &'a Deadline,
     /// Lets the request outlast its deadline while a silent registry is still fetching the blob itself. Set only for
     /// blob downloads.
-    pub(super) preparation: Option<Preparation<'a>>,
+    pub(super) preparation: Option<SlowProxyWait<'a>>,
     /// Notified when the registry is silent but up, which means that it is still fetching the blob itself.
     is_preparing: Notify,
     /// The URL and credentials that delivered the content, after all redirects. Unset until the content is found.
@@ -319,14 +319,14 @@ impl NextRequest<'_> {
     /// Runs alongside a blob request, in case the registry takes minutes to fetch the blob before it responds. If
     /// `/v2/` shows that the registry is up, this keeps extending the deadline. It also frees `password_slot` early, so
     /// that the wait does not block other sign-ins. Never returns.
-    async fn outlast(&self, preparation: Preparation<'_>, password_slot: &mut Option<Slot>) -> Infallible {
+    async fn outlast(&self, preparation: SlowProxyWait<'_>, password_slot: &mut Option<Slot>) -> Infallible {
         let SignIn { client, view, deadline, .. } = self.sign_in;
         if password_slot.is_some() && client.guard.has_just_accepted(&self.account) {
             tokio::time::sleep(ACCEPTED_PASSWORD_WAIT).await;
             *password_slot = None;
         }
 
-        let ping_deadline = Preparation::until_ping(deadline).await;
+        let ping_deadline = SlowProxyWait::until_ping(deadline).await;
         // The registry may be silent because it delays its answer to a wrong password. The slot is therefore freed only
         // if `/v2/` accepts the password. Otherwise more sign-ins with a wrong password would follow, and could lock
         // the account.
@@ -336,7 +336,7 @@ impl NextRequest<'_> {
             *password_slot = None;
         }
 
-        if !Preparation::is_up(&answer) {
+        if !SlowProxyWait::is_up(&answer) {
             return std::future::pending().await;
         }
         self.original.is_preparing.notify_one();

@@ -1,7 +1,7 @@
 //! Records an upstream's answer for a tag, the tag's history, and which upstream serves a name in a virtual registry.
 
 use roadstead_proto::cache::entry::{ContentKind, EntryRef, Route, TagEntry, TagKey};
-use roadstead_proto::cache::lease::{LeaseKey, TagVerdict};
+use roadstead_proto::cache::lease::{LeaseKey, TagOutcome};
 use roadstead_proto::cache::recheck_interval::Absence;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::upstream::Upstream;
@@ -24,7 +24,7 @@ pub(super) fn record_tag(
     upstream: &Upstream,
     entry: &EntryRef,
     tag: &Tag,
-    verdict: &TagVerdict,
+    verdict: &TagOutcome,
 ) -> Result<(), ApplyError> {
     let now = context.counters.now;
     let key = table::tag_key(upstream.id, &entry.repository, tag);
@@ -33,7 +33,7 @@ pub(super) fn record_tag(
     let current = before.clone().filter(|tag| tag.upstream_epoch == upstream.epoch);
 
     match verdict {
-        TagVerdict::NotHere { forbidden, registry } => {
+        TagOutcome::NotHere { forbidden, registry } => {
             if let Some(registry) = *registry {
                 record_absence(
                     context,
@@ -57,7 +57,7 @@ pub(super) fn record_tag(
                 store(context.rows, Table::MissingSignatures, &key, &TagEntry::missing(upstream.epoch))?;
             }
         }
-        TagVerdict::Names { digest, upstream_etag, registry, not_here, routing, age, group } => {
+        TagOutcome::Names { digest, upstream_etag, registry, not_here, routing, age, group } => {
             let checked_at = now.before(*age);
             // This check of the tag happened `age` ago and is recorded late. It is ignored if the stored check is
             // newer. A stored time in the future comes from a wrong clock, and does not count as newer.

@@ -14,7 +14,7 @@ use roadstead_proto::limits;
 use roadstead_proto::metadata::outcome::Outcome;
 
 use super::size_limit::{self, configuration_size};
-use crate::read::related_manifests::Related;
+use crate::read::related_manifests::RelatedManifests;
 use crate::rows::{Rows, RowsError, load, load_all, store};
 use crate::table::{self, Table};
 use crate::{ApplyError, Context};
@@ -35,7 +35,7 @@ pub(crate) fn change(
     let add: Vec<_> =
         add.iter().map(|verdict| Verdict { group, at: context.counters.now, ..verdict.clone() }).collect();
     let recalls = || add.iter().filter(|verdict| verdict.kind == VerdictKind::Recalled);
-    let mut extension = Extension::new(context.rows, group, recalls().map(|verdict| verdict.digest).collect())?;
+    let mut extension = RecallPropagation::new(context.rows, group, recalls().map(|verdict| verdict.digest).collect())?;
     for recall in recalls() {
         extension.extend(recall, None)?;
     }
@@ -91,7 +91,7 @@ pub(crate) fn of_digest(rows: &dyn Rows, digest: &Digest) -> Result<Vec<Verdict>
 /// served, but its recalled platform is not.
 pub(crate) fn manifest_seen(context: &mut Context<'_>, manifest: &EntryRef, digest: Digest) -> Result<(), RowsError> {
     let mut by_group = BTreeMap::<_, Vec<_>>::new();
-    for digest in Related::platforms(context.rows, manifest, &digest)?.into_iter().chain([digest]) {
+    for digest in RelatedManifests::platforms(context.rows, manifest, &digest)?.into_iter().chain([digest]) {
         for recall in
             blocking(context.rows, &digest)?.into_iter().filter(|verdict| verdict.kind == VerdictKind::Recalled)
         {
@@ -100,7 +100,7 @@ pub(crate) fn manifest_seen(context: &mut Context<'_>, manifest: &EntryRef, dige
     }
 
     for (group, recalls) in by_group {
-        let mut extension = Extension::new(context.rows, group, BTreeSet::new())?;
+        let mut extension = RecallPropagation::new(context.rows, group, BTreeSet::new())?;
         if !extension.related.is_visible(manifest) {
             continue;
         }
@@ -108,7 +108,7 @@ pub(crate) fn manifest_seen(context: &mut Context<'_>, manifest: &EntryRef, dige
             extension.extend(recall, Some(manifest))?;
         }
 
-        let Extension { caused, spared, .. } = extension;
+        let RecallPropagation { caused, spared, .. } = extension;
         let size = configuration_size(context.rows, group.unwrap_or(GroupId(0)))?;
         let mut used = size.group.max(size.total * limits::CONFIGURATION_PER_GROUP / limits::CONFIGURATION_MAX);
 
@@ -130,9 +130,9 @@ pub(crate) fn manifest_seen(context: &mut Context<'_>, manifest: &EntryRef, dige
 }
 
 /// Finds the recalls that follow from others, without writing them.
-struct Extension<'a> {
+struct RecallPropagation<'a> {
     rows: &'a dyn Rows,
-    related: Related<'a>,
+    related: RelatedManifests<'a>,
     /// The digests that the command itself recalls.
     recalled: BTreeSet<Digest>,
     caused: NewRows,
@@ -140,9 +140,15 @@ struct Extension<'a> {
     spared: Vec<Vec<u8>>,
 }
 
-impl<'a> Extension<'a> {
+impl<'a> RecallPropagation<'a> {
     fn new(rows: &'a dyn Rows, group: Option<GroupId>, recalled: BTreeSet<Digest>) -> Result<Self, RowsError> {
-        Ok(Self { rows, related: Related::new(rows, group)?, recalled, caused: NewRows::new(), spared: Vec::new() })
+        Ok(Self {
+            rows,
+            related: RelatedManifests::new(rows, group)?,
+            recalled,
+            caused: NewRows::new(),
+            spared: Vec::new(),
+        })
     }
 
     /// `seen` is a repository that has an index with the digest, even if the digest itself is not cached there.
@@ -155,7 +161,7 @@ impl<'a> Extension<'a> {
         if recall.cause.is_none()
             && let Some(place) = own.first()
         {
-            digests.extend(Related::platforms(self.rows, place, &cause)?);
+            digests.extend(RelatedManifests::platforms(self.rows, place, &cause)?);
         }
 
         for digest in digests {

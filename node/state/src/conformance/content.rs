@@ -2,7 +2,7 @@
 
 use roadstead_proto::cache::entry::{ContentKind, EntryRef, TagKey, Touch};
 use roadstead_proto::cache::lease::{
-    AccessByHead, Acquired, Completion, FetchedContent, LeaseKey, SessionId, TagVerdict,
+    AccessByHead, Acquired, Completion, FetchedContent, LeaseKey, SessionId, TagOutcome,
 };
 use roadstead_proto::configuration::registry::{GroupId, RegionId, RegistryId, UpstreamId};
 use roadstead_proto::configuration::rule::{Effect, Rule, Rules};
@@ -40,7 +40,7 @@ pub(super) async fn a_completion_records_tag_route_and_content<S: MetaStore + Le
     let unrouted = tag(2, "unrouted");
     let (unrouted_key, unrouted_token) = acquire(store, session, &unrouted).await;
     let mut completion = manifest_completion(unrouted_key, unrouted_token, &unrouted);
-    if let Some(TagVerdict::Names { registry, .. }) = &mut completion.tag {
+    if let Some(TagOutcome::Names { registry, .. }) = &mut completion.tag {
         *registry = None;
     }
     store.complete(completion).await.expect("recorded");
@@ -255,7 +255,7 @@ pub(super) async fn a_tag_that_was_deleted_upstream_is_marked<S: MetaStore + Lea
     let (key, token) = acquire(store, session, &entry).await;
     let Reference::Tag(name) = &entry.reference else { unreachable!("made from a tag") };
     let gone_since = async |key, token, forbidden| {
-        let tag = Some(TagVerdict::NotHere { forbidden, registry: None });
+        let tag = Some(TagOutcome::NotHere { forbidden, registry: None });
         let not_here = Completion { fetched: None, tag, ..completion(key, token, &entry) };
         assert_eq!(store.complete(not_here).await, Ok(CompletionResult::Live(None)));
         let tag_entry = store.tag_entry(UpstreamId(1), &entry.repository, name, Consistency::Linearizable).await;
@@ -284,7 +284,7 @@ pub(super) async fn a_route_counts_negative_answers_and_is_removed_by_a_purge<S:
     store.complete(manifest_completion(key, token, &second)).await.expect("recorded");
     assert_eq!(not_here().await, (UpstreamId(1), 1));
     let (key, token) = acquire(store, session, &first).await;
-    let again = Some(TagVerdict::NotHere { forbidden: false, registry: Some(RegistryId(1)) });
+    let again = Some(TagOutcome::NotHere { forbidden: false, registry: Some(RegistryId(1)) });
     let again = Completion { fetched: None, tag: again, ..completion(key, token, &first) };
     store.complete(again).await.expect("recorded");
     assert_eq!(not_here().await, (UpstreamId(1), 2));

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use roadstead_proto::cache::entry::{ContentKind, Descriptor, EntryRef, ObjectKey};
 use roadstead_proto::cache::lease::{
-    AcquireRequest, Acquired, Completion, FetchedContent, GatewayId, LeaseKey, SessionId, TagVerdict,
+    AcquireRequest, Acquired, Completion, FetchedContent, GatewayId, LeaseKey, SessionId, TagOutcome,
 };
 use roadstead_proto::configuration::registry::{GroupId, RegionId, RegistryId, UpstreamId};
 use roadstead_proto::configuration::rule::{Effect, Rule, Rules};
@@ -188,7 +188,7 @@ pub(super) fn manifest_completion(key: LeaseKey, token: FencingToken, entry: &En
     fetched.media_type = roadstead_proto::image::media_type::OCI_MANIFEST.parse().expect("a media type");
     fetched.children =
         vec![Descriptor { digest: child, size: 5, media_type: MediaType::octet_stream(), kind: ContentKind::Blob }];
-    let verdict = TagVerdict::Names {
+    let verdict = TagOutcome::Names {
         digest: digest(),
         upstream_etag: Some("\"etag\"".into()),
         registry: Some(RegistryId(1)),

@@ -13,7 +13,7 @@ use roadstead_proto::image::name::Reference;
 use roadstead_proto::records::statistics::{Counts, PullersPage, PullersQuery, StatisticsRow};
 use roadstead_proto::wire::Record as _;
 
-use super::related_manifests::Related;
+use super::related_manifests::RelatedManifests;
 use super::single::counters;
 use crate::records::pullers::count;
 use crate::resource_tables::load_resources;
@@ -33,7 +33,7 @@ pub(crate) fn search(rows: &dyn Rows, query: &PullersQuery) -> Result<PullersPag
         ..PullersPage::default()
     };
 
-    let related = Related::new(rows, query.group.map(GroupId))?;
+    let related = RelatedManifests::new(rows, query.group.map(GroupId))?;
     let parse =
         |digests: &[String]| -> BTreeSet<Digest> { digests.iter().filter_map(|digest| digest.parse().ok()).collect() };
     let (named, mut others) = (parse(&query.digests), parse(&query.recalled_too));
@@ -114,7 +114,10 @@ fn repositories(rows: &dyn Rows, group: &Group) -> Result<Vec<String>, RowsError
 }
 
 /// Leaves out the platforms that an account has got through an index among `found`, the rows of one repository.
-fn without_platforms(related: &Related<'_>, mut found: Vec<StatisticsRow>) -> Result<Vec<StatisticsRow>, RowsError> {
+fn without_platforms(
+    related: &RelatedManifests<'_>,
+    mut found: Vec<StatisticsRow>,
+) -> Result<Vec<StatisticsRow>, RowsError> {
     let mut is_part = Vec::new();
     let pulled = LazyCell::new(|| HashSet::<_>::from_iter(found.iter().map(|row| (&row.digest, &row.account))));
     for same in found.chunk_by(|left, right| (&left.digest, left.upstream) == (&right.digest, right.upstream)) {

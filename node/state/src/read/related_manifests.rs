@@ -22,7 +22,7 @@ const RELATED_MAX: usize = 200;
 const READS_MAX: usize = 200_000;
 
 /// Reads related manifests for one group, or for all.
-pub(crate) struct Related<'a> {
+pub(crate) struct RelatedManifests<'a> {
     rows: &'a dyn Rows,
     /// The upstreams that the group uses. One of another group has the rules of its owner.
     upstreams: BTreeMap<UpstreamId, Option<UpstreamPolicy>>,
@@ -42,7 +42,7 @@ pub(super) fn parents(
     found.iter().map(|(row, _)| Ok(table::parent_of_key(row, key.len()).ok_or(InvalidKey(Table::Parents))?)).collect()
 }
 
-impl<'a> Related<'a> {
+impl<'a> RelatedManifests<'a> {
     pub(crate) fn new(rows: &'a dyn Rows, group: Option<GroupId>) -> Result<Self, RowsError> {
         let groups: BTreeMap<_, _> =
             load_resources::<Registry>(rows)?.into_iter().map(|registry| (registry.id, registry.group)).collect();
@@ -113,13 +113,13 @@ impl<'a> Related<'a> {
 }
 
 pub fn images(rows: &dyn Rows, group: Option<GroupId>, digests: &[Digest]) -> Result<ImagesView, RowsError> {
-    let related = Related::new(rows, group)?;
+    let related = RelatedManifests::new(rows, group)?;
     let mut view = ImagesView { lost_gateways: load_all(rows, Table::LostGateways, &[])?, ..ImagesView::default() };
     for digest in digests {
         let places = related.places(digest)?;
         view.uncached.extend(places.is_empty().then_some(digest));
         for place in places {
-            view.platforms.extend(Related::platforms(rows, &place, digest)?);
+            view.platforms.extend(RelatedManifests::platforms(rows, &place, digest)?);
             view.tags.extend(related.tags(&place, digest)?);
         }
     }

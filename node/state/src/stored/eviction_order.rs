@@ -162,7 +162,7 @@ impl Queue {
 }
 
 /// What an eviction is for.
-pub(crate) enum Goal {
+pub(crate) enum EvictionGoal {
     /// Frees space until the stored objects take at most `live_bytes`. `part` is the fair share of each group (tenant),
     /// in bytes.
     Space {
@@ -189,7 +189,7 @@ pub(crate) enum Goal {
 /// Yields the candidates for one batch of an eviction, in the order in which they are evicted.
 pub(crate) struct EvictionOrder {
     pub(crate) region: RegionId,
-    pub(crate) goal: Goal,
+    pub(crate) goal: EvictionGoal,
     unread: Vec<Queue>,
     all: Vec<Queue>,
     /// How many more objects this batch of the eviction may examine.
@@ -206,7 +206,7 @@ impl EvictionOrder {
             part_of(total, usage.iter().map(|(_, usage)| taken(usage)).collect())
         };
 
-        let goal = Goal::Space {
+        let goal = EvictionGoal::Space {
             live_bytes,
             part: part(live_bytes, |usage| usage.bytes),
             unread_part: part(live_bytes / UNREAD_DIVISOR, |usage| usage.unread_bytes),
@@ -239,7 +239,7 @@ impl EvictionOrder {
             }
         }
 
-        let goal = Goal::Age { unused_since, limits };
+        let goal = EvictionGoal::Age { unused_since, limits };
         Ok(Self { region: region.clone(), goal, all, unread: Vec::new(), left: step })
     }
 
@@ -250,10 +250,10 @@ impl EvictionOrder {
         *left = left.saturating_sub(1);
 
         match *goal {
-            Goal::Age { unused_since, .. } => {
+            EvictionGoal::Age { unused_since, .. } => {
                 next_of(all, context, region, |_, position| position < EvictionPosition::used_at(unused_since))
             }
-            Goal::Space { part, unread_part, protected_part, kept_since, .. } => {
+            EvictionGoal::Space { part, unread_part, protected_part, kept_since, .. } => {
                 if let Some(next) = next_of(unread, context, region, |usage, _| usage.unread_bytes > unread_part)? {
                     return Ok(Some(next));
                 }
@@ -274,10 +274,10 @@ impl EvictionOrder {
         object: &StoredObject,
     ) -> Result<bool, ApplyError> {
         Ok(match &self.goal {
-            Goal::Age { limits, .. } => limits.get(&group).is_none_or(|since| object.last_used >= *since),
+            EvictionGoal::Age { limits, .. } => limits.get(&group).is_none_or(|since| object.last_used >= *since),
             // Returns `false` for a prefetched object that no client has read. Otherwise evictions could move such an
             // object back and forth between two groups for ever.
-            Goal::Space { part, kept_since, .. } => {
+            EvictionGoal::Space { part, kept_since, .. } => {
                 !object.is_unread
                     && object.position() >= EvictionPosition::used_at(*kept_since)
                     && usage(context, &self.region, group)?.bytes.saturating_add(object.size) <= *part

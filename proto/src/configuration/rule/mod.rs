@@ -41,4 +41,4 @@ pub use group_rules::{GroupRule, GroupRules, Notice, at_hub};
 pub use matching_rules::{ClientRules, ImageRules};
 pub use patterns::{ImagePattern, OwnedImages, OwnedImagesError, TagPattern};
 pub use text::{RuleTextError, duration_text, time_text};
-pub use upstream_policy::{RuleVerdict, Rules, UpstreamPolicy};
+pub use upstream_policy::{FilterDecision, Rules, UpstreamPolicy};

@@ -33,7 +33,7 @@ pub struct UpstreamPolicy {
 
 /// The decision of the rules about a pull.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RuleVerdict {
+pub struct FilterDecision {
     pub allowed: bool,
     /// Index of the rule that decided, from 0; `None` if no rule matched.
     pub rule: Option<usize>,
@@ -99,7 +99,7 @@ impl UpstreamPolicy {
 
     /// Whether the rules allow `repository`, as clients name it. `tag` is `None` for a request by digest, or for the
     /// repository as a whole.
-    pub fn decide(&self, repository: &RepositoryName, tag: Option<&Tag>) -> RuleVerdict {
+    pub fn decide(&self, repository: &RepositoryName, tag: Option<&Tag>) -> FilterDecision {
         let repository = PatternInput::new(repository.as_str());
         // A signature tag (such as `sha256-<hex>.sig`) is treated like a request for the signed image's digest.
         let tag = tag.filter(|tag| tag.subject().is_none()).map(|tag| PatternInput::new(tag.as_str()));
@@ -109,8 +109,8 @@ impl UpstreamPolicy {
         // If several rules are equally specific, the first must win. `max_by_key` returns the last maximum, so the
         // order is reversed.
         match matching.rev().max_by_key(|(_, rule)| precedence(rule)) {
-            Some((index, rule)) => RuleVerdict { allowed: rule.effect == Effect::Allow, rule: Some(index) },
-            None => RuleVerdict { allowed: self.rules.iter().all(|rule| rule.effect == Effect::Deny), rule: None },
+            Some((index, rule)) => FilterDecision { allowed: rule.effect == Effect::Allow, rule: Some(index) },
+            None => FilterDecision { allowed: self.rules.iter().all(|rule| rule.effect == Effect::Deny), rule: None },
         }
     }
 

@@ -10,7 +10,7 @@ use crate::image::pattern::Pattern;
 use crate::text::Note;
 use crate::text::NoteError;
 
-fn decide(rules: &Rules, repository: &RepositoryName, reference: &Reference) -> RuleVerdict {
+fn decide(rules: &Rules, repository: &RepositoryName, reference: &Reference) -> FilterDecision {
     UpstreamPolicy::new(rules, &OwnedImages::default(), &[]).decide(repository, reference.tag())
 }
 
@@ -31,7 +31,7 @@ fn decision(rules: &Rules, pulled: &str) -> (bool, Option<usize>) {
             (name, tag.parse().unwrap())
         }
     };
-    let RuleVerdict { allowed, rule } = decide(rules, &name.parse().unwrap(), &reference);
+    let FilterDecision { allowed, rule } = decide(rules, &name.parse().unwrap(), &reference);
     (allowed, rule)
 }
 
@@ -164,10 +164,10 @@ proptest! {
             }
         }
         let expected = match best {
-            Some((at, rule)) => RuleVerdict { allowed: rule.effect == Effect::Allow, rule: Some(at) },
+            Some((at, rule)) => FilterDecision { allowed: rule.effect == Effect::Allow, rule: Some(at) },
             None => {
                 let has_allow_rule = rules.as_slice().iter().any(|rule| rule.effect == Effect::Allow);
-                RuleVerdict { allowed: !has_allow_rule, rule: None }
+                FilterDecision { allowed: !has_allow_rule, rule: None }
             }
         };
         prop_assert_eq!(decide(&rules, &repository, &reference), expected);

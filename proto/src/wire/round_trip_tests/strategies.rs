@@ -11,7 +11,7 @@ use crate::cache::entry::{
 };
 use crate::cache::lease::{
     AccessByHead, AcquireRequest, Acquired, Completion, FetchedContent, GatewayId, Holder, LeaseKey, SessionId,
-    TagVerdict,
+    TagOutcome,
 };
 use crate::cache::object::{EvictObjects, Evicted, SizedObject};
 use crate::configuration::cleanup_policy::{Cadence, CleanupSettings, KeepDays};
@@ -181,11 +181,11 @@ pub(super) fn fetched() -> impl Strategy<Value = FetchedContent> {
     )
 }
 
-pub(super) fn verdict() -> impl Strategy<Value = TagVerdict> {
+pub(super) fn verdict() -> impl Strategy<Value = TagOutcome> {
     // Registry ids start at 1.
     let registry = || option::of((1..u64::MAX).prop_map(RegistryId));
     let names = (digest(), option::of(".{0,9}"), registry(), vec(any::<u64>(), 0..4), any::<(u64, u64)>()).prop_map(
-        |(digest, upstream_etag, registry, not_here, (routing, age))| TagVerdict::Names {
+        |(digest, upstream_etag, registry, not_here, (routing, age))| TagOutcome::Names {
             digest,
             upstream_etag,
             registry,
@@ -196,7 +196,7 @@ pub(super) fn verdict() -> impl Strategy<Value = TagVerdict> {
         },
     );
     let not_here =
-        (any::<bool>(), registry()).prop_map(|(forbidden, registry)| TagVerdict::NotHere { forbidden, registry });
+        (any::<bool>(), registry()).prop_map(|(forbidden, registry)| TagOutcome::NotHere { forbidden, registry });
     prop_oneof![names, not_here]
 }
 

@@ -88,7 +88,7 @@ impl Member {
 }
 
 #[derive(Debug)]
-pub(crate) struct World {
+pub(crate) struct ClusterFixture {
     pub(crate) network: Network,
     pub(crate) upstream: TestUpstream,
     pub(crate) nodes: Vec<Member>,
@@ -116,10 +116,10 @@ pub(crate) fn free_address(location: &NetworkLocation) -> SocketAddr {
     SocketAddr::new(location.ip, NEXT_PORT.fetch_add(1, Ordering::Relaxed))
 }
 
-impl World {
+impl ClusterFixture {
     pub(crate) async fn restart_gateways_with(&mut self, argument: &str) {
         for number in 0..self.gateways.len() {
-            let World { gateways, network, sandbox, .. } = self;
+            let ClusterFixture { gateways, network, sandbox, .. } = self;
             gateways[number].stop().await;
             gateways[number].arguments.push(argument.to_owned());
             gateways[number].start(sandbox, network);

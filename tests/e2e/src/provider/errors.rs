@@ -2,11 +2,11 @@
 
 use serde_json::json;
 
-use super::{World, assert_contains, fields};
+use super::{TerraformFixture, assert_contains, fields};
 
 #[test]
 fn validate_names_each_invalid_attribute_without_a_server() {
-    let mut world = World::start();
+    let mut world = TerraformFixture::start();
     world.server = None;
     world.write(
         r#"
@@ -53,7 +53,7 @@ fn validate_names_each_invalid_attribute_without_a_server() {
 
 #[test]
 fn refusals_of_the_server_name_the_attribute() {
-    let world = World::start();
+    let world = TerraformFixture::start();
     world.api("PUT", "/api/v1/registries/1/warm_up", json!({ "images": ["by/hand:1"] }));
     let token =
         json!({ "group_id": 1, "name": "b", "role": "reader", "token": "rst_0123456789abcdef0123456789abcdef" });
@@ -99,7 +99,7 @@ fn refusals_of_the_server_name_the_attribute() {
 
 #[test]
 fn a_new_address_needs_the_password_and_other_changes_keep_it() {
-    let world = World::start();
+    let world = TerraformFixture::start();
     world.write(
         r#"
         resource "roadstead_upstream" "a" {
@@ -120,7 +120,7 @@ fn a_new_address_needs_the_password_and_other_changes_keep_it() {
 
 #[test]
 fn a_registry_that_was_created_in_part_is_in_the_state() {
-    let world = World::start();
+    let world = TerraformFixture::start();
     world.write(
         r#"
         resource "roadstead_group" "a" {
@@ -141,7 +141,7 @@ fn a_registry_that_was_created_in_part_is_in_the_state() {
 
 #[test]
 fn a_provider_block_may_depend_on_resources() {
-    let world = World::start();
+    let world = TerraformFixture::start();
     world.sandbox.set("ROADSTEAD_TOKEN", "not-this-one");
     world.write(
         r#"
@@ -163,7 +163,7 @@ fn a_provider_block_may_depend_on_resources() {
 
 #[test]
 fn a_server_that_is_down_is_not_taken_for_an_empty_one() {
-    let mut world = World::start();
+    let mut world = TerraformFixture::start();
     world.write(r#"resource "roadstead_group" "a" { path = "a" }"#);
     world.apply();
     world.server = None;

@@ -4,7 +4,7 @@ use roadstead_testkit::documentation::page;
 use roadstead_testkit::{Process, repository};
 use serde_json::{Value, json};
 
-use super::{V4, World, assert_contains, fields, sandbox_with_terraform};
+use super::{TerraformFixture, V4, assert_contains, fields, sandbox_with_terraform};
 use crate::support::api::request;
 
 const PASSWORDS: [&str; 2] = ["first-password-7c1d", "second-password-90ab"];
@@ -23,7 +23,7 @@ fn the_commands_of_the_documentation_run() {
 
 #[test]
 fn the_example_is_created_changed_rotated_imported_repaired_and_destroyed() {
-    let world = World::start();
+    let world = TerraformFixture::start();
     world
         .sandbox
         .run(&format!("cp {} .; terraform fmt -check", repository("clients/terraform/example/main.tf").display()));
@@ -49,7 +49,7 @@ fn the_example_is_created_changed_rotated_imported_repaired_and_destroyed() {
     assert_eq!(configuration(&world), before);
 }
 
-fn configuration(world: &World) -> Value {
+fn configuration(world: &TerraformFixture) -> Value {
     let collections = ["groups", "registries", "upstreams", "tokens", "identity_providers", "claim_rules"];
     let ids =
         collections.map(|name| world.list(name).into_iter().map(|mut object| object["id"].take()).collect::<Value>());
@@ -57,7 +57,7 @@ fn configuration(world: &World) -> Value {
 }
 
 /// Gives Terraform the first or the second secrets, and starts an upstream that takes this password.
-fn use_secrets(world: &World, number: usize) -> Process {
+fn use_secrets(world: &TerraformFixture, number: usize) -> Process {
     world.sandbox.set("TF_VAR_internal_password", PASSWORDS[number]);
     world.sandbox.set("TF_VAR_runner_token", RUNNER_TOKENS[number]);
     let images = "--image payments/app:1=1:1KiB --image payments/app:2=2:1KiB";
@@ -69,17 +69,17 @@ fn use_secrets(world: &World, number: usize) -> Process {
     upstream
 }
 
-fn pull(world: &World, tag: u32) -> u16 {
+fn pull(world: &TerraformFixture, tag: u32) -> u16 {
     let prefix = world.named("registries", "ci")["pull_prefix"].take();
     let path = format!("/v2/{}/payments/app/manifests/{tag}", prefix.as_str().unwrap());
     request(&world.sandbox, &world.token(), "GET", &path, &Value::Null).0
 }
 
-fn is_reader(world: &World, token: &str) -> bool {
+fn is_reader(world: &TerraformFixture, token: &str) -> bool {
     request(&world.sandbox, token, "GET", "/api/v1/whoami", &Value::Null).1.contains(r#""role":"reader""#)
 }
 
-fn create(world: &World) -> String {
+fn create(world: &TerraformFixture) -> String {
     let shown = world.terraform("plan -out=saved.plan") + &world.terraform("apply saved.plan");
     world.terraform("plan -detailed-exitcode");
     let registry = world.named("registries", "ci");
@@ -99,14 +99,14 @@ fn create(world: &World) -> String {
     shown
 }
 
-fn change_the_order(world: &World) {
+fn change_the_order(world: &TerraformFixture) {
     let (hub, quay) = ("    data.roadstead_upstream.docker_hub.id,\n", "    roadstead_upstream.quay.id,\n");
     world.edit(&format!("{hub}{quay}"), &format!("{quay}{hub}"));
     assert_contains(&world.apply(), "0 added, 1 changed, 0 destroyed");
     assert_eq!(world.upstreams_of("ci"), ["internal", "quay", "docker-hub"]);
 }
 
-fn rotate_the_secrets(world: &World) -> String {
+fn rotate_the_secrets(world: &TerraformFixture) -> String {
     world.edit("_wo_version = 1", "_wo_version = 2");
     let shown = world.apply();
     assert_eq!(pull(world, 2), 200);
@@ -114,7 +114,7 @@ fn rotate_the_secrets(world: &World) -> String {
     shown
 }
 
-fn import_what_was_made_by_hand(world: &World) {
+fn import_what_was_made_by_hand(world: &TerraformFixture) {
     world.sandbox.run("roadstead registry create release --group payments");
     let block = "resource \"roadstead_registry\" \"release\" {\ngroup_id = roadstead_group.payments.id\nname = \"release\"\nupstream_ids = []\n}";
     world.edit("output \"", &format!("{block}\noutput \""));
@@ -122,7 +122,7 @@ fn import_what_was_made_by_hand(world: &World) {
     world.terraform("plan -detailed-exitcode");
 }
 
-fn revert_changes_by_hand(world: &World) -> String {
+fn revert_changes_by_hand(world: &TerraformFixture) -> String {
     world.api("PATCH", &world.path_of("upstreams", "internal"), json!({ "url": "https://elsewhere.example" }));
     world.api(
         "PATCH",

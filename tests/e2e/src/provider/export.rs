@@ -2,13 +2,13 @@
 
 use serde_json::{Value, json};
 
-use super::{World, assert_contains, fields};
+use super::{TerraformFixture, assert_contains, fields};
 
 /// What a team could write to attack the admin who exports it.
 const HOSTILE: &str = "a \"b\" \\ ${file(\"/etc/passwd\")} $${x} %{if true} %%{y} \\${z} é\nEOT\n}";
 
 /// Creates an object of each kind. Returns the token of a maintainer.
-fn configure(world: &World) -> Value {
+fn configure(world: &TerraformFixture) -> Value {
     let post = |path: &str, body| world.api("POST", path, body);
     world.sandbox.run("openssl req -x509 -newkey ed25519 -nodes -subj /CN=ca -out ca.pem -keyout ca.key");
     let group = &post("/api/v1/groups", json!({ "path": "1st/team" }))["id"];
@@ -51,14 +51,14 @@ fn configure(world: &World) -> Value {
         .take()
 }
 
-fn export(world: &World) -> String {
+fn export(world: &TerraformFixture) -> String {
     world.sandbox.run("roadstead export --format terraform >main.tf; terraform fmt -check -diff");
     world.sandbox.read("main.tf")
 }
 
 #[test]
 fn everything_is_imported_without_a_change_and_can_be_destroyed() {
-    let world = World::start();
+    let world = TerraformFixture::start();
     configure(&world);
     let code = export(&world);
     assert!(!code.contains("stored-password"));
@@ -71,7 +71,7 @@ fn everything_is_imported_without_a_change_and_can_be_destroyed() {
 
 #[test]
 fn a_maintainer_exports_and_manages_the_own_group() {
-    let world = World::start();
+    let world = TerraformFixture::start();
     world.sandbox.set("ROADSTEAD_TOKEN", configure(&world).as_str().unwrap());
     export(&world);
     world.edit("every_hours = 2", "every_hours = 3");

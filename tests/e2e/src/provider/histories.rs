@@ -7,7 +7,7 @@ use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 
-use super::{V4, World};
+use super::{TerraformFixture, V4};
 use crate::support::in_short_and_long;
 
 const STEPS: usize = 5;
@@ -52,7 +52,7 @@ struct Code {
 
 #[test]
 fn after_each_apply_the_server_has_what_the_code_says_and_no_plan_differs() {
-    let mut world = World::start();
+    let mut world = TerraformFixture::start();
     for seed in 0..in_short_and_long(1, 30) {
         println!("seed {seed}");
         let random = &mut StdRng::seed_from_u64(seed);
@@ -137,11 +137,11 @@ fn put(blocks: &mut ByName, expected: &mut ByName, name: &str, block: Option<(Va
     }
 }
 
-fn objects(world: &World, collection: &str, names: &[&str]) -> Vec<Value> {
+fn objects(world: &TerraformFixture, collection: &str, names: &[&str]) -> Vec<Value> {
     world.list(collection).into_iter().filter(|object| names.iter().any(|name| object["name"] == *name)).collect()
 }
 
-fn actual(world: &World) -> ByName {
+fn actual(world: &TerraformFixture) -> ByName {
     let name = |object: &Value| object["name"].as_str().unwrap().to_owned();
     let attributes = |object: &Value, values: Value| -> Value {
         values.as_object().unwrap().keys().map(|key| (key, object[key].clone())).collect()
@@ -158,7 +158,7 @@ fn actual(world: &World) -> ByName {
     found
 }
 
-fn change_by_hand(world: &World, random: &mut StdRng) {
+fn change_by_hand(world: &TerraformFixture, random: &mut StdRng) {
     let mut changes = Vec::new();
     for upstream in objects(world, "upstreams", &UPSTREAMS) {
         let id = &upstream["id"];

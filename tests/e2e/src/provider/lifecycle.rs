@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{World, assert_contains};
+use super::{TerraformFixture, assert_contains};
 
 const CODE: &str = r#"
 resource "roadstead_group" "team" {
@@ -28,8 +28,8 @@ resource "roadstead_token" "ci" {
 }
 "#;
 
-fn applied() -> World {
-    let world = World::start();
+fn applied() -> TerraformFixture {
+    let world = TerraformFixture::start();
     world.write(CODE);
     world.terraform("apply -auto-approve");
     world
@@ -55,7 +55,7 @@ fn an_apply_keeps_ignored_changes_and_hides_no_others() {
 
 #[test]
 fn a_token_expires_by_default_without_showing_as_drift() {
-    let world = World::start();
+    let world = TerraformFixture::start();
     for (setting, expires) in [("", true), ("never_expires = true", false)] {
         world.write(&CODE.replace(r#"expires_at = "2999-01-01""#, setting));
         world.apply();
@@ -92,7 +92,7 @@ fn objects_of_another_server_with_the_same_ids_are_left_alone() {
 
 #[test]
 fn the_pull_prefix_follows_the_name_and_a_chosen_prefix() {
-    let world = World::start();
+    let world = TerraformFixture::start();
     world.write(&format!("{CODE}output \"prefix\" {{ value = roadstead_registry.ci.pull_prefix }}\n"));
     assert_contains(&world.apply(), "prefix = \"team_ci\"");
     world.edit("\"ci\"\n  upstream_ids", "\"qa\"\n  upstream_ids");

@@ -27,7 +27,7 @@ const REQUIREMENTS: &str = r#"terraform {
 "#;
 
 /// A server, a home directory with the provider, and Terraform code in it.
-struct World {
+struct TerraformFixture {
     server: Option<Roadstead>,
     sandbox: Sandbox,
 }
@@ -40,7 +40,7 @@ fn sandbox_with_terraform() -> Sandbox {
     sandbox
 }
 
-impl World {
+impl TerraformFixture {
     fn start() -> Self {
         let mut world = Self { server: None, sandbox: sandbox_with_terraform() };
         world.sandbox.run("roadstead terraform-provider install");

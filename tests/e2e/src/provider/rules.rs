@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{World, assert_contains, fields};
+use super::{TerraformFixture, assert_contains, fields};
 
 const RULES: &str = "/api/v1/groups/1/rules";
 const DIGEST: &str = "sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
@@ -10,7 +10,7 @@ const DIGEST: &str = "sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca49
 const COOLDOWN: &str =
     r#"{ effect = "cooldown", image = "**", delay = "72h", teams = ["shop"], registry = "default" }"#;
 
-impl World {
+impl TerraformFixture {
     fn declare_rules(&self, rules: &[&str]) {
         let rules = rules.join(", ");
         self.write(&format!("resource \"roadstead_rules\" \"default\" {{\ngroup_id = 1\nrules = [{rules}]\n}}"));
@@ -33,7 +33,7 @@ impl World {
 
 #[test]
 fn rules_and_declared_pins_follow_the_code_and_a_roll_back_by_hand_is_left_alone() {
-    let world = World::start();
+    let world = TerraformFixture::start();
     // The server lists pins last, which is no difference either.
     let pin = format!(r#"{{ effect = "pin", image = "quay.io/team/declared", tag = "1", digest = "{DIGEST}" }}"#);
     world.declare_rules(&[&pin, COOLDOWN]);
@@ -61,7 +61,7 @@ fn rules_and_declared_pins_follow_the_code_and_a_roll_back_by_hand_is_left_alone
 
 #[test]
 fn rules_that_were_made_by_hand_are_not_overwritten_before_an_import() {
-    let world = World::start();
+    let world = TerraformFixture::start();
     world.deny_by_hand("quay.io/team/denied");
     world.declare_rules(&[COOLDOWN]);
     assert_contains(&world.only_error("apply -auto-approve"), "group 1 has rules already");

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{World, assert_contains};
+use super::{TerraformFixture, assert_contains};
 
 const CODE: &str = r#"
     resource "roadstead_upstream" "private" {
@@ -19,7 +19,7 @@ const CODE: &str = r#"
       upstream_ids = [roadstead_upstream.private.id]
     }"#;
 
-impl World {
+impl TerraformFixture {
     /// Creates a group, and returns the token of its maintainer.
     fn team(&self, path: &str) -> String {
         let group = &self.api("POST", "/api/v1/groups", json!({ "path": path }))["id"];
@@ -40,7 +40,7 @@ impl World {
 
 #[test]
 fn the_token_of_another_team_removes_nothing_from_the_state() {
-    let world = World::of_shop();
+    let world = TerraformFixture::of_shop();
     world.sandbox.set("ROADSTEAD_TOKEN", world.team("data"));
     for command in ["apply -auto-approve", "destroy -auto-approve -refresh=false"] {
         assert_contains(&world.only_error(command), "it belongs to group 2, and the token `lead` to group 3");
@@ -50,7 +50,7 @@ fn the_token_of_another_team_removes_nothing_from_the_state() {
 
 #[test]
 fn an_upstream_that_an_admin_has_added_stays_and_is_not_deleted_by_its_owner() {
-    let world = World::of_shop();
+    let world = TerraformFixture::of_shop();
     let private = &world.named("upstreams", "private")["id"];
     let upstreams = format!("{}/upstreams", world.path_of("registries", "shop"));
     world.api("PUT", &upstreams, json!({ "upstream_ids": [1, private] }));
@@ -65,7 +65,7 @@ fn an_upstream_that_an_admin_has_added_stays_and_is_not_deleted_by_its_owner() {
 
 #[test]
 fn a_password_is_not_sent_to_an_address_that_was_changed_by_hand() {
-    let world = World::of_shop();
+    let world = TerraformFixture::of_shop();
     let moved = json!({ "url": "https://other.example", "username": "u", "password": "x" });
     world.api("PATCH", &world.path_of("upstreams", "private"), moved);
     world.edit("password_wo_version = 1", "password_wo_version = 2\nlifecycle { ignore_changes = [url] }");

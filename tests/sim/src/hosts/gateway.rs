@@ -18,7 +18,7 @@ use roadstead_rpc::Dialer;
 use roadstead_storage::ChecksumKeys;
 use roadstead_storage::config::DiskConfig;
 use roadstead_storage::object::{ObjectTier, Options};
-use roadstead_storage::open::Opened;
+use roadstead_storage::open::OpenedStorage;
 use roadstead_storage::testing::faulty::FaultyStore;
 use tokio_util::sync::CancellationToken;
 
@@ -103,7 +103,7 @@ pub(crate) async fn components(
             return None;
         }
     };
-    let Opened { store, disk, segments, cluster_objects, .. } =
+    let OpenedStorage { store, disk, segments, cluster_objects, .. } =
         roadstead_storage::open::stack(objects, &storage, &telemetry.meter()).await;
     Some(Components {
         nodes: None,

@@ -4,14 +4,19 @@ use roadstead_api::{FullRegistry, FullUpstream, deleted_rules, publication};
 use roadstead_cli_common::api::Api;
 use roadstead_proto::text::counted;
 
-use super::file::{self, Desired};
+use super::file::{self, DesiredState};
 use super::server_state::ServerState;
 use super::steps::{Action, Plan};
 use crate::commands::upstream::lost_cache;
 use crate::error::Result;
 use crate::find::Named as _;
 
-pub(super) async fn deletions(api: &Api, desired: &Desired, actual: &ServerState, plan: &Plan) -> Result<Vec<String>> {
+pub(super) async fn deletions(
+    api: &Api,
+    desired: &DesiredState,
+    actual: &ServerState,
+    plan: &Plan,
+) -> Result<Vec<String>> {
     let mut all = Vec::new();
     for table in &desired.upstreams {
         let is_it = |one: &&FullUpstream| actual.group(&table.group) == Some(one.group()) && one.name() == table.name;
@@ -45,7 +50,7 @@ pub(super) async fn deletions(api: &Api, desired: &Desired, actual: &ServerState
 }
 
 /// One sentence for each pair of a registry and an upstream that is not public yet, or gets another account.
-pub(super) fn publications(desired: &Desired, actual: &ServerState) -> Vec<String> {
+pub(super) fn publications(desired: &DesiredState, actual: &ServerState) -> Vec<String> {
     let all_are_public = actual.registries.iter().any(|one| one.is_public && !one.anonymous_pull);
     let declared =
         desired.registries.iter().map(|one| (Some(one), actual.current_registry(&one.group, &one.name), &*one.name));

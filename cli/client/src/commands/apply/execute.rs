@@ -10,7 +10,7 @@ use roadstead_api::{
 use roadstead_cli_common::api::{Api, ApiError};
 use roadstead_cli_common::exit::progress;
 
-use super::file::Desired;
+use super::file::DesiredState;
 use super::server_state::ServerState;
 use super::steps::{Action, Plan, Step};
 use crate::find::Named as _;
@@ -18,7 +18,7 @@ use crate::find::Named as _;
 /// The server's IDs of the objects that the steps of the plan refer to. A registry or upstream that is new has no ID
 /// during planning, so the plan refers to it by its index in the file. Once it is created, its ID is stored here under
 /// that index.
-struct Numbers {
+struct ServerIds {
     registries: HashMap<usize, u64>,
     upstreams: HashMap<usize, u64>,
     /// The ID of each link between a registry and an upstream, by registry ID and upstream ID.
@@ -26,11 +26,16 @@ struct Numbers {
 }
 
 /// Executes the steps of the plan in order. If one fails, prints the steps that remain.
-pub(crate) async fn execute(api: &Api, desired: &Desired, actual: &ServerState, plan: &Plan) -> Result<(), ApiError> {
+pub(crate) async fn execute(
+    api: &Api,
+    desired: &DesiredState,
+    actual: &ServerState,
+    plan: &Plan,
+) -> Result<(), ApiError> {
     let links = actual.registries.iter().flat_map(|registry| {
         registry.registry_upstreams.iter().map(|link| ((registry.id(), link.upstream_id), link.id))
     });
-    let mut numbers = Numbers { registries: HashMap::new(), upstreams: HashMap::new(), links: links.collect() };
+    let mut numbers = ServerIds { registries: HashMap::new(), upstreams: HashMap::new(), links: links.collect() };
 
     for (done, step) in plan.0.iter().enumerate() {
         execute_step(api, desired, step, &mut numbers).await.inspect_err(|_| {
@@ -44,7 +49,7 @@ pub(crate) async fn execute(api: &Api, desired: &Desired, actual: &ServerState, 
     Ok(())
 }
 
-async fn execute_step(api: &Api, desired: &Desired, step: &Step, numbers: &mut Numbers) -> Result<(), ApiError> {
+async fn execute_step(api: &Api, desired: &DesiredState, step: &Step, numbers: &mut ServerIds) -> Result<(), ApiError> {
     let action = &format!("apply `{}`", step.lines.first().map_or("", String::as_str));
     match &step.action {
         Action::ChangeRules { group, change } => {

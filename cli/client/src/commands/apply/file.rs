@@ -76,7 +76,7 @@ pub(super) struct UpstreamName {
 /// The rules, registries and upstreams that the file declares. If the file omits a setting, an existing object keeps its
 /// value, and a new object gets the server's default.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Desired {
+pub(crate) struct DesiredState {
     pub(super) rules: Vec<Group>,
     pub(super) registries: Vec<Registry>,
     pub(super) upstreams: Vec<Upstream>,
@@ -127,7 +127,7 @@ impl Upstream {
     }
 }
 
-impl Desired {
+impl DesiredState {
     /// The `group` value of every registry and upstream in the file, as it is written there: an ID or a path.
     pub(super) fn groups(&self) -> impl Iterator<Item = &str> {
         let registries = self.registries.iter().map(|registry| registry.group.as_str());
@@ -145,14 +145,14 @@ pub(super) enum Password {
     Known(Secret),
 }
 
-pub(crate) fn read(path: &Path, variable: &impl Fn(&str) -> Option<OsString>) -> Result<Desired, InputError> {
+pub(crate) fn read(path: &Path, variable: &impl Fn(&str) -> Option<OsString>) -> Result<DesiredState, InputError> {
     let text =
         if path == Path::new("-") { std::io::read_to_string(std::io::stdin()) } else { std::fs::read_to_string(path) };
     let text = text.map_err(|source| InputError::Read { path: path.to_owned(), source })?;
     parse(&text, variable).map_err(|reason| InputError::Invalid(format!("{}: {reason}", path.display())))
 }
 
-pub(super) fn parse(text: &str, variable: &impl Fn(&str) -> Option<OsString>) -> Result<Desired, String> {
+pub(super) fn parse(text: &str, variable: &impl Fn(&str) -> Option<OsString>) -> Result<DesiredState, String> {
     let file: File = toml::from_str(text).map_err(|error| {
         let (line, message) = toml_error(text, &error);
         format!("line {line}: {}", shown(&message))
@@ -160,7 +160,7 @@ pub(super) fn parse(text: &str, variable: &impl Fn(&str) -> Option<OsString>) ->
 
     let registries = file.registries.into_iter().map(registry).collect::<Result<_, _>>()?;
     let upstreams = file.upstreams.into_iter().map(|table| upstream(table, variable)).collect::<Result<_, _>>()?;
-    Ok(Desired { rules: file.groups.into_iter().map(group).collect::<Result<_, _>>()?, registries, upstreams })
+    Ok(DesiredState { rules: file.groups.into_iter().map(group).collect::<Result<_, _>>()?, registries, upstreams })
 }
 
 /// Validates the rules, and writes them as the server does.

@@ -2,7 +2,7 @@ use roadstead_api::OnError;
 
 use super::*;
 
-fn read_text(text: &str) -> Result<Desired, String> {
+fn read_text(text: &str) -> Result<DesiredState, String> {
     parse(text, &|name| (name == "HUB_PASSWORD").then(|| "hunter2".into()))
 }
 

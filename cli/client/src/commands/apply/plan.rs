@@ -11,15 +11,15 @@ use roadstead_cli_common::text_forms::shown;
 use roadstead_proto::text::abbreviated;
 
 use super::diff::{ObjectDiff, settings};
-use super::file::{self, Desired, Password, UpstreamName};
+use super::file::{self, DesiredState, Password, UpstreamName};
 use super::prune::{prune, unlink};
 use super::rules;
 use super::server_state::ServerState;
-use super::steps::{Action, Permission, Plan, Ref, Step, order_address_changes};
+use super::steps::{Action, ObjectRef, Permission, Plan, Step, order_address_changes};
 use crate::error::ClientError;
 use crate::find::Named as _;
 
-pub fn plan(desired: &Desired, actual: &ServerState, permission: Permission) -> Result<Plan> {
+pub fn plan(desired: &DesiredState, actual: &ServerState, permission: Permission) -> Result<Plan> {
     let planner = Planner { desired, actual, permission };
     planner.check_groups()?;
     planner.check_names()?;
@@ -58,7 +58,7 @@ pub fn plan(desired: &Desired, actual: &ServerState, permission: Permission) -> 
 }
 
 struct Planner<'a> {
-    desired: &'a Desired,
+    desired: &'a DesiredState,
     actual: &'a ServerState,
     permission: Permission,
 }
@@ -181,7 +181,7 @@ impl Planner<'_> {
 
         for link in &current.registry_upstreams {
             let stays = earlier.iter().all(|step| step.action != Action::Unlink { link: link.id });
-            if stays && let Some(line) = self.opened(desired, Ref::Known(link.upstream_id))? {
+            if stays && let Some(line) = self.opened(desired, ObjectRef::Known(link.upstream_id))? {
                 difference.add(&line);
             }
         }
@@ -203,13 +203,15 @@ impl Planner<'_> {
     }
 
     /// The name of an upstream, if it belongs to another group than the registry.
-    fn foreign(&self, registry: &file::Registry, upstream: Ref) -> Option<String> {
+    fn foreign(&self, registry: &file::Registry, upstream: ObjectRef) -> Option<String> {
         let (group, name) = match upstream {
-            Ref::Known(id) => {
+            ObjectRef::Known(id) => {
                 let known = self.actual.upstream(id)?;
                 (known.group().to_string(), known.name())
             }
-            Ref::New(index) => (self.desired.upstreams[index].group.clone(), &*self.desired.upstreams[index].name),
+            ObjectRef::New(index) => {
+                (self.desired.upstreams[index].group.clone(), &*self.desired.upstreams[index].name)
+            }
         };
         let is_foreign = self.actual.normalized(&group) != self.actual.normalized(&registry.group);
         is_foreign.then(|| self.actual.object("upstream", &group, name))
@@ -218,7 +220,7 @@ impl Planner<'_> {
     /// Guards against exposing another group's upstream through a registry that allows anonymous pulls. Such an
     /// exposure is an error, unless `--open-shared-upstreams` is set. With that flag, returns a warning line for the
     /// printed plan. Returns `None` if nothing is exposed.
-    fn opened(&self, registry: &file::Registry, upstream: Ref) -> Result<Option<String>> {
+    fn opened(&self, registry: &file::Registry, upstream: ObjectRef) -> Result<Option<String>> {
         let current = self.actual.current_registry(&registry.group, &registry.name);
         let is_open =
             registry.settings.access.anonymous_pull.or(current.map(|current| current.anonymous_pull)) == Some(true);
@@ -319,13 +321,13 @@ impl Planner<'_> {
         let Some(names) = &registry.upstreams else { return Ok(Vec::new()) };
         let object = self.actual.object("registry", &registry.group, &registry.name);
         let current = self.actual.current_registry(&registry.group, &registry.name);
-        let target = current.map_or(Ref::New(index), |current| Ref::Known(current.id()));
+        let target = current.map_or(ObjectRef::New(index), |current| ObjectRef::Known(current.id()));
 
         let mut desired = Vec::new();
         for UpstreamName { group, name } in names {
             let upstream = match self.current_upstream(group, name)? {
-                Some(current) => Some(Ref::Known(current.id())),
-                None => self.new_upstream(group, name).map(Ref::New),
+                Some(current) => Some(ObjectRef::Known(current.id())),
+                None => self.new_upstream(group, name).map(ObjectRef::New),
             };
             let unknown = || {
                 anyhow!(
@@ -341,7 +343,7 @@ impl Planner<'_> {
         let mut unlinks = Vec::new();
         let mut order = Vec::new();
         for link in current.map_or(&[][..], |current| &current.registry_upstreams) {
-            let upstream = Ref::Known(link.upstream_id);
+            let upstream = ObjectRef::Known(link.upstream_id);
             if desired.iter().any(|(desired, _)| *desired == upstream) {
                 order.push(upstream);
             } else {
@@ -349,7 +351,8 @@ impl Planner<'_> {
             }
         }
 
-        let is_late = |upstream: &Ref| matches!(upstream, Ref::New(_)) && self.foreign(registry, *upstream).is_some();
+        let is_late =
+            |upstream: &ObjectRef| matches!(upstream, ObjectRef::New(_)) && self.foreign(registry, *upstream).is_some();
         let (late, early): (Vec<_>, Vec<_>) = desired.iter().partition(|(upstream, _)| is_late(upstream));
         for (upstream, name) in early.iter().chain(&late) {
             if order.contains(upstream) {
@@ -359,7 +362,7 @@ impl Planner<'_> {
 
             let line = format!("+ {object}: upstream {}", shown(name));
             let mut step = match upstream {
-                Ref::New(index) if !is_late(upstream) && !created.contains(index) => {
+                ObjectRef::New(index) if !is_late(upstream) && !created.contains(index) => {
                     created.push(*index);
                     self.create(*index, target, line)?
                 }
@@ -391,15 +394,15 @@ impl Planner<'_> {
     }
 
     /// Describes the working pulls that change if an existing registry gets one more upstream.
-    fn changed_pulls(&self, registry: Option<&FullRegistry>, upstream: Ref) -> Option<String> {
+    fn changed_pulls(&self, registry: Option<&FullRegistry>, upstream: ObjectRef) -> Option<String> {
         let new = match upstream {
-            Ref::Known(id) => self.actual.upstream(id)?.naming(),
-            Ref::New(index) => self.desired.upstreams[index].all_fields().with_default_host_only().naming(),
+            ObjectRef::Known(id) => self.actual.upstream(id)?.naming(),
+            ObjectRef::New(index) => self.desired.upstreams[index].all_fields().with_default_host_only().naming(),
         };
         pulls_changed_by(&new?, registry?, &self.actual.upstreams)
     }
 
-    fn link(&self, registry: &file::Registry, target: Ref, upstream: Ref, line: String) -> Result<Step> {
+    fn link(&self, registry: &file::Registry, target: ObjectRef, upstream: ObjectRef, line: String) -> Result<Step> {
         let object = self.actual.object("registry", &registry.group, &registry.name);
         let opened = self.opened(registry, upstream)?;
         let open_shared_upstreams = opened.is_some();
@@ -419,7 +422,7 @@ impl Planner<'_> {
         })
     }
 
-    fn create(&self, index: usize, registry: Ref, linked: String) -> Result<Step> {
+    fn create(&self, index: usize, registry: ObjectRef, linked: String) -> Result<Step> {
         let desired = &self.desired.upstreams[index];
         let object = self.actual.object("upstream", &desired.group, &desired.name);
         let account = match desired.username.as_ref().filter(|username| !username.is_empty()) {

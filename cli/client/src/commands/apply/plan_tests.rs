@@ -6,7 +6,7 @@ use crate::commands::apply::file::parse;
 const HUB: &str = "[[upstream]]\nname = 'hub'\nurl = 'https://hub.example'\n";
 const MCR: &str = "[[upstream]]\nname = 'mcr'\nurl = 'https://mcr.example'\n";
 
-fn desired(text: &str) -> Desired {
+fn desired(text: &str) -> DesiredState {
     parse(text, &|name| (name == "PASSWORD").then(|| "hunter2".into())).unwrap()
 }
 
@@ -117,9 +117,9 @@ fn new_upstreams_are_created_in_the_first_registry_that_lists_them() {
     );
     let plan = planned(&text, &actual(), Permission::default());
     let actions: Vec<&Action> = plan.0.iter().map(|step| &step.action).collect();
-    let ci = Ref::Known(7);
-    let new = Ref::New(1);
-    let mcr = Ref::New(0);
+    let ci = ObjectRef::Known(7);
+    let new = ObjectRef::New(1);
+    let mcr = ObjectRef::New(0);
     assert_eq!(
         actions,
         [
@@ -432,8 +432,8 @@ fn a_new_upstream_is_created_by_a_registry_of_its_own_group() {
     let guest = "[[registry]]\nname = 'guest'\ngroup = 'a/b'\nupstreams = [{ group = 'default', name = 'mcr' }]\n";
     let owner = "[[registry]]\nname = 'ci'\nupstreams = ['hub', 'quay', 'mcr']\n";
     let Plan(steps) = planned(&format!("{guest}{owner}{MCR}"), &actual(), Permission::default());
-    assert!(matches!(steps[1].action, Action::CreateUpstream { registry: Ref::Known(7), .. }));
-    assert!(matches!(steps[2].action, Action::Link { registry: Ref::New(0), upstream: Ref::New(0), .. }));
+    assert!(matches!(steps[1].action, Action::CreateUpstream { registry: ObjectRef::Known(7), .. }));
+    assert!(matches!(steps[2].action, Action::Link { registry: ObjectRef::New(0), upstream: ObjectRef::New(0), .. }));
     assert!(refused(&format!("{guest}{MCR}"), &actual()).contains("no registry of its group lists it"));
     let open = format!("{guest}anonymous_pull = true\n{owner}{MCR}");
     assert!(refused(&open, &actual()).contains("--open-shared-upstreams"));

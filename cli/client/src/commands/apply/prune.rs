@@ -3,14 +3,14 @@
 use roadstead_api::{FullUpstream, RegistryUpstream};
 use roadstead_cli_common::text_forms::shown;
 
-use super::file::Desired;
+use super::file::DesiredState;
 use super::server_state::ServerState;
 use super::steps::{Action, Step};
 use crate::find::Named as _;
 
 /// Plans the deletion of the registries and upstreams that the file does not declare. Only groups that the file
 /// mentions are affected.
-pub(super) fn prune(desired: &Desired, actual: &ServerState) -> Vec<Step> {
+pub(super) fn prune(desired: &DesiredState, actual: &ServerState) -> Vec<Step> {
     let named = |group: u64| desired.groups().any(|other| actual.group(other) == Some(group));
 
     // `--prune` keeps an upstream that one of the file's registries uses, even if the file has no `[[upstream]]` table

@@ -22,12 +22,12 @@ pub(crate) struct Permission {
 /// Refers to a registry or an upstream: by its ID if it exists, or by its index in the file if an earlier step creates
 /// it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Ref {
+pub(super) enum ObjectRef {
     Known(u64),
     New(usize),
 }
 
-impl Ref {
+impl ObjectRef {
     /// Returns the server's ID of the registry or upstream. For a new object, the ID is looked up in `created`, by the
     /// object's index in the file. The entry always exists, because the plan creates an object before any step uses it.
     pub(super) fn id(self, created: &HashMap<usize, u64>) -> u64 {
@@ -63,7 +63,7 @@ pub(super) enum Action {
     /// `[[upstream]]` tables of the file.
     CreateUpstream {
         index: usize,
-        registry: Ref,
+        registry: ObjectRef,
     },
     UpdateUpstream {
         id: u64,
@@ -72,15 +72,15 @@ pub(super) enum Action {
         credentials_of: Option<usize>,
     },
     Link {
-        registry: Ref,
-        upstream: Ref,
+        registry: ObjectRef,
+        upstream: ObjectRef,
         /// Confirms that anonymous clients of the registry may pull from this upstream, which belongs to another group.
         open_shared_upstreams: bool,
     },
     /// Moves an upstream to a position in the lookup order of a registry. Positions start at 1.
     Move {
-        registry: Ref,
-        upstream: Ref,
+        registry: ObjectRef,
+        upstream: ObjectRef,
         position: usize,
     },
     Unlink {

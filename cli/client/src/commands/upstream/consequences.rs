@@ -4,11 +4,11 @@ use roadstead_api::{FullUpstream, UpstreamSpec, cache_is_lost, v4};
 use roadstead_cli_common::api::{Api, Received};
 
 use crate::error::Result;
-use crate::find::{Identified, Named as _, find};
+use crate::find::{Named as _, ResolvedObject, find};
 use crate::names::{self, Names};
 use crate::output::joined;
 
-pub(super) async fn of_deletion(api: &Api, upstream: &Identified) -> Result<Vec<String>> {
+pub(super) async fn of_deletion(api: &Api, upstream: &ResolvedObject) -> Result<Vec<String>> {
     let stored: Received<FullUpstream> = find(api, &upstream.id.to_string()).await?;
     let names = Names::of_groups(api).await?.with_registries(api).await?;
     let name = |id| names.known_registry(id).unwrap_or_else(|| "one of another group".to_owned());

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::consent::Consent;
 use crate::error::{ClientError, Result};
-use crate::find::{Identified, Named as _, find, identify};
+use crate::find::{Named as _, ResolvedObject, find, identify};
 use crate::names::{self, NamedColumn, Names};
 use crate::output::{CommandOutput, cell, optional, rows};
 use crate::upstream_failure;
@@ -86,20 +86,24 @@ pub(super) async fn move_to(api: &Api, upstream: &str, position: i64, registry: 
 }
 
 /// Finds the upstream and the registry of a command. Also returns the registry as it is before the change.
-async fn selected(api: &Api, upstream: &str, registry: Option<&str>) -> Result<(Identified, Identified, FullRegistry)> {
+async fn selected(
+    api: &Api,
+    upstream: &str,
+    registry: Option<&str>,
+) -> Result<(ResolvedObject, ResolvedObject, FullRegistry)> {
     let upstream = identify::<FullUpstream>(api, upstream).await?;
     let before = crate::find::registry(api, registry).await?.into_value();
     Ok((upstream, identify::<FullRegistry>(api, &before.id().to_string()).await?, before))
 }
 
-fn positioned(upstream: &Identified, registry: &Identified, link: Received<Link>) -> CommandOutput {
+fn positioned(upstream: &ResolvedObject, registry: &ResolvedObject, link: Received<Link>) -> CommandOutput {
     let text = format!("Upstream {upstream} has position {} in registry {registry}.\n", link.position);
     CommandOutput::new(text, link.into_json())
 }
 
 /// Returns the ID of the API object that attaches the upstream to the registry. Requests to move or detach the upstream
 /// need this ID.
-fn link(upstream: &Identified, registry: &FullRegistry) -> Result<u64> {
+fn link(upstream: &ResolvedObject, registry: &FullRegistry) -> Result<u64> {
     let absent = || ClientError::Absent {
         kind: FullUpstream::KIND,
         name: upstream.name.clone(),

@@ -11,18 +11,18 @@ use std::process::Command;
 use roadstead_testkit::{Roadstead, repository, run};
 
 use super::console::Console;
-use crate::world::{TAG, World};
+use crate::world::{ServerFixture, TAG};
 
 const RUNNER_TOKEN: &str = "rst_00000000000000000000000000000000000000000000000000000000000000f1";
 
-async fn unpacked() -> World {
+async fn unpacked() -> ServerFixture {
     let world = record::small_world().await;
     run(Command::new("tar").arg("-xzf").arg(repository("tests/formats/0.1.tar.gz")).current_dir(world.path("")));
     world
 }
 
 /// The upstream of the fixture no longer exists, so all that is pulled comes from the stored data.
-async fn serves_all_as_before(world: World, options: &[&str]) {
+async fn serves_all_as_before(world: ServerFixture, options: &[&str]) {
     let roadstead = Roadstead::start(world.serve(options));
     world.pull(&roadstead, TAG).await;
     let large = world.get(&roadstead, &format!("blobs/{}", record::large_layer().digest())).await;

@@ -26,7 +26,7 @@ use roadstead_testkit::{Process, repository, run};
 use serde_json::json;
 
 use super::{Console, RUNNER_TOKEN};
-use crate::world::{REPOSITORY, TAG, World};
+use crate::world::{REPOSITORY, ServerFixture, TAG};
 
 /// Large enough to have a file of checksums, and small in the archive.
 pub(super) fn large_layer() -> Blob {
@@ -34,8 +34,8 @@ pub(super) fn large_layer() -> Blob {
 }
 
 /// A world whose image keeps the archive small.
-pub(super) async fn small_world() -> World {
-    let mut world = World::new().await;
+pub(super) async fn small_world() -> ServerFixture {
+    let mut world = ServerFixture::new().await;
     world.image = Image::builder(1).layers(&[1000]).build();
     world.upstream.push(REPOSITORY, TAG, &world.image);
     world
@@ -123,7 +123,7 @@ async fn pull(console: &Console) {
 }
 
 /// Adds the rows of a lost gateway, a running download, an object that waits for its deletion, a sign-out and a sweep.
-async fn add_passing_rows(world: &World) {
+async fn add_passing_rows(world: &ServerFixture) {
     let node = Node::start(Config::alone(world.data("node")), Components::default()).await.unwrap();
     node.ready().await.unwrap();
     let (meta, region, now) = (node.meta(), RegionId::default_region(), SystemClock.now());

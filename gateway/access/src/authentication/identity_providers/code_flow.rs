@@ -6,7 +6,7 @@
 //!   browser ──► provider ──► code ──► token endpoint ──► ID token ──► claim rule ──► group, role
 //! ```
 //!
-//! The browser keeps the [`Attempt`], so any gateway can finish what another one began.
+//! The browser keeps the [`SignInAttempt`], so any gateway can finish what another one began.
 
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ use super::discovery::Discovery;
 use super::jwks_cache::PROVIDER_METADATA_TTL;
 use super::oidc_id_tokens::{IdTokenError, IdTokens};
 use super::request::{self, ProviderError, ProviderErrorKind};
-use crate::authentication::jwt::{Admission, JwtGrant, Subject};
+use crate::authentication::jwt::{JwtGrant, SignInSettingsVersion, Subject};
 
 /// The maximum number of concurrent requests to the provider's token endpoint. A limit is needed because any client can
 /// trigger such a request by sending an invented authorization code.
@@ -52,7 +52,7 @@ const NO_ENDPOINTS: &str = "it has no authorization_endpoint and token_endpoint 
 /// The random values and the redirect URI of one OIDC sign-in. Only the browser that began the sign-in may receive
 /// them.
 #[derive(Serialize, Deserialize)]
-pub struct Attempt {
+pub struct SignInAttempt {
     /// The OAuth `state`. The provider sends it back with the code, and the caller must check that the two are equal.
     pub state: String,
     nonce: String,
@@ -131,10 +131,10 @@ impl CodeFlow {
     }
 
     /// Returns the address at the provider that the browser is sent to.
-    pub async fn begin(&self, redirect_uri: String, snapshot: &Snapshot) -> Result<(Url, Attempt), SignInError> {
+    pub async fn begin(&self, redirect_uri: String, snapshot: &Snapshot) -> Result<(Url, SignInAttempt), SignInError> {
         self.provider(snapshot)?;
 
-        let attempt = Attempt { state: random()?, nonce: random()?, verifier: random()?, redirect_uri };
+        let attempt = SignInAttempt { state: random()?, nonce: random()?, verifier: random()?, redirect_uri };
         let scopes = ["openid", "profile", "email"].into_iter().chain(self.client.scopes.iter().map(String::as_str));
         let scope = scopes.collect::<Vec<_>>().join(" ");
 
@@ -152,7 +152,12 @@ impl CodeFlow {
     }
 
     /// Exchanges the authorization code for an ID token, and finds the sign-in rule that matches the token's claims.
-    pub async fn finish(&self, attempt: &Attempt, code: &str, snapshot: &Snapshot) -> Result<JwtGrant, SignInError> {
+    pub async fn finish(
+        &self,
+        attempt: &SignInAttempt,
+        code: &str,
+        snapshot: &Snapshot,
+    ) -> Result<JwtGrant, SignInError> {
         let provider = self.provider(snapshot)?;
         let token = self.id_token(attempt, code).await?;
         let verified = self.id_tokens.claims(&token, provider, self.clock.now()).await;
@@ -169,7 +174,7 @@ impl CodeFlow {
         };
 
         let subject = Subject::Person(rule.id.0, format!("{sub} at {}", provider.settings.issuer));
-        Ok(JwtGrant { subject, admission: Some(Admission(rule.admission.0)), name, scopes: None })
+        Ok(JwtGrant { subject, admission: Some(SignInSettingsVersion(rule.admission.0)), name, scopes: None })
     }
 
     /// Returns the provider's endpoints, from the cache or by OIDC discovery. The lock is held during a discovery, so
@@ -202,7 +207,7 @@ impl CodeFlow {
         })
     }
 
-    async fn id_token(&self, attempt: &Attempt, code: &str) -> Result<Secret, SignInError> {
+    async fn id_token(&self, attempt: &SignInAttempt, code: &str) -> Result<Secret, SignInError> {
         let Endpoints { token: url, takes_secret_in_form, .. } = self.endpoints().await?;
         let (headers, form) = token_request(&self.client, takes_secret_in_form, attempt, code);
 
@@ -230,7 +235,12 @@ fn random() -> Result<String, getrandom::Error> {
 }
 
 /// Builds the headers and the form body of an access token request (RFC 6749 section 4.1.3).
-fn token_request(client: &OidcClient, is_secret_in_form: bool, attempt: &Attempt, code: &str) -> (HeaderMap, String) {
+fn token_request(
+    client: &OidcClient,
+    is_secret_in_form: bool,
+    attempt: &SignInAttempt,
+    code: &str,
+) -> (HeaderMap, String) {
     let mut headers = HeaderMap::new();
     let mut form = form_urlencoded::Serializer::new(String::new());
     form.append_pair("grant_type", "authorization_code")
@@ -318,7 +328,8 @@ mod tests {
 
     #[test]
     fn the_client_authenticates_in_one_way() {
-        let attempt = Attempt { state: "s".into(), nonce: "n".into(), verifier: "v".into(), redirect_uri: "r".into() };
+        let attempt =
+            SignInAttempt { state: "s".into(), nonce: "n".into(), verifier: "v".into(), redirect_uri: "r".into() };
         let basic = format!("Basic {}", STANDARD.encode("web:a%3Ab"));
         for (secret, is_in_form, header, fields) in [
             (Some("a:b"), false, Some(basic.as_str()), ""),

@@ -8,7 +8,7 @@ use roadstead_proto::metadata::fleet::FleetMember;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::time::millis;
 use roadstead_rpc::pb::admin::v1::{NodeRole, NodeStatus};
-use roadstead_upkeep::store_space::Marks;
+use roadstead_upkeep::store_space::EvictionThresholds;
 
 use crate::call::DiagnosisCall;
 use crate::error::ApiError;
@@ -52,7 +52,7 @@ async fn region(call: &DiagnosisCall, name: RegionId) -> Region {
         name: query.region.to_string(),
         used_bytes: usage.map(|usage| usage.bytes()),
         limit_bytes: limit,
-        eviction_bytes: limit.map(|limit| Marks::of_budget(limit).high),
+        eviction_bytes: limit.map(|limit| EvictionThresholds::of_budget(limit).high),
         evicted_until: usage.and_then(|usage| usage.evicted_until).map(Into::into),
         is_full: store.is_some_and(|store| store.is_full()),
         is_failing: store.is_some_and(|store| store.is_failing()),

@@ -26,7 +26,7 @@ use crate::call::DiagnosisCall;
 use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::{AnonymousCall, Route};
-use crate::services::Common;
+use crate::services::CommonServices;
 
 const STORIES_DEFAULT: usize = 20;
 /// How long an anonymous caller waits before each search of the recorded pull failures. Such searches also run one at a
@@ -48,7 +48,7 @@ fn account(caller: &AuthenticatedPrincipal) -> String {
     caller.name().with_kind(caller.name().account)
 }
 
-fn query_of(common: &Common, WhyQuery { text, cause, limit }: WhyQuery) -> Result<StoryQuery, ApiError> {
+fn query_of(common: &CommonServices, WhyQuery { text, cause, limit }: WhyQuery) -> Result<StoryQuery, ApiError> {
     let (now, snapshot) = (common.clock.now(), common.snapshots.current());
     let text = text.unwrap_or_default();
     let terms = SearchTerms::of(&text).with_prefixes(|prefix| snapshot.prefixes.get(prefix).copied());

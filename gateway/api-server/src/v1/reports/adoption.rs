@@ -23,7 +23,7 @@ use crate::adoption::weeks::{self, WEEK_DAYS, WeekOfPulls};
 use crate::call::ReportCall;
 use crate::error::ApiError;
 use crate::reply::Reply;
-use crate::report_cache::{Count, CountSource};
+use crate::report_cache::{ComputedReport, CountSource};
 use crate::router::Route;
 use crate::rules::completion::RuleCheck;
 use crate::rules::trial::RuleTrialReport;
@@ -73,7 +73,7 @@ async fn count(
     group: Option<GroupId>,
     registry: Option<u64>,
     days: u32,
-) -> Result<Count<Adoption>, ApiError> {
+) -> Result<ComputedReport<Adoption>, ApiError> {
     call.common.snapshots.wait_for(configuration.revision).await;
     let mut report = AdoptionReport::new(&call.services.hardened_tags, &configuration, &call.snapshot(), group);
 
@@ -96,7 +96,7 @@ async fn count(
     rules::add(&mut adoption, &call.snapshot(), call.now()).await;
     let principals: usize = adoption.images.iter().map(|image| 1 + image.principals.len()).sum();
     let rows = principals + (1 + adoption.teams.len()) * adoption.weeks.len();
-    Ok(Count { is_provisional: adoption.unchecked_images > 0, result: Arc::new(adoption), rows_read, rows })
+    Ok(ComputedReport { is_provisional: adoption.unchecked_images > 0, result: Arc::new(adoption), rows_read, rows })
 }
 
 async fn try_rule(call: ReportCall, query: RuleTrialQuery) -> Result<Reply, ApiError> {

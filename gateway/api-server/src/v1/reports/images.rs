@@ -25,7 +25,7 @@ use crate::call::ReportCall;
 use crate::error::ApiError;
 use crate::image_listing::{ImageKey, ImageListing, ListedImage};
 use crate::reply::Reply;
-use crate::report_cache::{Count, CountSource};
+use crate::report_cache::{ComputedReport, CountSource};
 use crate::router::Route;
 
 /// Time limit of the search for failed pulls. Without a raft quorum the search takes longer, and the images are then
@@ -181,7 +181,7 @@ async fn count(
     configuration: Configuration,
     group: Option<GroupId>,
     hardened: HashMap<UpstreamId, bool>,
-) -> Result<Count<ImageListing>, ApiError> {
+) -> Result<ComputedReport<ImageListing>, ApiError> {
     let mut listing = ImageListing::default();
     let is_complete = for_each_object(&call, |object| listing.add_object(object, &hardened)).await?;
     listing.is_cut |= !is_complete;
@@ -205,7 +205,12 @@ async fn count(
     }
 
     add_failures(&call, &configuration, group, &mut listing).await;
-    Ok(Count { rows_read: listing.rows_read, rows: listing.rows(), is_provisional: false, result: Arc::new(listing) })
+    Ok(ComputedReport {
+        rows_read: listing.rows_read,
+        rows: listing.rows(),
+        is_provisional: false,
+        result: Arc::new(listing),
+    })
 }
 
 /// Marks the images whose pulls failed recently. The record of a failed pull names a registry but no upstream, so the

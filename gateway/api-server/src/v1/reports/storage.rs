@@ -75,7 +75,7 @@ struct User {
 }
 
 #[derive(Debug, Default)]
-struct Count {
+struct ComputedReport {
     objects: u64,
     bytes: u64,
     shared_bytes: u64,
@@ -90,7 +90,7 @@ struct Counts {
     upstreams: HashMap<UpstreamId, (GroupId, Vec<RegistryId>)>,
     /// Whether the report may reveal that other groups also use an object. True only for admins.
     knows_others: bool,
-    users: HashMap<User, Count>,
+    users: HashMap<User, ComputedReport>,
 }
 
 impl Counts {

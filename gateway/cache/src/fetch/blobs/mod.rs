@@ -20,7 +20,7 @@ pub use self::reader::BlobReader;
 use self::upstream_order::BlobCandidates;
 use super::blob_bytes::BlobSource;
 use super::blob_target::BlobTarget;
-use super::content_access::{Admission, ContentAccessChecker};
+use super::content_access::{ContentAccessChecker, ReuseDecision};
 use super::downloads::{JoinedDownload, RunningDownloads, SharedBy};
 use super::error::FetchError;
 use super::in_flight::priority::DownloadPriority;
@@ -170,9 +170,9 @@ impl Blobs {
             }
 
             match self.access.admit(target, looked_up, &joined.download).await {
-                Admission::NotHere(not_here) => return Ok(UpstreamAnswer::NotHere(not_here)),
-                Admission::Admitted => {}
-                Admission::MustDownload => {
+                ReuseDecision::NotHere(not_here) => return Ok(UpstreamAnswer::NotHere(not_here)),
+                ReuseDecision::Admitted => {}
+                ReuseDecision::MustDownload => {
                     shared_by = SharedBy::Repository;
                     continue;
                 }

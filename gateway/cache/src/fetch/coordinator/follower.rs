@@ -20,10 +20,10 @@ use tracing::{debug, info};
 
 use super::handover::LeaderChanges;
 use super::lease::lease_key;
-use super::state::{Coordination, LostHolder, State};
+use super::state::{Coordination, CoordinatorState, LostHolder};
 use crate::cluster::session::Session;
 use crate::fetch::blob_target::BlobTarget;
-use crate::fetch::content_access::{Admission, ContentAccessChecker};
+use crate::fetch::content_access::{ContentAccessChecker, ReuseDecision};
 use crate::fetch::error::{FetchError, upstream_fault};
 use crate::fetch::in_flight::verifying_writer::VerifyingWriter;
 use crate::fetch::in_flight::{AdmittedReader, Download, DownloadState, StorageResult};
@@ -53,7 +53,7 @@ impl Follower {
         mut lost_at: Option<Instant>,
         changes: &mut LeaderChanges,
         writer: &mut VerifyingWriter<'_>,
-    ) -> State {
+    ) -> CoordinatorState {
         let digest = download.digest();
         let address = &holder.address;
         let key = &lease_key(&self.session, download);
@@ -70,7 +70,9 @@ impl Follower {
 
         let outcome = match followed {
             Ok(next) => {
-                self.metrics.followed.add(if matches!(next, State::Ended) { "ended" } else { "handed_over" }, 1);
+                self.metrics
+                    .followed
+                    .add(if matches!(next, CoordinatorState::Ended) { "ended" } else { "handed_over" }, 1);
                 return next;
             }
             Err(FollowError::HandedOver) => {
@@ -89,7 +91,7 @@ impl Follower {
         }
         let lost = LostHolder { token: holder.token, at: lost_at.unwrap_or_else(Instant::now) };
         changes.yield_to_others().await;
-        State::AcquireLease(Some(lost))
+        CoordinatorState::AcquireLease(Some(lost))
     }
 
     /// Processes the messages from the gateway that is downloading the blob. When that gateway begins to send the blob,
@@ -101,7 +103,7 @@ impl Follower {
         lost_at: &mut Option<Instant>,
         changes: &LeaderChanges,
         writer: &mut VerifyingWriter<'_>,
-    ) -> Result<State, FollowError> {
+    ) -> Result<CoordinatorState, FollowError> {
         let target = &download.target;
         // The upstream and repository for which the other gateway is downloading the blob.
         let mut downloads_for = None;
@@ -110,9 +112,9 @@ impl Follower {
             match event {
                 FollowEvent::Opened { size, from, began } => {
                     match self.may_read(target, &from, size, writer.is_open()).await {
-                        Admission::Admitted => {}
-                        Admission::MustDownload => return Ok(State::Lead(Coordination::Uncoordinated)),
-                        Admission::NotHere(not_here) => {
+                        ReuseDecision::Admitted => {}
+                        ReuseDecision::MustDownload => return Ok(CoordinatorState::Lead(Coordination::Uncoordinated)),
+                        ReuseDecision::NotHere(not_here) => {
                             download.enter(DownloadState::NotHere(not_here));
                             break;
                         }
@@ -121,13 +123,13 @@ impl Follower {
                     download.began_at(began);
                     *lost_at = None;
                     if let Err(failure) = open(download, size, writer) {
-                        return Ok(State::failed(download, failure));
+                        return Ok(CoordinatorState::failed(download, failure));
                     }
                     downloads_for = Some(from);
                 }
                 FollowEvent::Data(piece) if is_receiving => {
                     if let Err(failure) = take(piece, target, writer).await {
-                        return Ok(State::failed(download, failure));
+                        return Ok(CoordinatorState::failed(download, failure));
                     }
                 }
                 FollowEvent::Verified(size) if is_receiving => {
@@ -135,7 +137,7 @@ impl Follower {
                         return Err(FollowError::HandedOver);
                     }
                     if let Err(failure) = writer.finish().await {
-                        return Ok(State::failed(download, failure));
+                        return Ok(CoordinatorState::failed(download, failure));
                     }
                     download.enter(DownloadState::Verified { size });
                 }
@@ -167,12 +169,12 @@ impl Follower {
                 // Another gateway got an error response or wrong bytes from the upstream. This gateway would get the
                 // same, so it does not ask the upstream again.
                 FollowEvent::Failed(fault) => {
-                    return Ok(State::failed(download, upstream_fault(&target.view, fault)));
+                    return Ok(CoordinatorState::failed(download, upstream_fault(&target.view, fault)));
                 }
             }
         }
 
-        Ok(State::Ended)
+        Ok(CoordinatorState::Ended)
     }
 
     /// Decides whether `target` may use the bytes that another gateway is downloading from `upstream` and `repository`.
@@ -184,19 +186,19 @@ impl Follower {
         (upstream, repository): &UpstreamRepository,
         size: Option<u64>,
         is_begun: bool,
-    ) -> Admission {
+    ) -> ReuseDecision {
         if target.is_of(*upstream, repository) {
-            return Admission::Admitted;
+            return ReuseDecision::Admitted;
         }
 
         let view = self.snapshots.current().upstream(*upstream);
         if !view.is_some_and(|view| target.may_share(&view, repository))
             || !self.access.group_rules_allow_reuse(target, repository)
         {
-            return Admission::MustDownload;
+            return ReuseDecision::MustDownload;
         }
 
-        if is_begun { Admission::Admitted } else { self.access.confirms(target, size).await }
+        if is_begun { ReuseDecision::Admitted } else { self.access.confirms(target, size).await }
     }
 
     /// Returns the next message from the gateway that is downloading the blob. Before waiting, this makes the bytes

@@ -6,7 +6,7 @@ use std::time::Duration;
 use roadstead_upstream::error::UpstreamMiss;
 use tracing::{info, warn};
 
-use super::state::{Coordination, State};
+use super::state::{Coordination, CoordinatorState};
 use crate::fetch::error::FetchError;
 use crate::fetch::in_flight::{Download, DownloadState, Followable};
 
@@ -82,7 +82,7 @@ impl Interruption {
         coordination: Coordination,
         changes: &mut LeaderChanges,
         offset: u64,
-    ) -> State {
+    ) -> CoordinatorState {
         let digest = download.digest();
         let upstream = &download.target.view.label;
         match self {
@@ -97,16 +97,16 @@ impl Interruption {
             }
             Self::LeaseLost => {
                 info!(%digest, offset, "the lease of a download was lost: looking for the gateway that holds it");
-                return State::AcquireLease(None);
+                return CoordinatorState::AcquireLease(None);
             }
         }
-        State::Ended
+        CoordinatorState::Ended
     }
 }
 
 /// Passes the download to another gateway. If local clients are still reading the blob, this gateway then streams the
 /// rest from that gateway.
-async fn hand_over(download: &Download, coordination: Coordination) -> State {
+async fn hand_over(download: &Download, coordination: Coordination) -> CoordinatorState {
     info!(digest = %download.digest(), "handing a download over to another gateway");
 
     // Other gateways are streaming this download. The download lease is released before they are told to stop, so that
@@ -115,12 +115,12 @@ async fn hand_over(download: &Download, coordination: Coordination) -> State {
     download.set_followable(Followable::No);
     if !download.spool.is_read() {
         download.enter(DownloadState::Failed(FetchError::Abandoned));
-        return State::Ended;
+        return CoordinatorState::Ended;
     }
 
     if let Some(released) = released {
         released.await;
     }
     tokio::time::sleep(HAND_OVER_PAUSE).await;
-    State::AcquireLease(None)
+    CoordinatorState::AcquireLease(None)
 }

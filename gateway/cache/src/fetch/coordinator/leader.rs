@@ -25,7 +25,7 @@ use super::handover::{Interruption, LeaderChanges};
 use super::lease::lease_key;
 use super::region_copy::open_copy;
 use super::stalled_download::stalled;
-use super::state::{Coordination, State};
+use super::state::{Coordination, CoordinatorState};
 use crate::cluster::session::{HeldLease, Session};
 use crate::fetch::content_access::ContentAccessChecker;
 use crate::fetch::error::FetchError;
@@ -61,7 +61,7 @@ pub struct Leader {
 /// The context of one attempt by this gateway to download a blob from the upstream. A download can need several
 /// attempts: another gateway may take it over, and later hand it back.
 #[derive(Clone, Copy)]
-struct Turn<'a> {
+struct DownloadAttempt<'a> {
     download: &'a Download,
     lease: Option<&'a HeldLease>,
     changes: &'a LeaderChanges,
@@ -97,7 +97,7 @@ impl Leader {
         coordination: Coordination,
         changes: &mut LeaderChanges,
         writer: &mut VerifyingWriter<'_>,
-    ) -> State {
+    ) -> CoordinatorState {
         // Reserve room in the store.
         let reservation = self.objects.reserve(
             download.target.requester.group,
@@ -105,7 +105,7 @@ impl Leader {
             if download.replaces().is_some() { StoreAs::Replacement } else { StoreAs::New },
         );
         if reservation.is_none() && download.priority.is_prefetch() {
-            return State::failed(download, FetchError::Spool(SpoolError::Unread));
+            return CoordinatorState::failed(download, FetchError::Spool(SpoolError::Unread));
         }
         if reservation.is_none() && !self.objects.has_other_owner() {
             trace::step(|| steps::not_stored("the store or the group has reached its limit"));
@@ -118,7 +118,7 @@ impl Leader {
 
         // Download the missing bytes. None are missing if this gateway has already received the whole blob from another
         // gateway, and that gateway has not stored it.
-        let turn = Turn { download, lease: coordination.lease(), changes };
+        let turn = DownloadAttempt { download, lease: coordination.lease(), changes };
         let downloaded =
             if writer.is_verified() { Ok(false) } else { self.download(turn, writer, &mut destination).await };
         let is_uploaded = match downloaded {
@@ -136,7 +136,9 @@ impl Leader {
         };
 
         // Store the blob. Nothing is left to do if it was already uploaded to the object store while it arrived.
-        let Some(content) = writer.take_verified() else { return State::failed(download, FetchError::Abandoned) };
+        let Some(content) = writer.take_verified() else {
+            return CoordinatorState::failed(download, FetchError::Abandoned);
+        };
         let object = content.temp_file.as_ref().map(|temp_file| *temp_file.key()).or(destination.object());
         let size = content.size;
         let is_stored = is_uploaded || self.store(download, object, content).await;
@@ -150,14 +152,14 @@ impl Leader {
                 reservation.stored();
             }
         }
-        State::Ended
+        CoordinatorState::Ended
     }
 
     /// Downloads the missing bytes of the blob, and uploads them to the object store as they arrive. Returns whether
     /// the upload succeeded.
     async fn download(
         &self,
-        turn: Turn<'_>,
+        turn: DownloadAttempt<'_>,
         writer: &mut VerifyingWriter<'_>,
         destination: &mut Destination,
     ) -> Result<bool, Interruption> {
@@ -193,7 +195,7 @@ impl Leader {
     /// to another gateway.
     async fn receive(
         &self,
-        turn: Turn<'_>,
+        turn: DownloadAttempt<'_>,
         body: BlobBody,
         writer: &mut VerifyingWriter<'_>,
         budget: &mut RetryBudget,
@@ -267,7 +269,11 @@ impl Leader {
     /// download the blob). Until the response body has begun (`has_body`), only a stall is detected.
     ///
     /// Never completes for a download without a lease, because such a download cannot be taken over.
-    async fn interrupted(&self, Turn { download, lease, changes }: Turn<'_>, has_body: bool) -> Interruption {
+    async fn interrupted(
+        &self,
+        DownloadAttempt { download, lease, changes }: DownloadAttempt<'_>,
+        has_body: bool,
+    ) -> Interruption {
         let Some(lease) = lease else { return std::future::pending().await };
         let is_drained = async {
             self.draining.cancelled().await;

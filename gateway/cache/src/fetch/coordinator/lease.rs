@@ -14,7 +14,7 @@ use roadstead_upstream::error::UpstreamAnswer;
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
-use super::state::{Coordination, LostHolder, State};
+use super::state::{Coordination, CoordinatorState, LostHolder};
 use crate::cluster::session::{HeldLease, LeaseResponse, Session};
 use crate::fetch::content_access::ContentAccessChecker;
 use crate::fetch::error::FetchError;
@@ -41,15 +41,20 @@ pub(super) fn lease_key(session: &Session, download: &Download) -> LeaseKey {
     LeaseKey::Blob { region: session.region().clone(), source: download.source.clone(), digest: download.digest() }
 }
 
-fn end(download: &Download, result: DownloadState) -> State {
+fn end(download: &Download, result: DownloadState) -> CoordinatorState {
     download.enter(result);
-    State::Ended
+    CoordinatorState::Ended
 }
 
 impl LeaseAcquirer {
     /// Requests the lease (the exclusive right to download the blob) until the response decides the download's next
     /// state. `has_bytes` is set if a part of the blob has already arrived.
-    pub(super) async fn acquire(&self, download: &Download, lost: Option<LostHolder>, has_bytes: bool) -> State {
+    pub(super) async fn acquire(
+        &self,
+        download: &Download,
+        lost: Option<LostHolder>,
+        has_bytes: bool,
+    ) -> CoordinatorState {
         let target = &download.target;
         let until = Instant::now() + self.access.answer_timeout;
         while !self.session.is_unavailable() {
@@ -64,7 +69,7 @@ impl LeaseAcquirer {
                 // the waiting clients, but is not stored.
                 Err(MetaError::Refused(refusal)) => {
                     debug!(%refusal, digest = %download.digest(), "no lease: downloading without recording");
-                    Some(State::Lead(Coordination::Uncoordinated))
+                    Some(CoordinatorState::Lead(Coordination::Uncoordinated))
                 }
                 // `Session::acquire` has marked the metadata store as unavailable, so the loop condition is now false.
                 Err(error) => {
@@ -83,7 +88,7 @@ impl LeaseAcquirer {
     /// Returns the next state of a download while the metadata store accepts no writes. The store then cannot choose
     /// one gateway to download the blob, so each gateway downloads it for its own clients. Such outages are too rare
     /// and short to justify a second way of choosing that gateway.
-    fn without_metadata(&self, download: &Download) -> State {
+    fn without_metadata(&self, download: &Download) -> CoordinatorState {
         // No client waits for a prefetch, so it is not worth a download that other gateways may repeat.
         if download.priority.is_prefetch() {
             return end(download, DownloadState::Failed(FetchError::Abandoned));
@@ -93,21 +98,21 @@ impl LeaseAcquirer {
         // result. The revision normally comes with the download lease. There is no lease here, so the latest revision
         // known to this gateway is used.
         download.began_at(self.snapshots.applied_revision());
-        State::Lead(Coordination::Deferred(self.session.provisional_token()))
+        CoordinatorState::Lead(Coordination::Deferred(self.session.provisional_token()))
     }
 
     /// The next state after this gateway got the lease: it downloads the blob, unless the blob was stored meanwhile.
-    async fn with_lease(&self, download: &Download, lease: HeldLease, has_bytes: bool) -> State {
+    async fn with_lease(&self, download: &Download, lease: HeldLease, has_bytes: bool) -> CoordinatorState {
         if !has_bytes && download.replaces().is_none() {
             match self.stored_meanwhile(download).await {
-                UpstreamAnswer::Here(Some(content)) => return State::ReadFromStore(Box::new(content)),
+                UpstreamAnswer::Here(Some(content)) => return CoordinatorState::ReadFromStore(Box::new(content)),
                 UpstreamAnswer::Here(None) => {}
                 UpstreamAnswer::NotHere(miss) => return end(download, DownloadState::NotHere(miss)),
             }
         }
 
         download.began_at(Revision(lease.token.0));
-        State::Lead(Coordination::Leased(lease))
+        CoordinatorState::Lead(Coordination::Leased(lease))
     }
 
     /// Decides the next state if another gateway holds the download lease. If that gateway is reachable, the blob is
@@ -118,7 +123,7 @@ impl LeaseAcquirer {
         holder: Holder,
         lost: Option<LostHolder>,
         until: Instant,
-    ) -> Option<State> {
+    ) -> Option<CoordinatorState> {
         let has_no_listener = holder.address.is_empty();
         // Another gateway is downloading the blob and will store it, so a prefetch has nothing left to do. A client's
         // request fails only if the blob cannot be streamed from that gateway (it has no listener for peers) and the
@@ -138,14 +143,14 @@ impl LeaseAcquirer {
             // network between the two is partitioned, so this gateway downloads the blob too.
             Some(lost_at) if lost_at.elapsed() >= PEER_UNREACHABLE_MAX => {
                 warn!(digest = %download.digest(), address = holder.address, "the gateway that leads a download cannot be reached: downloading beside it");
-                Some(State::Lead(Coordination::Uncoordinated))
+                Some(CoordinatorState::Lead(Coordination::Uncoordinated))
             }
             // The other gateway may have stopped responding because it has just given up the download. If its lease
             // ends within the timeout, this gateway requests the lease again.
             Some(_) if self.session.ended(&key, &holder, HOLDER_TIMEOUT).await => None,
             lost_at => {
                 download.began_at(Revision(holder.token.0));
-                Some(State::Follow { holder, lost_at })
+                Some(CoordinatorState::Follow { holder, lost_at })
             }
         }
     }
@@ -153,12 +158,16 @@ impl LeaseAcquirer {
     /// Returns the next state of a download if the metadata store says that the blob is already stored. Returns `None`
     /// if this gateway has found the stored object unreadable. The caller then asks for the right to download the blob
     /// again and replace that object.
-    fn with_stored(&self, download: &Download, (location, access): (BlobLocation, ContentAccess)) -> Option<State> {
+    fn with_stored(
+        &self,
+        download: &Download,
+        (location, access): (BlobLocation, ContentAccess),
+    ) -> Option<CoordinatorState> {
         let token = location.key.token;
         if self.metadata.is_unreadable(&location.key) && download.set_replaces(token) != Some(token) {
             return None;
         }
-        Some(State::ReadFromStore(Box::new(AccessibleContent { access, location: Some(location) })))
+        Some(CoordinatorState::ReadFromStore(Box::new(AccessibleContent { access, location: Some(location) })))
     }
 
     /// Checks whether the blob was stored for another repository while this gateway was waiting for the right to

@@ -1,7 +1,7 @@
 //! Decides where the bytes of a download come from: the upstream, the gateway that holds the lease, or the object
 //! store.
 //!
-//! Each download has one task, which belongs to no client. It moves through the states of `State`. In the diagram, each
+//! Each download has one task, which belongs to no client. It moves through the states of `CoordinatorState`. In the diagram, each
 //! arrow is a change of state, labelled with its cause:
 //!
 //! ```text
@@ -29,7 +29,7 @@ pub use self::follower::Follower;
 use self::handover::LeaderChanges;
 pub use self::leader::Leader;
 pub use self::lease::LeaseAcquirer;
-pub(super) use self::state::{Coordination, State};
+pub(super) use self::state::{Coordination, CoordinatorState};
 use self::store_reader::read_from_store;
 use super::content_access::ContentAccessChecker;
 use super::download_limits::DownloadLimits;
@@ -60,7 +60,7 @@ impl Coordinator {
     }
 
     /// Runs a download from `state` to its end.
-    pub(super) async fn run(&self, download: &Download, mut state: State) {
+    pub(super) async fn run(&self, download: &Download, mut state: CoordinatorState) {
         let source = &download.target.view.source;
         let mut slot = Some(self.limits.lead(&download.requesters, source).await);
         let mut writer = VerifyingWriter::new(download, self.leader.disk.as_ref(), self.leader.timeouts.standstill);
@@ -68,11 +68,11 @@ impl Coordinator {
 
         loop {
             state = match state {
-                State::AcquireLease(lost) => {
+                CoordinatorState::AcquireLease(lost) => {
                     download.set_followable(Followable::Undecided);
                     self.acquirer.acquire(download, lost, writer.is_open()).await
                 }
-                State::Lead(coordination) => {
+                CoordinatorState::Lead(coordination) => {
                     if slot.is_none() {
                         slot = Some(self.limits.lead(&download.requesters, source).await);
                     }
@@ -83,7 +83,7 @@ impl Coordinator {
                     });
                     self.leader.lead(download, coordination, &mut changes, &mut writer).await
                 }
-                State::Follow { holder, lost_at } => {
+                CoordinatorState::Follow { holder, lost_at } => {
                     // This gateway now streams the blob from another gateway, so it frees its slot in the limit on
                     // upstream downloads. Otherwise two gateways could deadlock: each could fill its slots with
                     // downloads that wait for the other.
@@ -94,11 +94,11 @@ impl Coordinator {
                     download.set_followable(Followable::No);
                     self.follower.follow(download, &holder, lost_at, &mut changes, &mut writer).await
                 }
-                State::ReadFromStore(content) => {
+                CoordinatorState::ReadFromStore(content) => {
                     let Leader { store, access, .. } = &self.leader;
                     read_from_store(&**store, access, download, *content, &mut writer).await
                 }
-                State::Ended => return writer.keep_on_disk(),
+                CoordinatorState::Ended => return writer.keep_on_disk(),
             };
         }
     }

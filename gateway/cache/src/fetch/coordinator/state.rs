@@ -12,7 +12,7 @@ use crate::metadata_cache::AccessibleContent;
 
 /// What the task of a download does next. The bytes that have arrived, and their hash, are kept from one state to the
 /// next.
-pub(crate) enum State {
+pub(crate) enum CoordinatorState {
     /// Asks the metadata store for the lease: the exclusive right to download the blob for the region.
     /// After streaming from its holder has failed, this gateway waits a limited time if that holder keeps it.
     AcquireLease(Option<LostHolder>),
@@ -31,7 +31,7 @@ pub(crate) enum State {
     Ended,
 }
 
-impl State {
+impl CoordinatorState {
     pub(super) fn failed(download: &Download, failure: FetchError) -> Self {
         download.fail(failure);
         Self::Ended

@@ -6,7 +6,7 @@ use roadstead_storage::blob::BlobStore;
 use roadstead_storage::error::StorageError;
 use tracing::warn;
 
-use super::state::{Coordination, State};
+use super::state::{Coordination, CoordinatorState};
 use crate::fetch::content_access::ContentAccessChecker;
 use crate::fetch::error::FetchError;
 use crate::fetch::in_flight::verifying_writer::VerifyingWriter;
@@ -21,34 +21,34 @@ pub(super) async fn read_from_store(
     download: &Download,
     content: AccessibleContent,
     writer: &mut VerifyingWriter<'_>,
-) -> State {
+) -> CoordinatorState {
     if !writer.is_open() {
         // No bytes were sent yet, so the clients can read the stored object directly.
         download.enter(DownloadState::AlreadyStored(Box::new(content)));
         access.record_readers(download).await;
-        return State::Ended;
+        return CoordinatorState::Ended;
     }
 
     if !writer.is_verified() {
-        let Some(location) = content.location else { return State::failed(download, FetchError::Abandoned) };
+        let Some(location) = content.location else { return CoordinatorState::failed(download, FetchError::Abandoned) };
         match read_rest(store, location, writer).await {
             Ok(Ok(())) => download.enter(DownloadState::Verified { size: writer.received_bytes() }),
-            Ok(Err(failure)) => return State::failed(download, failure),
+            Ok(Err(failure)) => return CoordinatorState::failed(download, failure),
             Err(error) => {
                 warn!(object = %location.key, %error, "an object that another gateway stored cannot be read: the rest is downloaded");
                 // The stored object is unreadable. The first time, the blob is downloaded again to replace it. The
                 // second time, the object store is assumed to be failing, and the blob is downloaded without being
                 // stored.
                 return match download.set_replaces(location.key.token) {
-                    None => State::AcquireLease(None),
-                    Some(_) => State::Lead(Coordination::Uncoordinated),
+                    None => CoordinatorState::AcquireLease(None),
+                    Some(_) => CoordinatorState::Lead(Coordination::Uncoordinated),
                 };
             }
         }
     }
 
     access.stored(download, content).await;
-    State::Ended
+    CoordinatorState::Ended
 }
 
 /// Copies the missing bytes of the blob from the stored object into `writer`. The outer error means that the object

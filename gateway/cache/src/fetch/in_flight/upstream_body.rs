@@ -12,7 +12,7 @@ use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::error::{UpstreamAnswer, UpstreamFault, transport_fault};
 use roadstead_upstream::parallel_ranges::ParallelRanges;
 use roadstead_upstream::protocol::deadline::Deadline;
-use roadstead_upstream::protocol::deadline::slow_proxy_wait::Preparation;
+use roadstead_upstream::protocol::deadline::slow_proxy_wait::SlowProxyWait;
 use roadstead_upstream::requests::blob_ranges::BlobRanges;
 use roadstead_upstream::requests::blob_requests::{self, BlobBody};
 
@@ -75,7 +75,7 @@ impl UpstreamDownload<'_> {
             self.download.is_being_prepared.store(true, Ordering::Relaxed);
             self.download.is_awaited()
         };
-        let preparation = Preparation { longest: self.timeouts.preparation, keeps_waiting };
+        let preparation = SlowProxyWait { longest: self.timeouts.preparation, keeps_waiting };
 
         let answer = blob_requests::get(self.client, view, repository, digest, offset, deadline, preparation).await;
         self.download.is_being_prepared.store(false, Ordering::Relaxed);

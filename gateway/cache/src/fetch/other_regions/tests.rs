@@ -18,7 +18,7 @@ const BYTES: &[u8] = b"a layer of some length";
 
 /// Behaviour of a region's store.
 #[derive(Debug, Clone, Copy)]
-enum Mood {
+enum RegionBehaviour {
     Well,
     Missing,
     Refusing,
@@ -28,36 +28,36 @@ enum Mood {
 }
 
 #[derive(Debug)]
-struct Far {
-    mood: Mutex<Mood>,
+struct RemoteStore {
+    mood: Mutex<RegionBehaviour>,
     asked: AtomicUsize,
 }
 
-impl Far {
+impl RemoteStore {
     fn asked(&self) -> usize {
         self.asked.load(Ordering::SeqCst)
     }
 
-    fn becomes(&self, mood: Mood) {
+    fn becomes(&self, mood: RegionBehaviour) {
         *self.mood.lock() = mood;
     }
 }
 
 #[async_trait]
-impl BlobStore for Far {
+impl BlobStore for RemoteStore {
     async fn get(&self, key: &ObjectKey, _: u64, range: Range<u64>) -> Result<BlobStream, StorageError> {
         self.asked.fetch_add(1, Ordering::SeqCst);
         let mood = *self.mood.lock();
         let bytes = &BYTES[usize::try_from(range.start).unwrap()..usize::try_from(range.end).unwrap()];
         let send = |bytes: &[u8]| futures::stream::iter([Ok(Bytes::copy_from_slice(bytes))]);
         match mood {
-            Mood::Well => Ok(send(bytes).boxed()),
-            Mood::Missing => Err(StorageError::NotFound { key: *key }),
-            Mood::Refusing => {
+            RegionBehaviour::Well => Ok(send(bytes).boxed()),
+            RegionBehaviour::Missing => Err(StorageError::NotFound { key: *key }),
+            RegionBehaviour::Refusing => {
                 Err(StorageError::Rejected { operation: Operation::Get, source: Rejection::ForeignTempFile(*key) })
             }
-            Mood::Hanging => std::future::pending().await,
-            Mood::StoppingAfter(sent) => Ok(send(&bytes[..sent]).chain(futures::stream::pending()).boxed()),
+            RegionBehaviour::Hanging => std::future::pending().await,
+            RegionBehaviour::StoppingAfter(sent) => Ok(send(&bytes[..sent]).chain(futures::stream::pending()).boxed()),
         }
     }
 
@@ -91,8 +91,8 @@ fn region(name: &str) -> RegionId {
 }
 
 /// Two regions, east and north, and a copy in each.
-fn two(east: Mood, north: Mood) -> (Arc<Regions>, [Arc<Far>; 2]) {
-    let far = |mood| Arc::new(Far { mood: Mutex::new(mood), asked: AtomicUsize::new(0) });
+fn two(east: RegionBehaviour, north: RegionBehaviour) -> (Arc<Regions>, [Arc<RemoteStore>; 2]) {
+    let far = |mood| Arc::new(RemoteStore { mood: Mutex::new(mood), asked: AtomicUsize::new(0) });
     let stores = [far(east), far(north)];
     let by_name = ["east", "north"].into_iter().zip(&stores);
     let by_name = by_name.map(|(name, store)| (region(name), Arc::clone(store) as Arc<dyn BlobStore>)).collect();
@@ -124,7 +124,7 @@ async fn taken(copy: RegionCopy) -> (Vec<u8>, bool) {
 
 #[tokio::test(start_paused = true)]
 async fn the_first_that_has_it_is_read_from_where_the_rest_begins() {
-    let (regions, [east, north]) = two(Mood::Well, Mood::Well);
+    let (regions, [east, north]) = two(RegionBehaviour::Well, RegionBehaviour::Well);
     let opened = regions.open(&copies(), 8).await.unwrap();
     assert_eq!(taken(opened).await, (BYTES[8..].to_vec(), true));
     assert_eq!((east.asked(), north.asked()), (1, 0));
@@ -133,7 +133,7 @@ async fn the_first_that_has_it_is_read_from_where_the_rest_begins() {
 
 #[tokio::test(start_paused = true)]
 async fn a_region_that_this_gateway_cannot_read_is_passed_over() {
-    let (regions, _) = two(Mood::Well, Mood::Well);
+    let (regions, _) = two(RegionBehaviour::Well, RegionBehaviour::Well);
     assert!(regions.open(&[copy("south", 3)], 0).await.is_none());
     assert!(!regions.may_have(&[copy("south", 3)]));
     assert!(regions.may_have(&[copy("south", 3), copy("east", 1)]));
@@ -141,10 +141,10 @@ async fn a_region_that_this_gateway_cannot_read_is_passed_over() {
 
 #[tokio::test(start_paused = true)]
 async fn a_copy_that_is_missing_says_nothing_of_its_region() {
-    let (regions, [east, north]) = two(Mood::Missing, Mood::Well);
+    let (regions, [east, north]) = two(RegionBehaviour::Missing, RegionBehaviour::Well);
     let opened = regions.open(&copies(), 0).await.unwrap();
     assert_eq!(opened.location, copies()[1].1);
-    east.becomes(Mood::Well);
+    east.becomes(RegionBehaviour::Well);
     assert_eq!(regions.open(&copies(), 0).await.unwrap().location, copies()[1].1, "that copy is not asked for again");
     assert_eq!((east.asked(), north.asked()), (1, 2));
     assert_eq!(regions.open(&[copy("east", 9)], 0).await.unwrap().location, copy("east", 9).1);
@@ -152,12 +152,12 @@ async fn a_copy_that_is_missing_says_nothing_of_its_region() {
 
 #[tokio::test(start_paused = true)]
 async fn a_region_that_hangs_costs_one_reader_a_moment_and_the_next_ones_nothing() {
-    let (regions, [east, _]) = two(Mood::Hanging, Mood::Well);
+    let (regions, [east, _]) = two(RegionBehaviour::Hanging, RegionBehaviour::Well);
     let began = Instant::now();
     assert!(regions.open(&[copy("east", 1)], 0).await.is_none());
     assert!(began.elapsed() >= limits::UPSTREAM_STALE_DEADLINE);
     assert!(!regions.may_have(&[copy("east", 1)]));
-    east.becomes(Mood::Well);
+    east.becomes(RegionBehaviour::Well);
     for _ in 0..3 {
         assert_eq!(regions.open(&copies(), 0).await.unwrap().location, copies()[1].1);
     }
@@ -166,16 +166,16 @@ async fn a_region_that_hangs_costs_one_reader_a_moment_and_the_next_ones_nothing
 
 #[tokio::test(start_paused = true)]
 async fn a_region_is_asked_again_after_a_while() {
-    let (regions, [east, _]) = two(Mood::Hanging, Mood::Well);
+    let (regions, [east, _]) = two(RegionBehaviour::Hanging, RegionBehaviour::Well);
     assert!(regions.open(&[copy("east", 1)], 0).await.is_none());
-    east.becomes(Mood::Well);
+    east.becomes(RegionBehaviour::Well);
     tokio::time::sleep(limits::BUCKET_RETRY_PAUSE).await;
     assert_eq!(regions.open(&copies(), 0).await.unwrap().location, copies()[0].1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_region_that_refuses_is_away_too() {
-    let (regions, [east, _]) = two(Mood::Refusing, Mood::Well);
+    let (regions, [east, _]) = two(RegionBehaviour::Refusing, RegionBehaviour::Well);
     for _ in 0..3 {
         assert_eq!(regions.open(&copies(), 0).await.unwrap().location, copies()[1].1);
     }
@@ -184,7 +184,7 @@ async fn a_region_that_refuses_is_away_too() {
 
 #[tokio::test(start_paused = true)]
 async fn however_many_hang_they_share_one_patience() {
-    let (regions, _) = two(Mood::Hanging, Mood::Hanging);
+    let (regions, _) = two(RegionBehaviour::Hanging, RegionBehaviour::Hanging);
     let began = Instant::now();
     assert!(regions.open(&copies(), 0).await.is_none());
     assert!(began.elapsed() < limits::UPSTREAM_STALE_DEADLINE * 2, "{:?}", began.elapsed());
@@ -192,7 +192,7 @@ async fn however_many_hang_they_share_one_patience() {
 
 #[tokio::test(start_paused = true)]
 async fn a_copy_that_stands_still_breaks_off_with_what_came() {
-    let (regions, [east, _]) = two(Mood::StoppingAfter(5), Mood::Hanging);
+    let (regions, [east, _]) = two(RegionBehaviour::StoppingAfter(5), RegionBehaviour::Hanging);
     let opened = regions.open(&[copy("east", 1)], 0).await.unwrap();
     assert_eq!(taken(opened).await, (BYTES[..5].to_vec(), false));
     assert!(regions.open(&[copy("east", 1)], 5).await.is_none(), "the region is left alone");

@@ -26,7 +26,7 @@ use roadstead_access::authorization::Permit;
 use roadstead_base::config::Prefetch;
 use roadstead_base::limits::concurrency::ConcurrencyLimits;
 use roadstead_base::memory::bounded_cache::Cache;
-use roadstead_base::memory::ttl_cache::Remembered;
+use roadstead_base::memory::ttl_cache::TtlCache;
 use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::cache::entry::EntryRef;
 use roadstead_proto::clock::Clock;
@@ -86,12 +86,12 @@ pub struct Prefetcher {
     /// The manifests whose prefetch has started, so that later pulls do not start it again. The timestamp is the time
     /// when the manifest was cached. If the manifest is deleted and cached again, the timestamp no longer matches, and
     /// a new prefetch starts.
-    started: Remembered<EntryRef, (Timestamp, Scope)>,
+    started: TtlCache<EntryRef, (Timestamp, PrefetchScope)>,
 }
 
 /// How much a prefetch does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Scope {
+pub enum PrefetchScope {
     /// Downloads nothing. If a blob is already stored for another repository, records that the image's repository may
     /// use it too.
     StoredBlobs,
@@ -105,7 +105,7 @@ struct QueuedBlob {
     permit: Permit,
     view: Arc<UpstreamView>,
     blob: PlannedBlob,
-    scope: Scope,
+    scope: PrefetchScope,
     since: Monotonic,
 }
 
@@ -122,7 +122,7 @@ enum PrefetchPause {
 
 /// How the prefetch of a blob has ended, with its label in the metrics.
 #[derive(Debug, Clone, Copy)]
-enum Outcome {
+enum PrefetchOutcome {
     /// Nothing is left to do: the blob is cached, a client is downloading it, or the upstream does not have it.
     Done(&'static str),
     /// Try again later: the blob is being downloaded for another repository or by another gateway, or the upstream's
@@ -142,7 +142,7 @@ impl Prefetcher {
         let at_once = settings.at_once.get();
         Arc::new(Self {
             blobs,
-            started: Remembered::new(STARTED_IN_MEMORY, Arc::clone(&clock)),
+            started: TtlCache::new(STARTED_IN_MEMORY, Arc::clone(&clock)),
             clock,
             metrics,
             tasks,
@@ -162,7 +162,13 @@ impl Prefetcher {
     }
 
     /// Called when a manifest is served. Queues its blobs for prefetching, unless that was done before. Never waits.
-    pub fn manifest_served(self: &Arc<Self>, permit: &Permit, upstream: UpstreamId, manifest: &Manifest, scope: Scope) {
+    pub fn manifest_served(
+        self: &Arc<Self>,
+        permit: &Permit,
+        upstream: UpstreamId,
+        manifest: &Manifest,
+        scope: PrefetchScope,
+    ) {
         let entry = permit.entry(upstream, Reference::Digest(manifest.digest));
         let is_started = self
             .started
@@ -180,7 +186,7 @@ impl Prefetcher {
         let since = self.clock.monotonic();
         for blob in plan::plan(&manifest.bytes) {
             let Some(place) = self.queue.try_take(&view.pulling_group()) else {
-                self.finish(Outcome::Failed("full"), entry.clone(), started);
+                self.finish(PrefetchOutcome::Failed("full"), entry.clone(), started);
                 continue;
             };
 
@@ -190,7 +196,7 @@ impl Prefetcher {
             self.tasks.spawn(trace::in_background(async move {
                 let outcome = prefetcher.stopped.run_until_cancelled(prefetcher.run(&queued)).await;
                 debug!(digest = %queued.blob.digest, upstream = %queued.view.label, ?outcome, "prefetch");
-                prefetcher.finish(outcome.unwrap_or(Outcome::Failed("draining")), entry, started);
+                prefetcher.finish(outcome.unwrap_or(PrefetchOutcome::Failed("draining")), entry, started);
                 drop(place);
             }));
         }
@@ -205,12 +211,12 @@ impl Prefetcher {
         is_first
     }
 
-    fn finish(&self, outcome: Outcome, manifest: EntryRef, started: (Timestamp, Scope)) {
-        if !matches!(outcome, Outcome::Done(_)) {
+    fn finish(&self, outcome: PrefetchOutcome, manifest: EntryRef, started: (Timestamp, PrefetchScope)) {
+        if !matches!(outcome, PrefetchOutcome::Done(_)) {
             self.started.insert(manifest, started, limits::REFETCH_PAUSE);
         }
 
-        let (Outcome::Done(label) | Outcome::Later(label) | Outcome::Failed(label)) = outcome;
+        let (PrefetchOutcome::Done(label) | PrefetchOutcome::Later(label) | PrefetchOutcome::Failed(label)) = outcome;
         self.metrics.prefetches.add(label, 1);
     }
 
@@ -219,13 +225,13 @@ impl Prefetcher {
     /// If the blob is already being downloaded for another repository or by another gateway, this pauses and tries
     /// again. When an attempt finds the blob stored, it only records that the repository in `queued` may use the blob
     /// too.
-    async fn run(&self, queued: &QueuedBlob) -> Outcome {
+    async fn run(&self, queued: &QueuedBlob) -> PrefetchOutcome {
         let mut pause = FIRST_RECHECK_AFTER;
         loop {
             let slot = self.running.take(&queued.view.pulling_group()).await;
             self.blobs.downloads.quiet().await;
             let outcome = self.prefetch(queued).await;
-            if !matches!(outcome, Outcome::Later(_)) || pause > PREFETCH_WAIT_MAX / 2 {
+            if !matches!(outcome, PrefetchOutcome::Later(_)) || pause > PREFETCH_WAIT_MAX / 2 {
                 return outcome;
             }
 
@@ -235,26 +241,26 @@ impl Prefetcher {
         }
     }
 
-    async fn prefetch(&self, queued: &QueuedBlob) -> Outcome {
+    async fn prefetch(&self, queued: &QueuedBlob) -> PrefetchOutcome {
         let QueuedBlob { permit, view, blob, scope, since } = queued;
         let Blobs { metadata, client, access, downloads, .. } = &*self.blobs;
         let repository = permit.repository();
         if metadata.cached(view, repository, &blob.digest).is_some() {
-            return Outcome::Done("stored");
+            return PrefetchOutcome::Done("stored");
         }
 
         let now = self.clock.monotonic();
         if now.since(*since) > PREFETCH_WAIT_MAX {
-            return Outcome::Failed("late");
+            return PrefetchOutcome::Failed("late");
         }
 
         // The prefetch is skipped if the metadata is unavailable. The blob could not be recorded there, and would have
         // to be downloaded again.
         let Ok(looked_up) = metadata.look_up(permit, &blob.digest).await else {
-            return Outcome::Failed("no_metadata");
+            return PrefetchOutcome::Failed("no_metadata");
         };
         if !looked_up.known.is_empty() {
-            return Outcome::Done("stored");
+            return PrefetchOutcome::Done("stored");
         }
 
         let target = BlobTarget {
@@ -265,45 +271,47 @@ impl Prefetcher {
             requester: permit.requester(),
         };
         let may_share = access.may_reuse_stored(&target, &looked_up);
-        if *scope == Scope::StoredBlobs && !may_share {
-            return Outcome::Done("not_needed");
+        if *scope == PrefetchScope::StoredBlobs && !may_share {
+            return PrefetchOutcome::Done("not_needed");
         }
 
         // Prefetches are skipped while an upstream is failing. Only client requests test whether it has recovered.
         if !client.is_available(view, Circuit::Blobs) || self.is_paused(PrefetchPause::Upstream(view.upstream.id), now)
         {
-            return Outcome::Failed("upstream_failing");
+            return PrefetchOutcome::Failed("upstream_failing");
         }
         if self.is_paused(PrefetchPause::Store(view.pulling_group()), now) {
-            return Outcome::Failed("store_failing");
+            return PrefetchOutcome::Failed("store_failing");
         }
         if metadata.failures.get(view, &target.request_key()).is_some() {
-            return Outcome::Done("not_here");
+            return PrefetchOutcome::Done("not_here");
         }
 
         if may_share {
             match access.obtain(&target, &looked_up).await {
-                UpstreamAnswer::Here(Some(_)) => return Outcome::Done("shared"),
-                UpstreamAnswer::NotHere(_) => return Outcome::Done("not_here"),
-                UpstreamAnswer::Here(None) if *scope == Scope::StoredBlobs => return Outcome::Failed("failed"),
+                UpstreamAnswer::Here(Some(_)) => return PrefetchOutcome::Done("shared"),
+                UpstreamAnswer::NotHere(_) => return PrefetchOutcome::Done("not_here"),
+                UpstreamAnswer::Here(None) if *scope == PrefetchScope::StoredBlobs => {
+                    return PrefetchOutcome::Failed("failed");
+                }
                 // The blob is stored for another repository, but the upstream has not confirmed that this repository
                 // contains it. Only a download can prove that.
                 UpstreamAnswer::Here(None) => {}
             }
         }
 
-        let Some(speed_up) = client.speed_up(view) else { return Outcome::Later("limited") };
+        let Some(speed_up) = client.speed_up(view) else { return PrefetchOutcome::Later("limited") };
         if let Some(download) = downloads.prefetch(&target, blob.size, looked_up.unreadable) {
             return self.await_download(&download, speed_up).await;
         }
         match downloads.find(&target.source(), &blob.digest) {
-            Some(running) if running.admits(view.upstream.id, repository) => Outcome::Done("running"),
-            _ => Outcome::Later("elsewhere"),
+            Some(running) if running.admits(view.upstream.id, repository) => PrefetchOutcome::Done("running"),
+            _ => PrefetchOutcome::Later("elsewhere"),
         }
     }
 
     /// Waits until a prefetch download ends, or until a client requests the blob and so takes the download over.
-    async fn await_download(&self, download: &Arc<Download>, speed_up: SpeedUp) -> Outcome {
+    async fn await_download(&self, download: &Arc<Download>, speed_up: SpeedUp) -> PrefetchOutcome {
         let BlobTarget { view, repository, digest, .. } = &download.target;
 
         // `unused` lets a metric count the prefetched blobs that clients go on to request. The blob is added before its
@@ -318,25 +326,25 @@ impl Prefetcher {
         }
         drop(speed_up);
         if !ended().await {
-            return Outcome::Done("promoted");
+            return PrefetchOutcome::Done("promoted");
         }
 
         let is_kept = self.blobs.metadata.cached(view, repository, digest).is_some();
         let ended = download.answered().await;
         if is_kept && let DownloadState::Verified { size } = &ended {
             self.metrics.prefetch_bytes.add(*size);
-            return Outcome::Done("fetched");
+            return PrefetchOutcome::Done("fetched");
         }
 
         self.unused.remove(digest);
         match ended {
-            DownloadState::AlreadyStored(_) => Outcome::Done("stored"),
-            DownloadState::NotHere(_) => Outcome::Done("not_here"),
+            DownloadState::AlreadyStored(_) => PrefetchOutcome::Done("stored"),
+            DownloadState::NotHere(_) => PrefetchOutcome::Done("not_here"),
             DownloadState::Verified { .. } => {
                 self.pause(PrefetchPause::Store(view.pulling_group()), limits::REFETCH_PAUSE);
-                Outcome::Failed("not_stored")
+                PrefetchOutcome::Failed("not_stored")
             }
-            DownloadState::Failed(FetchError::Elsewhere) => Outcome::Later("elsewhere"),
+            DownloadState::Failed(FetchError::Elsewhere) => PrefetchOutcome::Later("elsewhere"),
             DownloadState::Failed(failure) => {
                 debug!(%digest, upstream = %view.label, failure = failure.detail(), "a prefetch failed");
                 if matches!(failure, FetchError::Spool(_)) {
@@ -346,9 +354,9 @@ impl Prefetcher {
                     let pause = fault.retry_after().unwrap_or_default().max(limits::FAULT_TTL);
                     self.pause(PrefetchPause::Upstream(view.upstream.id), pause);
                 }
-                Outcome::Failed("failed")
+                PrefetchOutcome::Failed("failed")
             }
-            DownloadState::Pending | DownloadState::Receiving { .. } => Outcome::Failed("failed"),
+            DownloadState::Pending | DownloadState::Receiving { .. } => PrefetchOutcome::Failed("failed"),
         }
     }
 

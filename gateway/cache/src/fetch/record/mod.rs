@@ -16,7 +16,7 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use parking_lot::Mutex;
 use roadstead_proto::cache::entry::{BlobLocation, ContentAccess, ContentKind, ObjectKey};
-use roadstead_proto::cache::lease::{FetchedContent, LeaseKey, TagVerdict};
+use roadstead_proto::cache::lease::{FetchedContent, LeaseKey, TagOutcome};
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::epoch::Revision;
@@ -63,7 +63,7 @@ pub(super) struct UnstoredManifest {
     pub(super) target: RecordTarget,
     pub(super) content: FetchedContent,
     pub(super) bytes: Bytes,
-    pub(super) tag: Option<(TagVerdict, Monotonic)>,
+    pub(super) tag: Option<(TagOutcome, Monotonic)>,
 }
 
 /// Whether writing a fetched manifest to the metadata replaces an earlier entry for its tag.
@@ -192,7 +192,7 @@ impl Recorder {
         lease: HeldLease,
         target: RecordTarget,
         content: FetchedContent,
-        tag: Option<(TagVerdict, Monotonic)>,
+        tag: Option<(TagOutcome, Monotonic)>,
     ) -> Option<AccessibleContent> {
         let access = self.access(&target, &content);
         let object = content.object;
@@ -227,7 +227,7 @@ impl Recorder {
         key: LeaseKey,
         target: RecordTarget,
         content: FetchedContent,
-        tag: Option<(TagVerdict, Monotonic)>,
+        tag: Option<(TagOutcome, Monotonic)>,
     ) -> AccessibleContent {
         let location = BlobLocation { key: content.object, size: content.size, stored_at: self.clock.now() };
         let accessible = AccessibleContent { access: self.access(&target, &content), location: Some(location) };
@@ -355,7 +355,7 @@ impl Recorder {
 
     /// Writes the upstream's answer for a tag to the metadata, without a manifest. With a `lease`, the write starts at
     /// once in the background. Without one, it is queued until a lease can be acquired.
-    pub(super) fn confirm_tag(self: &Arc<Self>, lease: Option<HeldLease>, target: RecordTarget, verdict: TagVerdict) {
+    pub(super) fn confirm_tag(self: &Arc<Self>, lease: Option<HeldLease>, target: RecordTarget, verdict: TagOutcome) {
         let record = PendingRecord {
             key: LeaseKey::Manifest(target.entry.clone()),
             target,

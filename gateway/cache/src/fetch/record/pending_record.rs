@@ -2,7 +2,7 @@
 
 use roadstead_base::metrics::RunningGuard;
 use roadstead_proto::cache::entry::EntryRef;
-use roadstead_proto::cache::lease::{Completion, FetchedContent, LeaseKey, TagVerdict};
+use roadstead_proto::cache::lease::{Completion, FetchedContent, LeaseKey, TagOutcome};
 use roadstead_proto::epoch::{Epoch, FencingToken, Revision};
 use roadstead_proto::time::Monotonic;
 
@@ -25,7 +25,7 @@ impl RecordTarget {
         key: LeaseKey,
         token: FencingToken,
         fetched: Option<FetchedContent>,
-        tag: Option<TagVerdict>,
+        tag: Option<TagOutcome>,
     ) -> Completion {
         Completion { key, token, began: self.began, entry: self.entry.clone(), fetched, tag }
     }
@@ -39,7 +39,7 @@ pub(super) struct PendingRecord {
     /// Keeps the content from being deleted as an object that nothing refers to.
     pub(super) _held: Option<StoredRead>,
     /// What the upstream answered for the requested tag, and when.
-    pub(super) tag: Option<(TagVerdict, Monotonic)>,
+    pub(super) tag: Option<(TagOutcome, Monotonic)>,
     /// Keeps this record counted in the `roadstead_unrecorded` gauge until it is dropped.
     pub(super) _unrecorded: RunningGuard,
 }
@@ -49,7 +49,7 @@ impl PendingRecord {
     /// for the tag, so that a delayed write never overwrites a newer answer.
     pub(super) fn completion(&self, key: LeaseKey, token: FencingToken, now: Monotonic) -> Completion {
         let tag = self.tag.clone().map(|(mut verdict, answered_at)| {
-            if let TagVerdict::Names { age, .. } = &mut verdict {
+            if let TagOutcome::Names { age, .. } = &mut verdict {
                 *age = now.since(answered_at);
             }
             verdict

@@ -14,7 +14,7 @@ use roadstead_synthetic::registry;
 use serde_json::json;
 
 use crate::management_api::{ManagementWorld, v4};
-use crate::support::world::{World, blob, eventually, manifest};
+use crate::support::world::{GatewayFixture, blob, eventually, manifest};
 
 fn path(image: &str) -> String {
     format!("/api/v1/explain?registry_id=1&image={image}")
@@ -22,7 +22,7 @@ fn path(image: &str) -> String {
 
 /// Two upstreams, of which the second has `team/app:1`.
 async fn office() -> (ManagementWorld, Image) {
-    let world = World::with(vec![registry::Config::default(), registry::Config::default()], |_| {}).await;
+    let world = GatewayFixture::with(vec![registry::Config::default(), registry::Config::default()], |_| {}).await;
     let image = Image::builder(1).layers(&[1000]).build();
     world.upstreams[1].push("team/app", "1", &image);
     (ManagementWorld::over(world).await, image)
@@ -154,7 +154,7 @@ async fn a_denied_image_is_explained_with_the_error_of_the_pull() {
 
 #[tokio::test]
 async fn the_explanation_includes_the_anonymous_access_setting() {
-    for (world, open) in [(World::start().await, true), (World::closed().await, false)] {
+    for (world, open) in [(GatewayFixture::start().await, true), (GatewayFixture::closed().await, false)] {
         let office = ManagementWorld::over(world).await;
         assert_eq!(office.world.get(&manifest("a", "1")).await.status == 401, !open);
         let registry = office.reader().get("/api/v1/registries/1").await.body;

@@ -5,7 +5,7 @@ use roadstead_synthetic::registry::{Auth, Config, Credentials, Fault};
 use serde_json::{Value, json};
 
 use crate::management_api::{ApiClient, ManagementWorld, v4};
-use crate::support::world::{World, blob, eventually, manifest};
+use crate::support::world::{GatewayFixture, blob, eventually, manifest};
 
 const EXPLAIN: &str = "/api/v1/explain?registry_id=1&image=a:1";
 
@@ -16,9 +16,10 @@ fn requiring(password: &str) -> Auth {
 /// The stored password is `stored`, and the upstream wants another one.
 async fn with_wrong_password() -> ManagementWorld {
     let config = Config { auth: requiring("other"), ..Config::default() };
-    let world =
-        World::with(vec![config], |settings| settings[0].credentials = Some(World::credentials("robot", "stored")))
-            .await;
+    let world = GatewayFixture::with(vec![config], |settings| {
+        settings[0].credentials = Some(GatewayFixture::credentials("robot", "stored"))
+    })
+    .await;
     world.upstream().push("a", "1", &Image::builder(1).build());
     ManagementWorld::over(world).await
 }

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use crate::management_api::{ApiClient, ManagementWorld};
 use crate::support::answer::{Answer, read};
-use crate::support::world::{OtherGateway, World, blob, eventually, manifest, pause_time};
+use crate::support::world::{GatewayFixture, OtherGateway, blob, eventually, manifest, pause_time};
 
 impl ApiClient<'_> {
     async fn why(self, text: &str) -> Value {
@@ -50,7 +50,7 @@ async fn with_image() -> (ManagementWorld, Image) {
 
 #[tokio::test]
 async fn a_story_continues_the_steps_that_were_explained() {
-    let world = World::with(vec![Config::default(), Config::default()], |settings| {
+    let world = GatewayFixture::with(vec![Config::default(), Config::default()], |settings| {
         settings[0].name = "first".to_owned();
         settings[1].name = "second".to_owned();
     })
@@ -139,7 +139,7 @@ async fn a_mistyped_prefix_is_pointed_out() {
 async fn the_story_of_a_joined_download_names_no_upstream_of_another_group() {
     pause_time();
     let timeouts = Timeouts { resume_pause_max: Duration::from_millis(2), ..Timeouts::default() };
-    let world = World::with_timeouts_and_settings(vec![Config::default()], timeouts, |settings| {
+    let world = GatewayFixture::with_timeouts_and_settings(vec![Config::default()], timeouts, |settings| {
         settings[0].name = "confidential".to_owned();
     });
     let office = ManagementWorld::over(world.await).await;
@@ -197,7 +197,7 @@ async fn the_status_line_of_a_server_error_leads_to_its_story() {
 
 #[tokio::test]
 async fn a_pull_that_succeeds_has_no_story_and_neither_has_a_challenge() {
-    let office = ManagementWorld::over(World::closed().await).await;
+    let office = ManagementWorld::over(GatewayFixture::closed().await).await;
     let image = Image::builder(1).layers(&[1000]).build();
     office.world.upstream().push("a", "1", &image);
     for path in [manifest("a", "1"), blob("a", image.layers()[0].digest())] {
@@ -236,8 +236,8 @@ async fn a_layer_is_found_by_the_digest_that_skopeo_prints() {
 /// After the first request, the gateway sends the password without waiting for a challenge.
 async fn with_password() -> ManagementWorld {
     let config = Config { auth: Auth::Basic(Credentials::new("robot", "hunter2")), ..Config::default() };
-    let credentials = Some(World::credentials("robot", "hunter2"));
-    let world = World::with(vec![config], |settings| settings[0].credentials = credentials).await;
+    let credentials = Some(GatewayFixture::credentials("robot", "hunter2"));
+    let world = GatewayFixture::with(vec![config], |settings| settings[0].credentials = credentials).await;
     assert_eq!(world.get(&manifest("first", "1")).await.status, 404);
     ManagementWorld::over(world).await
 }
@@ -273,7 +273,7 @@ async fn a_download_that_is_resumed_leaves_a_story() {
 
 #[tokio::test]
 async fn a_full_disk_fails_no_pull_and_leaves_a_story() {
-    let office = ManagementWorld::over(World::start().await.with_full_disk().await).await;
+    let office = ManagementWorld::over(GatewayFixture::start().await.with_full_disk().await).await;
     let image = Image::builder(1).layers(&[20_000_000]).build();
     office.world.upstream().push("a", "1", &image);
     assert_eq!(office.world.get(&blob("a", image.layers()[0].digest())).await.status, 200);
@@ -300,7 +300,7 @@ async fn the_story_of_a_download_that_a_drain_ended_outlasts_its_gateway() {
 
 #[tokio::test]
 async fn only_the_group_of_an_expired_token_learns_that_it_has_expired() {
-    let office = ManagementWorld::over(World::closed().await).await;
+    let office = ManagementWorld::over(GatewayFixture::closed().await).await;
     let hash = TokenHash::of("rst_old");
     let put = PutToken {
         name: "old".into(),
@@ -357,7 +357,7 @@ async fn each_role_reads_its_part_of_a_story() {
 
 #[tokio::test]
 async fn without_a_token_the_stories_of_a_closed_registry_stay_hidden() {
-    let office = ManagementWorld::over(World::closed().await).await;
+    let office = ManagementWorld::over(GatewayFixture::closed().await).await;
     let url = format!("{}/jwt/auth?scope=repository:virtual_registries/container/1/a:pull", office.world.base());
     let token: Value = serde_json::from_slice(&office.world.get_url(&url).await.body).unwrap();
     let header = format!("Bearer {}", token["token"].as_str().unwrap());

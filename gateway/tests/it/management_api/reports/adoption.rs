@@ -15,14 +15,14 @@ use roadstead_synthetic::registry::{Config, Fault, Kind};
 use serde_json::{Value, json};
 
 use crate::management_api::ManagementWorld;
-use crate::support::world::{World, eventually, manifest};
+use crate::support::world::{GatewayFixture, eventually, manifest};
 
 const ADOPTION: &str = "/api/v1/adoption";
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// Registry 1 has upstream 1, a mirror of Docker Hub, and the hardened upstream 2 with some tags of `python`.
 async fn with_hardened_upstream() -> ManagementWorld {
-    let mut world = World::with(vec![Config::default(), Config::default()], |settings| {
+    let mut world = GatewayFixture::with(vec![Config::default(), Config::default()], |settings| {
         settings[0].stands_for = "docker.io".parse().ok();
         settings[1].hardened = true;
         settings[1].stands_for = "dhi.io".parse().ok();

@@ -16,7 +16,7 @@ use roadstead_synthetic::registry::{Fault, Kind};
 use serde_json::{Value, json};
 
 use crate::management_api::{ManagementWorld, v4};
-use crate::support::world::{StoreKind, World, blob, eventually, manifest};
+use crate::support::world::{GatewayFixture, StoreKind, blob, eventually, manifest};
 
 #[tokio::test]
 async fn each_layer_counts_once_and_shared_ones_are_shown() {
@@ -156,7 +156,7 @@ async fn a_scrub_repairs_a_manifest_that_is_still_in_memory() {
 
 #[tokio::test]
 async fn a_scrub_repairs_all_objects_of_a_store_that_is_nearly_full() {
-    let office = ManagementWorld::over(World::with_budget(4_000_000).await).await;
+    let office = ManagementWorld::over(GatewayFixture::with_budget(4_000_000).await).await;
     let images: Vec<Image> = (1..10).map(|seed| Image::builder(seed).layers(&[390_000]).build()).collect();
     for (number, image) in images.iter().enumerate() {
         office.world.upstream().push(&format!("app{number}"), "1", image);
@@ -177,7 +177,7 @@ async fn a_scrub_repairs_all_objects_of_a_store_that_is_nearly_full() {
 async fn nothing_is_deleted_from_the_bucket_of_another_cluster() {
     let bucket = FaultyStore::in_memory_bucket();
     bucket.cluster_objects().set_owner("cluster 1").await.unwrap();
-    let world = World::start().await.with_store(StoreKind::Bucket(Arc::clone(&bucket))).await;
+    let world = GatewayFixture::start().await.with_store(StoreKind::Bucket(Arc::clone(&bucket))).await;
     let office = ManagementWorld::over(world).await;
     let collect = async |fields| {
         let reply = office.admin().post("/api/v1/storage/gc", fields).await;
@@ -192,7 +192,8 @@ async fn nothing_is_deleted_from_the_bucket_of_another_cluster() {
 async fn a_scrub_without_object_store_is_an_error() {
     let bucket = FaultyStore::in_memory_bucket();
     let office =
-        ManagementWorld::over(World::start().await.with_store(StoreKind::Bucket(Arc::clone(&bucket))).await).await;
+        ManagementWorld::over(GatewayFixture::start().await.with_store(StoreKind::Bucket(Arc::clone(&bucket))).await)
+            .await;
     let image = Image::builder(1).layers(&[300_000]).build();
     office.world.upstream().push("app", "1", &image);
     pull(&office.world, "app", &image).await;
@@ -205,7 +206,7 @@ async fn a_scrub_without_object_store_is_an_error() {
     assert!(last["error"].as_str().unwrap().contains("not all objects could be read"), "{last}");
 }
 
-async fn pull(world: &World, repository: &str, image: &Image) {
+async fn pull(world: &GatewayFixture, repository: &str, image: &Image) {
     assert_eq!(world.get(&manifest(repository, "1")).await.status, 200);
     for layer in image.layers() {
         assert_eq!(world.get(&blob(repository, layer.digest())).await.status, 200);
@@ -213,7 +214,7 @@ async fn pull(world: &World, repository: &str, image: &Image) {
 }
 
 /// The file of a stored object.
-fn object(world: &World, digest: &str) -> PathBuf {
+fn object(world: &GatewayFixture, digest: &str) -> PathBuf {
     let files = std::fs::read_dir(world.folder.path().join("blobs/sha256")).unwrap();
     let mut files = files.map(|file| file.unwrap().path());
     files.find(|path| path.to_str().unwrap().contains(&digest["sha256:".len()..])).unwrap()
@@ -228,7 +229,7 @@ fn layers(storage: &Value) -> Vec<(u64, u64)> {
 
 #[tokio::test]
 async fn one_word_protects_an_official_image_at_a_mirror_of_docker_hub() {
-    let mut world = World::with_budget(4_000_000).await;
+    let mut world = GatewayFixture::with_budget(4_000_000).await;
     world.storage.protected_images = vec!["group default nginx:1".parse().unwrap()];
     world.restart().await;
     let office = ManagementWorld::over(world).await;

@@ -14,11 +14,11 @@ use serde_json::{Value, json};
 
 use crate::access::rules::deny;
 use crate::management_api::{ApiClient, ManagementWorld};
-use crate::support::world::{World, blob, eventually, manifest};
+use crate::support::world::{GatewayFixture, blob, eventually, manifest};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
-fn pushed(world: &World, repository: &str, seed: u64) -> Image {
+fn pushed(world: &GatewayFixture, repository: &str, seed: u64) -> Image {
     let image = Image::builder(seed).layers(&[5000]).build();
     world.upstream().push(repository, "x", &image);
     image
@@ -28,7 +28,7 @@ fn size(image: &Image) -> u64 {
     image.manifest().bytes().len() as u64 + image.blobs().map(|blob| blob.size()).sum::<u64>()
 }
 
-async fn pull(world: &World, repository: &str, image: &Image) {
+async fn pull(world: &GatewayFixture, repository: &str, image: &Image) {
     assert_eq!(world.get(&manifest(repository, "x")).await.status, 200);
     for part in image.blobs() {
         assert_eq!(world.get(&blob(repository, part.digest())).await.status, 200);
@@ -79,7 +79,7 @@ async fn the_second_pull_of_an_image_is_saved() {
 async fn a_redirected_blob_counts_with_the_requested_bytes() {
     let networks = vec!["127.0.0.0/8".parse().unwrap()];
     let redirects = Redirects { min_size: 1000, networks, expiry: Duration::from_secs(90) };
-    let office = ManagementWorld::over(World::start().await.redirecting(Some(redirects)).await).await;
+    let office = ManagementWorld::over(GatewayFixture::start().await.redirecting(Some(redirects)).await).await;
     let image = pushed(&office.world, "a", 1);
     let layer = image.layers()[0].digest();
     assert_eq!(office.world.get(&blob("a", layer)).await.status, 200);
@@ -125,7 +125,7 @@ async fn a_damaged_manifest_or_blob_is_a_fault_of_its_upstream() {
 #[tokio::test]
 async fn refused_pulls_are_counted_by_rule() {
     let rules = Rules::new(vec![deny("team/old", None, None), deny("team/*", Some("latest"), None)]).unwrap();
-    let world = World::with(vec![registry::Config::default()], |settings| settings[0].rules = rules).await;
+    let world = GatewayFixture::with(vec![registry::Config::default()], |settings| settings[0].rules = rules).await;
     let office = ManagementWorld::over(world).await;
     for (repository, tag) in [("team/old", "1"), ("team/a", "latest"), ("team/b", "latest")] {
         assert_eq!(office.world.get(&manifest(repository, tag)).await.status, 403);

@@ -33,12 +33,12 @@ const DOWNLOADS_OF_A_GROUP_MAX: usize = 4;
 static DOWNLOADS_BY_GROUP: Mutex<BTreeMap<u64, Weak<Semaphore>>> = Mutex::new(BTreeMap::new());
 
 /// An image that was selected in a form. Its form value is `<upstream>/<repository>[:<tag>]`.
-struct Chosen<'a> {
+struct SelectedImage<'a> {
     stored: Image,
     reference: Option<&'a str>,
 }
 
-impl Chosen<'_> {
+impl SelectedImage<'_> {
     fn name(&self) -> String {
         match self.reference {
             Some(digest) if digest.contains(':') => format!("{}@{}", self.stored.name, short_id(digest)),
@@ -76,7 +76,7 @@ pub async fn change_chosen(visit: Visit) -> Result {
 }
 
 /// Looks up the images that were selected in the submitted form. Those that are no longer cached are left out.
-async fn chosen(visit: &Visit) -> Result<Vec<Chosen<'_>>> {
+async fn chosen(visit: &Visit) -> Result<Vec<SelectedImage<'_>>> {
     let values: Vec<&str> = visit.form.all("image").take(Pager::ROWS).collect();
     let mut chosen = Vec::new();
     for value in values {
@@ -84,21 +84,21 @@ async fn chosen(visit: &Visit) -> Result<Vec<Chosen<'_>>> {
         let (repository, reference) = split_reference(name);
         let found = super::named(visit, repository, 100).await?;
         let is_chosen = |image: &Image| image.image == repository && upstream.parse() == Ok(image.upstream_id);
-        chosen.extend(found.images.into_iter().find(is_chosen).map(|stored| Chosen { stored, reference }));
+        chosen.extend(found.images.into_iter().find(is_chosen).map(|stored| SelectedImage { stored, reference }));
     }
     Ok(chosen)
 }
 
 /// Names the selected images in a message: by name if there is one, and otherwise by their number, such as "3 images".
-fn subject(chosen: &[Chosen<'_>]) -> String {
+fn subject(chosen: &[SelectedImage<'_>]) -> String {
     match chosen {
         [image] => image.name(),
         _ => counted(chosen.len() as u64, "image"),
     }
 }
 
-fn question(chosen: &[Chosen<'_>], back: &str) -> Question {
-    let mut names: Vec<String> = chosen.iter().take(NAMES_MAX).map(Chosen::name).collect();
+fn question(chosen: &[SelectedImage<'_>], back: &str) -> Question {
+    let mut names: Vec<String> = chosen.iter().take(NAMES_MAX).map(SelectedImage::name).collect();
     if chosen.len() > NAMES_MAX {
         names.push(format!("{} more", chosen.len() - NAMES_MAX));
     }
@@ -121,9 +121,9 @@ fn question(chosen: &[Chosen<'_>], back: &str) -> Question {
     .cancel_label(keep)
 }
 
-async fn purge(visit: &Visit, chosen: &[Chosen<'_>], next: &str) -> Result {
+async fn purge(visit: &Visit, chosen: &[SelectedImage<'_>], next: &str) -> Result {
     let mut is_complete = true;
-    for Chosen { stored, reference } in chosen {
+    for SelectedImage { stored, reference } in chosen {
         let fields = ImagePurgeFields { image: stored.image.clone(), reference: reference.map(str::to_owned) };
         is_complete &= visit.api.call(v1::PURGE_IMAGE.id(stored.upstream_id).fields(&fields)).await?.is_complete;
     }
@@ -136,9 +136,9 @@ async fn purge(visit: &Visit, chosen: &[Chosen<'_>], next: &str) -> Result {
     }
 }
 
-async fn download_again(visit: &Visit, chosen: &[Chosen<'_>], next: &str) -> Result {
+async fn download_again(visit: &Visit, chosen: &[SelectedImage<'_>], next: &str) -> Result {
     let mut by_registry = BTreeMap::<u64, Vec<String>>::new();
-    for Chosen { stored, .. } in chosen {
+    for SelectedImage { stored, .. } in chosen {
         let Some(id) = stored.registry_id else { continue };
         let query = ImageDetailsQuery { image: stored.image.clone() };
         let details = visit.api.call(v1::SHOW_IMAGE.id(id).fields(&query)).await?;

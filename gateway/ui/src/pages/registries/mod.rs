@@ -64,7 +64,7 @@ struct RegistryPage<'a> {
     may_change: bool,
     headline: String,
     remark: String,
-    order: Vec<Place>,
+    order: Vec<RankedUpstream>,
     rules: Vec<RuleRow>,
     warm_up: Option<ScheduledWarmUp>,
     clients: Clients,
@@ -81,14 +81,14 @@ impl RegistryPage<'_> {
 }
 
 /// An upstream of a registry, with its health and its position in the registry's lookup order.
-struct Place {
+struct RankedUpstream {
     link: RegistryUpstream,
     health: UpstreamHealth,
     /// The upstream's previous position in the registry's list, if the visitor has just moved it.
     moved_from: Option<u32>,
 }
 
-impl Place {
+impl RankedUpstream {
     /// Whether the "up" button (`true`) or the "down" button (`false`) gets the keyboard focus after this upstream was
     /// moved. The button that was just pressed keeps the focus, unless the upstream cannot move further that way.
     /// `None` if the upstream was not moved.
@@ -135,7 +135,7 @@ async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
     visit.page(&registry.common.name, &page)
 }
 
-async fn places(visit: &Visit, registry: &FullRegistry) -> Result<Vec<Place>> {
+async fn places(visit: &Visit, registry: &FullRegistry) -> Result<Vec<RankedUpstream>> {
     let of_its_group = GroupQuery { group_id: Some(GroupName::Id(registry.common.group_id)) };
     let mut upstreams = visit.list(v1::LIST_UPSTREAMS.fields(&of_its_group)).await?;
     upstreams.retain(|upstream| registry.link_to(upstream.common.id).is_some());
@@ -144,14 +144,15 @@ async fn places(visit: &Visit, registry: &FullRegistry) -> Result<Vec<Place>> {
         let link = registry.link_to(health.upstream.common.id)?.clone();
         let was_moved = visit.query.parsed("moved") == Some(link.id);
         let moved_from = if was_moved { visit.query.parsed("from") } else { None };
-        Some(Place { link, health, moved_from })
+        Some(RankedUpstream { link, health, moved_from })
     };
-    let mut order: Vec<Place> = UpstreamHealth::of(visit, upstreams).await.into_iter().filter_map(place).collect();
+    let mut order: Vec<RankedUpstream> =
+        UpstreamHealth::of(visit, upstreams).await.into_iter().filter_map(place).collect();
     order.sort_by_key(|place| place.link.position);
     Ok(order)
 }
 
-fn headline(registry: &FullRegistry, order: &[Place]) -> String {
+fn headline(registry: &FullRegistry, order: &[RankedUpstream]) -> String {
     let name = &registry.common.name;
     let failing: Vec<_> = order.iter().filter(|place| place.health.state.sign == Sign::Bad).collect();
     let asks = format!("“{name}” asks {}.", counted(order.len() as u64, "upstream"));
@@ -166,7 +167,7 @@ fn headline(registry: &FullRegistry, order: &[Place]) -> String {
     }
 }
 
-async fn rule_rows(visit: &Visit, registry: &FullRegistry, rules: Vec<Rule>, order: &[Place]) -> Vec<RuleRow> {
+async fn rule_rows(visit: &Visit, registry: &FullRegistry, rules: Vec<Rule>, order: &[RankedUpstream]) -> Vec<RuleRow> {
     let upstreams = || order.iter().map(|place| &place.health.upstream);
     if rules.is_empty() && upstreams().all(|upstream| upstream.rules.is_empty()) {
         return Vec::new();

@@ -17,14 +17,14 @@ const SHORTEST_PAUSE: Duration = Duration::from_millis(10);
 /// Lets a blob request wait beyond its deadline, for a registry that sends nothing until it has fetched the whole blob
 /// itself.
 #[derive(Clone, Copy)]
-pub struct Preparation<'a> {
+pub struct SlowProxyWait<'a> {
     pub longest: Duration,
     /// Returns whether the blob is still needed. It is called repeatedly while the registry is still fetching the blob
     /// itself.
     pub keeps_waiting: &'a (dyn Fn() -> bool + Sync),
 }
 
-impl Preparation<'_> {
+impl SlowProxyWait<'_> {
     /// Gives a silent registry half of the remaining time to respond. Then returns the deadline for a request for
     /// `/v2/`, which checks whether the registry is up.
     pub(crate) async fn until_ping(deadline: &Deadline) -> Deadline {

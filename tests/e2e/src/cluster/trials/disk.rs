@@ -4,26 +4,26 @@ use crate::cluster::history::check;
 
 use super::leader::until_accepted;
 use super::{in_short_and_long, measured};
-use crate::cluster::world::{THREE, TIMEOUT, World};
+use crate::cluster::world::{ClusterFixture, THREE, TIMEOUT};
 use crate::cluster::writers::Writers;
 use roadstead_testkit::wait_until;
 
 /// The last entry that a node has applied.
-async fn applied(world: &World, index: usize) -> Option<u64> {
+async fn applied(world: &ClusterFixture, index: usize) -> Option<u64> {
     let status = world.node_client.status(&world.nodes[index].address.to_string()).await;
     status.and_then(|status| status.nodes.first().and_then(|node| node.applied))
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_and_pulls_continue_when_the_disk_of_the_leader_is_full() {
-    let mut world = World::start(THREE).await;
+    let mut world = ClusterFixture::start(THREE).await;
     let image = world.upstream.create_image("library/image:1", 15, &[500_000], false).await;
     // Moves one node to a small disk.
     world.nodes[1].stop().await;
     world.sandbox.run("mv node-2 node-2.aside");
     world.sandbox.add_disk("node-2", 64);
     world.sandbox.run("cp -a node-2.aside/. node-2");
-    let World { nodes, network, sandbox, .. } = &mut world;
+    let ClusterFixture { nodes, network, sandbox, .. } = &mut world;
     nodes[1].start(sandbox, network);
     world.until_caught_up().await;
     world.administer(&["transfer", "--to", "2"]);

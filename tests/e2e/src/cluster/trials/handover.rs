@@ -3,7 +3,7 @@
 use tokio::time::timeout;
 
 use super::{in_short_and_long, measured};
-use crate::cluster::world::{THREE, TIMEOUT, World};
+use crate::cluster::world::{ClusterFixture, THREE, TIMEOUT};
 use roadstead_testkit::wait_until;
 
 /// Gateways relay a download in pieces. This much of it may be in transit between them.
@@ -13,7 +13,7 @@ const PIECES: u64 = 4 << 20;
 async fn a_download_continues_when_its_leading_gateway_is_killed() {
     let size = in_short_and_long(100_000_000, 1_000_000_000);
     // One connection, so that the upstream can hold the download at its middle.
-    let mut world = World::start(THREE).await;
+    let mut world = ClusterFixture::start(THREE).await;
     world.restart_gateways_with("--parallel-ranges=false").await;
     let image = world.upstream.create_image("library/large:1", 2, &[size], false).await;
     let blob = image.largest().clone();

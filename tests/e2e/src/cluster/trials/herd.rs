@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use super::{in_short_and_long, measured};
-use crate::cluster::world::{THREE, TIMEOUT, World};
+use crate::cluster::world::{ClusterFixture, THREE, TIMEOUT};
 use crate::support::engines::{start_containerd, start_docker};
 
 const UPSTREAM: u64 = 2_000_000;
@@ -11,7 +11,7 @@ const UPSTREAM: u64 = 2_000_000;
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_pulls_of_one_image_cause_one_download() {
     let clients = in_short_and_long(50, 300);
-    let mut world = World::start(THREE).await;
+    let mut world = ClusterFixture::start(THREE).await;
     let image =
         world.upstream.create_image("library/herd:1", 1, &[8_000_000, 6_000_000, 4_000_000, 2_000_000], true).await;
     let _engines = [start_docker(&world.sandbox, "{}"), start_containerd(&world.sandbox)];
@@ -58,7 +58,7 @@ async fn concurrent_pulls_of_one_image_cause_one_download() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_byte_is_downloaded_once_also_by_several_connections() {
-    let mut world = World::start(THREE).await;
+    let mut world = ClusterFixture::start(THREE).await;
     let size = in_short_and_long(16_000_000, 64_000_000);
     let image = world.upstream.create_image("library/large:1", 1, &[size], false).await;
     world.upstream.limit_each_connection(in_short_and_long(1_000_000, 10_000_000)).await;

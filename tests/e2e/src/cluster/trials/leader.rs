@@ -9,12 +9,12 @@ use roadstead_proto::metadata::command::{Bootstrap, Command};
 
 use super::{in_short_and_long, measured};
 use crate::cluster::history::check;
-use crate::cluster::world::{Shape, THREE, TIMEOUT, World};
+use crate::cluster::world::{ClusterFixture, Shape, THREE, TIMEOUT};
 use crate::cluster::writers::{PROBE, Writers, put};
 use roadstead_testkit::wait_until;
 
 /// Returns how long it takes until a write is accepted again.
-pub(super) async fn until_accepted(world: &World) -> Duration {
+pub(super) async fn until_accepted(world: &ClusterFixture) -> Duration {
     let meta = world.meta();
     let began = Instant::now();
     while meta.propose(put(PROBE, 0)).await.is_err() {
@@ -26,7 +26,7 @@ pub(super) async fn until_accepted(world: &World) -> Duration {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pulls_and_writes_continue_when_the_leader_is_killed() {
-    let mut world = World::start(THREE).await;
+    let mut world = ClusterFixture::start(THREE).await;
     let mut images = Vec::new();
     for number in 0..60 {
         images.push(
@@ -47,7 +47,7 @@ async fn pulls_and_writes_continue_when_the_leader_is_killed() {
         world.nodes[leader].kill();
         let elapsed = until_accepted(&world).await;
         measured!("the leader {} was killed; a write was accepted after {elapsed:.2?}", world.nodes[leader].name);
-        let World { nodes, network, sandbox, .. } = &mut world;
+        let ClusterFixture { nodes, network, sandbox, .. } = &mut world;
         nodes[leader].start(sandbox, network);
     }
     load.interrupt();
@@ -61,7 +61,7 @@ async fn no_acknowledged_write_is_lost_under_random_kills() {
     let seed = std::env::var("ROADSTEAD_TEST_SEED").map_or(5, |seed| seed.parse().expect("a number"));
     let kills = in_short_and_long(10, 200);
     let writes = in_short_and_long(3_000, 100_000);
-    let mut world = World::start(Shape { gateways: 0, ..THREE }).await;
+    let mut world = ClusterFixture::start(Shape { gateways: 0, ..THREE }).await;
     let bootstrap = Bootstrap { group_path: "trials".into(), registry_name: "trials".into(), upstreams: Vec::new() };
     world.meta().propose(Command::Bootstrap(bootstrap)).await.unwrap();
 
@@ -90,7 +90,7 @@ async fn no_acknowledged_write_is_lost_under_random_kills() {
         } else {
             tokio::time::sleep(Duration::from_millis(draw.random_range(0..1_200))).await;
         }
-        let World { nodes, network, sandbox, .. } = &mut world;
+        let ClusterFixture { nodes, network, sandbox, .. } = &mut world;
         nodes[victim].start(sandbox, network);
         if let Some(second) = second {
             nodes[second].start(sandbox, network);

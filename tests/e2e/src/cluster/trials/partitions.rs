@@ -6,7 +6,7 @@ use crate::cluster::history::check;
 
 use super::leader::until_accepted;
 use super::{in_short_and_long, measured};
-use crate::cluster::world::{THREE, TIMEOUT, World};
+use crate::cluster::world::{ClusterFixture, THREE, TIMEOUT};
 use crate::cluster::writers::Writers;
 use roadstead_testkit::wait_until;
 
@@ -14,7 +14,7 @@ const NODES: [&str; 3] = ["node1", "node2", "node3"];
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_gateway_without_any_node_serves_pulls() {
-    let mut world = World::start_on_hosts(THREE).await;
+    let mut world = ClusterFixture::start_on_hosts(THREE).await;
     let warm = world.upstream.create_image("library/warm:1", 10, &[100_000], false).await;
     let cut_off = world.gateways[0].pulls;
     let other = world.gateways[1].pulls;
@@ -41,7 +41,7 @@ async fn a_gateway_without_any_node_serves_pulls() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_gateway_that_cannot_reach_the_leader_of_a_download_serves_the_blob() {
-    let mut world = World::start_on_hosts(THREE).await;
+    let mut world = ClusterFixture::start_on_hosts(THREE).await;
     let image = world.upstream.create_image("library/large:1", 13, &[40_000_000], false).await;
     let digest = image.largest().digest.clone();
     world.upstream.bandwidth(Some(8_000_000)).await;
@@ -75,7 +75,7 @@ async fn a_gateway_that_cannot_reach_the_leader_of_a_download_serves_the_blob() 
 /// Isolates the leader in all possible ways while clients write and read, and then checks the history.
 #[tokio::test(flavor = "multi_thread")]
 async fn no_write_is_lost_when_the_leader_is_partitioned() {
-    let mut world = World::start_on_hosts(THREE).await;
+    let mut world = ClusterFixture::start_on_hosts(THREE).await;
     let writers = Writers::start(12, 7, || world.meta());
     for (fault, blocks_sending, blocks_receiving) in
         [("isolated", true, true), ("unable to send", true, false), ("unable to receive", false, true)]
@@ -111,16 +111,16 @@ async fn no_write_is_lost_when_the_leader_is_partitioned() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pulls_succeed_over_slow_and_lossy_links() {
-    pull_over_bad_links(World::start_on_hosts(THREE).await).await;
+    pull_over_bad_links(ClusterFixture::start_on_hosts(THREE).await).await;
 }
 
 /// Only relays can delay bytes.
 #[tokio::test(flavor = "multi_thread")]
 async fn pulls_succeed_over_delayed_links() {
-    pull_over_bad_links(World::start(THREE).await).await;
+    pull_over_bad_links(ClusterFixture::start(THREE).await).await;
 }
 
-async fn pull_over_bad_links(mut world: World) {
+async fn pull_over_bad_links(mut world: ClusterFixture) {
     let image = world.upstream.create_image("library/image:1", 14, &[3_000_000, 400_000], false).await;
     let network = &world.network;
     let lossy = NODES.iter().flat_map(|from| NODES.iter().map(move |to| (from, to))).filter(|(from, to)| from != to);

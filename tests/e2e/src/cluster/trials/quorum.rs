@@ -2,9 +2,9 @@
 
 use super::leader::until_accepted;
 use super::{in_short_and_long, measured};
-use crate::cluster::world::{THREE, TIMEOUT, World};
+use crate::cluster::world::{ClusterFixture, THREE, TIMEOUT};
 
-async fn warm_pulls(world: &mut World, names: &[String], when: &str) {
+async fn warm_pulls(world: &mut ClusterFixture, names: &[String], when: &str) {
     let pulls = in_short_and_long(1_000, 10_000).to_string();
     let mut args = vec!["--runners", "12", "--pulls", &pulls];
     args.extend(names.iter().map(String::as_str));
@@ -20,7 +20,7 @@ async fn warm_pulls(world: &mut World, names: &[String], when: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pulls_succeed_without_a_quorum_and_without_any_node() {
-    let mut world = World::start(THREE).await;
+    let mut world = ClusterFixture::start(THREE).await;
     let warm = world.upstream.create_image("library/warm:1", 10, &[30_000, 10_000], false).await;
     let addresses: Vec<_> = world.gateways.iter().map(|gateway| gateway.pulls).collect();
     for address in &addresses {
@@ -56,7 +56,7 @@ async fn pulls_succeed_without_a_quorum_and_without_any_node() {
     world.nodes[2].kill();
     warm_pulls(&mut world, &names, "without any node").await;
 
-    let World { nodes, network, sandbox, .. } = &mut world;
+    let ClusterFixture { nodes, network, sandbox, .. } = &mut world;
     for node in nodes {
         node.start(sandbox, network);
     }
@@ -67,7 +67,7 @@ async fn pulls_succeed_without_a_quorum_and_without_any_node() {
     // A restarted gateway finds the images that were fetched without a quorum.
     world.upstream.take_down().await;
     world.gateways[1].stop().await;
-    let World { gateways, network, sandbox, .. } = &mut world;
+    let ClusterFixture { gateways, network, sandbox, .. } = &mut world;
     gateways[1].start(sandbox, network);
     world.until_ready(1).await;
     for image in cold.iter().chain([&warm]) {

@@ -4,14 +4,14 @@
 use std::fs;
 
 use super::measured;
-use crate::cluster::world::{Shape, THREE, TIMEOUT, World};
+use crate::cluster::world::{ClusterFixture, Shape, THREE, TIMEOUT};
 use roadstead_testkit::wait_until;
 
 const TWO_REGIONS: Shape = Shape { region: Some("eu"), ..THREE };
 /// The index of the second region's gateway, and of its node.
 const EU: usize = 2;
 
-fn objects(world: &World, bucket: &str) -> usize {
+fn objects(world: &ClusterFixture, bucket: &str) -> usize {
     let files =
         |folder: &str| fs::read_dir(world.sandbox.path("s3").join(bucket).join(folder)).map_or(0, Iterator::count);
     files("sha256")
@@ -19,7 +19,7 @@ fn objects(world: &World, bucket: &str) -> usize {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_region_copies_from_the_other_and_serves_pulls_without_it() {
-    let mut world = World::start(TWO_REGIONS).await;
+    let mut world = ClusterFixture::start(TWO_REGIONS).await;
     let first = world.upstream.create_image("library/first:1", 301, &[5_000_000, 40_000], false).await;
     let second = world.upstream.create_image("library/second:1", 302, &[3_000_000, 50_000], false).await;
     for image in [&first, &second] {
@@ -56,12 +56,12 @@ async fn a_region_copies_from_the_other_and_serves_pulls_without_it() {
     fs::remove_dir_all(world.sandbox.path("s3/trials")).unwrap();
     fs::create_dir(world.sandbox.path("s3/trials")).unwrap();
     for node in 0..EU {
-        let World { nodes, network, sandbox, .. } = &mut world;
+        let ClusterFixture { nodes, network, sandbox, .. } = &mut world;
         nodes[node].start(sandbox, network);
     }
     world.until_leader_elected().await;
     world.gateways[EU].kill();
-    let World { gateways, network, sandbox, .. } = &mut world;
+    let ClusterFixture { gateways, network, sandbox, .. } = &mut world;
     gateways[EU].arguments.push("--blob-disk=0".to_owned());
     gateways[EU].start(sandbox, network);
     world.until_ready(EU).await;

@@ -9,13 +9,13 @@ use roadstead_proto::metadata::query::Consistency;
 use super::leader::until_accepted;
 use super::measured;
 use crate::cluster::history::check;
-use crate::cluster::world::{Shape, THREE, TIMEOUT, World, previous_roadstead};
+use crate::cluster::world::{ClusterFixture, Shape, THREE, TIMEOUT, previous_roadstead};
 use crate::cluster::writers::Writers;
 use roadstead_testkit::{roadstead_program, run, wait_until};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_recovers_when_all_processes_are_killed() {
-    let mut world = World::start(THREE).await;
+    let mut world = ClusterFixture::start(THREE).await;
     let warm = world.upstream.create_image("library/warm:1", 16, &[600_000, 100_000], false).await;
     let large = world.upstream.create_image("library/large:1", 17, &[60_000_000], false).await;
     world.pull_with_clients(&warm, world.balancer, 3, TIMEOUT).await;
@@ -29,7 +29,7 @@ async fn a_cluster_recovers_when_all_processes_are_killed() {
     let digest = &large.largest().digest;
     wait_until("the download begins", TIMEOUT, async || upstream.counters().await.bytes_of(digest) > 5_000_000).await;
 
-    let World { nodes, gateways, network, sandbox, .. } = &mut world;
+    let ClusterFixture { nodes, gateways, network, sandbox, .. } = &mut world;
     for member in nodes.iter_mut().chain(gateways.iter_mut()) {
         member.kill();
     }
@@ -68,7 +68,7 @@ async fn no_pull_fails_while_gateways_and_then_nodes_are_upgraded() {
 
 /// Stops each process of the previous version and starts it with the current one, under load.
 async fn upgrade(nodes_first: bool) {
-    let mut world = World::start(Shape { program: previous_roadstead, ..THREE }).await;
+    let mut world = ClusterFixture::start(Shape { program: previous_roadstead, ..THREE }).await;
     let mut names = Vec::new();
     for number in 0..120 {
         let name = format!("library/image{number}:1");
@@ -99,10 +99,10 @@ async fn upgrade(nodes_first: bool) {
     );
 }
 
-async fn upgrade_nodes(world: &mut World) {
+async fn upgrade_nodes(world: &mut ClusterFixture) {
     for node in 0..3 {
         world.nodes[node].stop().await;
-        let World { nodes, network, sandbox, .. } = &mut *world;
+        let ClusterFixture { nodes, network, sandbox, .. } = &mut *world;
         nodes[node].program = roadstead_program();
         nodes[node].start(sandbox, network);
         let elapsed = world.until_caught_up().await;
@@ -110,10 +110,10 @@ async fn upgrade_nodes(world: &mut World) {
     }
 }
 
-async fn upgrade_gateways(world: &mut World) {
+async fn upgrade_gateways(world: &mut ClusterFixture) {
     for gateway in 0..3 {
         world.gateways[gateway].stop().await;
-        let World { gateways, network, sandbox, .. } = &mut *world;
+        let ClusterFixture { gateways, network, sandbox, .. } = &mut *world;
         gateways[gateway].program = roadstead_program();
         gateways[gateway].start(sandbox, network);
         world.until_ready(gateway).await;
@@ -124,7 +124,7 @@ async fn upgrade_gateways(world: &mut World) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_restores_a_cluster_that_has_lost_all_nodes() {
-    let mut world = World::start(THREE).await;
+    let mut world = ClusterFixture::start(THREE).await;
     let image = world.upstream.create_image("library/warm:1", 18, &[600_000, 100_000], false).await;
     world.pull_with_clients(&image, world.balancer, 3, TIMEOUT).await;
     world.until_recorded(&image).await;
@@ -143,7 +143,7 @@ async fn a_snapshot_restores_a_cluster_that_has_lost_all_nodes() {
     restore.args(["cluster", "restore", "--snapshot", &snapshot, "--node-id", "1", "--address", &address]);
     restore.args(["--data-dir", &data]);
     run(&mut restore);
-    let World { nodes, network, sandbox, .. } = &mut world;
+    let ClusterFixture { nodes, network, sandbox, .. } = &mut world;
     for node in nodes.iter_mut() {
         node.start(sandbox, network);
     }

@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{in_short_and_long, measured};
 use crate::cluster::upstream::Image;
-use crate::cluster::world::{Shape, THREE, TIMEOUT, World};
+use crate::cluster::world::{ClusterFixture, Shape, THREE, TIMEOUT};
 use roadstead_testkit::wait_until;
 
 /// A tenth of the images.
@@ -46,7 +46,7 @@ fn harm(bucket: &Path, random: &mut StdRng) {
     }
 }
 
-impl World {
+impl ClusterFixture {
     /// Pulls an image and checks every byte.
     async fn pull_and_check(&self, image: &Image) {
         let blobs = image.blobs.iter().map(|blob| (image.blob_at(self.balancer, blob), blob.digest.clone()));
@@ -63,7 +63,7 @@ impl World {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bucket_within_its_budget_serves_ten_times_as_much() {
-    let mut world = World::start(Shape { nodes: 1, gateways: 2, ..THREE }).await;
+    let mut world = ClusterFixture::start(Shape { nodes: 1, gateways: 2, ..THREE }).await;
     world.restart_gateways_with(&format!("--storage-budget={BUDGET}")).await;
     let mut images = Vec::new();
     for seed in 0..IMAGES {

@@ -16,7 +16,7 @@ use roadstead_proto::metadata::query::ContentView;
 use roadstead_proto::records::story::Step;
 
 use super::is_in_a_region;
-use super::rule_effects::ByRules;
+use super::rule_effects::RuleEffects;
 use super::stored_images::ImageContent;
 use crate::call::DiagnosisCall;
 
@@ -41,7 +41,7 @@ pub(super) struct Findings<'a> {
     pub(super) hidden: Vec<UpstreamId>,
     /// The upstreams that have delivered the tag.
     pub(super) tagged: Vec<(UpstreamId, TagCopy)>,
-    pub(super) by_rules: ByRules,
+    pub(super) by_rules: RuleEffects,
     /// The upstream that has the image, or else the first one.
     pub(super) source: Option<UpstreamId>,
     /// The candidate whose image a cooldown keeps, because another upstream has taken the name over.

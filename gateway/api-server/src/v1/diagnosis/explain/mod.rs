@@ -29,7 +29,7 @@ use roadstead_proto::metadata::query::{Consistency, ContentView};
 use self::findings::{Findings, TagCopy};
 use self::hidden_upstreams::hidden_upstreams;
 use self::pullers::who_may_pull;
-use self::rule_effects::ByRules;
+use self::rule_effects::RuleEffects;
 use self::stored_images::{ImageContent, stored_content};
 use super::recent_activity::{last_deletion, last_failure};
 use crate::call::DiagnosisCall;
@@ -220,12 +220,12 @@ async fn find<'a>(
     let mut source = source.or(first);
 
     let entry = |upstream| EntryRef { upstream, repository: repository.clone(), reference: reference.clone() };
-    let mut by_rules = ByRules::default();
+    let mut by_rules = RuleEffects::default();
     let mut previous = None;
     if let (Ok((candidates, candidate)), Some(tag), Some(source)) = (allowed, reference.tag(), source) {
-        by_rules = ByRules::of_tag(candidate, tag, source, &history);
+        by_rules = RuleEffects::of_tag(candidate, tag, source, &history);
         if let Some(rules) = candidate.rules_at(source) {
-            let found = call.services.pins_and_cooldowns.previous(candidates, rules, &entry(source), &history).await;
+            let found = call.services.admission.previous(candidates, rules, &entry(source), &history).await;
             previous = found.map(|(previous, _)| previous);
         }
     }
@@ -249,13 +249,13 @@ async fn find<'a>(
             if hidden.is_empty()
                 && candidate.rules_at(upstream).is_some_and(|rules| rules.has_cooldown() || rules.has_checks())
             {
-                let history = &call.services.pins_and_cooldowns.history;
+                let history = &call.services.admission.history;
                 tags = history
                     .read_tags(candidates, &entry(upstream), Some(now.since(first_seen_at)), Consistency::Local)
                     .await;
             }
             by_rules =
-                ByRules::of_digest(candidate, upstream, SeenDigest::new(*digest, first_seen_at), tags.as_deref());
+                RuleEffects::of_digest(candidate, upstream, SeenDigest::new(*digest, first_seen_at), tags.as_deref());
             source = Some(upstream);
         }
     }

@@ -19,7 +19,7 @@ use crate::call::Call;
 use crate::error::ApiError;
 
 #[derive(Default)]
-pub(super) struct ByRules {
+pub(super) struct RuleEffects {
     pub(super) outcome: RuleOutcome,
     /// The digest that a rule serves for the tag, if a rule chooses one.
     pub(super) digest: Option<Digest>,
@@ -28,7 +28,7 @@ pub(super) struct ByRules {
     pub(super) steps: Vec<Step>,
 }
 
-impl ByRules {
+impl RuleEffects {
     /// The effect of the rules on a pull by tag. `history` lists the digests that the tag has had at `upstream`, the
     /// newest first.
     pub(super) fn of_tag(candidate: &Candidate, tag: &Tag, upstream: UpstreamId, history: &[SeenDigest]) -> Self {
