@@ -12,7 +12,8 @@ use roadstead_records::audit::audited_requests::is_audited;
 use roadstead_records::audit::body::AuditedBody;
 use roadstead_records::audit::record::{AuditedPull, PullOutcome};
 
-use super::response::{PullResponse, RequestHead};
+use super::request::RequestHead;
+use super::response::PullResponse;
 use super::route::{Operation, Pull};
 use super::{PullHandler, respond};
 

@@ -23,7 +23,7 @@ use tracing::{debug, warn};
 
 use super::client_limit::{UnfinishedRequests, address_key};
 use super::error::PullError;
-use super::response::RequestHead;
+use super::request::RequestHead;
 use super::route::{self, Pull, PullRequest};
 
 /// Decides who may pull what. See `roadstead_access::authorization` for the rules.

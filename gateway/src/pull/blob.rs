@@ -29,8 +29,9 @@ use super::bucket_redirect;
 use super::metrics::PullMetrics;
 use super::multipart::Multipart;
 use super::range::{self, Selection};
+use super::request::RequestHead;
 use super::respond::{ResponseHead, accept_ranges, not_modified, redirected, respond, stream, unchanged};
-use super::response::{PullResponse, RequestHead};
+use super::response::PullResponse;
 
 /// Responds to requests for blobs.
 pub(crate) struct BlobResponder {

@@ -5,7 +5,7 @@ use roadstead_base::headers::cache_status::CacheStatus;
 use tracing::{debug, info, warn};
 
 use super::error::PullError;
-use super::response::RequestHead;
+use super::request::RequestHead;
 
 /// Longer paths are cut, so that a client cannot fill the log. Real image paths are shorter.
 const LOGGED_PATH_MAX: usize = 600;

@@ -1,50 +1,16 @@
-//! The parts of a request that handlers need, and the response that they return.
+//! The response that a pull's handler returns.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::response::Response;
-use http::HeaderValue;
-use http::header::AUTHORIZATION;
-use http::request::Parts;
-use roadstead_access::authentication::credential_kind::CredentialKind;
-use roadstead_access::authentication::credentials::PresentedCredentials;
 use roadstead_access::authorization::{Candidate, Candidates, Replaced, RuleRefusal};
 use roadstead_base::headers::cache_status::CacheStatus;
-use roadstead_base::http_server::{Authorized, IncomingRequest};
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::rule::Notice;
 use roadstead_proto::image::name::{Reference, RepositoryName};
 use roadstead_records::audit::record::AuditedPull;
 
 use super::route::with_reference;
-
-/// The parts of a request that handlers need: all but its body.
-#[derive(Debug, Clone, Copy)]
-pub struct RequestHead<'a> {
-    pub(super) head: &'a Parts,
-    /// The request ID, which appears in all log lines for this request.
-    pub(super) id: &'a HeaderValue,
-    pub(super) client: IpAddr,
-    pub(super) authorized: &'a Authorized,
-}
-
-impl RequestHead<'_> {
-    /// Whether the request's credentials are a JWT. A refused JWT does not count as a failed sign-in, because clients
-    /// normally keep using one until it has expired and is refused.
-    pub(super) fn has_jwt(&self) -> bool {
-        let credentials =
-            self.head.headers.get(AUTHORIZATION).and_then(|value| PresentedCredentials::parse(value.to_str().ok()?));
-        credentials.is_some_and(|credentials| CredentialKind::of(credentials.secret().expose()) == CredentialKind::Jwt)
-    }
-}
-
-impl<'a> From<&'a IncomingRequest> for RequestHead<'a> {
-    fn from(request: &'a IncomingRequest) -> Self {
-        let IncomingRequest { head, id, client, authorized, .. } = request;
-        Self { head, id, client: *client, authorized }
-    }
-}
 
 /// The cache status of a response without content from the cache or an upstream.
 pub(super) const NO_CONTENT: &str = "none";

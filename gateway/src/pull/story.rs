@@ -13,7 +13,7 @@ use roadstead_proto::trace::Trace;
 use roadstead_records::story::{RunningStory, StoryLog, StoryRequest, trace_parent};
 
 use super::error::PullError;
-use super::response::RequestHead;
+use super::request::RequestHead;
 use super::route::Pull;
 
 pub(super) struct PullStory<'a> {

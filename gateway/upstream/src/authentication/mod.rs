@@ -2,4 +2,5 @@
 
 pub mod credential_guard;
 pub mod known_repositories;
+mod realm;
 pub(crate) mod token;

@@ -1,0 +1,37 @@
+//! The parts of a pull request that handlers need.
+
+use std::net::IpAddr;
+
+use http::HeaderValue;
+use http::header::AUTHORIZATION;
+use http::request::Parts;
+use roadstead_access::authentication::credential_kind::CredentialKind;
+use roadstead_access::authentication::credentials::PresentedCredentials;
+use roadstead_base::http_server::{Authorized, IncomingRequest};
+
+/// The parts of a request that handlers need: all but its body.
+#[derive(Debug, Clone, Copy)]
+pub struct RequestHead<'a> {
+    pub(super) head: &'a Parts,
+    /// The request ID, which appears in all log lines for this request.
+    pub(super) id: &'a HeaderValue,
+    pub(super) client: IpAddr,
+    pub(super) authorized: &'a Authorized,
+}
+
+impl RequestHead<'_> {
+    /// Whether the request's credentials are a JWT. A refused JWT does not count as a failed sign-in, because clients
+    /// normally keep using one until it has expired and is refused.
+    pub(super) fn has_jwt(&self) -> bool {
+        let credentials =
+            self.head.headers.get(AUTHORIZATION).and_then(|value| PresentedCredentials::parse(value.to_str().ok()?));
+        credentials.is_some_and(|credentials| CredentialKind::of(credentials.secret().expose()) == CredentialKind::Jwt)
+    }
+}
+
+impl<'a> From<&'a IncomingRequest> for RequestHead<'a> {
+    fn from(request: &'a IncomingRequest) -> Self {
+        let IncomingRequest { head, id, client, authorized, .. } = request;
+        Self { head, id, client: *client, authorized }
+    }
+}
