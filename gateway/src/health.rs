@@ -97,7 +97,9 @@ impl Health {
 
         // The time is recorded before the probe runs, because a client that disconnects cancels the probe. The next
         // request must not start another probe at once.
-        *probed = Some((Instant::now(), probed.and_then(|(_, problem)| problem)));
+        let previous_problem = probed.and_then(|(_, problem)| problem);
+        *probed = Some((Instant::now(), previous_problem));
+
         let problem = match tokio::time::timeout(HEALTH_PROBE_TIMEOUT, self.store.probe()).await {
             Ok(Ok(())) => None,
             Ok(Err(error)) => {
@@ -141,8 +143,12 @@ async fn readyz(State(health): State<Arc<Health>>) -> Result<String, (StatusCode
         return Err((StatusCode::SERVICE_UNAVAILABLE, reason));
     }
 
-    let problems = health.problems().await;
-    Ok(problems.iter().fold("ready\n".to_owned(), |text, problem| format!("{text}{problem}\n")))
+    let mut text = "ready\n".to_owned();
+    for problem in health.problems().await {
+        text.push_str(problem);
+        text.push('\n');
+    }
+    Ok(text)
 }
 
 /// The routes `/livez` and `/readyz`, which the public and the admin listener both serve.

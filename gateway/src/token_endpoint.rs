@@ -93,11 +93,8 @@ impl TokenEndpoint {
             Err(reason) => reason,
         };
 
-        let address = request
-            .scopes
-            .iter()
-            .next()
-            .map(|address| by_prefix(&self.snapshots.current(), address, self.mirror_registry));
+        let first_scope = request.scopes.iter().next();
+        let address = first_scope.map(|address| by_prefix(&self.snapshots.current(), address, self.mirror_registry));
         let address = address.as_ref();
         let story_request = StoryRequest {
             id: id.clone(),
@@ -111,8 +108,8 @@ impl TokenEndpoint {
                 reference: None,
             }),
         };
-        let mut story =
-            RunningStory::new(&self.stories, Trace::unsampled(began, || trace_parent(&head)), story_request, &head);
+        let trace = Trace::unsampled(began, || trace_parent(&head));
+        let mut story = RunningStory::new(&self.stories, trace, story_request, &head);
         self.explain(&reason, &request, &mut story);
 
         let response = refusal(&reason, &id);
@@ -130,7 +127,8 @@ impl TokenEndpoint {
                 Ok(TokenRequest { password: header_password(head), scopes: scopes(head, query.as_bytes()) })
             }
             Method::POST => {
-                parse_form(head, body, Buffer::new(&self.buffers, BufferOwner::Sender(client.into()))).await
+                let buffer = Buffer::new(&self.buffers, BufferOwner::Sender(client.into()));
+                parse_form(head, body, buffer).await
             }
             _ => Err(TokenRefusal::Method),
         }
@@ -145,7 +143,8 @@ impl TokenEndpoint {
         let token = password.and_then(|password| snapshot.tokens.presented(&TokenHash::of(password.expose())));
         story.principal = token.map(|token| Principal::Authenticated(AuthenticatedPrincipal::of_token(token)));
 
-        story.fail(match (reason, token.and_then(|token| token.expires_at)) {
+        let expires_at = token.and_then(|token| token.expires_at);
+        let step = match (reason, expires_at) {
             (TokenRefusal::Credentials(AuthError::Unknown), Some(at)) => {
                 Step::failure(Cause::SignIn, format!("The client's token has expired at {}.", iso8601::format(at)))
             }
@@ -156,8 +155,12 @@ impl TokenEndpoint {
             (TokenRefusal::Credentials(AuthError::NoRule(job)), _) => {
                 Step::failure(Cause::SignIn, "The CI system confirms the job, but no rule allows it.").with_detail(job)
             }
-            _ => Step::failure(Cause::Gateway, format!("The sign-in fails: {}.", describe(reason).2)),
-        });
+            _ => {
+                let (_, _, message) = describe(reason);
+                Step::failure(Cause::Gateway, format!("The sign-in fails: {message}."))
+            }
+        };
+        story.fail(step);
     }
 
     async fn issue(
@@ -214,9 +217,9 @@ impl TokenEndpoint {
         // In an image name such as `team/app`, `team` may be a virtual registry's path prefix or part of the repository
         // name. Only the pull decides which it is, so the token gets a scope for both.
         let addresses = request.scopes.iter().flat_map(|address| {
-            [address.clone()]
-                .into_iter()
-                .chain(Some(by_prefix(&snapshot, address, None)).filter(|other| other != address))
+            let prefixed = by_prefix(&snapshot, address, None);
+            let other = if prefixed == *address { None } else { Some(prefixed) };
+            std::iter::once(address.clone()).chain(other)
         });
         let scopes =
             addresses.filter(|address| self.may_pull(&snapshot, &principal, address, anonymous_pull)).collect();
@@ -252,10 +255,8 @@ impl TokenEndpoint {
         address: &RepositoryAddress,
         anonymous_pull: bool,
     ) -> bool {
-        let registry = address.registry.or(self.mirror_registry);
-        registry.is_some_and(|registry| {
-            authorization::registry_access(snapshot, principal, registry, anonymous_pull).is_ok()
-        })
+        let Some(registry) = address.registry.or(self.mirror_registry) else { return false };
+        authorization::registry_access(snapshot, principal, registry, anonymous_pull).is_ok()
     }
 }
 

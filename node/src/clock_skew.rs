@@ -41,12 +41,14 @@ impl ClockSkew {
 
     pub(crate) fn wrong_clocks(&self) -> Vec<WrongClock> {
         let own = self.clock.now();
-        let compare = |(owner, reading): (&String, &ClockReading)| {
+        let mut wrong_clocks = Vec::new();
+        for (owner, reading) in self.readings().iter() {
             let shown = reading.continued(self.clock.monotonic());
-            let is_wrong = shown.distance(own) > CLOCK_TOLERANCE;
-            is_wrong.then(|| WrongClock::new((owner.clone(), shown), (format!("node {}", self.node_id), own)))
-        };
-        self.readings().iter().filter_map(compare).collect()
+            if shown.distance(own) > CLOCK_TOLERANCE {
+                wrong_clocks.push(WrongClock::new((owner.clone(), shown), (format!("node {}", self.node_id), own)));
+            }
+        }
+        wrong_clocks
     }
 }
 

@@ -68,7 +68,8 @@ impl LocalMeta {
 
     /// The gateways that are registered in the cluster (their open sessions), according to this member's local state.
     pub(crate) async fn sessions(&self) -> Result<Vec<(SessionId, Session)>, MetaError> {
-        read::sessions(self.view(Consistency::Local).await?.rows()).map_err(read_error)
+        let view = self.view(Consistency::Local).await?;
+        read::sessions(view.rows()).map_err(read_error)
     }
 
     /// Returns the status of the connected gateways, which `open` lists. Also reports nodes and gateways with a skewed
@@ -155,11 +156,13 @@ impl LocalMeta {
     /// Fails if the disk of this member is full. In a group with other voters the error is `NotLeader`, so that the
     /// client tries another member.
     fn check_disk(&self) -> Result<(), MetaError> {
-        match self.disk.is_full() {
-            false => Ok(()),
-            true if self.is_only_voter() => Err(disk_full()),
-            true => Err(MetaError::NotLeader { leader: None }),
+        if !self.disk.is_full() {
+            return Ok(());
         }
+        if self.is_only_voter() {
+            return Err(disk_full());
+        }
+        Err(MetaError::NotLeader { leader: None })
     }
 
     /// Completes when the disk is full and this member is the only voter, so that no write can succeed. With other
@@ -260,11 +263,11 @@ impl MetaStore for LocalMeta {
             result = timeout(self.quorum_timeout, self.write(proposal)) => result,
             () = self.writes_blocked() => return Err(disk_full()),
         };
-        let result = result.map_err(|_| self.no_quorum())??;
+        let ApplyAnswer(applied) = result.map_err(|_| self.no_quorum())??;
         span.end(None);
 
         let applied =
-            result.0.ok_or_else(|| MetaError::Damaged("raft returned no outcome for a proposal".to_owned()))?;
+            applied.ok_or_else(|| MetaError::Damaged("raft returned no outcome for a proposal".to_owned()))?;
         Ok(applied.outcome?)
     }
 
@@ -281,7 +284,8 @@ impl MetaStore for LocalMeta {
     }
 
     async fn snapshot(&self) -> Result<SnapshotPieces, MetaError> {
-        let pieces = export::pieces(self.view(Consistency::Linearizable).await?);
+        let view = self.view(Consistency::Linearizable).await?;
+        let pieces = export::pieces(view);
         Ok(Box::pin(pieces.map_err(|error| MetaError::Damaged(error.to_string()))))
     }
 }

@@ -64,39 +64,56 @@ pub enum RestoreError {
 /// Returns an error if the directory is not empty, the snapshot is incomplete, or a file cannot be read or written.
 pub fn restore(
     directory: &Path,
-    mut file: &File,
+    file: &File,
     node_id: u64,
     address: &str,
     now: Timestamp,
 ) -> Result<String, RestoreError> {
     let failed = |source| RestoreError::Directory { directory: directory.to_owned(), source };
-    let mut open = || file.rewind().and_then(|()| file.try_clone()).and_then(Reader::open);
-    let applied = first_position(open().and_then(check).map_err(RestoreError::Snapshot)?, now);
+
+    let last_in_backup = open_backup(file).and_then(verify_backup).map_err(RestoreError::Snapshot)?;
+    let applied = first_position(last_in_backup, now);
+
     if !is_unused(directory).map_err(failed)? {
         return Err(RestoreError::NotEmpty { directory: directory.to_owned() });
     }
 
     create_private(directory).map_err(failed)?;
-    for name in names(directory).map_err(failed)?.iter().filter(|name| is_leftover(name)) {
-        std::fs::remove_file(directory.join(name)).map_err(failed)?;
-    }
+    remove_leftovers(directory).map_err(failed)?;
 
     let membership = single_member(applied, node_id, address).map_err(failed)?;
     let applied_state = AppliedState { applied: Some(applied.to_message()), membership: Some(membership.to_message()) };
-    let rows = open().map_err(RestoreError::Snapshot)?;
-    let restored = |key: &[u8], value| restored_value(key, value, now);
-    Snapshots::open(directory)
-        .and_then(|snapshots| snapshots.rewrite(rows, &applied_state, restored))
-        .map_err(failed)?;
+    let rows = open_backup(file).map_err(RestoreError::Snapshot)?;
+    let snapshots = Snapshots::open(directory).map_err(failed)?;
+    snapshots.rewrite(rows, &applied_state, |key: &[u8], value| restored_value(key, value, now)).map_err(failed)?;
 
-    LogFile::create_after(&Disk::plain(), directory, applied)
-        .and_then(|()| new_name())
-        .and_then(|cluster| {
-            // The marker file is written last, because a data directory counts as set up only once that file exists.
-            marker::write(directory, &Marker { cluster: cluster.clone(), node: node_id, joined_after: 0 })?;
-            Ok(cluster)
-        })
+    create_log_and_marker(directory, applied, node_id)
         .map_err(|error| failed(io::Error::new(error.kind(), format!("{LOG_FILE}: {error}"))))
+}
+
+/// Opens the backup for reading from its start.
+fn open_backup(mut file: &File) -> io::Result<Reader> {
+    file.rewind()?;
+    Reader::open(file.try_clone()?)
+}
+
+/// Creates an empty log that continues after `applied`, and names the new group. Returns the name.
+fn create_log_and_marker(directory: &Path, applied: LogId, node_id: u64) -> io::Result<String> {
+    LogFile::create_after(&Disk::plain(), directory, applied)?;
+
+    // The marker file is written last, because a data directory counts as set up only once that file exists.
+    let cluster = new_name()?;
+    marker::write(directory, &Marker { cluster: cluster.clone(), node: node_id, joined_after: 0 })?;
+    Ok(cluster)
+}
+
+fn remove_leftovers(directory: &Path) -> io::Result<()> {
+    for name in names(directory)? {
+        if is_leftover(&name) {
+            std::fs::remove_file(directory.join(name))?;
+        }
+    }
+    Ok(())
 }
 
 /// Whether a backup can be restored into `directory`: it must be missing or empty. `lost+found` and the files of an
@@ -123,7 +140,7 @@ fn names(directory: &Path) -> io::Result<Vec<String>> {
 }
 
 /// Reads and verifies the whole snapshot. Returns the last entry that it covers.
-fn check(mut rows: Reader) -> io::Result<LogId> {
+fn verify_backup(mut rows: Reader) -> io::Result<LogId> {
     let applied = rows.meta()?.last_log_id.ok_or_else(|| damaged("the snapshot covers no log entry"))?;
     while rows.next_row()?.is_some() {}
     Ok(applied)
@@ -137,13 +154,15 @@ fn check(mut rows: Reader) -> io::Result<LogId> {
 fn first_position(applied: LogId, now: Timestamp) -> LogId {
     let by_clock = now.0.saturating_mul(REVISIONS_PER_MILLISECOND);
     let is_plausible = by_clock > applied.index.max(RESTORE_GAP);
-    LogId { index: if is_plausible { by_clock } else { applied.index.saturating_add(RESTORE_GAP) }, ..applied }
+    let index = if is_plausible { by_clock } else { applied.index.saturating_add(RESTORE_GAP) };
+    LogId { index, ..applied }
 }
 
 /// The value with which a row of the backup is restored, or `None` if the row is left out. `key` begins with the id of
 /// the table.
 fn restored_value(key: &[u8], value: Vec<u8>, now: Timestamp) -> io::Result<Option<Vec<u8>>> {
-    match key.first_chunk().and_then(|id| Table::from_id(u16::from_be_bytes(*id))) {
+    let table = key.first_chunk().and_then(|id| Table::from_id(u16::from_be_bytes(*id)));
+    match table {
         // Gateway sessions and download leases are not restored. The backup may contain a lease that its gateway has
         // released since. That gateway would keep the session alive but never release the lease again, which would
         // block other gateways.

@@ -92,10 +92,14 @@ impl Sessions {
         leader_term.checked_at = now;
         leader_term.heartbeats.retain(|session, _| open.contains(session));
 
-        let counting_since = leader_term.counting_since;
-        let is_expired =
-            |id: &SessionId| now.since(leader_term.heartbeat(*id, now).at.max(counting_since)) >= SESSION_TTL;
-        open.iter().copied().filter(is_expired).collect()
+        let mut expired = Vec::new();
+        for &session in open {
+            let silent_since = leader_term.heartbeat(session, now).at.max(leader_term.counting_since);
+            if now.since(silent_since) >= SESSION_TTL {
+                expired.push(session);
+            }
+        }
+        expired
     }
 }
 

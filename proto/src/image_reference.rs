@@ -90,9 +90,13 @@ fn split(image: &str) -> Option<(Option<RegistryId>, Option<Namespace>, &str)> {
         return Some((Some(RegistryId(registry.parse().ok()?)), None, name));
     }
 
-    let with_host =
-        image.split_once('/').and_then(|(host, name)| Some((None, Some(Namespace::host(host).ok()?), name)));
-    Some(with_host.unwrap_or((None, None, image)))
+    if let Some((host, name)) = image.split_once('/')
+        && let Ok(host) = Namespace::host(host)
+    {
+        return Some((None, Some(host), name));
+    }
+
+    Some((None, None, image))
 }
 
 impl FromStr for ImageReference {
@@ -126,7 +130,8 @@ impl ImageReference {
     /// The repository, after its host if the reference has one. Docker Hub is written as in full names.
     pub fn name(&self) -> String {
         match &self.namespace {
-            Some(host) => format!("{}/{}", if host.is_docker_hub() { HUB } else { host.as_str() }, self.repository),
+            Some(host) if host.is_docker_hub() => format!("{HUB}/{}", self.repository),
+            Some(host) => format!("{host}/{}", self.repository),
             None => self.repository.to_string(),
         }
     }
@@ -168,7 +173,8 @@ impl fmt::Display for ImageReference {
 
 /// Joins a repository and a tag or digest to `repository:tag` or `repository@digest`.
 pub fn with_reference(repository: &str, reference: &str) -> String {
-    format!("{repository}{}{reference}", if reference.contains(':') { '@' } else { ':' })
+    let separator = if reference.contains(':') { '@' } else { ':' };
+    format!("{repository}{separator}{reference}")
 }
 
 #[cfg(test)]

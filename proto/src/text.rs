@@ -88,8 +88,12 @@ pub fn shell_word(value: impl Display) -> String {
 /// logs.
 pub fn abbreviated(text: &str) -> String {
     const SHOWN: usize = 64;
-    let beginning = text.chars().take(SHOWN).map(|char| if is_deceptive(char) { '?' } else { char });
-    beginning.chain(text.chars().nth(SHOWN).map(|_| '…')).collect()
+    let mut beginning: String =
+        text.chars().take(SHOWN).map(|char| if is_deceptive(char) { '?' } else { char }).collect();
+    if text.chars().nth(SHOWN).is_some() {
+        beginning.push('…');
+    }
+    beginning
 }
 
 /// A measured size in decimal units, with three digits: `1.00 TB`, `41.8 GB`, `412 MB`.
@@ -126,8 +130,11 @@ pub fn counted(number: impl Borrow<u64>, noun: &str) -> String {
 /// as `< 1 %` or `> 99 %`.
 pub fn percent(part: impl Borrow<u64>, whole: impl Borrow<u64>) -> String {
     let (part, whole) = (*part.borrow(), *whole.borrow());
+    if whole == 0 {
+        return "-".to_owned();
+    }
+
     match (share(part, whole) * 100.0).round() {
-        _ if whole == 0 => "-".to_owned(),
         0.0 if part > 0 => "< 1 %".to_owned(),
         100.0 if part < whole => "> 99 %".to_owned(),
         rounded => format!("{rounded} %"),

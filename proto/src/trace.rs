@@ -163,8 +163,16 @@ impl Trace {
     pub fn if_sampled(began: Instant, parent: impl FnOnce() -> Option<TraceContext>) -> Option<Self> {
         let exporter = EXPORTER.get()?;
         let parent = parent();
-        let trace = parent.map_or_else(|| exporter.new_trace_id(), |parent| parent.trace);
-        exporter.is_sampled(trace, parent).then(|| Self::new(began, || (trace, parent, true)))
+        let trace = match parent {
+            Some(parent) => parent.trace,
+            None => exporter.new_trace_id(),
+        };
+
+        let is_sampled = exporter.is_sampled(trace, parent);
+        if !is_sampled {
+            return None;
+        }
+        Some(Self::new(began, || (trace, parent, is_sampled)))
     }
 
     /// Starts the trace of a client's request that was not selected for sampling. Such a trace can still be exported at
@@ -172,8 +180,12 @@ impl Trace {
     pub fn unsampled(began: Instant, parent: impl FnOnce() -> Option<TraceContext>) -> Self {
         Self::new(began, || {
             let parent = parent();
-            let new = || EXPORTER.get().map_or(0, |exporter| exporter.new_trace_id());
-            (parent.map_or_else(new, |parent| parent.trace), parent, false)
+            let trace = match parent {
+                Some(parent) => parent.trace,
+                None => EXPORTER.get().map_or(0, |exporter| exporter.new_trace_id()),
+            };
+            let is_sampled = false;
+            (trace, parent, is_sampled)
         })
     }
 
@@ -188,8 +200,9 @@ impl Trace {
             let (trace, parent, is_sampled) = ids();
             (TraceContext { trace, span: exporter.new_span_id(), is_sampled }, parent.map(|parent| parent.span))
         });
-        let is_exported = root.and_then(|(context, _)| context.is_sampled.then_some(true));
-        Self(Arc::new(SharedTrace { began, root, state: Mutex::new(TraceState { is_exported, ..Default::default() }) }))
+        let is_sampled = root.is_some_and(|(context, _)| context.is_sampled);
+        let state = TraceState { is_exported: is_sampled.then_some(true), ..Default::default() };
+        Self(Arc::new(SharedTrace { began, root, state: Mutex::new(state) }))
     }
 
     /// The time since the request arrived.
@@ -318,33 +331,34 @@ impl Span {
 
     /// The context to send to another process, so that it can continue the trace.
     pub fn context(&self) -> Option<TraceContext> {
-        self.0.as_ref().map(|running| running.1.context)
+        let (_, record) = self.0.as_deref()?;
+        Some(record.context)
     }
 
     /// Sets an attribute of the span to a text.
     pub fn text(&mut self, name: &'static str, value: impl fmt::Display) {
-        if let Some(running) = &mut self.0 {
-            running.1.attributes.push((name, Value::Text(value.to_string())));
+        if let Some((_, record)) = self.0.as_deref_mut() {
+            record.attributes.push((name, Value::Text(value.to_string())));
         }
     }
 
     /// Sets an attribute of the span to a number.
     pub fn number(&mut self, name: &'static str, value: impl Into<u64>) {
-        if let Some(running) = &mut self.0 {
-            running.1.attributes.push((name, Value::Number(value.into())));
+        if let Some((_, record)) = self.0.as_deref_mut() {
+            record.attributes.push((name, Value::Number(value.into())));
         }
     }
 
     pub fn steps(&mut self, steps: &[Step]) {
-        if let Some(running) = &mut self.0 {
-            running.1.steps = steps.to_vec();
+        if let Some((_, record)) = self.0.as_deref_mut() {
+            record.steps = steps.to_vec();
         }
     }
 
     /// Ends the span, with the type of its error if it has failed.
     pub fn end(mut self, error: Option<&'static str>) {
-        if let Some(running) = &mut self.0 {
-            running.1.error = error;
+        if let Some((_, record)) = self.0.as_deref_mut() {
+            record.error = error;
         }
     }
 }

@@ -229,8 +229,14 @@ pub fn error_chain<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item =
 
 /// Formats an error and its causes in one line. Causes that an outer error has already printed are left out.
 pub fn with_causes(error: &(dyn Error + 'static)) -> String {
-    let causes = error_chain(error).skip(1).map(ToString::to_string);
-    causes.fold(error.to_string(), |text, cause| if text.contains(&cause) { text } else { format!("{text}: {cause}") })
+    let mut text = error.to_string();
+    for cause in error_chain(error).skip(1) {
+        let cause = cause.to_string();
+        if !text.contains(&cause) {
+            text = format!("{text}: {cause}");
+        }
+    }
+    text
 }
 
 /// Finds a `DigestMismatch` anywhere in an error's chain of causes. It also looks for `Box<DigestMismatch>`, because

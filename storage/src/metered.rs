@@ -63,8 +63,13 @@ impl MeteredStore {
         let mut running = self.begin(Operation::Get);
         let result = read.await;
         running.record_duration();
-        let stream = result.inspect_err(|error| running.outcome = Outcome::Failed(error.kind()))?;
-        Ok(CountedStream { stream, running, bytes_of: Bytes::len }.boxed())
+        match result {
+            Ok(stream) => Ok(CountedStream { stream, running, bytes_of: Bytes::len }.boxed()),
+            Err(error) => {
+                running.outcome = Outcome::Failed(error.kind());
+                Err(error)
+            }
+        }
     }
 }
 

@@ -233,10 +233,13 @@ pub(crate) fn observe_checksums(meter: &Meter, checksums: ChecksumMemory) {
 pub(crate) fn observe_capabilities(meter: &Meter, capabilities: Capabilities) {
     instrument!(meter.u64_observable_gauge(CAPABILITY))
         .with_callback(move |gauge| {
-            for (name, answer) in
-                capabilities.each().into_iter().filter(|(_, answer)| *answer != CapabilityAnswer::Unknown)
-            {
-                gauge.observe(u64::from(answer == CapabilityAnswer::Yes), &[KeyValue::new("capability", name)]);
+            for (name, answer) in capabilities.each() {
+                let value = match answer {
+                    CapabilityAnswer::Yes => 1,
+                    CapabilityAnswer::No => 0,
+                    CapabilityAnswer::Unknown => continue,
+                };
+                gauge.observe(value, &[KeyValue::new("capability", name)]);
             }
         })
         .build();

@@ -141,10 +141,11 @@ pub fn open_for_reading(cloud: &Cloud, keys: &ChecksumKeys, meter: &Meter) -> Re
 /// Opens a store to read its backups. Writes nothing, so it needs only read credentials.
 pub fn open_backups(backend: &Backend, keys: &ChecksumKeys) -> Result<ClusterObjects, OpenError> {
     let store: Arc<dyn ObjectStore> = match backend {
-        Backend::Local { path } => Arc::new(
-            LocalFileSystem::new_with_prefix(path)
-                .map_err(|error| BackendError::Store(without_object(Operation::List, error)))?,
-        ),
+        Backend::Local { path } => {
+            let opened = LocalFileSystem::new_with_prefix(path);
+            let directory = opened.map_err(|error| BackendError::Store(without_object(Operation::List, error)))?;
+            Arc::new(directory)
+        }
         Backend::Cloud(cloud) => connect(cloud)?,
     };
     Ok(ObjectTier::for_reading(store, keys, Options::cloud(0, CHECKSUM_MEMORY_MIN)).cluster_objects())
@@ -229,7 +230,8 @@ impl BucketCheck {
             // If only the single request for the format version failed, it is retried soon. The capability tests take
             // about ten requests, so they are retried after a longer pause.
             let is_first_request = matches!(error, CloudError::Open(_));
-            sleep(if is_first_request { BUCKET_PROBE_EVERY } else { limits::BUCKET_RETRY_PAUSE }).await;
+            let pause = if is_first_request { BUCKET_PROBE_EVERY } else { limits::BUCKET_RETRY_PAUSE };
+            sleep(pause).await;
         };
 
         if capabilities.signed_urls != CapabilityAnswer::Yes {
@@ -247,7 +249,8 @@ pub async fn stack(objects: ObjectTier, config: &Config, meter: &Meter) -> Opene
 
     let disk = match &config.disk {
         Some(disk) => {
-            Some(DiskTier::open(disk, FreeSpaceFloor(config.min_free_bytes), objects.checksum_keys(), meter).await)
+            let floor = FreeSpaceFloor(config.min_free_bytes);
+            Some(DiskTier::open(disk, floor, objects.checksum_keys(), meter).await)
         }
         None => None,
     };

@@ -53,7 +53,8 @@ impl SegmentName {
     pub fn new(day: Day, file: impl Into<String>) -> Option<Self> {
         let file = file.into();
         let is_plain = file.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
-        ((1..=FILE_MAX).contains(&file.len()) && is_plain && !file.starts_with('.')).then_some(Self { day, file })
+        let is_valid = is_plain && (1..=FILE_MAX).contains(&file.len()) && !file.starts_with('.');
+        is_valid.then_some(Self { day, file })
     }
 
     pub fn day(&self) -> Day {
@@ -177,7 +178,8 @@ impl FromStr for BackupName {
 /// Writes the path of the part's object in the store.
 impl fmt::Display for BackupPart {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{BACKUPS}/{}/{}{}", self.backup, self.number, if self.is_last { ".last" } else { "" })
+        let suffix = if self.is_last { ".last" } else { "" };
+        write!(f, "{BACKUPS}/{}/{}{suffix}", self.backup, self.number)
     }
 }
 

@@ -183,21 +183,26 @@ impl<T> ReadAhead<T> {
     /// The next item of the first range, or `None` after its last one. Cancel safe.
     pub async fn next_item(&mut self) -> Option<T> {
         loop {
-            let neighbours = self.running.iter().filter_map(|running| Some(running.sample()?.took));
-            let mut times: Vec<_> = neighbours.chain(self.last_took).collect();
-            times.sort_unstable();
-            if let Some(usual) = times.get(times.len() / 2) {
-                for running in self.running.iter_mut().filter(|running| !running.has_lagged) {
-                    running.has_lagged = running.began.elapsed() > *usual * LAG_FACTOR + LAG_CHECK_EVERY;
-                    if running.has_lagged {
-                        running.read.lags.notify_one();
-                    }
-                }
-            }
+            self.restart_lagging();
 
             let first = self.running.front_mut()?;
             if let Ok(item) = timeout(LAG_CHECK_EVERY, first.items.recv()).await {
                 return item;
+            }
+        }
+    }
+
+    /// Restarts, at most once, each request that has taken far longer than the median.
+    fn restart_lagging(&mut self) {
+        let neighbours = self.running.iter().filter_map(|running| Some(running.sample()?.took));
+        let mut times: Vec<_> = neighbours.chain(self.last_took).collect();
+        times.sort_unstable();
+        let Some(&median) = times.get(times.len() / 2) else { return };
+
+        for running in self.running.iter_mut().filter(|running| !running.has_lagged) {
+            running.has_lagged = running.began.elapsed() > median * LAG_FACTOR + LAG_CHECK_EVERY;
+            if running.has_lagged {
+                running.read.lags.notify_one();
             }
         }
     }

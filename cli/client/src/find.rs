@@ -22,7 +22,8 @@ pub(super) async fn find<T: Named>(api: &Api, name: &str) -> Result<Received<T>>
     }
 
     let all = api.list(action, T::LIST.unfiltered()).await?;
-    let index = position(&all, name, &Names::of_groups(api).await?)?;
+    let names = Names::of_groups(api).await?;
+    let index = position(&all, name, &names)?;
     Ok(all.take(index))
 }
 
@@ -54,7 +55,9 @@ pub(super) async fn identify<T: Named>(api: &Api, name: &str) -> Result<Resolved
     let Ok(id) = name.parse() else {
         return Ok(ResolvedObject { id: find::<T>(api, name).await?.id(), name: shown(name) });
     };
-    let labels = Names::of_groups(api).await?.labels(&names::all::<T>(api).await?);
+    let groups = Names::of_groups(api).await?;
+    let all = names::all::<T>(api).await?;
+    let labels = groups.labels(&all);
     Ok(ResolvedObject { id, name: names::name(&labels, id) })
 }
 
@@ -74,7 +77,8 @@ pub(super) async fn registry(api: &Api, name: Option<&str>) -> Result<Received<F
     }
 
     let all = api.list("find a registry", v1::LIST_REGISTRIES.unfiltered()).await?;
-    let index = default_position(&all, &Names::of_groups(api).await?)?;
+    let names = Names::of_groups(api).await?;
+    let index = default_position(&all, &names)?;
     Ok(all.take(index))
 }
 
@@ -87,7 +91,8 @@ pub(super) struct ImageNames<'a> {
 
 impl<'a> ImageNames<'a> {
     pub(super) async fn load(api: &'a Api) -> Result<Self> {
-        Ok(Self { api, registries: api.list("list registries", v1::LIST_REGISTRIES.unfiltered()).await?.into_value() })
+        let registries = api.list("list registries", v1::LIST_REGISTRIES.unfiltered()).await?;
+        Ok(Self { api, registries: registries.into_value() })
     }
 
     /// Parses an image name, and records which virtual registry its path prefix selects, such as `ci` in

@@ -86,15 +86,18 @@ impl Names {
     }
 
     pub(super) async fn of_groups(api: &Api) -> Result<Self, ApiError> {
-        Ok(Self { host: api.host(), ..Self::new(&api.list("list groups", v1::LIST_GROUPS).await?) })
+        let groups = api.list("list groups", v1::LIST_GROUPS).await?;
+        Ok(Self { host: api.host(), ..Self::new(&groups) })
     }
 
     pub(super) async fn with_registries(self, api: &Api) -> Result<Self, ApiError> {
-        Ok(Self { registries: self.labels(&all::<FullRegistry>(api).await?), ..self })
+        let registries = all::<FullRegistry>(api).await?;
+        Ok(Self { registries: self.labels(&registries), ..self })
     }
 
     pub(super) async fn with_upstreams(self, api: &Api) -> Result<Self, ApiError> {
-        Ok(Self { upstreams: self.labels(&all::<FullUpstream>(api).await?), ..self })
+        let upstreams = all::<FullUpstream>(api).await?;
+        Ok(Self { upstreams: self.labels(&upstreams), ..self })
     }
 
     /// Returns the display name of each object in `all`, by ID. Names that occur more than once are qualified with the

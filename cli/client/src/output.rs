@@ -118,7 +118,10 @@ pub(super) fn yes_or_no(value: bool) -> String {
 }
 
 pub(super) fn image(repository: &str, tag: Option<&str>) -> String {
-    cell(tag.map_or_else(|| format!("{repository} (by digest)"), |tag| format!("{repository}:{tag}")))
+    match tag {
+        Some(tag) => cell(format!("{repository}:{tag}")),
+        None => cell(format!("{repository} (by digest)")),
+    }
 }
 
 /// Formats an image for a table: `repository:tag`, or `repository@sha256:` with the first twelve digits of the digest.

@@ -33,21 +33,25 @@ impl OrderedUpstream<'_> {
 /// them.
 pub fn warnings<'a>(upstreams: impl Iterator<Item = OrderedUpstream<'a>>) -> Vec<String> {
     let asked_for_all: Vec<_> = upstreams.filter(|upstream| !upstream.owns_names).collect();
-    let warning = |(index, private): (usize, &OrderedUpstream<'a>)| {
-        let public = asked_for_all[index + 1..].iter().find(|later| private.is_more_private_than(later))?.name;
+
+    let mut warnings = Vec::new();
+    for (index, private) in asked_for_all.iter().enumerate() {
+        let later_upstreams = &asked_for_all[index + 1..];
+        let Some(public) = later_upstreams.iter().find(|later| private.is_more_private_than(later)) else { continue };
+
+        let public = public.name;
         let remedy = if private.is_hardened {
             "set its `owns` to `*` (--owns '*') if its images have names of one word, such as python; library/python then stays public"
         } else {
             "list its images in `owns`, such as with --owns 'my-team/**'"
         };
-        Some(format!(
+        warnings.push(format!(
             "upstream `{}` looks private and is asked before `{public}` for every image, so its outage can stop public \
              images, and public images can take its names: {remedy}",
             private.name
-        ))
-    };
-
-    asked_for_all.iter().enumerate().filter_map(warning).collect()
+        ));
+    }
+    warnings
 }
 
 #[cfg(test)]

@@ -18,7 +18,8 @@ pub const USAGE: u8 = 64;
 pub fn after_parsing(error: &clap::Error) -> ExitCode {
     let help = |is_terminal: bool| {
         let is_styled = is_terminal && std::env::var_os("NO_COLOR").is_none();
-        wrapped_help(&if is_styled { error.render().ansi().to_string() } else { error.to_string() })
+        let text = if is_styled { error.render().ansi().to_string() } else { error.to_string() };
+        wrapped_help(&text)
     };
     let printed = match error.kind() {
         ErrorKind::DisplayHelp => write!(io::stdout(), "{}", help(io::stdout().is_terminal())),
@@ -63,7 +64,10 @@ pub fn print_and_exit(output: &impl Display) -> ExitCode {
 }
 
 fn exit_code(printed: Result<(), OutputError>) -> ExitCode {
-    printed.map_or_else(|error| failed(FAILURE, &error), |()| ExitCode::SUCCESS)
+    match printed {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => failed(FAILURE, &error),
+    }
 }
 
 /// Prints an error with its causes on one line, and returns the exit code.

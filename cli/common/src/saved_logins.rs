@@ -66,7 +66,10 @@ impl Logins {
 
         // Each login file is named after its server's host. If the URL inside names a different host, the file is
         // ignored, so that a token never goes to the wrong server.
-        Ok(Some(login).filter(|login| host_of(&login.url) == host))
+        if host_of(&login.url) != host {
+            return Ok(None);
+        }
+        Ok(Some(login))
     }
 
     pub fn save(&self, host: &str, login: &Login) -> io::Result<()> {

@@ -82,16 +82,12 @@ pub(crate) enum Origin {
 /// Creates the data directory for the first node of a new cluster.
 pub(super) async fn restore(restore: &Restore, origin: Origin) -> Result<String> {
     let Restore { data_dir, node_id, address, .. } = restore;
-    match (roadstead_node::is_unused(data_dir).context(UNWRITABLE)?, restore.if_empty) {
-        (true, _) => {}
-        (false, true) => {
-            return Ok(format!(
-                "Nothing was restored: {} is not empty.
-",
-                shell_word(data_dir.display())
-            ));
+    let is_unused = roadstead_node::is_unused(data_dir).context(UNWRITABLE)?;
+    if !is_unused {
+        if restore.if_empty {
+            return Ok(format!("Nothing was restored: {} is not empty.\n", shell_word(data_dir.display())));
         }
-        (false, false) => return Err(NotEmpty { directory: data_dir.clone() }.into()),
+        return Err(NotEmpty { directory: data_dir.clone() }.into());
     }
 
     let snapshot = match origin {
@@ -101,7 +97,8 @@ pub(super) async fn restore(restore: &Restore, origin: Origin) -> Result<String>
         }
         Origin::Store(source) => {
             create_private(data_dir).context(UNWRITABLE)?;
-            source.download(restore.backup, data_dir).await?.0
+            let (file, _) = source.download(restore.backup, data_dir).await?;
+            file
         }
     };
 

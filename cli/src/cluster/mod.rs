@@ -99,10 +99,14 @@ pub(crate) async fn run(plan: Plan) -> Result<()> {
 async fn perform(admin: &Admin, command: NodeCommand) -> Result<String> {
     match command {
         NodeCommand::Init { others, .. } => members::init(admin, others).await,
-        NodeCommand::Status { output, json, .. } if json || output == Format::Json => {
-            Ok(status::json(&admin.status().await?))
+        NodeCommand::Status { output, json, .. } => {
+            let cluster = admin.status().await?;
+            if json || output == Format::Json {
+                Ok(status::json(&cluster))
+            } else {
+                Ok(status::table(&cluster, SystemClock.now()))
+            }
         }
-        NodeCommand::Status { .. } => Ok(status::table(&admin.status().await?, SystemClock.now())),
         NodeCommand::Add { id, address, learner, .. } => members::add(admin, id, &address, !learner).await,
         NodeCommand::Remove { id, .. } => members::remove(admin, id).await,
         NodeCommand::Transfer { to, .. } => members::transfer(admin, to).await,

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
-use roadstead_cli_common::text_forms::{DurationText, HostPort};
+use roadstead_cli_common::text_forms::DurationText;
 use roadstead_proto::cache::lease::GatewayId;
 use roadstead_proto::configuration::registry::RegionId;
 use roadstead_rpc::{Identity, ProcessRole};
@@ -139,9 +139,15 @@ fn check(settings: &Settings, cluster: &ClusterSettings) -> Result<()> {
         }
     }
 
-    let is_unreachable = peer_address.as_ref().map_or_else(|| is_loopback(peer_listen), HostPort::is_loopback);
+    let is_unreachable = match peer_address {
+        Some(address) => address.is_loopback(),
+        None => is_loopback(peer_listen),
+    };
     if is_unreachable && nodes.iter().any(|node| !node.is_loopback()) {
-        let address = peer_address.as_ref().map_or_else(|| peer_listen.to_string(), ToString::to_string);
+        let address = match peer_address {
+            Some(address) => address.to_string(),
+            None => peer_listen.to_string(),
+        };
         bail!(
             "the peer address {address} is a loopback address, but the nodes are on other machines; set --peer-listen (and --peer-address) to an \
              address of this machine that other gateways can connect to"

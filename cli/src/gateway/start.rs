@@ -56,7 +56,10 @@ pub(crate) async fn start(plan: Plan, stop: &CancellationToken) -> Result<Option
     let (peers, peers_at) = listen::bind(cluster.options.peer_listen, "--peer-listen").await?;
 
     let directory = Directory::open(&settings.data_dir)?;
-    let gateway_id = cluster.gateway.clone().map_or_else(|| directory.gateway_id(), Ok)?;
+    let gateway_id = match &cluster.gateway {
+        Some(id) => id.clone(),
+        None => directory.gateway_id()?,
+    };
     let key =
         secrets::key(settings.secret_key.as_ref(), cluster.options.secret_key_file.as_deref(), directory.secret_key())?;
     let token = secrets::admin_token(settings.admin_token.as_ref(), cluster.options.admin_token_file.as_deref())?;

@@ -91,7 +91,8 @@ impl ApiServer {
 
         let response = request.send().await?;
         let status = response.status();
-        match serde_json::from_slice::<Value>(&response.bytes().await?) {
+        let body = response.bytes().await?;
+        match serde_json::from_slice::<Value>(&body) {
             Ok(object) if status.is_success() => Ok(object),
             Ok(failure) => {
                 let message = failure["message"].as_str().unwrap_or_default().to_owned();

@@ -15,7 +15,8 @@ use crate::cluster::members::{add, init};
 
 /// Initialises the raft cluster if there is none, and adds each node of `--member` that is not yet a member.
 pub(super) async fn add_missing(identity: &Identity, flags: &Setup) -> Result<()> {
-    let (admin, status) = match (find_cluster(Some(identity), &flags.nodes).await?, flags.nodes.first()) {
+    let found = find_cluster(Some(identity), &flags.nodes).await?;
+    let (admin, status) = match (found, flags.nodes.first()) {
         (Some(found), _) => found,
         (None, Some(first)) if !flags.learner => {
             let admin = Admin::new(first.clone(), Some(identity.clone()));
@@ -119,7 +120,11 @@ async fn find_cluster(identity: Option<&Identity>, nodes: &[HostPort]) -> Result
             Err(error) => failure = failure.or(Some(error)),
         }
     }
-    failure.map_or(Ok(None), Err)
+
+    match failure {
+        Some(error) => Err(error),
+        None => Ok(None),
+    }
 }
 
 #[cfg(test)]

@@ -49,7 +49,8 @@ async fn check(flags: &Check) -> Result<()> {
     }
 
     let identity = flags.cluster_tls.identity(ProcessRole::Admin)?;
-    Ok(print(&members::check_removed(identity, flags).await?)?)
+    let message = members::check_removed(identity, flags).await?;
+    Ok(print(&message)?)
 }
 
 /// Repeats a step until it succeeds. Prints each error that differs from the previous one.

@@ -19,7 +19,10 @@ pub(super) async fn replace(api: &ApiServer, stateful_set: &str, members: &[Memb
 
     let mut pods = Vec::new();
     for member in members {
-        pods.extend(api.get(Resource::Pod, &format!("{stateful_set}-{}", member.number)).await?);
+        let name = format!("{stateful_set}-{}", member.number);
+        if let Some(pod) = api.get(Resource::Pod, &name).await? {
+            pods.push(pod);
+        }
     }
 
     let stuck = stuck(&pods, &set["status"]["updateRevision"]).context(format!(
@@ -43,7 +46,10 @@ fn stuck<'a>(pods: &'a [Value], revision: &Value) -> Option<Vec<&'a Value>> {
     let is_current = |pod: &Value| pod["metadata"]["labels"]["controller-revision-hash"] == *revision;
 
     let is_proven = pods.iter().any(|pod| is_current(pod) && runs(pod));
-    is_proven.then(|| pods.iter().filter(|pod| !is_current(pod) && !runs(pod)).collect())
+    if !is_proven {
+        return None;
+    }
+    Some(pods.iter().filter(|pod| !is_current(pod) && !runs(pod)).collect())
 }
 
 #[cfg(test)]

@@ -30,7 +30,8 @@ impl fmt::Display for Banner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { node, listen, address, admin, admin_has_tls, data_dir, cluster, tls } = self;
         writeln!(f, "Roadstead {} listens as node {node}.\n", env!("CARGO_PKG_VERSION"))?;
-        writeln!(f, "  Address  {address}  (listens on {listen}, {})", if *tls { "mutual TLS" } else { "no TLS" })?;
+        let security = if *tls { "mutual TLS" } else { "no TLS" };
+        writeln!(f, "  Address  {address}  (listens on {listen}, {security})")?;
         writeln!(f, "  Cluster  {}", cluster.as_deref().unwrap_or("none yet"))?;
         let scheme = if *admin_has_tls { "https" } else { "http" };
         writeln!(f, "  Metrics  {scheme}://{}/metrics", reachable(*admin))?;

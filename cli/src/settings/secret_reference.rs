@@ -4,7 +4,7 @@
 use std::ffi::OsString;
 use std::path::Path;
 
-use anyhow::{Context as _, Result, anyhow, bail};
+use anyhow::{Context as _, Result, bail};
 use roadstead_proto::configuration::secret::Secret;
 
 /// Reads an environment variable.
@@ -28,11 +28,15 @@ impl SecretReference<'_> {
 
         // Trailing line breaks are removed, because editors and `echo` append one.
         let secret = String::from_utf8(bytes).ok().map(|text| Secret::new(text.trim_end_matches(['\n', '\r'])));
-        let is_line = |secret: &Secret| !secret.expose().is_empty() && !secret.expose().contains(char::is_control);
+        if let Some(secret) = secret
+            && !secret.expose().is_empty()
+            && !secret.expose().contains(char::is_control)
+        {
+            return Ok(Some(secret));
+        }
+
         let Self { table, key, .. } = self;
-        secret.filter(is_line).map(Some).ok_or_else(|| {
-            anyhow!("the {key} of {table} is not one line of text; check the file or variable that contains it")
-        })
+        bail!("the {key} of {table} is not one line of text; check the file or variable that contains it")
     }
 
     /// Returns the raw bytes of the file or environment variable that holds the secret. `None` if neither is

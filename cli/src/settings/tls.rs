@@ -113,10 +113,9 @@ impl ServerTlsFiles {
 
     /// Loads the certificate that the HTTP listeners present to clients. `None` if TLS is not configured.
     pub(crate) fn certificate(&self) -> Result<Option<ServerCertificate>> {
-        self.read()?
-            .map(|(certificate, key)| ServerCertificate::new(&certificate, &key))
-            .transpose()
-            .context(UNUSABLE_KEY)
+        let Some((certificate, key)) = self.read()? else { return Ok(None) };
+        let certificate = ServerCertificate::new(&certificate, &key).context(UNUSABLE_KEY)?;
+        Ok(Some(certificate))
     }
 }
 

@@ -120,11 +120,13 @@ fn credentials(name: &str, table: &UpstreamTable, variable: Variable<'_>) -> Res
         return Err(own_secret_error(name));
     }
 
-    let parse = |content| parse_password(content, format!("the file or variable of upstream `{name}`"));
-    let (username, password) = match (
-        table.username.as_ref().filter(|username| !username.is_empty()),
-        password.content(variable)?.map(parse).transpose()?,
-    ) {
+    let password = match password.content(variable)? {
+        Some(content) => Some(parse_password(content, format!("the file or variable of upstream `{name}`"))?),
+        None => None,
+    };
+    let username = table.username.as_ref().filter(|username| !username.is_empty());
+
+    let (username, password) = match (username, password) {
         (None, None) => return Ok(None),
         (Some(_), None) => {
             bail!("upstream `{name}` has a user name but no password; add `password_file` or `password_env`")

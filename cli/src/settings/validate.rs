@@ -129,10 +129,9 @@ pub(crate) fn resolve(mut options: PullOptions, role: RoleDefaults, variable: Va
         let allowed = settings.transport.network.check_url(&url.api(""));
         allowed.map_err(|source| anyhow!("upstream `{name}` cannot be used: {source}"))?;
 
-        let is_own = |password: &Secret| {
-            settings.own_secrets().into_iter().any(|own| has_secret(password.expose(), own.expose()))
-        };
-        if credentials.as_ref().is_some_and(|credentials| is_own(&credentials.password)) {
+        if let Some(credentials) = credentials
+            && settings.own_secrets().into_iter().any(|own| has_secret(credentials.password.expose(), own.expose()))
+        {
             return Err(upstreams::own_secret_error(name));
         }
     }
@@ -214,7 +213,10 @@ impl Settings {
     /// The virtual registry that serves pulls whose path has no registry prefix, such as those of Docker to its mirror.
     /// `None` if the setting is 0.
     pub(crate) fn mirror_registry(&self) -> Option<RegistryId> {
-        Some(self.options.mirror_registry).filter(|number| *number > 0).map(RegistryId)
+        match self.options.mirror_registry {
+            0 => None,
+            number => Some(RegistryId(number)),
+        }
     }
 }
 

@@ -75,18 +75,25 @@ pub(crate) async fn configure(
 /// Returns a warning for each setting that refers to a non-existent registry, group or upstream.
 pub(crate) fn settings_without_effect(settings: &Settings, configuration: &Configuration) -> Vec<String> {
     let Configuration { groups, upstreams, .. } = configuration;
-    let mirror = settings.mirror_registry().filter(|id| configuration.registry(*id).is_none());
-    let mirror = mirror
-        .map(|id| format!("mirror_registry is {id}, which does not exist: image names without a prefix are not found"));
+    let mut warnings = Vec::new();
+    if let Some(id) = settings.mirror_registry()
+        && configuration.registry(id).is_none()
+    {
+        warnings
+            .push(format!("mirror_registry is {id}, which does not exist: image names without a prefix are not found"));
+    }
 
-    let has_owner = |ProtectedImages(images): &&ProtectedImages| {
+    let has_owner = |ProtectedImages(images): &ProtectedImages| {
         let group_of = |upstream: &Upstream| groups.iter().find(|group| group.id == upstream.group);
         upstreams.iter().any(|upstream| group_of(upstream).is_some_and(|group| images.owner.has(group, upstream)))
     };
-    let unowned = settings.options.protected_images.iter().filter(|images| !has_owner(images));
-    let unowned = unowned.map(|images| {
-        format!("protected_images has `{images}`, which protects nothing: no upstream belongs to this group, or has this name in the group `{DEFAULT_GROUP}`")
-    });
+    for images in &settings.options.protected_images {
+        if !has_owner(images) {
+            warnings.push(format!(
+                "protected_images has `{images}`, which protects nothing: no upstream belongs to this group, or has this name in the group `{DEFAULT_GROUP}`"
+            ));
+        }
+    }
 
-    mirror.into_iter().chain(unowned).collect()
+    warnings
 }

@@ -63,10 +63,8 @@ impl CertificateFiles {
                 transport.connections.iter().flat_map(of_host).chain([for_all]).collect()
             }
             Self::Bucket { name, file: ca } => {
-                vec![file(
-                    name,
-                    connection_settings::Certificates::from_pem(&ca.pem()).ok().and_then(|ca| ca.expires_at()),
-                )]
+                let parsed = connection_settings::Certificates::from_pem(&ca.pem()).ok();
+                vec![file(name, parsed.and_then(|ca| ca.expires_at()))]
             }
         };
 
@@ -87,7 +85,8 @@ impl CertificateFiles {
             }
             Self::Server { files, certificate, pem } => {
                 let Some(read) = files.read()?.filter(|read| Some(read) != pem.as_ref()) else { return Ok(false) };
-                certificate.replace(&read.0, &read.1)?;
+                let (chain, key) = &read;
+                certificate.replace(chain, key)?;
                 Ok(pem.replace(read).is_some())
             }
             Self::Upstreams { options, transport, clients } => {
@@ -115,16 +114,21 @@ impl Certificates {
         role: ProcessRole,
         identity: Option<&Identity>,
     ) -> Self {
-        let files = files.clone();
-        let identity = identity.cloned();
-        self.0.extend(identity.map(|identity| CertificateFiles::Cluster { files, role, identity, pem: None }));
+        if let Some(identity) = identity {
+            self.0.push(CertificateFiles::Cluster {
+                files: files.clone(),
+                role,
+                identity: identity.clone(),
+                pem: None,
+            });
+        }
         self
     }
 
     pub(crate) fn with_server(mut self, files: &ServerTlsFiles, certificate: Option<&ServerCertificate>) -> Self {
-        let files = files.clone();
-        let certificate = certificate.cloned();
-        self.0.extend(certificate.map(|certificate| CertificateFiles::Server { files, certificate, pem: None }));
+        if let Some(certificate) = certificate {
+            self.0.push(CertificateFiles::Server { files: files.clone(), certificate: certificate.clone(), pem: None });
+        }
         self
     }
 
@@ -140,7 +144,9 @@ impl Certificates {
 
         let regions = storage.regions.iter().map(|(region, bucket)| (format!("storage {region} ca"), bucket));
         for (name, bucket) in storage.bucket.iter().map(|bucket| ("storage ca".to_owned(), bucket)).chain(regions) {
-            self.0.extend(bucket.certificates.clone().map(|file| CertificateFiles::Bucket { name, file }));
+            if let Some(file) = &bucket.certificates {
+                self.0.push(CertificateFiles::Bucket { name, file: file.clone() });
+            }
         }
 
         self.with_server(&options.server_tls(), certificate.as_ref())

@@ -64,8 +64,10 @@ impl BackupSource {
     }
 
     fn with_keyring(bucket: Option<Cloud>, directory: PathBuf, keyring: Keyring) -> Result<Self> {
-        let name = bucket.as_ref().map_or_else(|| directory.display().to_string(), Cloud::to_string);
-        let backend = bucket.map_or(Backend::Local { path: directory }, |bucket| Backend::Cloud(Box::new(bucket)));
+        let (name, backend) = match bucket {
+            Some(bucket) => (bucket.to_string(), Backend::Cloud(Box::new(bucket))),
+            None => (directory.display().to_string(), Backend::Local { path: directory }),
+        };
         Ok(Self { name, store: open_backups(&backend, &checksum_keys(&keyring))?, keyring })
     }
 
@@ -93,9 +95,12 @@ impl BackupSource {
     pub(crate) async fn download(&self, wanted: BackupSelector, directory: &Path) -> Result<(File, BackupName)> {
         let mut all = self.store.backups().await.context(format!("cannot list the backups in {}", self.name))?;
         all.retain(|backup| backup.is_complete());
+        if all.is_empty() {
+            bail!("{} has no backup: check the bucket and its prefix", self.name);
+        }
+
         let existing = all.iter().map(|backup| backup.name.to_string()).collect::<Vec<_>>().join(", ");
         let backup = match wanted {
-            _ if all.is_empty() => bail!("{} has no backup: check the bucket and its prefix", self.name),
             BackupSelector::Newest => self.newest(&all).await,
             BackupSelector::Named(wanted) => {
                 let found = all.iter().find(|backup| backup.name == wanted);

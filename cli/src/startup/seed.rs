@@ -38,15 +38,19 @@ pub(crate) fn first_registry(configuration: &Configuration) -> Option<(&Registry
 /// Returns a warning if a configured upstream is not stored, or has a setting that is not in effect. What was only added
 /// at run time causes no warning: further upstreams, and settings that the configuration leaves at their defaults.
 pub(crate) fn difference(configured: &[InitialUpstream], stored: &[&Upstream], keyring: &Keyring) -> Option<String> {
-    let describe = |upstream: &InitialUpstream| {
+    let mut differences = Vec::new();
+    for upstream in configured {
         let name = &upstream.settings.name;
         let Some(stored) = stored.iter().find(|stored| stored.settings.name == *name) else {
-            return Some(format!("{name} is not stored"));
+            differences.push(format!("{name} is not stored"));
+            continue;
         };
+
         let keys = ignored_keys(upstream, stored, keyring);
-        if keys.is_empty() { None } else { Some(format!("{name} is stored with another {}", keys.join(", "))) }
-    };
-    let differences: Vec<_> = configured.iter().filter_map(describe).collect();
+        if !keys.is_empty() {
+            differences.push(format!("{name} is stored with another {}", keys.join(", ")));
+        }
+    }
     if differences.is_empty() {
         return None;
     }
@@ -63,7 +67,10 @@ pub(crate) fn difference(configured: &[InitialUpstream], stored: &[&Upstream], k
 fn ignored_keys(upstream: &InitialUpstream, stored: &Upstream, keyring: &Keyring) -> Vec<&'static str> {
     let (configured, stored) = (&upstream.settings, &stored.settings);
     let default = UpstreamSettings::new(&*configured.name, configured.url.clone());
-    let mut keys = Vec::from_iter((configured.url != stored.url).then_some("url"));
+    let mut keys = Vec::new();
+    if configured.url != stored.url {
+        keys.push("url");
+    }
 
     // To compare the configured password with the stored one, it is encrypted first.
     if upstream.credentials.is_some() && !sealed(upstream, keyring).is_ok_and(|sealed| sealed.is_same_account(stored)) {

@@ -35,8 +35,11 @@ pub async fn code(api: &Api, group: Option<u64>) -> Result<String, Failure> {
         let group_field = if schema.name == "group" { "id" } else { "group_id" };
         for object in resource.list(&server).await? {
             let object_id = id(&object, "id");
+            if group.is_some_and(|group| id(&object, group_field) != group) {
+                continue;
+            }
+
             match schema.name {
-                _ if group.is_some_and(|group| id(&object, group_field) != group) => {}
                 "group" if object_id == FIRST_GROUP || !is_admin => code.add_data_source(&schema, &object),
                 // The caller's token and the admin token are not exported. As resources, they would be revoked by
                 // `terraform destroy`, which needs a valid token itself.

@@ -45,8 +45,10 @@ impl Failure {
     pub(super) fn diagnostic(self, attributes: &[&str]) -> Diagnostic {
         let names = self.field.iter().flat_map(|field| ["_wo", "", "_id"].map(|suffix| format!("{field}{suffix}")));
         let attribute = names.into_iter().find(|name| attributes.contains(&name.as_str()));
-        let summary =
-            attribute.as_ref().map_or_else(|| "Roadstead failed".to_owned(), |name| format!("Invalid {name}"));
+        let summary = match &attribute {
+            Some(name) => format!("Invalid {name}"),
+            None => "Roadstead failed".to_owned(),
+        };
         let attribute = attribute.as_deref().map(AttributePath::of);
         Diagnostic { severity: ERROR, summary, detail: self.text, attribute }
     }

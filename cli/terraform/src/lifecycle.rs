@@ -91,7 +91,9 @@ impl Server<'_> {
 
     pub(super) async fn list<R>(&self, request: Request<Vec<R>>) -> Result<Vec<Object>, Failure> {
         let request: Request<Vec<Object>> = request.read_as();
-        Ok(with_retries(true, || self.api.list(&self.action, request.clone())).await?.into_value())
+        let is_repeatable = true;
+        let objects = with_retries(is_repeatable, || self.api.list(&self.action, request.clone())).await?;
+        Ok(objects.into_value())
     }
 
     pub(super) async fn send<R>(&self, request: Request<R>) -> Result<Object, Failure> {

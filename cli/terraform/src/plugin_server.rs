@@ -69,7 +69,8 @@ async fn serve() -> Result<()> {
     loop {
         tokio::select! {
             accepted = listener.accept() => {
-                tokio::spawn(connection(accepted.context(START_FAILED)?.0, tls.clone(), router.clone()));
+                let (stream, _) = accepted.context(START_FAILED)?;
+                tokio::spawn(connection(stream, tls.clone(), router.clone()));
             }
             () = stopped.cancelled() => return Ok(()),
             // If Terraform is killed, it sends no shutdown request. The provider notices that its parent process has
@@ -128,9 +129,11 @@ fn router(provider: &Arc<Provider>, stopped: CancellationToken) -> Router {
         async {}
     });
 
-    methods
-        .into_iter()
-        .fold(Router::new(), |router, (name, method)| router.route(&format!("/tfplugin6.Provider/{name}"), method))
+    let mut router = Router::new();
+    for (name, method) in methods {
+        router = router.route(&format!("/tfplugin6.Provider/{name}"), method);
+    }
+    router
         .route("/plugin.GRPCController/Shutdown", shutdown)
         .fallback(async || Status::unimplemented("").into_http::<axum::body::Body>())
 }

@@ -46,19 +46,15 @@ impl Provider {
             Ok(())
         });
 
-        Diagnostics {
-            diagnostics: configured
-                .err()
-                .map(|failure| provider_block::schema().diagnostic(failure))
-                .into_iter()
-                .collect(),
-        }
+        let diagnostics = match configured {
+            Ok(()) => Vec::new(),
+            Err(failure) => vec![provider_block::schema().diagnostic(failure)],
+        };
+        Diagnostics { diagnostics }
     }
 
     pub(super) async fn validate(self: Arc<Self>, request: ConfigRequest) -> Diagnostics {
-        let failures =
-            || Ok(resources::find(&request.type_name)?.schema().validate(&decode(request.config.as_ref())?.known));
-        let failures: Vec<Failure> = failures().unwrap_or_else(|failure| vec![failure]);
+        let failures = validate_config(&request).unwrap_or_else(|failure| vec![failure]);
         Diagnostics {
             diagnostics: failures.into_iter().flat_map(|failure| report(&request.type_name, failure)).collect(),
         }
@@ -109,13 +105,12 @@ impl Provider {
 
     pub(super) async fn apply(self: Arc<Self>, request: ChangeRequest) -> ApplyResponse {
         let mut state = None;
-        let failure = self.change(&request, &mut state).await.err();
+        let diagnostics = match self.change(&request, &mut state).await {
+            Ok(()) => Vec::new(),
+            Err(failure) => report(&request.type_name, failure),
+        };
         let (state, private) = encode(state);
-        ApplyResponse {
-            state,
-            private,
-            diagnostics: failure.map(|failure| report(&request.type_name, failure)).unwrap_or_default(),
-        }
+        ApplyResponse { state, private, diagnostics }
     }
 
     pub(super) async fn import(self: Arc<Self>, request: ImportRequest) -> ImportResponse {
@@ -129,7 +124,9 @@ impl Provider {
             };
             let id = request.id.parse().map_err(not_a_number)?;
             let schema = resource.schema();
-            Ok(select(&schema.attributes, &existing(resource, &self.server("import", &schema)?, id).await?))
+            let server = self.server("import", &schema)?;
+            let object = existing(resource, &server, id).await?;
+            Ok(select(&schema.attributes, &object))
         };
 
         match imported.await {
@@ -176,13 +173,8 @@ impl Provider {
             // The object is read again before it is deleted, to confirm that its ID still refers to the same object.
             // The Terraform plan may have been made without a refresh, or with another API token.
             if let Some(existing) = self.refresh(resource, state.clone().unwrap_or_default()).await? {
-                resource
-                    .delete(
-                        &self.server("delete", &schema)?,
-                        id(&existing.attributes, "id"),
-                        &prior.unwrap_or_default(),
-                    )
-                    .await?;
+                let server = self.server("delete", &schema)?;
+                resource.delete(&server, id(&existing.attributes, "id"), &prior.unwrap_or_default()).await?;
             }
             *state = None;
             return Ok(());
@@ -196,7 +188,10 @@ impl Provider {
         self.check_references(&schema, prior.as_ref(), &settings).await?;
 
         let changed = match prior {
-            Some(prior) => resource.update(&self.server("change", &schema)?, id(&prior, "id"), &prior, &settings).await,
+            Some(prior) => {
+                let server = self.server("change", &schema)?;
+                resource.update(&server, id(&prior, "id"), &prior, &settings).await
+            }
             None => {
                 let server = self.server("create", &schema)?;
                 let created = resource.create(&server, &settings).await?;
@@ -246,15 +241,18 @@ impl Provider {
             // A 404 may also mean that the object exists, but in a group that the provider's API token cannot access.
             // That case is an error, so that Terraform does not drop an existing object from its state.
             let caller = server.caller().await?;
-            return match state.origin.group.filter(|group| *group != caller.group_id && caller.role != Role::Admin) {
-                Some(group) => Err(Failure::new(format!(
+            if let Some(group) = state.origin.group
+                && group != caller.group_id
+                && caller.role != Role::Admin
+            {
+                return Err(Failure::new(format!(
                     "cannot read {} {id}: it belongs to group {group}, and the token `{}` to group {}; use a token of that group, or an admin's",
                     schema.noun(),
                     shown(&caller.name),
                     caller.group_id
-                ))),
-                None => Ok(None),
-            };
+                )));
+            }
+            return Ok(None);
         };
 
         if !state.describes(&actual) {
@@ -274,6 +272,13 @@ impl Provider {
             ))),
         }
     }
+}
+
+/// Returns a failure for each invalid attribute. Fails if the request itself cannot be understood.
+fn validate_config(request: &ConfigRequest) -> Result<Vec<Failure>, Failure> {
+    let schema = resources::find(&request.type_name)?.schema();
+    let config = decode(request.config.as_ref())?;
+    Ok(schema.validate(&config.known))
 }
 
 fn report(type_name: &str, failure: Failure) -> Vec<Diagnostic> {

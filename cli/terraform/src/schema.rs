@@ -313,16 +313,18 @@ impl Type {
             }
             Self::List(item_type) => items.try_for_each(|item| item_type.validate(item)),
             Self::Map => value.as_object().into_iter().flatten().try_for_each(|(_, text)| Self::Text.validate(text)),
-            Self::Objects(attributes) => (1..).zip(items).try_for_each(|(number, item)| {
-                if item.is_null() {
-                    return self.validate(item);
+            Self::Objects(attributes) => {
+                for (number, item) in (1..).zip(items) {
+                    if item.is_null() {
+                        return self.validate(item);
+                    }
+                    for attribute in attributes {
+                        let name = attribute.name;
+                        attribute.validate(&item[name]).map_err(|reason| format!("item {number}: {name} {reason}"))?;
+                    }
                 }
-                attributes.iter().try_for_each(|attribute| {
-                    attribute
-                        .validate(&item[attribute.name])
-                        .map_err(|reason| format!("item {number}: {} {reason}", attribute.name))
-                })
-            }),
+                Ok(())
+            }
             _ => Ok(()),
         }
     }

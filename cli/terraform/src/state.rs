@@ -37,12 +37,7 @@ pub(super) fn plan(schema: &Schema, prior: Option<&Object>, config: &Values) -> 
         let name = attribute.name;
         let known = match (&attribute.source, prior) {
             (Source::WriteOnly, _) => &Value::Null,
-            (Source::Computed, Some(prior))
-                if attribute
-                    .follows
-                    .iter()
-                    .all(|earlier| values.known.get(*earlier) == Some(field(prior, earlier))) =>
-            {
+            (Source::Computed, Some(prior)) if inputs_are_unchanged(attribute, prior, &values.known) => {
                 field(prior, name)
             }
             (Source::Computed, _) => {
@@ -67,6 +62,11 @@ pub(super) fn plan(schema: &Schema, prior: Option<&Object>, config: &Values) -> 
     Plan { replaced_by: replacing.filter(changes).collect(), values }
 }
 
+/// Whether the attributes from which a computed attribute is derived are planned to keep their values.
+fn inputs_are_unchanged(attribute: &Attribute, prior: &Object, planned: &Object) -> bool {
+    attribute.follows.iter().all(|input| planned.get(*input) == Some(field(prior, input)))
+}
+
 fn keeps(attribute: &Attribute, prior: &Object, config: &Object) -> bool {
     let prior = field(prior, attribute.name);
     !prior.is_null() && attribute.is_same(prior, field(config, attribute.name))
@@ -88,7 +88,8 @@ pub(super) fn settings(schema: &Schema, planned: &Object, config: &Object) -> Ob
 }
 
 fn configured<'a>(attribute: &'a Attribute, config: &'a Object) -> &'a Value {
-    Some(field(config, attribute.name)).filter(|value| !value.is_null()).unwrap_or(attribute.default_value())
+    let value = field(config, attribute.name);
+    if value.is_null() { attribute.default_value() } else { value }
 }
 
 impl State {

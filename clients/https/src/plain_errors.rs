@@ -30,11 +30,13 @@ const REPLACEMENTS: [(&str, &str); 18] = [
 pub fn plain_error(error: &str) -> String {
     let text = REPLACEMENTS.iter().fold(error.to_owned(), |text, (from, to)| text.replace(from, to));
     let text = text.split_once(" (os error ").map_or(text.as_str(), |(before, _)| before);
-    match text.split_once("received fatal alert: ").or_else(|| text.split_once("peer is incompatible: ")) {
+
+    let tls_failure = text.split_once("received fatal alert: ").or_else(|| text.split_once("peer is incompatible: "));
+    let text = match tls_failure {
         Some((_, name)) => format!("the TLS handshake fails:{}", name.chars().map(spaced).collect::<String>()),
         None => text.to_owned(),
-    }
-    .replace("unknown c a", "unknown CA")
+    };
+    text.replace("unknown c a", "unknown CA")
 }
 
 /// Replaces a capital letter by a space and its lower-case form. Applied to each letter, this splits a name such as

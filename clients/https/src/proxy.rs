@@ -46,17 +46,11 @@ impl Proxies {
     /// Reads `HTTPS_PROXY`, `HTTP_PROXY`, `ALL_PROXY` and `NO_PROXY`. The upper-case variables take precedence over
     /// their lower-case forms. An empty variable names no proxy.
     pub fn from_environment(variable: impl Fn(&str) -> Option<OsString>) -> Result<Self, ProxyError> {
-        let first = |names: [&'static str; 2]| names.into_iter().find_map(|name| Some((name, variable(name)?)));
-        let proxy = |names| {
-            let mut values = [names, ["ALL_PROXY", "all_proxy"]].into_iter().filter_map(first);
-            let found = values.find(|(_, value)| !value.to_string_lossy().trim().is_empty());
-            found.map(|(name, value)| value.to_str().and_then(|text| parse(name, text)).ok_or(ProxyError(name)))
-        };
         let mut lists = ["NO_PROXY", "no_proxy"].into_iter().filter_map(|name| variable(name)?.into_string().ok());
 
         Ok(Self {
-            https: proxy(["HTTPS_PROXY", "https_proxy"]).transpose()?,
-            http: proxy(["HTTP_PROXY", "http_proxy"]).transpose()?,
+            https: read_proxy(&variable, ["HTTPS_PROXY", "https_proxy"])?,
+            http: read_proxy(&variable, ["HTTP_PROXY", "http_proxy"])?,
             except: lists.find(|list| !list.is_empty()),
         })
     }
@@ -74,13 +68,33 @@ impl Proxies {
     pub fn for_url(&self, url: &Url) -> Option<&Proxy> {
         let proxy = if url.scheme() == "https" { self.https.as_ref()? } else { self.http.as_ref()? };
         let mut entries = self.except.iter().flat_map(|list| list.split(','));
-        (!entries.any(|entry| covers(entry.trim(), url))).then_some(proxy)
+        let is_excepted = entries.any(|entry| covers(entry.trim(), url));
+        if is_excepted { None } else { Some(proxy) }
     }
 
     /// A client that uses these proxies, and has no other settings.
     pub fn client_builder(&'static self) -> reqwest::ClientBuilder {
         reqwest::Client::builder().proxy(reqwest::Proxy::custom(|url| Some(self.for_url(url)?.url.expose())))
     }
+}
+
+/// Reads the proxy from the first of the variables `names` that is set. If neither is set, or the value is empty,
+/// `ALL_PROXY` is used.
+fn read_proxy(
+    variable: &impl Fn(&str) -> Option<OsString>,
+    names: [&'static str; 2],
+) -> Result<Option<Proxy>, ProxyError> {
+    for spellings in [names, ["ALL_PROXY", "all_proxy"]] {
+        let first_set = spellings.into_iter().find_map(|name| Some((name, variable(name)?)));
+        let Some((name, value)) = first_set else { continue };
+        if value.to_string_lossy().trim().is_empty() {
+            continue;
+        }
+
+        let proxy = value.to_str().and_then(|text| parse(name, text)).ok_or(ProxyError(name))?;
+        return Ok(Some(proxy));
+    }
+    Ok(None)
 }
 
 fn parse(variable: &'static str, text: &str) -> Option<Proxy> {

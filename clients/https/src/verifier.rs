@@ -64,7 +64,8 @@ impl Verifier {
         let issuers = others.iter().filter_map(|der| anchor_from_trusted_cert(der).ok()).chain(anchors.clone());
         let issuers = issuers.filter(|issuer| names.iter().any(|name| **name == *issuer.subject));
         let constraints: usize = issuers.filter_map(|issuer| Some(issuer.name_constraints?.len())).sum();
-        if others.iter().fold(leaf.der().len(), |sum, der| sum + der.len()) * constraints > NAME_COMPARISONS_MAX {
+        let chain_bytes = leaf.der().len() + others.iter().map(|der| der.len()).sum::<usize>();
+        if chain_bytes * constraints > NAME_COMPARISONS_MAX {
             return Err(Error::MaximumNameConstraintComparisonsExceeded);
         }
 
@@ -98,9 +99,16 @@ fn check_alone(der: &[u8], time: UnixTime) -> Result<Certificate, Error> {
     let not_before = UnixTime::since_unix_epoch(fields.validity().not_before.to_unix_duration());
     let not_after = UnixTime::since_unix_epoch(fields.validity().not_after.to_unix_duration());
 
-    match fields.get_extension().map_err(|_| Error::BadDer)? {
-        _ if time < not_before => Err(Error::CertNotValidYet { time, not_before }),
-        _ if time > not_after => Err(Error::CertExpired { time, not_after }),
+    let extended_usage = fields.get_extension::<ExtendedKeyUsage>().map_err(|_| Error::BadDer)?;
+
+    if time < not_before {
+        return Err(Error::CertNotValidYet { time, not_before });
+    }
+    if time > not_after {
+        return Err(Error::CertExpired { time, not_after });
+    }
+
+    match extended_usage {
         Some((_, ExtendedKeyUsage(ids)))
             if !ids.contains(&ID_KP_SERVER_AUTH) && !ids.contains(&ANY_EXTENDED_KEY_USAGE) =>
         {

@@ -116,7 +116,8 @@ pub(super) fn described(command: &Command, outcome: Option<&Outcome>, snapshot: 
             AuditedChange { values: Some(Vec::from_iter(reason)), ..change(action, None, name.as_deref(), *group) }
         }
         Command::ChangeWebhook { group, name, webhook } => {
-            change(if webhook.is_some() { "webhook.put" } else { "webhook.delete" }, None, Some(name), Some(*group))
+            let action = if webhook.is_some() { "webhook.put" } else { "webhook.delete" };
+            change(action, None, Some(name), Some(*group))
         }
         Command::DeleteGroup(id) => change("group.delete", Some(id.0), None, Some(*id)),
         Command::ReleasePrefix(prefix) => change("prefix.release", None, Some(prefix.as_str()), None),
@@ -143,7 +144,10 @@ pub(super) fn described(command: &Command, outcome: Option<&Outcome>, snapshot: 
         Command::Unlink(id) => change("link.delete", Some(id.0), None, None),
         Command::PurgeEntry(entry) => {
             let (row, path) = (find_upstream(entry.upstream), entry.repository.as_str());
-            let name = row.map_or_else(|| path.to_owned(), |row| row.full_name(row.group, path));
+            let name = match row {
+                Some(row) => row.full_name(row.group, path),
+                None => path.to_owned(),
+            };
             let name = with_reference(&name, &entry.reference.to_string());
             change("cache_entry.delete", None, Some(&name), row.map(|row| row.group))
         }

@@ -70,8 +70,11 @@ pub(super) fn complete(
         change.group = None;
     }
 
-    change.values =
-        after.map(|after| differences(&old, &new).into_iter().chain(password(&change.object, before, after)).collect());
+    change.values = after.map(|after| {
+        let mut values = differences(&old, &new);
+        values.extend(password(&change.object, before, after));
+        values
+    });
 
     // For a group or an upstream, the added and removed rules are computed again from the stored configuration.
     // Another client may have changed the rules after the request handler read them.
@@ -102,7 +105,8 @@ fn related(command: &Command, all: &Configuration) -> Option<Vec<ObjectLine>> {
         Command::Link { registry, upstream, .. } => (*registry, Some(*upstream)),
         Command::CreateUpstream { registry, .. } => (*registry, None),
         Command::MoveLink { id, .. } | Command::Unlink(id) => {
-            all.links.iter().find(|link| link.id == *id).map(|link| (link.registry, Some(link.upstream)))?
+            let link = all.links.iter().find(|link| link.id == *id)?;
+            (link.registry, Some(link.upstream))
         }
         _ => return None,
     };
@@ -122,11 +126,19 @@ pub(super) fn group_path(all: &Configuration, id: GroupId) -> Option<&str> {
 fn upstream_name(all: &Configuration, registry: &Registry, id: UpstreamId) -> Option<String> {
     let upstream = all.upstream(id)?;
     let mut name = upstream.settings.name.clone();
-    if all.upstreams.iter().any(|other| other.id != id && other.group == upstream.group && other.settings.name == name)
-    {
+    let is_ambiguous = all
+        .upstreams
+        .iter()
+        .any(|other| other.id != id && other.group == upstream.group && other.settings.name == name);
+    if is_ambiguous {
         name = format!("{name} ({id})");
     }
-    Some(if upstream.group == registry.group { name } else { format!("{}/{name}", group_path(all, upstream.group)?) })
+
+    if upstream.group == registry.group {
+        return Some(name);
+    }
+    let owner = group_path(all, upstream.group)?;
+    Some(format!("{owner}/{name}"))
 }
 
 fn lookup_order(all: &Configuration, registry: &Registry) -> Vec<String> {
@@ -150,7 +162,10 @@ fn settings(change: &AuditedChange, all: &Configuration) -> Option<Value> {
                 .map(|(name, members)| format!("{name} = {}", members.join(" ")));
             json!({ "name": group.path, "rules": texts(&group.rules.to_vec()), "teams": teams.collect::<Value>() })
         }
-        "link" => json!({ "upstreams": lookup_order(all, all.registry(RegistryId(change.related.last()?.id?))?) }),
+        "link" => {
+            let registry = RegistryId(change.related.last()?.id?);
+            json!({ "upstreams": lookup_order(all, all.registry(registry)?) })
+        }
         "registry" => registry_settings(all, all.registry(RegistryId(id?))?),
         "upstream" => upstream_settings(&all.upstream(UpstreamId(id?))?.into()),
         "token" => {
@@ -290,7 +305,10 @@ fn text(value: &Value, other: &Value) -> Option<String> {
 
 /// Truncates a text to the maximum length of a value in an audit record.
 pub(super) fn cut(text: &str) -> String {
-    text.chars().take(VALUE_MAX).chain(text.chars().nth(VALUE_MAX).map(|_| '…')).collect()
+    match text.char_indices().nth(VALUE_MAX) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text.to_owned(),
+    }
 }
 
 #[cfg(test)]

@@ -91,10 +91,13 @@ impl From<MetaError> for ApiError {
 
 impl From<Refusal> for ApiError {
     fn from(refusal: Refusal) -> Self {
-        match (refusal.code(), refusal.field()) {
-            _ if refusal == Refusal::Changed => Self::Changed,
-            (ErrorCode::NotFound, _) => Self::NotFound,
-            (_, field) => Self::field(field.unwrap_or("base"), refusal),
+        if refusal == Refusal::Changed {
+            return Self::Changed;
+        }
+
+        match refusal.code() {
+            ErrorCode::NotFound => Self::NotFound,
+            _ => Self::field(refusal.field().unwrap_or("base"), refusal),
         }
     }
 }

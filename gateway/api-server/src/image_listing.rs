@@ -74,7 +74,9 @@ impl ImageListing {
         let is_manifest = object.stored.kind == ContentKind::Manifest;
         let listed = object.references.iter().zip(&object.last_uses);
         let listed: Vec<_> = listed.filter(|((upstream, _), _)| hardened.contains_key(upstream)).collect();
-        self.bytes += if listed.is_empty() { 0 } else { size };
+        if !listed.is_empty() {
+            self.bytes += size;
+        }
 
         for &((upstream, repository), used) in &listed {
             let key = (repository.clone(), *upstream);
@@ -88,7 +90,9 @@ impl ImageListing {
 
             let image = self.images.entry(key).or_default();
             image.bytes += size;
-            image.shared_bytes += if listed.len() > 1 { size } else { 0 };
+            if listed.len() > 1 {
+                image.shared_bytes += size;
+            }
             image.last_used = image.last_used.max((is_manifest, *used));
             image.is_hardened = hardened.get(upstream) == Some(&true);
         }
@@ -110,10 +114,12 @@ impl ImageListing {
 
         let ImagePulls { tags, teams, .. } = self.pulls.entry(key).or_default();
         let before = tags.len() + teams.len();
-        let of_tag = image.tag.clone().map(|tag| tags.entry(tag).or_default());
-        for sum in of_tag.into_iter().chain([teams.entry(team).or_default()]) {
-            *sum = sum.saturating_add(counts.pulls);
+        if let Some(tag) = &image.tag {
+            let of_tag = tags.entry(tag.clone()).or_default();
+            *of_tag = of_tag.saturating_add(counts.pulls);
         }
+        let of_team = teams.entry(team).or_default();
+        *of_team = of_team.saturating_add(counts.pulls);
         self.pull_rows += tags.len() + teams.len() - before;
     }
 

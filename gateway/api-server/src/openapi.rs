@@ -85,10 +85,15 @@ fn errors() -> Map<String, Value> {
 fn operation(endpoint: &Operation, answers: &mut SchemaGenerator) -> Value {
     let tag = if endpoint.path.starts_with("/api/v4") { "v4" } else { "v1" };
     let role = api::Role::from(endpoint.role);
+    let description = if endpoint.is_for_workers {
+        "Requires the token of a worker.".to_owned()
+    } else {
+        format!("Requires the {role} role.")
+    };
     let mut operation = json!({
         "operationId": endpoint.id,
         "summary": endpoint.summary,
-        "description": if endpoint.is_for_workers { "Requires the token of a worker.".to_owned() } else { format!("Requires the {role} role.") },
+        "description": description,
         "tags": [tag],
         "responses": responses(endpoint, answers),
     });

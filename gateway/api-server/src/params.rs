@@ -85,12 +85,15 @@ async fn fields_of_body(head: &Parts, body: &Bytes) -> Result<Map<String, Value>
     let media_type = content_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
     // Some clients send no `Content-Type`. JSON is then recognised by its first byte.
     let is_json = media_type == "application/json" || (media_type.is_empty() && body.starts_with(b"{"));
-    match media_type.as_str() {
-        _ if is_json => match serde_json::from_slice(body) {
+    if is_json {
+        return match serde_json::from_slice(body) {
             Ok(Value::Object(object)) => Ok(object),
             Ok(_) => Err(ApiError::Malformed("the body is not a JSON object".to_owned())),
             Err(error) => Err(ApiError::Malformed(format!("the body is not JSON: {error}"))),
-        },
+        };
+    }
+
+    match media_type.as_str() {
         "application/x-www-form-urlencoded" | "" => Ok(pairs(body)),
         "multipart/form-data" => parts(content_type, body).await,
         _ => Err(ApiError::MediaType),
@@ -108,9 +111,12 @@ async fn parts(content_type: &str, body: &Bytes) -> Result<Map<String, Value>, A
     while let Some(field) = form.next_field().await.map_err(malformed)? {
         let Some(name) = field.name().map(str::to_owned) else { continue };
         let is_file = field.file_name().is_some();
-        let value = String::from_utf8(field.bytes().await.map_err(malformed)?.into());
-        match value {
-            _ if is_credential(&name) => {}
+        let bytes = field.bytes().await.map_err(malformed)?;
+        if is_credential(&name) {
+            continue;
+        }
+
+        match String::from_utf8(bytes.into()) {
             Ok(value) if !is_file => {
                 fields.insert(name, Value::String(value));
             }

@@ -13,24 +13,29 @@ const PARAMETERS: [&str; 3] = ["private_token", "access_token", "job_token"];
 
 /// The token of a request, if there is a readable one.
 pub(super) fn presented(head: &Parts) -> Option<Secret> {
-    let headers = HEADERS.into_iter().find_map(|name| head.headers.get(name));
-    let of_header = headers.and_then(|value| value.to_str().ok()).map(Secret::new);
-    let of_authorization = || {
-        match PresentedCredentials::parse(head.headers.get(AUTHORIZATION)?.to_str().ok()?)? {
-            PresentedCredentials::Bearer(secret) => Some(secret),
-            // Basic authentication is not accepted, as in GitLab's API. Browsers store such credentials, and would add
-            // them to requests that other sites trigger.
-            PresentedCredentials::Basic(_) => None,
-        }
-    };
-    let of_query = || {
-        let query: Vec<_> = url::form_urlencoded::parse(head.uri.query()?.as_bytes()).collect();
-        let find = |wanted: &str| query.iter().find(|(name, _)| name == wanted);
-        PARAMETERS.into_iter().find_map(find).map(|(_, value)| Secret::new(value.as_ref()))
-    };
-
-    let found = of_header.or_else(of_authorization).or_else(of_query)?;
+    let found = in_header(head).or_else(|| in_authorization(head)).or_else(|| in_query(head))?;
     (1..=limits::PASSWORD_MAX).contains(&found.expose().len()).then_some(found)
+}
+
+fn in_header(head: &Parts) -> Option<Secret> {
+    let value = HEADERS.into_iter().find_map(|name| head.headers.get(name))?;
+    value.to_str().ok().map(Secret::new)
+}
+
+fn in_authorization(head: &Parts) -> Option<Secret> {
+    let value = head.headers.get(AUTHORIZATION)?.to_str().ok()?;
+    match PresentedCredentials::parse(value)? {
+        PresentedCredentials::Bearer(secret) => Some(secret),
+        // Basic authentication is not accepted, as in GitLab's API. Browsers store such credentials, and would add them
+        // to requests that other sites trigger.
+        PresentedCredentials::Basic(_) => None,
+    }
+}
+
+fn in_query(head: &Parts) -> Option<Secret> {
+    let query: Vec<_> = url::form_urlencoded::parse(head.uri.query()?.as_bytes()).collect();
+    let find = |wanted: &str| query.iter().find(|(name, _)| name == wanted);
+    PARAMETERS.into_iter().find_map(find).map(|(_, value)| Secret::new(value.as_ref()))
 }
 
 /// Whether a parameter of this name always holds a token.

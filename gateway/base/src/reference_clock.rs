@@ -64,8 +64,10 @@ impl ReferenceClock {
         let (_, server, reading) = self.last.lock().clone()?;
         let now = self.now();
         let shown = reading.continued(self.own.monotonic());
-        let agrees = shown.distance(now) <= limits::CLOCK_LEEWAY;
-        Some(if agrees { Ok(now) } else { Err(WrongClock::new(("this gateway".to_owned(), now), (server, shown))) })
+        if shown.distance(now) > limits::CLOCK_LEEWAY {
+            return Some(Err(WrongClock::new(("this gateway".to_owned(), now), (server, shown))));
+        }
+        Some(Ok(now))
     }
 
     /// Returns the local time, but only if it agrees with the time that the bucket or an upstream reported.

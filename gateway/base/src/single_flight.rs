@@ -120,7 +120,8 @@ where
                 });
 
                 let result = task.map(|result| result.map_err(|_| Abandoned)).boxed().shared();
-                (entry.insert((result, requesters)).0.clone(), FlightRole::Led)
+                let (result, _) = entry.insert((result, requesters));
+                (result.clone(), FlightRole::Led)
             }
         };
 

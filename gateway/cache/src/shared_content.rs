@@ -53,11 +53,8 @@ impl SharedContent {
 
             // If the content is a manifest, note right away that this upstream also refers to the manifest's children,
             // such as its layers. The client will request them before the background fetch of the manifest ends.
-            metadata.insert_children(
-                view,
-                repository,
-                &manifest.map(roadstead_base::oci::manifest::children).unwrap_or_default(),
-            );
+            let children = manifest.map(roadstead_base::oci::manifest::children).unwrap_or_default();
+            metadata.insert_children(view, repository, &children);
             self.attempts.insert(entry.clone(), (), limits::REFETCH_PAUSE);
 
             let warm_up = Arc::clone(&self.warm_up);

@@ -201,7 +201,11 @@ impl RegistryView {
     /// The upstreams that are asked in order for a name without a host: all that are not `host_only`. Docker Hub is
     /// left out for a name of one word, because it has no such repositories.
     pub fn search(self: &Arc<Self>, repository: &RepositoryName) -> &Arc<Self> {
-        self.searches.as_ref().map_or(self, |searches| &searches[usize::from(repository.has_one_segment())])
+        match &self.searches {
+            Some([_, without_hub]) if repository.has_one_segment() => without_hub,
+            Some([with_hub, _]) => with_hub,
+            None => self,
+        }
     }
 
     /// The upstreams that stand for the host of the name `host/path`, and the repository that they are asked for.
@@ -215,8 +219,11 @@ impl RegistryView {
 
         // An upstream's address may have a path, as in `harbor.example/proxy`. The longest one wins.
         let name = format!("{host}/{path}");
-        name.rmatch_indices('/')
-            .find_map(|(slash, _)| Some((self.hosts.get(&name[..slash])?, name[slash + 1..].parse().ok()?)))
+        name.rmatch_indices('/').find_map(|(slash, _)| {
+            let view = self.hosts.get(&name[..slash])?;
+            let repository = name[slash + 1..].parse().ok()?;
+            Some((view, repository))
+        })
     }
 
     /// The registry reduced to the upstreams of one host.
@@ -264,57 +271,39 @@ impl Snapshot {
             configuration.registries.iter().map(|registry| (registry.id.0, registry.group, &*registry.name)),
         );
 
-        let views: HashMap<UpstreamId, Arc<UpstreamView>> = configuration
-            .upstreams
-            .into_iter()
-            .map(|upstream| {
-                (
-                    upstream.id,
-                    Arc::new(UpstreamView::build(Arc::clone(&upstream_labels[&upstream.id.0]), upstream, keyring)),
-                )
-            })
-            .collect();
+        let mut views: HashMap<UpstreamId, Arc<UpstreamView>> = HashMap::new();
+        for upstream in configuration.upstreams {
+            let id = upstream.id;
+            let label = Arc::clone(&upstream_labels[&id.0]);
+            views.insert(id, Arc::new(UpstreamView::build(label, upstream, keyring)));
+        }
 
         let mut registries: HashMap<RegistryId, (Registry, Vec<Arc<UpstreamView>>)> =
             configuration.registries.into_iter().map(|registry| (registry.id, (registry, Vec::new()))).collect();
         // A link attaches an upstream to a registry. Links are sorted by position within each registry, so the
         // upstreams end up in lookup order.
         for link in configuration.links {
-            if let (Some((registry, linked)), Some(view)) =
-                (registries.get_mut(&link.registry), views.get(&link.upstream))
+            if let Some((registry, linked)) = registries.get_mut(&link.registry)
+                && let Some(view) = views.get(&link.upstream)
             {
-                if registry.group == view.upstream.group {
-                    linked.push(Arc::clone(view));
-                    continue;
-                }
-
-                let upstream = view.upstream.used_by(registry.group);
-                let policy = Arc::new(view.upstream.settings.shared_policy());
-                linked.push(Arc::new(UpstreamView {
-                    other_group: Some(registry.group),
-                    host: upstream.naming_for(registry.group).host().into(),
-                    upstream,
-                    policy,
-                    ..UpstreamView::clone(view)
-                }));
+                linked.push(view.for_group(registry.group));
             }
         }
 
         let recalls_fingerprint = recalls_fingerprint(&configuration.verdicts);
         let verdicts_of = Verdicts::by_group(configuration.verdicts);
+        let mut registry_views: HashMap<RegistryId, Arc<RegistryView>, SeededHasher> = HashMap::default();
+        for (id, (registry, linked)) in registries {
+            let group = groups.get(&registry.group);
+            let (rules, teams) = group.map(|group| (group.rules.clone(), group.teams.clone())).unwrap_or_default();
+            let verdicts = verdicts_of(registry.group);
+            let view = RegistryView::new(registry, Arc::clone(&registry_labels[&id.0]), linked, rules);
+            registry_views.insert(id, Arc::new(RegistryView { teams, verdicts, ..view }));
+        }
+
         Self {
             revision: configuration.revision,
-            registries: registries
-                .into_iter()
-                .map(|(id, (registry, linked))| {
-                    let group = groups.get(&registry.group);
-                    let (rules, teams) =
-                        group.map(|group| (group.rules.clone(), group.teams.clone())).unwrap_or_default();
-                    let verdicts = verdicts_of(registry.group);
-                    let view = RegistryView::new(registry, Arc::clone(&registry_labels[&id.0]), linked, rules);
-                    (id, Arc::new(RegistryView { teams, verdicts, ..view }))
-                })
-                .collect(),
+            registries: registry_views,
             prefixes: configuration.prefixes.into_iter().map(|claim| (claim.prefix, claim.registry)).collect(),
             tokens: configuration.tokens.into_iter().collect(),
             signing: SigningKeys::build(configuration.signing_keys, keyring),
@@ -351,7 +340,10 @@ fn labels<'a>(
 impl Snapshot {
     /// The path of a group, for logs and metrics.
     pub fn group_path(&self, id: GroupId) -> String {
-        self.groups.get(&id).map_or_else(|| id.to_string(), |group| group.path.clone())
+        match self.groups.get(&id) {
+            Some(group) => group.path.clone(),
+            None => id.to_string(),
+        }
     }
 
     /// The upstreams of all registries. A shared one appears once for each registry.
@@ -397,6 +389,18 @@ impl UpstreamView {
     /// this is the group that pulls, so that it cannot use up the limits of the owning group.
     pub fn pulling_group(&self) -> GroupId {
         self.other_group.unwrap_or(self.upstream.group)
+    }
+
+    /// The view through which `group` uses the upstream. `self` is the view of the group that owns it.
+    fn for_group(self: &Arc<Self>, group: GroupId) -> Arc<Self> {
+        if group == self.upstream.group {
+            return Arc::clone(self);
+        }
+
+        let upstream = self.upstream.used_by(group);
+        let host = upstream.naming_for(group).host().into();
+        let policy = Arc::new(self.upstream.settings.shared_policy());
+        Arc::new(Self { other_group: Some(group), host, upstream, policy, ..Self::clone(self) })
     }
 
     fn has_rules(&self) -> bool {

@@ -63,7 +63,10 @@ impl Gateway {
     /// Checks before the first pull whether the object store belongs to another cluster. Returns the warning if it does.
     pub async fn check_owner(&self) -> Option<String> {
         let checked = tokio::time::timeout(OWNER_CHECK_TIMEOUT, self.services.scrubber.owner.check()).await.ok()?;
-        checked.err().filter(|error| matches!(error, OwnerError::Other { .. })).map(|error| error.to_string())
+        match checked {
+            Err(error @ OwnerError::Other { .. }) => Some(error.to_string()),
+            _ => None,
+        }
     }
 
     /// Serves a web interface below `/ui` of the public listener.
@@ -168,14 +171,13 @@ impl Gateway {
         }
 
         peers_stop.cancel();
-        if let Some(peers) = peers
-            && tokio::time::timeout_at(deadline.max(Instant::now() + limits::LAST_REQUEST_TIMEOUT), peers)
-                .await
-                .is_err()
-        {
-            warn!(
-                "other gateways still follow downloads of this one at the end of the drain timeout: their connections are closed"
-            );
+        if let Some(peers) = peers {
+            let peers_deadline = deadline.max(Instant::now() + limits::LAST_REQUEST_TIMEOUT);
+            if tokio::time::timeout_at(peers_deadline, peers).await.is_err() {
+                warn!(
+                    "other gateways still follow downloads of this one at the end of the drain timeout: their connections are closed"
+                );
+            }
         }
 
         // Stop the background tasks, which deregisters the gateway from the cluster. The admin listener stops last, so

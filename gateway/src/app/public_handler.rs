@@ -137,7 +137,7 @@ impl PublicHandler {
     /// Replaces a virtual registry's path prefix in a URI with the path that contains the registry's ID. This applies
     /// to `/PREFIX/v2…` and to the token endpoint below `/PREFIX`. Returns the new URI and the prefix, or `None` for
     /// other paths.
-    fn by_number(&self, uri: &Uri) -> Option<(Uri, Prefix)> {
+    fn resolve_prefix(&self, uri: &Uri) -> Option<(Uri, Prefix)> {
         let target = uri.path_and_query()?.as_str().strip_prefix('/')?;
         let (prefix, rest) = target.split_at(target.find('/')?);
         if !rest.starts_with("/v2") && !rest.starts_with(TOKEN_PATH) {
@@ -145,15 +145,8 @@ impl PublicHandler {
         }
 
         let prefix: Prefix = prefix.parse().ok()?;
-        let registry = self
-            .pull_handler
-            .authorizer
-            .snapshots
-            .current()
-            .prefixes
-            .get(prefix.as_str())
-            .copied()
-            .unwrap_or(NO_REGISTRY);
+        let snapshot = self.pull_handler.authorizer.snapshots.current();
+        let registry = snapshot.prefixes.get(prefix.as_str()).copied().unwrap_or(NO_REGISTRY);
 
         let mut parts = uri.clone().into_parts();
         parts.path_and_query = format!("{}{rest}", ApiBase(Some(registry))).try_into().ok();
@@ -161,23 +154,22 @@ impl PublicHandler {
     }
 
     async fn route(&self, mut request: IncomingRequest) -> Response {
-        if let Some((uri, prefix)) = self.by_number(&request.head.uri) {
+        if let Some((uri, prefix)) = self.resolve_prefix(&request.head.uri) {
             request.head.uri = uri;
             request.head.extensions.insert(prefix);
         }
 
+        let unfinished = &self.pull_handler.authorizer.unfinished;
         match request.head.uri.path() {
             "/livez" | "/readyz" => self.probes.answer(request).await,
-            path if path.starts_with("/api/") => {
-                self.pull_handler.authorizer.unfinished.limit(request, |request| self.api.answer(request)).await
-            }
+            path if path.starts_with("/api/") => unfinished.limit(request, |request| self.api.answer(request)).await,
             path if ApiBase::split(path).1 == TOKEN_PATH => {
                 let answer = |request| Box::pin(self.token_endpoint.serve(request));
-                self.pull_handler.authorizer.unfinished.limit(request, answer).await
+                unfinished.limit(request, answer).await
             }
             _ => match &self.pages {
                 Some(pages) if is_for_pages(&request.head) => {
-                    self.pull_handler.authorizer.unfinished.limit(request, |request| pages.answer(request)).await
+                    unfinished.limit(request, |request| pages.answer(request)).await
                 }
                 _ => self.pull_handler.serve((&request).into()).await,
             },

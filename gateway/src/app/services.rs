@@ -110,11 +110,9 @@ impl Services {
             components;
 
         let resolver = Arc::new(fetch.resolver(ManifestMemory::new(config.limits.manifest_memory)));
-        let blobs = Arc::new(fetch.blobs(
-            Arc::clone(&meta),
-            spool_space(&config)?,
-            config.limits.smallest_range.map(ParallelRanges::new),
-        ));
+        let space = spool_space(&config)?;
+        let ranges = config.limits.smallest_range.map(ParallelRanges::new);
+        let blobs = Arc::new(fetch.blobs(Arc::clone(&meta), space, ranges));
 
         let usage = Arc::new(UsageLog::new(&meta, Arc::clone(&fetch.clock), config.region.clone()));
         let warm_up = Arc::new(WarmUp {

@@ -32,7 +32,10 @@ impl WebSessions {
     /// browser session.
     pub async fn sign_out(&self, caller: &Caller, ends_at: Timestamp, request: &HeaderValue) -> Result<(), MetaError> {
         let result = self.meta.propose(Command::SignOut { owner: caller.identity(), ends_at }).await;
-        let outcome = result.as_ref().map_or_else(MetaError::without_addresses, |_| "ok".to_owned());
+        let outcome = match &result {
+            Ok(_) => "ok".to_owned(),
+            Err(error) => error.without_addresses(),
+        };
         self.record("sign_out", caller, request, outcome).await;
         result.map(drop)
     }
@@ -48,7 +51,9 @@ impl WebSessions {
         if self.meta.is_signed_out(owner.clone(), ends_at).await? {
             return Ok(false);
         }
-        self.meta.propose(Command::SignOut { owner, ends_at }).await.map(|_| true)
+
+        self.meta.propose(Command::SignOut { owner, ends_at }).await?;
+        Ok(true)
     }
 
     async fn record(&self, action: &str, caller: &Caller, request: &HeaderValue, outcome: String) {

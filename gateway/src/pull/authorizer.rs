@@ -68,13 +68,9 @@ impl PullAuthorizer {
 
     /// Whether the principal may pull from the registry at all, whichever image it asks for.
     pub(super) fn has_access(&self, principal: &Principal, registry: RegistryId, head: &Parts) -> bool {
-        authorization::registry_access(
-            &self.snapshots.current(),
-            principal,
-            registry,
-            self.anonymous_pull.applies(head),
-        )
-        .is_ok()
+        let snapshot = self.snapshots.current();
+        let allows_anonymous = self.anonymous_pull.applies(head);
+        authorization::registry_access(&snapshot, principal, registry, allows_anonymous).is_ok()
     }
 
     /// Wraps the authorisation (`permit`) of a blob request, so that it can be checked again during a long download.
@@ -175,12 +171,12 @@ impl PullAuthorizer {
         head: &Parts,
     ) -> Result<Candidates, PullError> {
         let registry = pull.registry.or(self.mirror_registry).unwrap_or(NO_REGISTRY);
-        let access =
-            match authorization::registry_access(snapshot, principal, registry, self.anonymous_pull.applies(head)) {
-                Ok(access) => access,
-                Err(AccessError::UnknownRegistry) => return Err(PullError::UnknownRegistry),
-                Err(AccessError::SignIn) => return Err(self.challenge(self.missing_credentials(), head)),
-            };
+        let allows_anonymous = self.anonymous_pull.applies(head);
+        let access = match authorization::registry_access(snapshot, principal, registry, allows_anonymous) {
+            Ok(access) => access,
+            Err(AccessError::UnknownRegistry) => return Err(PullError::UnknownRegistry),
+            Err(AccessError::SignIn) => return Err(self.challenge(self.missing_credentials(), head)),
+        };
 
         // The token's scope is checked only after access to the registry. Otherwise an "insufficient scope" error
         // would reveal that another tenant's registry exists.

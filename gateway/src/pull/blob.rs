@@ -132,7 +132,11 @@ impl BlobResponder {
         // containerd request the rest in parallel ranges, which cannot arrive faster than the download. If the cache
         // has no room for the blob, each of those ranges would even download it again.
         let is_large_download = source.object().is_none() && size > limits::SPOOL_MEMORY_PER_DOWNLOAD;
-        Ok(if is_large_download && selection == Selection::Part(0..size) { Selection::Whole } else { selection })
+        if is_large_download && selection == Selection::Part(0..size) {
+            return Ok(Selection::Whole);
+        }
+
+        Ok(selection)
     }
 
     /// Builds the response with the selected part of a blob. `whole` describes the headers of a response with the whole
@@ -154,8 +158,8 @@ impl BlobResponder {
                 let mut response = respond(&whole, body(bytes, size));
                 // Some clients (ollama) expect a redirect and require a Location header. Here it is the URL of the
                 // request.
-                if let Some(location) =
-                    uri.path_and_query().and_then(|target| HeaderValue::from_str(target.as_str()).ok())
+                if let Some(target) = uri.path_and_query()
+                    && let Ok(location) = HeaderValue::from_str(target.as_str())
                 {
                     response.headers_mut().insert(LOCATION, location);
                 }
@@ -194,8 +198,11 @@ impl BlobResponder {
         request: RequestHead<'_>,
     ) -> Option<PullResponse> {
         let RequestHead { head: Parts { method, .. }, client, .. } = request;
-        let rules =
-            self.redirects.as_ref().filter(|rules| bucket_redirect::applies(rules, method, client, source.size))?;
+        let rules = self.redirects.as_ref()?;
+        if !bucket_redirect::applies(rules, method, client, source.size) {
+            return None;
+        }
+
         let url = self.blobs.reader.presign(source, rules.expiry).await?;
         let response = redirected(&head(&blob_headers(digest), source.status, None), &url)?;
         self.record_use(permit, digest, source.upstream);

@@ -129,7 +129,8 @@ impl ErrorResponse {
 
     /// Adds `Retry-After`, with the default if `delay` is `None`.
     fn retry_after(self, delay: Option<Duration>) -> Self {
-        self.with_header(RETRY_AFTER, delay.unwrap_or(limits::RETRY_AFTER_DEFAULT).as_secs().max(1).to_string())
+        let seconds = delay.unwrap_or(limits::RETRY_AFTER_DEFAULT).as_secs().max(1);
+        self.with_header(RETRY_AFTER, seconds.to_string())
     }
 }
 
@@ -174,7 +175,8 @@ impl PullError {
             Self::Fetch { error, .. } | Self::UnprovenNotFound { error, .. } => Some(error.cause()),
             Self::Denied { denial, .. } => Some(denial.to_string()),
             Self::UnknownNamespace { namespace, has_path, .. } => {
-                Some(format!("{UNKNOWN_NAMESPACE}{namespace}{}", if *has_path { "" } else { WITHOUT_PATH }))
+                let suffix = if *has_path { "" } else { WITHOUT_PATH };
+                Some(format!("{UNKNOWN_NAMESPACE}{namespace}{suffix}"))
             }
             _ => None,
         }

@@ -50,12 +50,9 @@ impl ManifestResponder {
         let digest = entry.reference.digest().copied();
         let manifest = resolved.manifest;
         let is_unchanged = not_modified(headers, &manifest.content_headers);
+        let is_revalidation = is_unchanged || method == Method::HEAD;
         if let Some(prefetcher) = &self.prefetcher {
-            let scope = if is_unchanged || method == Method::HEAD {
-                PrefetchScope::StoredBlobs
-            } else {
-                PrefetchScope::AllBlobs
-            };
+            let scope = if is_revalidation { PrefetchScope::StoredBlobs } else { PrefetchScope::AllBlobs };
             prefetcher.manifest_served(permit, resolved.upstream, &manifest, scope);
         }
 
@@ -69,7 +66,7 @@ impl ManifestResponder {
             age: resolved.age,
         };
         let counts_as_use = !candidates.is_for_worker;
-        let mut response = if is_unchanged || method == Method::HEAD {
+        let mut response = if is_revalidation {
             if counts_as_use {
                 self.usage.record_revalidation(permit.group(), entry);
             }
@@ -87,7 +84,9 @@ impl ManifestResponder {
             if let Some(digest) = &digest {
                 self.shared.served(permit, resolved.upstream, digest, Some(&manifest.bytes));
             }
-            self.metrics.sent(part.as_ref().map_or(size, |part| part.end - part.start), resolved.status.label());
+
+            let sent_bytes = part.as_ref().map_or(size, |part| part.end - part.start);
+            self.metrics.sent(sent_bytes, resolved.status.label());
 
             match part {
                 None => respond(&head, manifest.bytes.into()),
@@ -102,7 +101,9 @@ impl ManifestResponder {
         };
 
         let warning = candidate.notice(resolved.upstream, notice.as_ref()).cloned();
-        if let Some(value) = warning.as_ref().and_then(|warning| HeaderValue::from_str(warning.header()).ok()) {
+        if let Some(warning) = &warning
+            && let Ok(value) = HeaderValue::from_str(warning.header())
+        {
             response.headers_mut().insert(WARNING, value);
         }
 

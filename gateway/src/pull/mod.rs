@@ -81,7 +81,19 @@ pub struct PullHandler {
 
 fn awaits_check(answer: &Answer) -> bool {
     let Err(failure) = answer else { return false };
-    matches!(&failure.0, PullError::Denied { denial, .. } if denial.unchecked.as_ref().is_some_and(|check| check.is_imminent))
+    let (PullError::Denied { denial, .. }, _) = &**failure else { return false };
+    denial.unchecked.as_ref().is_some_and(|check| check.is_imminent)
+}
+
+/// Whether the `renewed` candidates would also give `response`, which came from `used`, a candidate of an older list.
+fn is_still_allowed(response: &PullResponse, used: &Candidate, renewed: &Candidates) -> bool {
+    if !renewed.includes(used, response.upstream) {
+        return false;
+    }
+
+    let header = response.response.headers().get(DOCKER_CONTENT_DIGEST);
+    let digest = header.and_then(|value| value.to_str().ok()?.parse().ok());
+    digest.is_none_or(|digest| renewed.rules().all(|rules| rules.blocking(digest).is_none()))
 }
 
 impl PullHandler {
@@ -131,7 +143,10 @@ impl PullHandler {
                 PullResponse { other_image, ..Box::pin(self.refuse(&error, request)).await }
             }
         };
-        if is_authorized && let Some(Ok(host)) = pull.namespace.as_ref().map(|host| host.as_str().try_into()) {
+        if is_authorized
+            && let Some(namespace) = &pull.namespace
+            && let Ok(host) = HeaderValue::from_str(namespace.as_str())
+        {
             response.response.headers_mut().insert(OCI_NAMESPACE, host);
         }
 
@@ -198,7 +213,10 @@ impl PullHandler {
         request: RequestHead<'_>,
     ) -> Answer {
         let snapshots = &self.authorizer.snapshots;
-        let renew = async || self.authorizer.authorize(pull, request).await.1.map_err(|error| Box::new((error, None)));
+        let renew = async || {
+            let (_, candidates) = self.authorizer.authorize(pull, request).await;
+            candidates.map_err(|error| Box::new((error, None)))
+        };
 
         let end_of_wait = tokio::time::Instant::now() + CHECK_WAIT;
         let (used, answer) = loop {
@@ -209,8 +227,8 @@ impl PullHandler {
             }
 
             // A pass changes the configuration. A failure does not, and is noticed by the next attempt.
-            let _ =
-                timeout(Duration::from_secs(1), snapshots.wait_until(|snapshot| snapshot.revision != revision)).await;
+            let changed = snapshots.wait_until(|snapshot| snapshot.revision != revision);
+            let _ = timeout(Duration::from_secs(1), changed).await;
             candidates = for_client(renew().await?);
         };
 
@@ -219,21 +237,17 @@ impl PullHandler {
         }
 
         let renewed = renew().await?;
-        let is_valid = |response: &PullResponse| {
-            let digest = response
-                .response
-                .headers()
-                .get(DOCKER_CONTENT_DIGEST)
-                .and_then(|value| value.to_str().ok()?.parse().ok());
-            renewed.includes(used, response.upstream)
-                && digest.is_none_or(|digest| renewed.rules().all(|rules| rules.blocking(digest).is_none()))
+        let is_valid = match &answer {
+            Ok(response) => is_still_allowed(response, used, &renewed),
+            Err(_) => true,
         };
-        if answer.as_ref().map_or(true, is_valid) {
+        if is_valid {
             return answer;
         }
 
         drop(answer);
-        self.try_candidates(pull, principal, &for_client(renewed), request).await.1
+        let (_, answer) = self.try_candidates(pull, principal, &for_client(renewed), request).await;
+        answer
     }
 
     /// Finds the first candidate that exists, and responds with its content.

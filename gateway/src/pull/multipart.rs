@@ -32,9 +32,12 @@ impl Multipart {
         let media_type = format!("multipart/byteranges; boundary={boundary}");
         let mut body = Self { length: 0, media_type, boundary, size, parts };
 
-        let parts = body.parts.iter().enumerate();
-        let parts: u64 = parts.map(|(index, part)| body.head(index).len() as u64 + part.end - part.start).sum();
-        body.length = parts + body.end().len() as u64;
+        let mut length = body.end().len() as u64;
+        for (index, part) in body.parts.iter().enumerate() {
+            length += body.head(index).len() as u64 + part.end - part.start;
+        }
+
+        body.length = length;
         body
     }
 

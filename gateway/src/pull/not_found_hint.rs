@@ -44,20 +44,22 @@ pub(super) fn pull_error(
     // API.
     if content != RequestedContent::Referrers
         && let FetchError::Upstream { upstream, fault: UpstreamFault::Status { status, .. } } = &error
-        && (*status, Some(upstream)) == (StatusCode::NOT_FOUND, last)
+        && *status == StatusCode::NOT_FOUND
+        && last == Some(upstream)
     {
         return PullError::UnprovenNotFound { content, name, error };
     }
 
     let has_hint =
         matches!(content, RequestedContent::Manifest | RequestedContent::Tags) && candidate.replaced.is_none();
-    match &candidates.denial {
-        Some(denial) if error.code() == ErrorCode::NotFound => PullError::Denied { name, denial: Arc::clone(denial) },
-        _ => {
-            let hint = if has_hint { hint(snapshot, candidates, candidate) } else { None };
-            PullError::Fetch { content, name, hint, error }
-        }
+    if let Some(denial) = &candidates.denial
+        && error.code() == ErrorCode::NotFound
+    {
+        return PullError::Denied { name, denial: Arc::clone(denial) };
     }
+
+    let hint = if has_hint { hint(snapshot, candidates, candidate) } else { None };
+    PullError::Fetch { content, name, hint, error }
 }
 
 /// Suggests why an image was not found.
@@ -71,22 +73,22 @@ fn hint(snapshot: &Snapshot, candidates: &Candidates, candidate: &Candidate) -> 
     }
 
     let request = &candidates.request;
-    match (repository.as_str().split_once('/'), &request.host) {
+    if let Some((first, rest)) = repository.as_str().split_once('/') {
         // containerd appends `/v2` to the address of a mirror, unless `override_path` is set.
-        (Some(("v2", name)), _) => {
+        if first == "v2" {
             return Some(format!(
-                "did you mean {name}? The registry address in the configuration of the client must not contain /v2"
+                "did you mean {rest}? The registry address in the configuration of the client must not contain /v2"
             ));
         }
-        (Some((first, _)), Some(host))
-            if request.is_to_mirror
-                && snapshot.prefixes.get(first).is_some_and(|id| {
-                    snapshot.registries.get(id).is_some_and(|view| view.registry.group == candidate.permit.group())
-                }) =>
+
+        if request.is_to_mirror
+            && let Some(host) = &request.host
+            && let Some(id) = snapshot.prefixes.get(first)
+            && let Some(view) = snapshot.registries.get(id)
+            && view.registry.group == candidate.permit.group()
         {
             return Some(format!("if `{first}` is meant as a prefix, give the mirror the path /v2/{first}/{host}"));
         }
-        _ => {}
     }
 
     let considered = match &request.host {
@@ -112,7 +114,10 @@ fn hint(snapshot: &Snapshot, candidates: &Candidates, candidate: &Candidate) -> 
         ));
     }
 
-    let (other, _) = upstreams()
-        .find(|(view, _)| request.host.is_none() && !candidate.permit.allows(view.upstream.id) && !view.is_hub())?;
+    if request.host.is_some() {
+        return None;
+    }
+
+    let (other, _) = upstreams().find(|(view, _)| !candidate.permit.allows(view.upstream.id) && !view.is_hub())?;
     Some(format!("other registries need their host in the name, as in {}", other.full_name(repository)))
 }

@@ -40,9 +40,10 @@ pub(super) fn requested<'a>(headers: &'a HeaderMap, etag: &HeaderValue) -> Optio
 /// Parses a `Range` header for a body of `size` bytes. A malformed byte range is an error. If the whole body were sent
 /// instead, a client that resumes a download might append it to its partial copy.
 pub fn select(value: Option<&str>, size: u64) -> Result<Selection, Unsatisfiable> {
-    let Some((unit, ranges)) = value.and_then(|value| value.split_once('=')) else {
-        let is_bytes = |value: &str| value.trim_start().get(..5).is_some_and(|unit| unit.eq_ignore_ascii_case("bytes"));
-        return if value.is_some_and(is_bytes) { Err(Unsatisfiable) } else { Ok(Selection::Whole) };
+    let Some(value) = value else { return Ok(Selection::Whole) };
+    let Some((unit, ranges)) = value.split_once('=') else {
+        let is_bytes = value.trim_start().get(..5).is_some_and(|unit| unit.eq_ignore_ascii_case("bytes"));
+        return if is_bytes { Err(Unsatisfiable) } else { Ok(Selection::Whole) };
     };
     if !unit.trim().eq_ignore_ascii_case("bytes") {
         return Ok(Selection::Whole);
@@ -80,7 +81,8 @@ fn parse_range(text: &str, size: u64) -> Result<Option<Range<u64>>, Unsatisfiabl
         (None, None) => return Err(Unsatisfiable),
         (None, Some(length)) => size.saturating_sub(length)..size,
         (Some(first), Some(last)) if last < first => return Err(Unsatisfiable),
-        (Some(first), last) => first..last.map_or(size, |last| last.saturating_add(1).min(size)),
+        (Some(first), Some(last)) => first..last.saturating_add(1).min(size),
+        (Some(first), None) => first..size,
     };
     Ok((!range.is_empty()).then_some(range))
 }

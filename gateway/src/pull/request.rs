@@ -23,9 +23,9 @@ impl RequestHead<'_> {
     /// Whether the request's credentials are a JWT. A refused JWT does not count as a failed sign-in, because clients
     /// normally keep using one until it has expired and is refused.
     pub(super) fn has_jwt(&self) -> bool {
-        let credentials =
-            self.head.headers.get(AUTHORIZATION).and_then(|value| PresentedCredentials::parse(value.to_str().ok()?));
-        credentials.is_some_and(|credentials| CredentialKind::of(credentials.secret().expose()) == CredentialKind::Jwt)
+        let Some(value) = self.head.headers.get(AUTHORIZATION) else { return false };
+        let Some(credentials) = value.to_str().ok().and_then(PresentedCredentials::parse) else { return false };
+        CredentialKind::of(credentials.secret().expose()) == CredentialKind::Jwt
     }
 }
 

@@ -40,16 +40,14 @@ pub(super) struct ResponseHead<'a> {
 
 /// Whether the client already has the content (RFC 9110 §13.1.2, weak comparison).
 pub(super) fn not_modified(headers: &HeaderMap, content_headers: &ContentHeaders) -> bool {
-    headers
-        .get_all(IF_NONE_MATCH)
-        .iter()
-        .filter_map(|value| value.to_str().ok())
-        .flat_map(|value| value.split(','))
-        .any(|candidate| {
-            let candidate = candidate.trim();
-            candidate == "*"
-                || candidate.strip_prefix("W/").unwrap_or(candidate).as_bytes() == content_headers.etag().as_bytes()
-        })
+    let values = headers.get_all(IF_NONE_MATCH).iter().filter_map(|value| value.to_str().ok());
+    for candidate in values.flat_map(|value| value.split(',')).map(str::trim) {
+        let etag = candidate.strip_prefix("W/").unwrap_or(candidate);
+        if candidate == "*" || etag.as_bytes() == content_headers.etag().as_bytes() {
+            return true;
+        }
+    }
+    false
 }
 
 fn value(text: &str) -> HeaderValue {
@@ -148,8 +146,10 @@ pub(super) fn abort_cause(error: &axum::Error) -> String {
 
 /// Describes why a response body was aborted, for the diagnostic record of the pull that `roadstead why` shows.
 pub(super) fn abort_step(error: &axum::Error) -> Step {
-    let cut_short = || Step::failure(Cause::DamagedContent, "The blob is shorter than its manifest states.");
-    BodyFailure::of(error).map_or_else(cut_short, BodyFailure::step)
+    match BodyFailure::of(error) {
+        Some(failure) => failure.step(),
+        None => Step::failure(Cause::DamagedContent, "The blob is shorter than its manifest states."),
+    }
 }
 
 /// Turns a stream of blob bytes into a response body, and counts them in the metrics. An error or an early end aborts

@@ -44,7 +44,10 @@ pub struct Pull {
 
 /// `name:tag`, `name@digest`, or `name` without a reference.
 pub(super) fn with_reference(name: &str, reference: Option<&Reference>) -> String {
-    reference.map_or_else(|| name.to_owned(), |reference| image_reference::with_reference(name, &reference.to_string()))
+    match reference {
+        Some(reference) => image_reference::with_reference(name, &reference.to_string()),
+        None => name.to_owned(),
+    }
 }
 
 impl Pull {
@@ -61,7 +64,9 @@ impl Pull {
         if self.registry.is_none()
             && let Some(address) = split_prefix(snapshot, &self.repository, mirror_registry, self.namespace.as_ref())
         {
-            (self.registry, self.is_to_mirror, self.repository) = (address.registry, false, address.repository);
+            self.registry = address.registry;
+            self.is_to_mirror = false;
+            self.repository = address.repository;
         }
 
         if let Some(view) = self.registry.or(mirror_registry).and_then(|id| snapshot.registries.get(&id))
@@ -204,7 +209,8 @@ pub fn parse(method: &Method, path: &str, query: Option<&str>) -> Result<PullReq
         PathKind::Uploads => return Err(RouteError::Method),
     };
 
-    let (is_to_mirror, namespace) = (registry == base, with_port.or(query.namespace));
+    let is_to_mirror = registry == base;
+    let namespace = with_port.or(query.namespace);
     Ok(PullRequest::Pull(Pull { registry, is_to_mirror, namespace, repository, with_host: None, operation }))
 }
 
@@ -216,10 +222,14 @@ fn without_port(name: &str) -> (Cow<'_, str>, Option<Namespace>) {
     }
 
     let is_host = |segment: &&str| segment.contains(':') && !name.ends_with(segment);
-    match name.split('/').take(2).find(is_host).map(|segment| (segment, segment.parse::<Namespace>())) {
-        Some((segment, Ok(host))) => (name.replacen(segment, host.without_port(), 1).into(), Some(host)),
-        _ => (name.into(), None),
+    if let Some(segment) = name.split('/').take(2).find(is_host)
+        && let Ok(host) = segment.parse::<Namespace>()
+    {
+        let name = name.replacen(segment, host.without_port(), 1);
+        return (name.into(), Some(host));
     }
+
+    (name.into(), None)
 }
 
 fn digest(text: &str) -> Result<Digest, RouteError> {

@@ -75,18 +75,24 @@ impl<'a> PullStory<'a> {
         let head = self.request.head;
         // Two kinds of 401 are part of a normal pull, and are not recorded as failures: the challenge to a request
         // without credentials, and the refusal of a JWT, after which the client fetches a new one.
-        let is_challenge = matches!(error, PullError::SignIn { reason, .. }
-            if !head.headers.contains_key(AUTHORIZATION) || (*reason == ChallengeReason::Invalid && self.request.has_jwt()));
-        if !is_challenge {
-            self.running().fail(error.step());
+        if let PullError::SignIn { reason, .. } = error {
+            let is_challenge = !head.headers.contains_key(AUTHORIZATION);
+            let is_refused_jwt = *reason == ChallengeReason::Invalid && self.request.has_jwt();
+            if is_challenge || is_refused_jwt {
+                return;
+            }
         }
+
+        self.running().fail(error.step());
     }
 
     /// Returns the pull's diagnostic record if one was started, so that the caller can continue it while the response is
     /// sent.
     pub(super) fn end(self, principal: Option<&Principal>) -> Option<Box<RunningStory>> {
         let mut running = self.running?;
-        running.principal = running.principal.take().or_else(|| principal.cloned());
+        if running.principal.is_none() {
+            running.principal = principal.cloned();
+        }
         Some(running)
     }
 }

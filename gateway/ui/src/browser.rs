@@ -105,7 +105,8 @@ impl Browser {
 
     /// With TLS, the name gets the prefix `__Host-`, so that other hosts of the same domain cannot set the cookie.
     fn cookie_name(&self, name: &str) -> String {
-        format!("{}roadstead-{name}", if self.is_secure() { "__Host-" } else { "" })
+        let prefix = if self.is_secure() { "__Host-" } else { "" };
+        format!("{prefix}roadstead-{name}")
     }
 }
 

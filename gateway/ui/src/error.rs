@@ -74,12 +74,13 @@ impl PageError {
 
     /// The error message as a sentence. If the error is about a form field, the sentence begins with the field's name.
     pub fn reason(&self) -> String {
-        let has_subject =
-            |field| field == "base" || self.message.starts_with(field) || self.message.starts_with("rule ");
-        match self.field.as_deref().filter(|field| !has_subject(*field)) {
-            Some(field) => crate::format::sentence(&format!("{}: {}", field.replace('_', " "), self.message)),
-            None => self.sentence(),
+        let Some(field) = self.field.as_deref() else { return self.sentence() };
+        let has_subject = field == "base" || self.message.starts_with(field) || self.message.starts_with("rule ");
+        if has_subject {
+            return self.sentence();
         }
+
+        crate::format::sentence(&format!("{}: {}", field.replace('_', " "), self.message))
     }
 
     /// The message with a capital letter and a full stop.

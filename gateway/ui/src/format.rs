@@ -98,10 +98,12 @@ impl LocalClock {
     /// current one.
     pub fn text(&self, time: &Time) -> String {
         let at = timestamp(time);
-        let pattern = match self.local(at) {
-            local if local.year() != self.local(self.now).year() => "%-d %B %Y",
-            _ if self.midnight(at) != self.midnight(self.now) => "%-d %B",
-            _ => "%H:%M",
+        let pattern = if self.local(at).year() != self.local(self.now).year() {
+            "%-d %B %Y"
+        } else if self.midnight(at) != self.midnight(self.now) {
+            "%-d %B"
+        } else {
+            "%H:%M"
         };
         self.format(at, pattern)
     }
@@ -109,8 +111,9 @@ impl LocalClock {
     /// An HTML `<time>` element. A time within the last hour is shown relative to now, such as "5 min ago".
     pub fn time(&self, time: &Time) -> Safe<String> {
         let at = timestamp(time);
+        let is_in_future = at > self.now.after(Duration::from_secs(5));
         let text = match self.now.since(at).as_secs() {
-            _ if at > self.now.after(Duration::from_secs(5)) => self.text(time),
+            _ if is_in_future => self.text(time),
             0..5 => "now".to_owned(),
             seconds @ 5..60 => format!("{seconds}\u{a0}s ago"),
             seconds @ 60..3600 => format!("{}\u{a0}min ago", seconds / 60),
@@ -123,7 +126,8 @@ impl LocalClock {
     pub fn exact(&self, time: &Time) -> Safe<String> {
         let at = timestamp(time);
         let is_today = self.midnight(at) == self.midnight(self.now);
-        self.element(at, &self.format(at, if is_today { "%H:%M:%S" } else { "%-d %b %H:%M:%S" }))
+        let pattern = if is_today { "%H:%M:%S" } else { "%-d %b %H:%M:%S" };
+        self.element(at, &self.format(at, pattern))
     }
 
     fn element(&self, at: Timestamp, text: &str) -> Safe<String> {

@@ -50,8 +50,8 @@ struct Layout<'a> {
 /// menu.
 pub fn render(browser: &Browser, caller: Option<&Caller>, title: &str, content: &dyn DynTemplate) -> Result {
     let theme = browser.cookie(THEME).filter(|theme| theme == "light" || theme == "dark");
-    let notice =
-        browser.cookie(NOTICE).filter(|notice| !notice.is_empty() && caller.is_some() && !browser.is_partial());
+    let shows_notice = caller.is_some() && !browser.is_partial();
+    let notice = browser.cookie(NOTICE).filter(|notice| shows_notice && !notice.is_empty());
 
     let layout = Layout {
         browser,

@@ -114,9 +114,8 @@ impl WebInterface {
         let signed_in = self.session(api, browser).await?;
         if is_form {
             let limit = if signed_in.is_some() { FORM_MAX } else { PUBLIC_FORM_MAX };
-            let Ok(Ok(form)) =
-                tokio::time::timeout(limits::REQUEST_BODY_TIMEOUT, axum::body::to_bytes(body, limit)).await
-            else {
+            let body = tokio::time::timeout(limits::REQUEST_BODY_TIMEOUT, axum::body::to_bytes(body, limit)).await;
+            let Ok(Ok(form)) = body else {
                 let message = format!("The form is incomplete, or larger than {}.", crate::format::bytes(limit as u64));
                 return Err(PageError::new(StatusCode::PAYLOAD_TOO_LARGE, message));
             };

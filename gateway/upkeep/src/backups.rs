@@ -121,8 +121,11 @@ impl Backups {
 
     /// When the newest complete backup of this cluster began.
     pub fn newest(&self) -> Option<Timestamp> {
-        Some(Timestamp(self.newest.load(Ordering::Relaxed)))
-            .filter(|at| at.0 > 0 && !self.owner.objects.has_other_owner())
+        let millis = self.newest.load(Ordering::Relaxed);
+        if millis == 0 || self.owner.objects.has_other_owner() {
+            return None;
+        }
+        Some(Timestamp(millis))
     }
 
     /// Whether the last two scheduled backups were both missed. The Prometheus alert `RoadsteadBackupOld` has the same
@@ -133,7 +136,10 @@ impl Backups {
     }
 
     fn age(&self) -> Duration {
-        self.newest().map_or_else(|| self.started_at.elapsed(), |at| self.clock.now().since(at))
+        match self.newest() {
+            Some(at) => self.clock.now().since(at),
+            None => self.started_at.elapsed(),
+        }
     }
 
     /// Writes backups whenever they are due. Returns only if backups are turned off.
@@ -261,8 +267,11 @@ impl Backups {
         // A restore takes the last name, so two backups must not share a second.
         let earliest = self.newest().map_or(Timestamp(0), |newest| newest.after(Duration::from_secs(1)));
         let backup = BackupName::new(self.clock.now().max(earliest), kind);
-        let bytes = write(&self.owner.store, &self.keyring, backup, self.owner.meta.snapshot().await?).await?;
-        if !self.owner.store.backups().await?.iter().any(|listed| listed.name == backup && listed.is_complete()) {
+        let pieces = self.owner.meta.snapshot().await?;
+        let bytes = write(&self.owner.store, &self.keyring, backup, pieces).await?;
+
+        let stored = self.owner.store.backups().await?;
+        if !stored.iter().any(|listed| listed.name == backup && listed.is_complete()) {
             return Err(BackupError::Displaced);
         }
 
@@ -327,7 +336,8 @@ pub async fn read_part(
     part: BackupPart,
     out: &mut impl Write,
 ) -> Result<(), BackupError> {
-    io::copy(&mut GzDecoder::new(&open_part(store, keyring, part).await?[..]), out)?;
+    let compressed = open_part(store, keyring, part).await?;
+    io::copy(&mut GzDecoder::new(&compressed[..]), out)?;
     Ok(())
 }
 
@@ -353,7 +363,9 @@ pub fn usable(backups: &[Backup], now: Timestamp) -> impl Iterator<Item = &Backu
 /// # Errors
 /// [`BackupError::OtherKey`] or [`BackupError::Damaged`] if this key has not written the backup.
 pub async fn check_key(store: &ClusterObjects, keyring: &Keyring, backup: &Backup) -> Result<(), BackupError> {
-    open_part(store, keyring, *backup.parts.last().expect("a listed backup has a part")).await.map(drop)
+    let last_part = *backup.parts.last().expect("a listed backup has a part");
+    open_part(store, keyring, last_part).await?;
+    Ok(())
 }
 
 /// Selects the backups to delete. `own` lists the complete backups that the current secret key decrypts, newest first.

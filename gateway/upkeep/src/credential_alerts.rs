@@ -18,8 +18,7 @@ pub async fn run(
         let RefusedCredentials { upstream, group, name, status, .. } = refused;
         let outcome = format!("the upstream refused its stored credentials ({status})");
         let record = ChangeRecord::by_system(clock.now(), "upstream.sign_in", outcome);
-        audit
-            .change(ChangeRecord { group: Some(group), ..record.about("upstream", Some(upstream.0), Some(name)) })
-            .await;
+        let record = record.about("upstream", Some(upstream.0), Some(name));
+        audit.change(ChangeRecord { group: Some(group), ..record }).await;
     }
 }

@@ -89,8 +89,8 @@ impl EntryQuota {
         for upstream in &configuration.upstreams {
             // An upstream's `epoch` changes when its whole cache is invalidated. A count from an earlier epoch covers
             // only invalidated entries, so it is ignored.
-            let count = counts.get(&upstream.id).filter(|count| count.epoch == upstream.epoch);
-            for (group, cost) in count.into_iter().flat_map(|count| count.costs(upstream.group)) {
+            let Some(count) = counts.get(&upstream.id).filter(|count| count.epoch == upstream.epoch) else { continue };
+            for (group, cost) in count.costs(upstream.group) {
                 let entries = of_groups.entry(group).or_default();
                 entries.count += cost;
                 entries.upstreams.push(upstream.id);

@@ -22,14 +22,8 @@ const WATCHED_MAX: usize = 500;
 pub fn tokens(snapshot: &Snapshot) -> Vec<(Expiring, Timestamp)> {
     let watched = snapshot.tokens.all().filter_map(|token| {
         let expires_at = token.expires_at.filter(|at| at.since(token.created_at) >= WATCHED_LIFETIME_MIN)?;
-        Some((
-            Expiring::Token {
-                name: token.name.clone(),
-                group: token.group,
-                group_path: snapshot.group_path(token.group),
-            },
-            expires_at,
-        ))
+        let group_path = snapshot.group_path(token.group);
+        Some((Expiring::Token { name: token.name.clone(), group: token.group, group_path }, expires_at))
     });
     watched.collect()
 }
@@ -46,7 +40,9 @@ pub fn authorities(snapshot: &Snapshot, includes: impl Fn(&Expiring) -> bool) ->
             return None;
         }
 
-        Some((expiring, Certificates::from_pem(upstream.settings.ca.as_ref()?.as_bytes()).ok()?.expires_at()?))
+        let pem = upstream.settings.ca.as_ref()?;
+        let certificates = Certificates::from_pem(pem.as_bytes()).ok()?;
+        Some((expiring, certificates.expires_at()?))
     });
     watched.collect()
 }
@@ -63,7 +59,8 @@ pub async fn run(expiries: Expiries, snapshots: Arc<Snapshots>, clock: Arc<dyn C
     let mut watched = Vec::new();
     loop {
         let snapshot = snapshots.current();
-        if revision.replace(snapshot.revision) != Some(snapshot.revision) {
+        if revision != Some(snapshot.revision) {
+            revision = Some(snapshot.revision);
             watched = [tokens(&snapshot), authorities(&snapshot, |_| true)].map(first_to_expire).concat();
         }
         drop(snapshot);

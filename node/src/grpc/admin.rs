@@ -182,6 +182,7 @@ impl Admin for Service {
         let closing = self.closing.clone();
         let is_cut = async move { closing.is_cancelled().then(|| Err(Status::unavailable("the node stops"))) };
         let end = futures::stream::once(is_cut).filter_map(std::future::ready);
-        Ok(Response::new(Box::pin(pieces.take_until(self.closing.clone().cancelled_owned()).chain(end))))
+        let pieces = pieces.take_until(self.closing.clone().cancelled_owned()).chain(end);
+        Ok(Response::new(Box::pin(pieces)))
     }
 }

@@ -29,9 +29,11 @@ impl Leases for Service {
         self.guard.admit(&request, CallKind::Metadata)?;
 
         let wait = AwaitRelease::from_message(request.into_inner()).map_err(malformed)?;
-        let result =
-            self.closing.run_until_cancelled(self.meta.await_release(&wait.key, wait.token, wait.patience)).await;
-        let result = result.unwrap_or_else(|| Err(MetaError::Unavailable("this node is shutting down".to_owned())));
+        let release = self.meta.await_release(&wait.key, wait.token, wait.patience);
+        let Some(result) = self.closing.run_until_cancelled(release).await else {
+            return Err(to_status(&MetaError::Unavailable("this node is shutting down".to_owned())));
+        };
+
         let released = result.map_err(|error| to_status(&error))?;
         Ok(Response::new(pb::AwaitReleaseResponse { released }))
     }

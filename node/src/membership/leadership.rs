@@ -170,10 +170,12 @@ pub(super) fn most_up_to_date(
     recent: Duration,
 ) -> Option<u64> {
     let replication = metrics.replication.as_ref()?;
-    let replicated = |voter: &u64| replication.get(voter).copied().flatten();
-    let acked =
-        |voter: &u64| metrics.heartbeat.as_ref().and_then(|heartbeats| heartbeats.get(voter).cloned()).flatten();
+    let rank = |voter: &u64| {
+        let acked_at = metrics.heartbeat.as_ref().and_then(|heartbeats| heartbeats.get(voter).cloned()).flatten();
+        let is_responsive = acked_at.is_some_and(|at| at.elapsed() < recent);
+        let replicated = replication.get(voter).copied().flatten();
+        (is_responsive, replicated)
+    };
 
-    let others = voters.iter().filter(|voter| **voter != own_id);
-    others.max_by_key(|voter| (acked(voter).is_some_and(|at| at.elapsed() < recent), replicated(voter))).copied()
+    voters.iter().copied().filter(|voter| *voter != own_id).max_by_key(rank)
 }

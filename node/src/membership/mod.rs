@@ -256,8 +256,8 @@ impl MembershipChanges {
                         return Err(self.leadership.not_leader(&metrics));
                     };
                     let replicated = replication.get(&node).copied().flatten().map_or(0, |id: LogId| id.index + 1);
-                    if replicated > 0 && replicated + CAUGHT_UP_LAG > metrics.last_log_index.map_or(0, |last| last + 1)
-                    {
+                    let log_end = metrics.last_log_index.map_or(0, |last| last + 1);
+                    if replicated > 0 && replicated + CAUGHT_UP_LAG > log_end {
                         return Ok(());
                     }
                 }
@@ -394,7 +394,8 @@ impl MembershipChanges {
     pub(crate) async fn change(&self, change: ChangeMembers<u64, BasicNode>) -> Result<()> {
         let changed = async {
             loop {
-                match self.group.change_membership(change.clone(), false).await {
+                let keep_as_learners = false;
+                match self.group.change_membership(change.clone(), keep_as_learners).await {
                     Ok(changed) => return self.wait_committed(changed.log_id.index).await,
                     Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward))) => match forward.reason {
                         // This member leads, but its term has just begun and no quorum has confirmed it yet. Nothing

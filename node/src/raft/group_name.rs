@@ -86,20 +86,23 @@ impl GroupName {
     /// another group. Does blocking I/O.
     pub(crate) fn adopt(&self, name: &str, joined_after: u64) -> Result<(), AdoptError> {
         let _guard = self.write_lock.lock();
-        match self.get() {
-            _ if name.is_empty() => Err(AdoptError::EmptyName),
-            Some(current) if current != name => Err(AdoptError::OtherCluster {
+        if name.is_empty() {
+            return Err(AdoptError::EmptyName);
+        }
+        if let Some(current) = self.get()
+            && current != name
+        {
+            return Err(AdoptError::OtherCluster {
                 node: self.node,
                 current: current.to_owned(),
                 requested: name.to_owned(),
-            }),
-            _ => {
-                marker::write(&self.directory, &Marker { cluster: name.to_owned(), node: self.node, joined_after })?;
-                self.joined_after.store(joined_after, Ordering::SeqCst);
-                let _ = self.name.set(name.to_owned());
-                Ok(())
-            }
+            });
         }
+
+        marker::write(&self.directory, &Marker { cluster: name.to_owned(), node: self.node, joined_after })?;
+        self.joined_after.store(joined_after, Ordering::SeqCst);
+        let _ = self.name.set(name.to_owned());
+        Ok(())
     }
 
     /// The header of a raft message to the member `to`. It names the group, the sender and the receiver.

@@ -71,8 +71,12 @@ impl PendingLog {
     fn estimate_bytes_after(&self, covered: Option<u64>, bytes: u64) -> u64 {
         let first = self.purged.next_index();
         let end = self.last.next_index();
-        let after = end.saturating_sub(first.max(covered.map_or(0, |index| index + 1)));
-        if after == 0 { 0 } else { (u128::from(bytes) * u128::from(after) / u128::from(end - first)) as u64 }
+        let first_uncovered = first.max(covered.map_or(0, |index| index + 1));
+        let uncovered = end.saturating_sub(first_uncovered);
+        if uncovered == 0 {
+            return 0;
+        }
+        (u128::from(bytes) * u128::from(uncovered) / u128::from(end - first)) as u64
     }
 
     /// Records that the log file now marks the entries up to `upto` as discarded by compaction.
@@ -164,7 +168,8 @@ impl LogFile {
                 return Ok(Vec::new());
             }
 
-            let on_disk_until = tail.pending.keys().next().map_or(to, |first| to.min(*first)).max(from);
+            let first_pending = tail.pending.keys().next().copied().unwrap_or(to);
+            let on_disk_until = first_pending.clamp(from, to);
             let pending: Vec<_> = tail.pending.range(on_disk_until..to).map(|(_, entry)| Arc::clone(entry)).collect();
 
             // The read transaction begins while the lock on the in-memory entries is held, so that no entry is missed.
@@ -214,11 +219,13 @@ fn read_disk(
             break;
         }
 
-        into.push(Entry::decode(value.value()).map_err(|error| {
+        let entry = Entry::decode(value.value()).map_err(|error| {
             damaged(format!(
                 "entry {expected} of the raft log cannot be decoded ({error}): it is damaged or from a newer version"
             ))
-        })?);
+        })?;
+        into.push(entry);
+
         expected += 1;
         remaining = remaining.saturating_sub(value.value().len());
         if remaining == 0 && expected < to {

@@ -191,9 +191,13 @@ async fn sweep_some(file: &Arc<LogFile>) -> bool {
     let swept = offload(move || sweep(&file).map_err(|error| file.first_error(error))).await.map_err(failed).flatten();
     // An error is only logged, and counts as "nothing left to delete". The next write to the log file fails too, and
     // reports the error to its caller.
-    swept
-        .inspect_err(|error| tracing::error!(%error, "failed to delete purged entries of the raft log"))
-        .unwrap_or(true)
+    match swept {
+        Ok(is_swept) => is_swept,
+        Err(error) => {
+            tracing::error!(%error, "failed to delete purged entries of the raft log");
+            true
+        }
+    }
 }
 
 fn sweep(file: &LogFile) -> io::Result<bool> {
@@ -234,16 +238,15 @@ fn commit(file: &LogFile, batch: Vec<Job>) -> bool {
     // entries in that transaction.
     let committed = file.tail().committed;
     let result = write(file, &batch, committed).map_err(|error| file.first_error(error));
-    if let Err(error) = &result {
-        tracing::error!(%error, "failed to write the raft log");
-    }
-
-    if let Ok(saved) = &result {
-        let mut tail = file.tail();
-        tail.mark_synced(batch.iter().flat_map(Job::entries), *saved);
-        for upto in batch.iter().filter_map(Job::purges) {
-            tail.mark_purge_saved(upto);
+    match &result {
+        Ok(saved) => {
+            let mut tail = file.tail();
+            tail.mark_synced(batch.iter().flat_map(Job::entries), *saved);
+            for upto in batch.iter().filter_map(Job::purges) {
+                tail.mark_purge_saved(upto);
+            }
         }
+        Err(error) => tracing::error!(%error, "failed to write the raft log"),
     }
 
     let result = result.map(drop);
@@ -282,7 +285,8 @@ fn write(file: &LogFile, batch: &[Job], committed: Option<LogId>) -> io::Result<
         // The commit index is saved only if the file contains the entry at that index, because a restart applies all
         // entries up to it. On a follower, the commit index can be ahead of the entries on disk.
         let purged = facts.get(PURGED).map_err(failed)?.map(|bytes| LogId::decode(bytes.value())).transpose()?;
-        let last = entries.last().map_err(failed)?.map(|(index, _)| index.value()).max(purged.map(|id| id.index));
+        let last_entry = entries.last().map_err(failed)?.map(|(index, _)| index.value());
+        let last = last_entry.max(purged.map(|id| id.index));
         let saved = committed.filter(|committed| Some(committed.index) <= last);
         if let Some(committed) = saved {
             facts.insert(COMMITTED, committed.encode().as_slice()).map_err(failed)?;

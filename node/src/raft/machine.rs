@@ -86,7 +86,8 @@ impl Machine {
 
         // The changes are sent to the watching gateways only after the transaction has committed, so that a gateway can
         // read a change as soon as it learns of it.
-        let changes = answers.iter().filter_map(|answer| answer.0.as_ref()).flat_map(|answer| &answer.changes);
+        let changes =
+            answers.iter().filter_map(|ApplyAnswer(result)| result.as_ref()).flat_map(|result| &result.changes);
         for change in changes {
             self.feed.publish(change.clone());
         }
@@ -111,14 +112,17 @@ impl Machine {
 }
 
 fn apply_entries(rows: &mut WriteRows<'_>, entries: &[Entry]) -> io::Result<Vec<ApplyAnswer>> {
-    let answer = |entry: &Entry| match &entry.payload {
-        EntryPayload::Blank | EntryPayload::Membership(_) => Ok(ApplyAnswer(None)),
-        EntryPayload::Normal(Write(proposal)) => {
-            let applied = apply(rows, proposal, Revision(entry.log_id.index)).map_err(failed)?;
-            Ok(ApplyAnswer(Some(applied)))
-        }
-    };
-    entries.iter().map(answer).collect()
+    let mut answers = Vec::with_capacity(entries.len());
+    for entry in entries {
+        let applied = match &entry.payload {
+            EntryPayload::Blank | EntryPayload::Membership(_) => None,
+            EntryPayload::Normal(Write(proposal)) => {
+                Some(apply(rows, proposal, Revision(entry.log_id.index)).map_err(failed)?)
+            }
+        };
+        answers.push(ApplyAnswer(applied));
+    }
+    Ok(answers)
 }
 
 impl RaftStateMachine<Types> for Machine {

@@ -96,12 +96,13 @@ impl Peers {
 
     fn log_reachability(&self, target: u64, address: &str, error: Option<&str>) {
         let mut unreachable = self.unreachable.lock();
-        match error {
-            Some(error) if unreachable.insert(target) => {
+        if let Some(error) = error {
+            let was_reachable = unreachable.insert(target);
+            if was_reachable {
                 tracing::warn!(node = target, address, error, "node is unreachable");
             }
-            None if unreachable.remove(&target) => tracing::info!(node = target, address, "node is reachable again"),
-            _ => {}
+        } else if unreachable.remove(&target) {
+            tracing::info!(node = target, address, "node is reachable again");
         }
     }
 }
@@ -164,12 +165,10 @@ impl Peer {
             // A timed-out heartbeat is not logged, because the remote member may merely be slow. An unreachable member
             // causes a connection error, which the arm above logs.
             Err(_) => {
-                if timeout >= NODE_CALL_TIMEOUT || action != RPCTypes::AppendEntries {
-                    self.peers.log_reachability(
-                        self.target,
-                        &address,
-                        Some(&format!("no response within {timeout:?}")),
-                    );
+                let is_heartbeat = action == RPCTypes::AppendEntries && timeout < NODE_CALL_TIMEOUT;
+                if !is_heartbeat {
+                    let error = format!("no response within {timeout:?}");
+                    self.peers.log_reachability(self.target, &address, Some(&error));
                 }
                 Err(Timeout { action, id: self.peers.node_id, target: self.target, timeout }.into())
             }
@@ -225,9 +224,11 @@ impl RaftNetworkV2<Types> for Peer {
         let timeout = NODE_CALL_TIMEOUT + Duration::from_secs((request.encoded_len() / APPEND_BYTES_PER_SECOND) as u64);
         let call = |mut client: RaftClient<Channel>| async move { client.append(request).await };
 
-        let response = match rpc.entries.is_empty() {
-            true => self.timed_call(RPCTypes::AppendEntries, option.hard_ttl(), call).await?,
-            false => self.call(RPCTypes::AppendEntries, timeout, call).await?,
+        let is_heartbeat = rpc.entries.is_empty();
+        let response = if is_heartbeat {
+            self.timed_call(RPCTypes::AppendEntries, option.hard_ttl(), call).await?
+        } else {
+            self.call(RPCTypes::AppendEntries, timeout, call).await?
         };
 
         self.record_time(response.time);

@@ -53,7 +53,15 @@ impl SlowMembers {
     /// Returns the raft members among `nodes` that currently respond too slowly, each with its last round-trip time.
     pub(crate) fn among(&self, nodes: impl Iterator<Item = u64>) -> Vec<(u64, Duration)> {
         let late = self.0.lock();
-        let is_slow = |late: &&LateAnswers| late.count >= LATE_ANSWERS && late.at.elapsed() < REPORTED_FOR;
-        nodes.filter_map(|node| Some((node, late.get(&node).filter(is_slow)?.round_trip))).collect()
+        let mut slow = Vec::new();
+        for node in nodes {
+            if let Some(answers) = late.get(&node)
+                && answers.count >= LATE_ANSWERS
+                && answers.at.elapsed() < REPORTED_FOR
+            {
+                slow.push((node, answers.round_trip));
+            }
+        }
+        slow
     }
 }

@@ -204,15 +204,12 @@ fn row_record(key: &[u8], value: &[u8]) -> Record {
 }
 
 pub(super) fn meta_of(applied_state: &AppliedState) -> io::Result<SnapshotMeta> {
-    Ok(SnapshotMeta {
-        last_log_id: applied_state.applied.map(LogId::from_message).transpose()?,
-        last_membership: applied_state
-            .membership
-            .clone()
-            .map(StoredMembership::from_message)
-            .transpose()?
-            .unwrap_or_default(),
-    })
+    let last_log_id = applied_state.applied.map(LogId::from_message).transpose()?;
+    let last_membership = match &applied_state.membership {
+        Some(membership) => StoredMembership::from_message(membership.clone())?,
+        None => StoredMembership::default(),
+    };
+    Ok(SnapshotMeta { last_log_id, last_membership })
 }
 
 /// Writes records, and counts and hashes them.

@@ -137,9 +137,12 @@ impl Greeter {
             }
         }
 
+        // The leader's new address is recorded if at least one other member has reached it.
+        if is_found {
+            return self.record_address(self.membership.id, &self.membership.address).await;
+        }
+
         match refusal {
-            // The leader's new address is recorded if at least one other member has reached it.
-            _ if is_found => self.record_address(self.membership.id, &self.membership.address).await,
             Some(reason) => Err(MembershipError::NotFound {
                 node: self.membership.id,
                 address: self.membership.address.clone(),

@@ -3,6 +3,7 @@
 use futures::future::join_all;
 use openraft::async_runtime::WatchReceiver;
 use roadstead_proto::limits::NODE_CALL_TIMEOUT;
+use roadstead_proto::pb::meta::v1::Fleet as FleetMessage;
 use roadstead_proto::wire::Record;
 use roadstead_rpc::pb::admin::v1 as pb;
 use roadstead_rpc::pb::admin::v1::admin_client::AdminClient;
@@ -68,18 +69,14 @@ impl Node {
         });
 
         for (node, address, response) in join_all(requests).await {
-            let status = response.and_then(|mut response| {
-                let position = response.nodes.iter().position(|status| status.node == node);
-                let position = position.ok_or_else(|| format!("another node answers at {address}"))?;
-                all.fleet = all.fleet.take().or(response.fleet.take());
-                Ok(response.nodes.swap_remove(position))
-            });
-            all.nodes.push(status.unwrap_or_else(|error| pb::NodeStatus {
-                node,
-                address,
-                error,
-                ..Default::default()
-            }));
+            let status = match response.and_then(|response| split_status(response, node, &address)) {
+                Ok((status, fleet)) => {
+                    all.fleet = all.fleet.take().or(fleet);
+                    status
+                }
+                Err(error) => pb::NodeStatus { node, address, error, ..Default::default() },
+            };
+            all.nodes.push(status);
         }
 
         for status in &mut all.nodes {
@@ -109,6 +106,17 @@ impl Node {
             Err(_) => Err(format!("no answer within {NODE_CALL_TIMEOUT:?}")),
         }
     }
+}
+
+/// Splits the response of the member `node` into its own status and that of the gateways.
+fn split_status(
+    mut response: pb::StatusResponse,
+    node: u64,
+    address: &str,
+) -> Result<(pb::NodeStatus, Option<FleetMessage>), String> {
+    let position = response.nodes.iter().position(|status| status.node == node);
+    let position = position.ok_or_else(|| format!("another node answers at {address}"))?;
+    Ok((response.nodes.swap_remove(position), response.fleet))
 }
 
 impl crate::LocalMeta {

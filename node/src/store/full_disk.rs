@@ -116,7 +116,8 @@ impl Disk {
             let result = write();
             match result {
                 Err(error) if is_disk_full(&error) => {
-                    if !std::mem::replace(&mut was_full, true) {
+                    if !was_full {
+                        was_full = true;
                         self.record_full(path, &error);
                     }
                     if !self.pause() {
@@ -278,11 +279,12 @@ impl fmt::Debug for DatabaseFile {
 impl StorageBackend for DatabaseFile {
     fn len(&self) -> io::Result<u64> {
         let delayed = self.delayed.lock();
-        let length = delayed.changes.iter().rev().find_map(|change| match change {
-            Change::Length(length) => Some(*length),
-            Change::Write(..) => None,
-        });
-        length.map_or_else(|| self.file.len(), Ok)
+        for change in delayed.changes.iter().rev() {
+            if let Change::Length(length) = change {
+                return Ok(*length);
+            }
+        }
+        self.file.len()
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
@@ -292,7 +294,8 @@ impl StorageBackend for DatabaseFile {
 
         let delayed = self.delayed.lock();
         // A change that extends the file may still be buffered, so the file on disk may be shorter than redb expects.
-        let on_disk = usize::try_from(self.file.len()?.saturating_sub(offset)).unwrap_or(usize::MAX).min(out.len());
+        let until_end = self.file.len()?.saturating_sub(offset);
+        let on_disk = usize::try_from(until_end).unwrap_or(usize::MAX).min(out.len());
         self.file.read(offset, &mut out[..on_disk])?;
         out[on_disk..].fill(0);
 

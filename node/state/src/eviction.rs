@@ -86,14 +86,15 @@ fn evict_in_order(
 
     let groups: Vec<Group> = context.all()?;
     let upstreams: Vec<Upstream> = context.all()?;
-    let patterns_at = |upstream: &Upstream| {
-        let group = groups.iter().find(|group| group.id == upstream.group);
-        protected.iter().filter_map(|pattern| Some((upstream.id, pattern.at(group?, upstream)?))).collect::<Vec<_>>()
-    };
-    let protected: Vec<_> = upstreams.iter().flat_map(patterns_at).collect();
+    let mut patterns = Vec::new();
+    for upstream in &upstreams {
+        let Some(group) = groups.iter().find(|group| group.id == upstream.group) else { continue };
+        let of_upstream = protected.iter().filter_map(|pattern| pattern.at(group, upstream));
+        patterns.extend(of_upstream.map(|pattern| (upstream.id, pattern)));
+    }
 
     let mut step = EvictionBatch {
-        protected: &protected,
+        protected: &patterns,
         rules: KeepingRules::load(context, &links)?,
         links: &links,
         repositories: HashMap::new(),
@@ -128,8 +129,12 @@ fn other_user(
     }
 
     for group in groups {
-        let exists = || context.rows.contains(Table::Groups, &id_key(group.0));
-        if group != object.group && exists()? && order.would_keep(context, group, object)? {
+        if group == object.group {
+            continue;
+        }
+
+        let exists = context.rows.contains(Table::Groups, &id_key(group.0))?;
+        if exists && order.would_keep(context, group, object)? {
             return Ok(Some(group));
         }
     }
@@ -278,34 +283,45 @@ impl<'a> EvictionBatch<'a> {
     ) -> Result<&mut Repository, ApplyError> {
         let key = (upstream, repository.clone());
         if !self.repositories.contains_key(&key) {
-            let may_protect = self.may_protect(upstream, repository);
-            let content_max = if may_protect { images::CONTENT_MAX } else { CONTENT_MAX };
-            let images = RepositoryImages::load(context, upstream, repository, content_max)?;
-            self.read += images.examined;
-
-            let mut protected = HashSet::new();
-            let mut is_protected = false;
-            let mut protect = |images: &RepositoryImages, patterns: &[&ProtectedImages], rules: &[ImageRules]| {
-                let is_protected_tag = |tag: &Tag| patterns.iter().any(|pattern| pattern.includes_tag(tag));
-                let kept: Vec<_> = rules.iter().flat_map(|rules| rules.kept_digests(&images.histories)).collect();
-                protected.extend(images.content_of_images(is_protected_tag, &kept));
-                is_protected |= images.is_cut && !(patterns.is_empty() && kept.is_empty());
-            };
-
-            if may_protect {
-                protect(&images, &self.patterns(upstream, repository), &self.rules.of(upstream, repository));
-                for other in links::upstreams_beside(self.links, upstream) {
-                    let patterns = self.patterns(other, repository);
-                    let images = RepositoryImages::load(context, other, repository, content_max)?;
-                    protect(&images, &patterns, &self.rules.of(other, repository));
-                    self.read += images.examined;
-                    self.work += 1;
-                }
-            }
-
-            self.repositories.insert(key.clone(), Repository { images, protected, is_protected });
+            let loaded = self.read_repository(context, upstream, repository)?;
+            self.repositories.insert(key.clone(), loaded);
         }
         Ok(self.repositories.get_mut(&key).expect("it was loaded"))
+    }
+
+    /// Reads the images of a repository, and determines which of their content is protected from eviction.
+    fn read_repository(
+        &mut self,
+        context: &Context<'_>,
+        upstream: UpstreamId,
+        repository: &RepositoryName,
+    ) -> Result<Repository, ApplyError> {
+        let may_protect = self.may_protect(upstream, repository);
+        let content_max = if may_protect { images::CONTENT_MAX } else { CONTENT_MAX };
+        let images = RepositoryImages::load(context, upstream, repository, content_max)?;
+        self.read += images.examined;
+        if !may_protect {
+            return Ok(Repository { images, protected: HashSet::new(), is_protected: false });
+        }
+
+        let mut protected = HashSet::new();
+        let mut is_protected = false;
+        let mut protect = |images: &RepositoryImages, patterns: &[&ProtectedImages], rules: &[ImageRules]| {
+            let is_protected_tag = |tag: &Tag| patterns.iter().any(|pattern| pattern.includes_tag(tag));
+            let kept: Vec<_> = rules.iter().flat_map(|rules| rules.kept_digests(&images.histories)).collect();
+            protected.extend(images.content_of_images(is_protected_tag, &kept));
+            is_protected |= images.is_cut && !(patterns.is_empty() && kept.is_empty());
+        };
+
+        protect(&images, &self.patterns(upstream, repository), &self.rules.of(upstream, repository));
+        for other in links::upstreams_beside(self.links, upstream) {
+            let patterns = self.patterns(other, repository);
+            let images = RepositoryImages::load(context, other, repository, content_max)?;
+            protect(&images, &patterns, &self.rules.of(other, repository));
+            self.read += images.examined;
+            self.work += 1;
+        }
+        Ok(Repository { images, protected, is_protected })
     }
 
     /// Whether an object belongs to a protected image in one of the repositories in `references`.

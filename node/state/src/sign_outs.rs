@@ -26,7 +26,8 @@ pub(super) fn add(context: &mut Context<'_>, owner: &str, ends_at: Timestamp) ->
 
     let rows = context.rows.scan(Table::SignOuts, &prefix(owner), None, usize::MAX)?;
     if rows.len() > SIGN_OUTS_OF_AN_OWNER_MAX {
-        context.rows.delete(Table::SignOuts, &rows[0].0)?;
+        let (first_to_expire, _) = &rows[0];
+        context.rows.delete(Table::SignOuts, first_to_expire)?;
     }
 
     Ok(Outcome::Done)
@@ -35,5 +36,10 @@ pub(super) fn add(context: &mut Context<'_>, owner: &str, ends_at: Timestamp) ->
 pub(super) fn contain(rows: &dyn Rows, owner: &str, ends_at: Timestamp) -> Result<bool, RowsError> {
     let session = key(owner, ends_at);
     let rows = rows.scan(Table::SignOuts, &prefix(owner), None, usize::MAX)?;
-    Ok(rows.iter().any(|(key, _)| *key == session) || (rows.len() == SIGN_OUTS_OF_AN_OWNER_MAX && session < rows[0].0))
+    if rows.iter().any(|(key, _)| *key == session) {
+        return Ok(true);
+    }
+
+    let is_full = rows.len() == SIGN_OUTS_OF_AN_OWNER_MAX;
+    Ok(is_full && rows.first().is_some_and(|(first_to_expire, _)| session < *first_to_expire))
 }

@@ -166,7 +166,9 @@ fn remove_routes_of_deleted_registries(context: &mut Context<'_>) -> Result<Outc
 
         if !context.rows.contains(Table::Registries, registry)? {
             let routes = context.rows.scan(Table::Routes, registry, None, limits::REMOVAL_STEP)?;
-            routes.iter().try_for_each(|(key, _)| context.rows.delete(Table::Routes, key))?;
+            for (route_key, _) in &routes {
+                context.rows.delete(Table::Routes, route_key)?;
+            }
             return Ok(Outcome::Swept { rows: routes.len() as u64, is_complete: false });
         }
 

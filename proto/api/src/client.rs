@@ -83,7 +83,8 @@ impl<R> Page<R> {
 
 impl<T: Transport> Client<T> {
     pub async fn call<R: DeserializeOwned>(&self, request: Request<R>) -> Result<R, T::Error> {
-        Ok(self.fetch(request).await?.0)
+        let (response, _) = self.fetch(request).await?;
+        Ok(response)
     }
 
     /// Reads the one page of a list that the request selects.
@@ -97,10 +98,11 @@ impl<T: Transport> Client<T> {
         let mut entries = Vec::new();
         let mut number = 1;
         loop {
-            let unpaged = request.clone();
-            let page = self
-                .page(if unpaged.operation.paginated { unpaged.page(number, PER_PAGE_MAX) } else { unpaged })
-                .await?;
+            let mut page_request = request.clone();
+            if page_request.operation.paginated {
+                page_request = page_request.page(number, PER_PAGE_MAX);
+            }
+            let page = self.page(page_request).await?;
 
             // The next page is followed only if its number is higher, so that a faulty server cannot cause an endless
             // loop.
@@ -127,19 +129,20 @@ impl<T: Transport> Client<T> {
     pub async fn send(&self, request: Request<()>) -> Result<Response<T::Body>, T::Error> {
         let request = encode(&request.operation, &request.arguments)?;
         let response = self.transport.send(request).await?;
-        match response.status() {
-            status if status.is_success() => Ok(response),
-            status => {
-                let body = read::<T>(response.into_body()).await.unwrap_or_default();
-                Err(ResponseError::Status { status, body }.into())
-            }
+        let status = response.status();
+        if status.is_success() {
+            return Ok(response);
         }
+
+        let body = read::<T>(response.into_body()).await.unwrap_or_default();
+        Err(ResponseError::Status { status, body }.into())
     }
 
     async fn fetch<R: DeserializeOwned>(&self, request: Request<R>) -> Result<(R, HeaderMap), T::Error> {
         let (head, body) = self.send(request.read_as()).await?.into_parts();
         let body = if head.status == StatusCode::NO_CONTENT { b"null".into() } else { read::<T>(body).await? };
-        Ok((serde_json::from_slice(&body).map_err(|error| unexpected(&head.headers, &error))?, head.headers))
+        let response = serde_json::from_slice(&body).map_err(|error| unexpected(&head.headers, &error))?;
+        Ok((response, head.headers))
     }
 }
 
@@ -188,8 +191,12 @@ fn encode(operation: &Operation, arguments: &Arguments) -> Result<http::Request<
 
     if matches!(operation.method, Method::GET | Method::DELETE) {
         for (index, (name, value)) in arguments.fields.iter().enumerate() {
-            let value = value.as_str().map_or_else(|| escape(&value.to_string()), escape);
-            target += &format!("{}{name}={value}", if index == 0 { '?' } else { '&' });
+            let separator = if index == 0 { '?' } else { '&' };
+            let value = match value.as_str() {
+                Some(text) => escape(text),
+                None => escape(&value.to_string()),
+            };
+            target += &format!("{separator}{name}={value}");
         }
     } else {
         *request.body_mut() = Value::Object(arguments.fields.iter().cloned().collect()).to_string().into();
@@ -203,12 +210,12 @@ fn encode(operation: &Operation, arguments: &Arguments) -> Result<http::Request<
 }
 
 fn unexpected(headers: &HeaderMap, error: &serde_json::Error) -> ResponseError {
+    if error.is_data() {
+        return ResponseError::Unexpected(format!("with unexpected JSON: {error}"));
+    }
+
     let media_type = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or("something");
-    ResponseError::Unexpected(if error.is_data() {
-        format!("with unexpected JSON: {error}")
-    } else {
-        format!("with {media_type} instead of JSON")
-    })
+    ResponseError::Unexpected(format!("with {media_type} instead of JSON"))
 }
 
 #[cfg(test)]

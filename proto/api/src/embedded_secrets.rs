@@ -15,10 +15,19 @@ const ENCODINGS: [GeneralPurpose; 2] =
 /// Returns the text itself, followed by the decoded form of each word in it that is base64 and decodes to valid UTF-8.
 pub fn texts(text: &str) -> Vec<String> {
     let words = text.split(|char: char| !char.is_ascii_alphanumeric() && !"+/-_".contains(char));
+
+    let mut texts = vec![text.to_owned()];
     // Words of fewer than 16 characters are too short to encode a secret.
-    let words = words.filter(|word| word.len() >= 16);
-    let decoded = words.flat_map(|word| ENCODINGS.iter().filter_map(move |encoding| encoding.decode(word).ok()));
-    std::iter::once(text.to_owned()).chain(decoded.filter_map(|bytes| String::from_utf8(bytes).ok())).collect()
+    for word in words.filter(|word| word.len() >= 16) {
+        for encoding in &ENCODINGS {
+            if let Ok(bytes) = encoding.decode(word)
+                && let Ok(decoded) = String::from_utf8(bytes)
+            {
+                texts.push(decoded);
+            }
+        }
+    }
+    texts
 }
 
 /// Whether `is_secret` returns `true` for any word of the text. Base64 words are also checked in decoded form. Use this

@@ -36,9 +36,13 @@ pub fn size(explained: &Explanation) -> Option<String> {
 /// other upstreams are unlikely to have it. That is the case if only denying upstreams have delivered the image so far,
 /// or if all permitted upstreams have reported it as missing.
 pub fn is_denied(explained: &Explanation) -> bool {
+    if explained.refused.is_some() {
+        return true;
+    }
+
+    let Some(denying) = denying(explained) else { return false };
     let mut allowed = explained.upstreams.iter().filter(|upstream| upstream.verdict == Verdict::Allowed);
-    explained.refused.is_some()
-        || denying(explained).is_some_and(|upstream| has_delivered(upstream) || allowed.all(|other| other.not_here))
+    has_delivered(denying) || allowed.all(|other| other.not_here)
 }
 
 /// The upstream whose rules deny the image, preferably one that has delivered the image before. `None` if a pull would
@@ -126,45 +130,52 @@ fn without_copy(explained: &Explanation, time: &dyn Fn(&Time) -> String) -> (Str
     let allowed = || explained.upstreams.iter().filter(|upstream| upstream.verdict == Verdict::Allowed);
     let pair = |answer: &str, detail: &str| (answer.to_owned(), detail.to_owned());
 
-    match (upstream(explained, explained.asked_first), &explained.deletion) {
-        _ if allowed().next().is_none() => pair("cannot be pulled.", "The registry has no upstream for it."),
-        _ if allowed().all(|upstream| upstream.not_here) => {
-            match explained.upstreams.iter().find(|upstream| upstream.verdict == Verdict::Denied) {
-                Some(denying) => (
-                    format!("is denied at “{}”, and no other upstream has it.", denying.name),
-                    reason_of(denying).unwrap_or_default(),
-                ),
-                None => pair("was not found at any upstream.", "Check the name and the tag."),
-            }
+    if allowed().next().is_none() {
+        return pair("cannot be pulled.", "The registry has no upstream for it.");
+    }
+
+    if allowed().all(|upstream| upstream.not_here) {
+        let Some(denying) = explained.upstreams.iter().find(|upstream| upstream.verdict == Verdict::Denied) else {
+            return pair("was not found at any upstream.", "Check the name and the tag.");
+        };
+        let answer = format!("is denied at “{}”, and no other upstream has it.", denying.name);
+        return (answer, reason_of(denying).unwrap_or_default());
+    }
+
+    if let Some(denying) = denying(explained) {
+        let reason = reason_of(denying).map(|reason| reason + " ").unwrap_or_default();
+        let detail = format!("{reason}A pull fails unless another upstream has an image of this name.");
+        return (format!("is denied at “{}”.", denying.name), detail);
+    }
+
+    if let Some(first) = upstream(explained, explained.asked_first) {
+        if allowed().any(|upstream| upstream.cached) {
+            let detail = "The first upstream that has the image decides what a pull gets.".to_owned();
+            return (format!("is cached, but “{}” is asked first.", first.name), detail);
         }
-        _ if let Some(denying) = denying(explained) => {
-            let reason = reason_of(denying).map(|reason| reason + " ").unwrap_or_default();
-            (
-                format!("is denied at “{}”.", denying.name),
-                format!("{reason}A pull fails unless another upstream has an image of this name."),
-            )
+        if let Some(failure) = &first.failure {
+            return (format!("is not cached, and “{}” fails.", first.name), sentence(&failure.cause));
         }
-        (Some(first), _) if allowed().any(|upstream| upstream.cached) => (
-            format!("is cached, but “{}” is asked first.", first.name),
-            "The first upstream that has the image decides what a pull gets.".to_owned(),
-        ),
-        (Some(ExplainedUpstream { name, failure: Some(failure), .. }), _) => {
-            (format!("is not cached, and “{name}” fails."), sentence(&failure.cause))
-        }
-        _ if explained.last_failure.as_ref().is_some_and(|story| story.cause == Cause::NotFound) => {
-            pair("is not cached, and a pull did not find it.", "Check the name and the tag.")
-        }
-        _ if allowed().any(|upstream| upstream.hidden) => pair(
+    }
+
+    if explained.last_failure.as_ref().is_some_and(|story| story.cause == Cause::NotFound) {
+        return pair("is not cached, and a pull did not find it.", "Check the name and the tag.");
+    }
+
+    if allowed().any(|upstream| upstream.hidden) {
+        return pair(
             "may come from an upstream of another group.",
             "Whether it is cached there is shown about a minute after a client of your group has pulled it.",
-        ),
-        (_, Some(deletion)) => {
-            let at = Time::parse(&deletion.at).map(|at| time(&at.into())).unwrap_or_default();
-            let details = format!("By {}, at {at}. The next pull downloads it again.", account(&deletion.by));
-            ("was deleted from the cache.".to_owned(), details)
-        }
-        _ => pair("is not cached.", "A pull downloads it from the first upstream that has it, if any does."),
+        );
     }
+
+    if let Some(deletion) = &explained.deletion {
+        let at = Time::parse(&deletion.at).map(|at| time(&at.into())).unwrap_or_default();
+        let detail = format!("By {}, at {at}. The next pull downloads it again.", account(&deletion.by));
+        return ("was deleted from the cache.".to_owned(), detail);
+    }
+
+    pair("is not cached.", "A pull downloads it from the first upstream that has it, if any does.")
 }
 
 fn upstream(explained: &Explanation, id: Option<u64>) -> Option<&ExplainedUpstream> {

@@ -151,7 +151,9 @@ fn fields_of<S: Spec>() -> Vec<Field> {
         field.is_required = example.get(&field.name).is_some();
         if !field.is_required && !defaults[&field.name].is_null() {
             field.default = defaults[&field.name].clone();
-            field.description.truncate(field.description.find(" Default: ").unwrap_or(usize::MAX));
+            if let Some(start) = field.description.find(" Default: ") {
+                field.description.truncate(start);
+            }
         }
     }
 
@@ -161,7 +163,10 @@ fn fields_of<S: Spec>() -> Vec<Field> {
 fn stored_value<S: Spec>(name: &str, value: &Value) -> Result<Value, String> {
     let mut fields = S::example();
     fields[name] = value.clone();
-    let stored = S::deserialize(&fields).map_err(|error| error.to_string())?.stored().map_err(|error| error.reason)?;
+
+    let spec = S::deserialize(&fields).map_err(|error| error.to_string())?;
+    let stored = spec.stored().map_err(|error| error.reason)?;
+
     // Fields that the server never returns, such as a password, are missing from `stored`. They keep the given value.
     Ok(stored.get(name).unwrap_or(value).clone())
 }

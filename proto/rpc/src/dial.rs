@@ -44,8 +44,9 @@ impl Default for Tcp {
 #[async_trait::async_trait]
 impl Connect for Tcp {
     async fn connect(&self, address: &str) -> io::Result<Box<dyn Connection>> {
-        let uri = Uri::builder().scheme("http").authority(address).path_and_query("/").build();
-        let stream = self.0.clone().oneshot(uri.map_err(io::Error::other)?).await.map_err(io::Error::other)?;
+        let uri =
+            Uri::builder().scheme("http").authority(address).path_and_query("/").build().map_err(io::Error::other)?;
+        let stream = self.0.clone().oneshot(uri).await.map_err(io::Error::other)?;
         Ok(Box::new(stream.into_inner()))
     }
 

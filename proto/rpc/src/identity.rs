@@ -311,8 +311,11 @@ impl CertifiedKey {
     /// If a text is no PEM.
     pub fn from_pem(certificate: &str, key: &Secret) -> Result<Self, CertificateError> {
         let chain = CertificateDer::pem_slice_iter(certificate.as_bytes()).collect::<Result<Vec<_>, _>>()?;
-        let leaf = expiry(chain.first().ok_or(CertificateError::Missing)?).ok_or(CertificateError::Validity)?;
-        let expires_at = first_expiry(&chain).unwrap_or(leaf);
-        Ok(Self { chain, key: PrivateKeyDer::from_pem_slice(key.expose().as_bytes())?, expires_at })
+        let leaf = chain.first().ok_or(CertificateError::Missing)?;
+        let leaf_expires_at = expiry(leaf).ok_or(CertificateError::Validity)?;
+        let expires_at = first_expiry(&chain).unwrap_or(leaf_expires_at);
+
+        let key = PrivateKeyDer::from_pem_slice(key.expose().as_bytes())?;
+        Ok(Self { chain, key, expires_at })
     }
 }

@@ -59,12 +59,10 @@ impl Guard {
         }
 
         let roles = call.allowed_roles();
-        let certificate = request.extensions().get::<PeerCertificate>().and_then(|certificate| certificate.0.as_ref());
-        let admitted = certificate.is_some_and(|certificate| {
-            EndEntityCert::try_from(certificate)
-                .is_ok_and(|certificate| roles.iter().any(|role| proves(&certificate, *role)))
-        });
-        if admitted {
+        if let Some(PeerCertificate(Some(certificate))) = request.extensions().get::<PeerCertificate>()
+            && let Ok(certificate) = EndEntityCert::try_from(certificate)
+            && roles.iter().any(|role| proves(&certificate, *role))
+        {
             return Ok(());
         }
 

@@ -73,8 +73,13 @@ pub fn from_status(status: &Status) -> MetaError {
 /// The message of a status, followed by the messages of its source errors. A transport error is not specific enough
 /// without them.
 fn message_with_causes(status: &Status) -> String {
-    let append = |text: String, cause: String| if text.contains(&cause) { text } else { format!("{text}: {cause}") };
-    causes(status).map(ToString::to_string).fold(status.message().to_owned(), append)
+    let mut message = status.message().to_owned();
+    for cause in causes(status).map(ToString::to_string) {
+        if !message.contains(&cause) {
+            message = format!("{message}: {cause}");
+        }
+    }
+    message
 }
 
 fn causes(status: &Status) -> impl Iterator<Item = &(dyn Error + 'static)> {

@@ -49,19 +49,17 @@ pub fn most() -> usize {
 /// Removes connections until `kept` remain, and returns the removed ones. `connections` must be ordered oldest first.
 pub fn remove_surplus<T>(connections: &mut Vec<T>, kept: usize, client: impl Fn(&T) -> ClientNetwork) -> Vec<T> {
     let mut newer = HashMap::<_, usize>::new();
-    let mut by_surplus: Vec<_> = (0..connections.len())
-        .rev()
-        .map(|position| {
-            let newer = newer.entry(client(&connections[position])).or_default();
-            *newer += 1;
-            (*newer, position)
-        })
-        .collect();
+    let mut by_surplus = Vec::with_capacity(connections.len());
+    for (position, connection) in connections.iter().enumerate().rev() {
+        let count = newer.entry(client(connection)).or_default();
+        *count += 1;
+        by_surplus.push((*count, position));
+    }
 
     // Sorts the connections so that those to remove come first. `newer` counts a connection and all later ones from the
     // same client. The highest count comes first, so the busiest client loses its oldest connections. On a tie, the
     // older connection comes first.
-    by_surplus.sort_unstable_by(|(newer, position), other| other.0.cmp(newer).then(position.cmp(&other.1)));
+    by_surplus.sort_unstable_by_key(|&(count, position)| (std::cmp::Reverse(count), position));
 
     let mut is_surplus = vec![false; connections.len()];
     for (_, position) in by_surplus.iter().take(connections.len().saturating_sub(kept)) {

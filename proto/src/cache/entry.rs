@@ -166,15 +166,23 @@ impl TagEntry {
     /// previous entry, if any.
     pub fn confirmed(before: Option<&Self>, digest: Digest, upstream_epoch: Epoch, now: Timestamp) -> Self {
         let seen = SeenDigest::new(digest, now);
-        let history = before.map_or_else(|| [seen].into_iter().collect(), |before| before.history.with(seen));
+        let history = match before {
+            Some(before) => before.history.with(seen),
+            None => [seen].into_iter().collect(),
+        };
 
         let before = before.filter(|before| before.upstream_epoch == upstream_epoch);
+        let updated_at = match before {
+            Some(before) if before.digest == digest => before.updated_at,
+            _ => now,
+        };
+
         Self {
             digest,
             history,
             checked_at: now,
             created_at: before.map_or(now, |before| before.created_at),
-            updated_at: before.filter(|before| before.digest == digest).map_or(now, |before| before.updated_at),
+            updated_at,
             upstream_etag: None,
             gone_since: None,
             upstream_epoch,

@@ -253,7 +253,11 @@ impl ProtectedImages {
     /// Adapts the pattern to an upstream: at Docker Hub, `nginx` also protects `library/nginx`. `None` if the pattern
     /// is meant for another upstream or group.
     pub fn at(&self, group: &Group, upstream: &Upstream) -> Option<Self> {
-        let mut qualified = self.owner.has(group, upstream).then(|| self.clone())?;
+        if !self.owner.has(group, upstream) {
+            return None;
+        }
+
+        let mut qualified = self.clone();
         qualified.image.qualify(&upstream.settings.namespaces().collect::<Vec<_>>());
         Some(qualified)
     }
@@ -273,9 +277,11 @@ impl FromStr for ProtectedImages {
     type Err = ProtectedImagesError;
 
     fn from_str(text: &str) -> Result<Self, ProtectedImagesError> {
-        let (owner, pattern) = text.rsplit_once(' ').unzip();
-        let pattern = pattern.unwrap_or(text);
-        let owner = match owner.map_or(Some(("group", DEFAULT_GROUP)), |owner| owner.trim().split_once(' ')) {
+        let (owner, pattern) = match text.rsplit_once(' ') {
+            Some((owner, pattern)) => (owner.trim().split_once(' '), pattern),
+            None => (Some(("group", DEFAULT_GROUP)), text),
+        };
+        let owner = match owner {
             Some(("group", group)) => ImageOwner::Group(group.trim().parse()?),
             Some(("upstream", name)) => ImageOwner::Upstream(name.trim().to_owned()),
             _ => return Err(ProtectedImagesError::Owner),

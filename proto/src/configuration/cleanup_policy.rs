@@ -127,8 +127,10 @@ impl CleanupPolicy {
     /// Whether a cleanup run is due at `now`. A run that is scheduled more than one interval ahead is due too, because
     /// only a wrong clock can have scheduled it so late.
     pub fn is_due(&self, now: Timestamp) -> bool {
-        self.next_run_at
-            .is_some_and(|due| due <= now || now.after(self.settings.cadence.duration()).age_of(due).is_none())
+        let Some(due) = self.next_run_at else { return false };
+        let one_interval_ahead = now.after(self.settings.cadence.duration());
+        let is_too_far_ahead = one_interval_ahead.age_of(due).is_none();
+        due <= now || is_too_far_ahead
     }
 
     /// The latest run, if the policy is enabled and `region` has yet to finish that run.

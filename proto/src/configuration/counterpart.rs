@@ -100,9 +100,14 @@ impl CounterpartExceptions {
 
 /// Parses `name[:tag]`.
 fn name_and_tag<N: FromStr, T: FromStr>(text: &str) -> Result<(N, Option<T>), ExceptionTextError> {
-    let (name, tag) = text.split_once(':').map_or((text, None), |(name, tag)| (name, Some(tag)));
+    let (name, tag) = match text.split_once(':') {
+        Some((name, tag)) => (name, Some(tag)),
+        None => (text, None),
+    };
+
     let name = name.parse().map_err(|_| ExceptionTextError)?;
-    Ok((name, tag.map(str::parse).transpose().map_err(|_| ExceptionTextError)?))
+    let tag = tag.map(str::parse).transpose().map_err(|_| ExceptionTextError)?;
+    Ok((name, tag))
 }
 
 impl FromStr for CounterpartException {

@@ -63,7 +63,8 @@ impl Prefix {
 
     /// Whether this could be the name of an account at Docker Hub. A Docker ID has 4 to 30 letters and digits.
     pub fn may_be_hub_account(&self) -> bool {
-        (4..=30).contains(&self.0.len()) && !self.0.contains(['-', '_']) || SHORT_HUB_ACCOUNTS.contains(&self.as_str())
+        let is_docker_id = (4..=30).contains(&self.0.len()) && !self.0.contains(['-', '_']);
+        is_docker_id || SHORT_HUB_ACCOUNTS.contains(&self.as_str())
     }
 
     pub fn as_str(&self) -> &str {

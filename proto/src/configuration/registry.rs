@@ -185,7 +185,10 @@ impl Registry {
 
     /// The path between the host and the repository in the name of an image.
     pub fn pull_prefix(&self) -> String {
-        self.prefix.as_ref().map_or_else(|| format!("{BY_NUMBER}{}", self.id), Prefix::to_string)
+        match &self.prefix {
+            Some(prefix) => prefix.to_string(),
+            None => format!("{BY_NUMBER}{}", self.id),
+        }
     }
 }
 

@@ -84,8 +84,10 @@ impl Teams {
     pub fn of<'a>(&'a self, account: &'a str) -> &'a str {
         let patterns = self.as_slice().iter().flat_map(|team| team.members.iter().map(move |pattern| (team, pattern)));
         let matching = patterns.filter(|(_, pattern)| pattern.matches(account));
-        let best = matching.max_by_key(|(_, pattern)| pattern.specificity());
-        best.map_or_else(|| default_team(account), |(team, _)| &team.name)
+        match matching.max_by_key(|(_, pattern)| pattern.specificity()) {
+            Some((team, _)) => &team.name,
+            None => default_team(account),
+        }
     }
 }
 

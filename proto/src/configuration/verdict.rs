@@ -106,7 +106,10 @@ impl fmt::Display for Verdict {
         if let Some(cause) = self.cause {
             write!(f, " with {cause}")?;
         }
-        self.reason.as_ref().map_or(Ok(()), |reason| write!(f, ": {reason}"))
+        if let Some(reason) = &self.reason {
+            write!(f, ": {reason}")?;
+        }
+        Ok(())
     }
 }
 
@@ -135,7 +138,9 @@ impl Verdicts {
 
         for mut verdict in list {
             // The reason is stored only once.
-            verdict.reason = verdict.cause.map_or(verdict.reason, |cause| reasons.get(&cause).cloned());
+            if let Some(cause) = verdict.cause {
+                verdict.reason = reasons.get(&cause).cloned();
+            }
 
             let named = verdict.name.clone().map(|name| Arc::make_mut(by_name.entry(name).or_default()));
             let index = match (named, &verdict.check) {

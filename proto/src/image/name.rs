@@ -214,7 +214,10 @@ impl fmt::Display for Reference {
 
 /// Splits `quay.io:443/app:1` into `quay.io:443/app` and `1`. The name may contain wildcards.
 pub fn split_tag(image: &str) -> (&str, Option<&str>) {
-    image.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or((image, None), |(name, tag)| (name, Some(tag)))
+    match image.rsplit_once(':') {
+        Some((name, tag)) if !tag.contains('/') => (name, Some(tag)),
+        _ => (image, None),
+    }
 }
 
 /// Splits `quay.io/team/app` into `quay.io` and `team/app`. `None` if the name has no host. It may contain wildcards.

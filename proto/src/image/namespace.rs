@@ -74,7 +74,10 @@ impl Namespace {
     }
 
     pub fn without_port(&self) -> &str {
-        self.0.rsplit_once(':').filter(|(_, port)| !port.ends_with(']')).map_or(&self.0, |(host, _)| host)
+        match self.0.rsplit_once(':') {
+            Some((host, port)) if !port.ends_with(']') => host,
+            _ => self.as_str(),
+        }
     }
 
     /// Whether this is a name of Docker Hub.

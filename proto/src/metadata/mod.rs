@@ -111,11 +111,8 @@ pub trait MetaStore: Send + Sync + 'static {
         tag: &Tag,
         consistency: Consistency,
     ) -> Result<Option<TagEntry>, MetaError> {
-        expect!(
-            QueryResponse::TagEntry,
-            self.read(Query::TagEntry { upstream, repository: repository.clone(), tag: tag.clone() }, consistency)
-                .await?
-        )
+        let query = Query::TagEntry { upstream, repository: repository.clone(), tag: tag.clone() };
+        expect!(QueryResponse::TagEntry, self.read(query, consistency).await?)
     }
 
     /// See [`Query::Images`].
@@ -125,10 +122,8 @@ pub trait MetaStore: Send + Sync + 'static {
         digests: &[Digest],
         consistency: Consistency,
     ) -> Result<ImagesView, MetaError> {
-        expect!(
-            QueryResponse::Images,
-            self.read(Query::Images { group, digests: digests.to_vec() }, consistency).await?
-        )
+        let query = Query::Images { group, digests: digests.to_vec() };
+        expect!(QueryResponse::Images, self.read(query, consistency).await?)
     }
 
     /// Who has got which digest.
@@ -158,10 +153,8 @@ pub trait MetaStore: Send + Sync + 'static {
         repository: &RepositoryName,
         consistency: Consistency,
     ) -> Result<bool, MetaError> {
-        expect!(
-            QueryResponse::FetchedFrom,
-            self.read(Query::FetchedFrom { upstream, repository: repository.clone() }, consistency).await?
-        )
+        let query = Query::FetchedFrom { upstream, repository: repository.clone() };
+        expect!(QueryResponse::FetchedFrom, self.read(query, consistency).await?)
     }
 
     /// Looks up where the content of a digest is stored. For each upstream in the query, the result also tells whether
@@ -197,7 +190,8 @@ pub trait MetaStore: Send + Sync + 'static {
 
     /// Whether a session of the web interface was signed out. Reads from the nearest raft member, which may lag behind.
     async fn is_signed_out(&self, owner: String, ends_at: Timestamp) -> Result<bool, MetaError> {
-        expect!(QueryResponse::IsSignedOut, self.read(Query::IsSignedOut { owner, ends_at }, Consistency::Local).await?)
+        let query = Query::IsSignedOut { owner, ends_at };
+        expect!(QueryResponse::IsSignedOut, self.read(query, Consistency::Local).await?)
     }
 
     /// Searches the records of failed and slow requests.
@@ -227,10 +221,8 @@ pub trait MetaStore: Send + Sync + 'static {
         objects: Vec<ObjectKey>,
         consistency: Consistency,
     ) -> Result<Vec<ObjectKey>, MetaError> {
-        expect!(
-            QueryResponse::UnknownObjects,
-            self.read(Query::UnknownObjects { region: region.clone(), objects }, consistency).await?
-        )
+        let query = Query::UnknownObjects { region: region.clone(), objects };
+        expect!(QueryResponse::UnknownObjects, self.read(query, consistency).await?)
     }
 }
 
@@ -276,7 +268,8 @@ pub async fn open_session(
     store: &(impl MetaStore + ?Sized),
     registration: &Registration,
 ) -> Result<SessionId, MetaError> {
-    session_opened(store.propose(Command::OpenSession(registration.clone())).await?)
+    let outcome = store.propose(Command::OpenSession(registration.clone())).await?;
+    session_opened(outcome)
 }
 
 /// Extracts the session id from the outcome of `Command::OpenSession`.
@@ -289,7 +282,8 @@ pub fn session_opened(outcome: Outcome) -> Result<SessionId, MetaError> {
 
 /// Implements [`Leases::acquire`] by proposing a command.
 pub async fn acquire(store: &(impl MetaStore + ?Sized), request: AcquireRequest) -> Result<Acquired, MetaError> {
-    acquired(store.propose(Command::Acquire(request)).await?)
+    let outcome = store.propose(Command::Acquire(request)).await?;
+    acquired(outcome)
 }
 
 /// Extracts the response from the outcome of `Command::Acquire`.
@@ -305,5 +299,6 @@ pub async fn complete(
     store: &(impl MetaStore + ?Sized),
     completion: Completion,
 ) -> Result<CompletionResult, MetaError> {
-    expect!(Outcome::Completed, store.propose(Command::Complete(completion)).await?)
+    let outcome = store.propose(Command::Complete(completion)).await?;
+    expect!(Outcome::Completed, outcome)
 }

@@ -146,12 +146,12 @@ pub enum QueryResponse {
 impl Query {
     /// Whether the query may read many rows.
     pub fn scans(&self) -> bool {
-        matches!(self, Self::DigestTags(query) if query.digest.is_none())
-            || matches!(self, Self::Checks(query) if query.digests.is_empty() && query.next_of.is_empty())
-            || matches!(
-                self,
-                Self::Entries(_) | Self::EntryCounts | Self::Objects(_) | Self::Stories(_) | Self::Statistics(_)
-            )
+        match self {
+            Self::DigestTags(query) => query.digest.is_none(),
+            Self::Checks(query) => query.digests.is_empty() && query.next_of.is_empty(),
+            Self::Entries(_) | Self::EntryCounts | Self::Objects(_) | Self::Stories(_) | Self::Statistics(_) => true,
+            _ => false,
+        }
     }
 }
 

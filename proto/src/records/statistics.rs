@@ -121,8 +121,10 @@ impl HalfHourCounts {
             let mask = numbers.next()?;
 
             let mut counts = Counts::default();
-            for (_, count) in counts.sums().into_iter().enumerate().filter(|(bit, _)| (mask >> bit) & 1 == 1) {
-                *count = numbers.next()?;
+            for (bit, count) in counts.sums().into_iter().enumerate() {
+                if (mask >> bit) & 1 == 1 {
+                    *count = numbers.next()?;
+                }
             }
             half_hours.push((index, counts));
         }

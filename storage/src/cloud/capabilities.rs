@@ -72,7 +72,8 @@ impl Capabilities {
 impl fmt::Display for Capabilities {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (position, (name, answer)) in self.each().into_iter().enumerate() {
-            write!(f, "{}{name} {answer}", if position > 0 { ", " } else { "" })?;
+            let separator = if position > 0 { ", " } else { "" };
+            write!(f, "{separator}{name} {answer}")?;
         }
         Ok(())
     }
@@ -170,8 +171,14 @@ impl CapabilityProbes<'_> {
             return (self.returns_object(url).await.into(), CapabilityAnswer::Unknown);
         };
 
-        let (is_valid, tampered) = futures::join!(self.returns_object(url), self.returns_object(tampered));
-        (is_valid.into(), if is_valid { (!tampered).into() } else { CapabilityAnswer::Unknown })
+        let (accepts_signed, accepts_tampered) =
+            futures::join!(self.returns_object(url), self.returns_object(tampered));
+        if !accepts_signed {
+            return (CapabilityAnswer::No, CapabilityAnswer::Unknown);
+        }
+
+        let checks_signatures = CapabilityAnswer::from(!accepts_tampered);
+        (CapabilityAnswer::Yes, checks_signatures)
     }
 
     async fn returns_object(&self, url: Url) -> bool {

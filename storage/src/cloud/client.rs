@@ -116,7 +116,10 @@ fn assemble<S: ObjectStore + MultipartStore + Signer>(
         Some(public) => store(Some(public), Some(&breaker), STORE_RETRY_WINDOW)?,
         None => Arc::clone(&objects),
     };
-    let uploads = (!matches!(cloud.service, Service::Azure(_))).then(|| Arc::clone(&direct) as _);
+    let uploads: Option<Arc<dyn MultipartStore>> = match cloud.service {
+        Service::Azure(_) => None,
+        Service::S3(_) | Service::Gcs(_) => Some(Arc::clone(&direct) as _),
+    };
     Ok(Client { bucket: Bucket { objects, uploads, signer }, signer: Arc::clone(&direct) as _, breaker, direct })
 }
 

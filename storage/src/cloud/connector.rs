@@ -42,13 +42,16 @@ impl ReloadingClient {
     fn client(&self) -> object_store::Result<HttpClient> {
         let pem = self.file.pem();
         let mut current = self.current.lock();
+        let (loaded_pem, client) = &mut *current;
+
         // The client is rebuilt if the CA file has changed. Comparing pointers is cheaper than comparing hundreds of
         // certificates. It is reliable because `current` keeps the old buffer alive, so a new buffer has another
         // address.
-        if current.0.as_ptr() != pem.as_ptr() {
-            *current = (pem.clone(), trusting(Some(&pem), &self.options)?);
+        if loaded_pem.as_ptr() != pem.as_ptr() {
+            *client = trusting(Some(&pem), &self.options)?;
+            *loaded_pem = pem;
         }
-        Ok(current.1.clone())
+        Ok(client.clone())
     }
 }
 

@@ -71,7 +71,9 @@ impl HttpConnector for Limited<Arc<dyn HttpConnector>> {
 #[async_trait]
 impl HttpService for Limited<HttpClient> {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        if let Some(refusal) = self.breaker.as_ref().and_then(|breaker| breaker.refusal()) {
+        if let Some(breaker) = &self.breaker
+            && let Some(refusal) = breaker.refusal()
+        {
             // The circuit breaker is open, so the request must fail without retries. `object_store` does not retry
             // errors of the kind `Unknown`.
             return Err(HttpError::new_boxed(HttpErrorKind::Unknown, refusal.into()));
@@ -131,7 +133,11 @@ impl Body for LimitedBody {
             if let Some(silence) = self.silence.take() {
                 self.left = silence.deadline().saturating_duration_since(Instant::now());
             }
-            self.received += frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref()).map_or(0, Bytes::len);
+            if let Some(Ok(frame)) = &frame
+                && let Some(data) = frame.data_ref()
+            {
+                self.received += data.len();
+            }
 
             // The timeout restarts after enough bytes. It also restarts if it has run out but data was ready, because
             // the delay was then caused by a busy reader and not by the store.

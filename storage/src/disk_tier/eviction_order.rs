@@ -105,7 +105,10 @@ impl Index {
     /// Marks all chunks of an object as absent, so that its file is no longer read. The file's space is still counted
     /// until it is removed. Returns whether the object had chunks.
     pub(super) fn forget_chunks(&mut self, object: &ObjectKey) -> bool {
-        self.entries.get_mut(object).is_some_and(|entry| !std::mem::take(&mut entry.chunks).is_empty())
+        let Some(entry) = self.entries.get_mut(object) else { return false };
+        let had_chunks = !entry.chunks.is_empty();
+        entry.chunks.clear();
+        had_chunks
     }
 
     /// Whether the cached file of an object may grow by `bytes`. The cache is divided between objects that were used

@@ -165,7 +165,10 @@ impl Folder {
             }
             tags.write(&opened, size)
         };
-        write().inspect_err(|_| drop(self.remove(&object)))?;
+        if let Err(error) = write() {
+            let _ = self.remove(&object);
+            return Err(error);
+        }
 
         self.index().add(object, [index], space(chunk.len() as u64));
         Ok(())
@@ -186,8 +189,10 @@ impl Folder {
 
     pub(super) fn remove(&self, object: &ObjectKey) -> io::Result<()> {
         self.index().remove(object);
-        fs::remove_file(self.path(object))
-            .or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
+        match fs::remove_file(self.path(object)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            result => result,
+        }
     }
 
     /// Evicts `bytes` of cached files to make room for `file`, and returns `true`. Evicts nothing and returns `false`
@@ -236,7 +241,10 @@ impl Folder {
 
         let free = volume_of(&self.config.path)?.free;
         let percent = (free + self.index().bytes()).saturating_sub(self.floor.0) / 100;
-        let limit = self.config.max_bytes.map_or(percent * DEFAULT_PERCENT, |most| most.min(percent * MOST_PERCENT));
+        let limit = match self.config.max_bytes {
+            Some(configured) => configured.min(percent * MOST_PERCENT),
+            None => percent * DEFAULT_PERCENT,
+        };
         self.limit.store(limit, Ordering::Relaxed);
         Ok(limit)
     }

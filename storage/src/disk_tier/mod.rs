@@ -179,7 +179,11 @@ impl DiskTier {
     async fn read(&self, object: ObjectKey, size: u64, range: Range<u64>) -> Option<Vec<Bytes>> {
         let slot = Arc::clone(&self.reads).acquire_owned().await.ok()?;
         let read = self.folder.reader(object, size, range);
-        let blocks = offload(move || (read(), slot).0).await.ok()?;
+        let read_in_slot = move || {
+            let _slot = slot;
+            read()
+        };
+        let blocks = offload(read_in_slot).await.ok()?;
 
         match blocks {
             Ok(blocks) => {
@@ -206,15 +210,18 @@ impl DiskTier {
             return;
         }
 
-        let is_queued = self.unwritten_memory.try_take(chunk.len() as u64).is_some_and(|memory| {
-            let tier = Arc::clone(self);
-            let chunk = Arc::clone(chunk);
-            self.queue(move |folder| {
-                let written = folder.write_chunk(key, size, &chunk);
-                tier.unwritten.lock().remove(&key);
-                drop(memory);
-                written
-            })
+        let Some(memory) = self.unwritten_memory.try_take(chunk.len() as u64) else {
+            self.folder.metrics.count(DiskEvent::NotKept);
+            return;
+        };
+
+        let tier = Arc::clone(self);
+        let queued_chunk = Arc::clone(chunk);
+        let is_queued = self.queue(move |folder| {
+            let written = folder.write_chunk(key, size, &queued_chunk);
+            tier.unwritten.lock().remove(&key);
+            drop(memory);
+            written
         });
         if is_queued {
             unwritten.insert(key, Arc::clone(chunk));

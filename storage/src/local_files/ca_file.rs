@@ -26,7 +26,8 @@ impl Eq for CaFile {}
 impl CaFile {
     /// Reads the file. Its content is validated when a bucket is opened.
     pub fn read(path: PathBuf) -> io::Result<Self> {
-        Ok(Self { pem: Arc::new(Mutex::new(std::fs::read(&path)?.into())), path })
+        let pem = Bytes::from(std::fs::read(&path)?);
+        Ok(Self { path, pem: Arc::new(Mutex::new(pem)) })
     }
 
     /// The PEM content of the file, as it was last loaded.

@@ -89,7 +89,8 @@ impl Loader {
 
     async fn fetch_chunk(&self, blob: LoadedObject, index: u64, read: &RangeRead) -> Result<Arc<Chunk>> {
         self.metrics.record_lookup(Lookup::Load);
-        let chunk = Arc::new(Chunk::new(self.fetch(blob, blob.chunk(index), read).await?));
+        let blocks = self.fetch(blob, blob.chunk(index), read).await?;
+        let chunk = Arc::new(Chunk::new(blocks));
         if let Some(disk) = &self.disk {
             disk.keep_chunk(blob.chunk_key(index), blob.size, &chunk);
         }
@@ -112,7 +113,9 @@ impl Loader {
         let read = if blob.size <= CHUNK_BYTES { blob.size } else { range.end - range.start };
         let _share = self.loads.take(read).await;
         begun.store(true, Ordering::Relaxed);
-        Ok(self.fetch(blob, range, &RangeRead::default()).await?.into_iter().next().unwrap_or_default())
+
+        let blocks = self.fetch(blob, range, &RangeRead::default()).await?;
+        Ok(blocks.into_iter().next().unwrap_or_default())
     }
 
     /// Reads the blocks of `range`, which begins at a block boundary.
@@ -139,6 +142,7 @@ struct StoredObject<'a>(&'a dyn BlobStore, LoadedObject);
 #[async_trait]
 impl RangeSource<StorageError> for StoredObject<'_> {
     async fn open(&self, range: Range<u64>) -> Result<BlobStream> {
-        self.0.get(&self.1.key, self.1.size, range).await
+        let Self(store, object) = self;
+        store.get(&object.key, object.size, range).await
     }
 }

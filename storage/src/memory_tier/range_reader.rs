@@ -149,7 +149,8 @@ impl RangeReader {
         let wanted = (step - self.at % step).min(self.end - self.at);
         let item = match unsent_blocks.try_take(wanted) {
             Some(share) => {
-                Bytes::from_owner(HeldBytes { bytes: files.read(&open, self.at..self.at + wanted)?, _share: share })
+                let bytes = files.read(&open, self.at..self.at + wanted)?;
+                Bytes::from_owner(HeldBytes { bytes, _share: share })
             }
             None => {
                 let piece = files.read(&open, self.at..self.at + wanted.min(PIECE_BYTES as u64))?;
@@ -324,17 +325,21 @@ where
     T: Send + 'static,
     F: Future<Output = Result<T>> + Send + 'static,
 {
-    struct Load<T>(JoinHandle<Result<T>>, Arc<AtomicBool>);
+    struct Load<T> {
+        task: JoinHandle<Result<T>>,
+        begun: Arc<AtomicBool>,
+    }
 
     impl<T> Drop for Load<T> {
         fn drop(&mut self) {
-            if !self.1.load(Ordering::Relaxed) {
-                self.0.abort();
+            if !self.begun.load(Ordering::Relaxed) {
+                self.task.abort();
             }
         }
     }
 
     let begun = Arc::new(AtomicBool::new(false));
-    let mut load = Load(tokio::spawn(trace::carried(load(Arc::clone(&begun)))), begun);
-    (&mut load.0).await.unwrap_or_else(|_| Err(StorageError::unavailable(Operation::Get, TaskAborted)))
+    let task = tokio::spawn(trace::carried(load(Arc::clone(&begun))));
+    let mut load = Load { task, begun };
+    (&mut load.task).await.unwrap_or_else(|_| Err(StorageError::unavailable(Operation::Get, TaskAborted)))
 }

@@ -52,7 +52,11 @@ impl TieredStore {
         memory: Memory,
         meter: &Meter,
     ) -> Self {
-        let files = disk.as_ref().map_or(files, |disk| disk.verified_files());
+        let files = match &disk {
+            Some(disk) => disk.verified_files(),
+            None => files,
+        };
+
         // `reader_bytes` is split into four budgets: 1/6 for `loads`, 1/3 for `read_ahead`, and 1/4 for each of the
         // other two. By default, that allows eight concurrent chunk loads on demand, and sixteen for reading ahead.
         let [loads, read_ahead, reader_chunks, unsent_blocks] =

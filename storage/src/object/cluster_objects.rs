@@ -34,9 +34,10 @@ impl Backup {
     /// Whether the backup has all its parts. If not, it is being written or deleted, or its gateway stopped while
     /// writing it.
     pub fn is_complete(&self) -> bool {
-        (1..)
-            .zip(&self.parts)
-            .all(|(count, part)| part.number as usize + 1 == count && part.is_last == (count == self.parts.len()))
+        self.parts.iter().enumerate().all(|(index, part)| {
+            let is_last = index + 1 == self.parts.len();
+            part.number as usize == index && part.is_last == is_last
+        })
     }
 }
 
@@ -53,7 +54,8 @@ impl ClusterObjects {
         let failed = failed_to(Operation::Probe);
         match self.0.store.get(&paths::OWNER.into()).await {
             Ok(note) if note.meta.size <= OWNER_MAX => {
-                Ok(Some(String::from_utf8_lossy(&note.bytes().await.map_err(failed)?).trim().to_owned()))
+                let bytes = note.bytes().await.map_err(failed)?;
+                Ok(Some(String::from_utf8_lossy(&bytes).trim().to_owned()))
             }
             Ok(_) => Ok(Some("an unknown program".to_owned())),
             Err(object_store::Error::NotFound { .. }) => Ok(None),
@@ -87,7 +89,12 @@ impl ClusterObjects {
     pub async fn get_part(&self, part: BackupPart, max_bytes: u64) -> Result<Option<Bytes>> {
         let failed = failed_to(Operation::Get);
         let object = self.0.store.get(&part.to_string().into()).await.map_err(failed)?;
-        if object.meta.size > max_bytes { Ok(None) } else { object.bytes().await.map(Some).map_err(failed) }
+        if object.meta.size > max_bytes {
+            return Ok(None);
+        }
+
+        let bytes = object.bytes().await.map_err(failed)?;
+        Ok(Some(bytes))
     }
 
     /// Removes a backup. Returns `Ok` if it does not exist.

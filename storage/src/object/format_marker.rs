@@ -20,8 +20,10 @@ pub(super) fn marker_text() -> String {
 /// Checks that the marker object has this release's format version. A release must not write into a store that it
 /// cannot read.
 pub(super) fn check_marker_text(text: &[u8]) -> Result<(), BackendError> {
-    let version = str::from_utf8(text).ok().and_then(|text| text.strip_prefix(MARKER_PREFIX)?.trim_end().parse().ok());
-    Ok(OtherFormat::check(version.ok_or(BackendError::NotAStore)?)?)
+    let text = str::from_utf8(text).map_err(|_| BackendError::NotAStore)?;
+    let version = text.strip_prefix(MARKER_PREFIX).ok_or(BackendError::NotAStore)?;
+    let version = version.trim_end().parse().map_err(|_| BackendError::NotAStore)?;
+    Ok(OtherFormat::check(version)?)
 }
 
 /// Why storage did not open.

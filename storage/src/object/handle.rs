@@ -80,9 +80,10 @@ impl Inner {
         error: object_store::Error,
     ) -> StorageError {
         match translate(operation, key, error) {
-            missing @ StorageError::NotFound { .. } => {
-                check_present(&self.store, operation).await.err().unwrap_or(missing)
-            }
+            missing @ StorageError::NotFound { .. } => match check_present(&self.store, operation).await {
+                Ok(()) => missing,
+                Err(outage) => outage,
+            },
             other => other,
         }
     }

@@ -162,10 +162,12 @@ fn create(root: &Path) -> io::Result<()> {
         fs::create_dir_all(root.join(paths::folder(algorithm)))?;
     }
 
-    // The last ancestor of a relative path is empty and stands for the current directory.
-    let changed =
-        root.ancestors().take(missing + 1).map(|dir| if dir.as_os_str().is_empty() { Path::new(".") } else { dir });
-    changed.map(File::open).try_for_each(|dir| dir?.sync_all())
+    for dir in root.ancestors().take(missing + 1) {
+        // The last ancestor of a relative path is empty and stands for the current directory.
+        let dir = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
+        File::open(dir)?.sync_all()?;
+    }
+    Ok(())
 }
 
 fn files(root: &Path, algorithm: Algorithm) -> io::Result<impl Iterator<Item = String>> {

@@ -11,8 +11,8 @@ pub(crate) fn plain_cause(error: &object_store::Error) -> Cause {
     let (text, page) = original.split_at(original.find('<').unwrap_or(original.len()));
     let code = field(page, "Code");
     let (request, cause) = split_request(text).unzip();
-    let without_store = || Some(text.strip_prefix("Generic ")?.split_once(" error: ")?.1);
-    let cause = plain_error(cause.or_else(without_store).unwrap_or(text));
+    let cause = cause.or_else(|| without_store_name(text)).unwrap_or(text);
+    let cause = plain_error(cause);
 
     let parts = [request, Some(cause.trim_end_matches([' ', ':', '\n', '\u{feff}'])), code, field(page, "Message")];
     let mut text = parts.into_iter().flatten().collect::<Vec<_>>().join(": ");
@@ -26,17 +26,25 @@ pub(crate) fn plain_cause(error: &object_store::Error) -> Cause {
     BodyError::from(text).into()
 }
 
+/// The cause in `Generic STORE error: CAUSE`.
+fn without_store_name(text: &str) -> Option<&str> {
+    let (_, cause) = text.strip_prefix("Generic ")?.split_once(" error: ")?;
+    Some(cause)
+}
+
 /// Splits `Error performing GET URL in 1s, after 3 retries - CAUSE`. The query is left out, because it may contain a token.
 fn split_request(text: &str) -> Option<(&str, &str)> {
     let (request, cause) = text.split_once(" - ")?;
-    let (request, _) = request.rsplit_once("Error performing ")?.1.split_once(" in ")?;
+    let (_, request) = request.rsplit_once("Error performing ")?;
+    let (request, _) = request.split_once(" in ")?;
     Some((request.split('?').next()?, cause))
 }
 
 /// The first line of the text in the XML element `name`.
 fn field<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
     let (_, rest) = xml.split_once(&format!("<{name}>"))?;
-    rest.split_once(&format!("</{name}>"))?.0.trim().lines().next()
+    let (content, _) = rest.split_once(&format!("</{name}>"))?;
+    content.trim().lines().next()
 }
 
 fn advice_for_code(code: &str) -> Option<&'static str> {

@@ -312,7 +312,10 @@ impl Inner {
             }
             let stored = match &mut upload {
                 Some(upload) => upload.complete(part).await,
-                None => self.store.put(&paths::object_path(key), part.take().0).await.map(drop),
+                None => {
+                    let (payload, _permit) = part.take();
+                    self.store.put(&paths::object_path(key), payload).await.map(drop)
+                }
             };
             stored.map_err(|error| translate(Operation::Put, key, error))
         };

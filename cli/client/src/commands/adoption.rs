@@ -101,11 +101,16 @@ fn rules(image: &ReplaceableImage) -> String {
         teams.entry(rule).or_default().insert(&principal.team);
     }
 
-    let described = |(rule, of_rule): (&Option<String>, &BTreeSet<&str>)| {
-        let some = (teams.len() > 1).then(|| format!(" for {}", counted(of_rule.len() as u64, "team")));
-        Some(format!("{}{}", rule.as_ref()?, some.unwrap_or_default()))
-    };
-    joined(teams.iter().filter_map(described))
+    let mut effects = Vec::new();
+    for (rule, of_rule) in &teams {
+        let Some(rule) = rule else { continue };
+        if teams.len() > 1 {
+            effects.push(format!("{rule} for {}", counted(of_rule.len() as u64, "team")));
+        } else {
+            effects.push(rule.clone());
+        }
+    }
+    joined(effects)
 }
 
 fn summary(adoption: &Adoption) -> String {

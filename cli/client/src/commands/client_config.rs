@@ -124,7 +124,10 @@ pub async fn run(api: &Api, flags: Flags) -> Result {
     // there is no token and the registry is given by ID, the prefix is derived from that ID.
     let address = match flags.registry.as_deref().map_or(Ok(1), str::parse) {
         Ok(number) if !api.has_token() => Address::of(api.address(), number),
-        _ => Address::of_registry(api.address(), &*find::registry(api, flags.registry.as_deref()).await?),
+        _ => {
+            let registry = find::registry(api, flags.registry.as_deref()).await?;
+            Address::of_registry(api.address(), &registry)
+        }
     };
 
     let snippet = flags.client.configuration(&address);

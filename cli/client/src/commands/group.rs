@@ -42,7 +42,8 @@ pub enum Command {
 pub async fn run(api: &Api, command: Command) -> Result {
     match command {
         Command::List => {
-            Ok(CommandOutput::list(&COLUMNS, api.list("list groups", v1::LIST_GROUPS).await?, "No groups."))
+            let groups = api.list("list groups", v1::LIST_GROUPS).await?;
+            Ok(CommandOutput::list(&COLUMNS, groups, "No groups."))
         }
         Command::Create { path, registry } => create(api, &path, registry).await,
         Command::Delete { group } => {
@@ -72,12 +73,14 @@ async fn create(api: &Api, path: &str, registry: Option<String>) -> Result {
     let registry = api.call(&action, v1::SHOW_REGISTRY.id(id)).await?;
     let group = find(api, &action, path).await?.ok_or_else(|| refused("the server does not list it"))?;
 
+    let names = Names::of_groups(api).await?;
+    let identified = identify::<FullRegistry>(api, &id.to_string()).await?;
     let next = format!(
         "\nIts first registry is `{}`, with the pull prefix {}\n\nNext: roadstead upstream add NAME URL --registry {}\n      \
          roadstead token create NAME --group {}\n",
         cell(&registry.common.name),
-        Names::of_groups(api).await?.pull_prefix(&registry),
-        identify::<FullRegistry>(api, &id.to_string()).await.map(|registry| shell_word(&registry.name))?,
+        names.pull_prefix(&registry),
+        shell_word(&identified.name),
         shell_word(path),
     );
     Ok(CommandOutput::one(&COLUMNS, group).and(&next))

@@ -104,11 +104,9 @@ pub async fn run(api: &Api, command: Command) -> Result {
         Command::List { group } => {
             let query = GroupQuery { group_id: group };
             let all = api.list("list registries", v1::LIST_REGISTRIES.fields(&query)).await?;
-            CommandOutput::list(
-                &Names::of_groups(api).await?.columns(LIST_COLUMNS),
-                all,
-                "No registries; create one with `roadstead registry create NAME`.",
-            )
+            let names = Names::of_groups(api).await?;
+            let none = "No registries; create one with `roadstead registry create NAME`.";
+            CommandOutput::list(&names.columns(LIST_COLUMNS), all, none)
         }
         Command::Create { name, group, settings } => {
             let group = match group {
@@ -132,12 +130,12 @@ pub async fn run(api: &Api, command: Command) -> Result {
             if created.prefix.is_none() && created.pull_prefix != created.common.name {
                 next.insert_str(0, WHY_ANOTHER_PREFIX);
             }
-            CommandOutput::one(&Names::of_groups(api).await?.columns(&COLUMNS), created).and(&next)
+            properties_of(api, created).await?.and(&next)
         }
         Command::Show { registry } => {
             let registry: Received<FullRegistry> = find(api, &registry).await?;
             let (upstreams, _) = in_lookup_order(api, registry.id()).await?;
-            CommandOutput::one(&Names::of_groups(api).await?.columns(&COLUMNS), registry).and(&format!("\n{upstreams}"))
+            properties_of(api, registry).await?.and(&format!("\n{upstreams}"))
         }
         Command::Update {
             name: None,
@@ -167,7 +165,7 @@ pub async fn run(api: &Api, command: Command) -> Result {
                     progress(format_args!("The name and the description are saved, but not the other settings."));
                 }
             })?;
-            CommandOutput::one(&Names::of_groups(api).await?.columns(&COLUMNS), changed)
+            properties_of(api, changed).await?
         }
         Command::Delete { registry, consent } => {
             let registry = identify::<FullRegistry>(api, &registry).await?;
@@ -190,6 +188,11 @@ pub async fn run(api: &Api, command: Command) -> Result {
             CommandOutput::new(text, json!({"purged": registry.id}))
         }
     })
+}
+
+async fn properties_of(api: &Api, registry: Received<FullRegistry>) -> Result {
+    let names = Names::of_groups(api).await?;
+    Ok(CommandOutput::one(&names.columns(&COLUMNS), registry))
 }
 
 /// The names of the upstreams of the registry's own group that no other registry uses.

@@ -163,7 +163,8 @@ impl<'a> Group<'a> {
         let found = match (text.parse::<usize>(), text.parse()) {
             (Ok(number), _) => rules.nth(number.wrapping_sub(1)),
             (_, Ok(rule)) => {
-                let full = self.try_rule(rule, 1).await?.0.to_string();
+                let (completed, _) = self.try_rule(rule, 1).await?;
+                let full = completed.to_string();
                 rules.find(|rule| [&*full, text].contains(&&*rule.to_string()))
             }
             _ => None,

@@ -113,7 +113,8 @@ async fn gitlab(api: &Api) -> Result<Option<GitLab>> {
 async fn list(api: &Api) -> Result {
     let providers = api.call("list the identity providers", v1::LIST_IDENTITY_PROVIDERS).await?;
     let rules = api.call("list the claim rules", v1::LIST_CLAIM_RULES).await?;
-    let (gitlab, names) = (gitlab(api).await?, Names::of_groups(api).await?);
+    let gitlab = gitlab(api).await?;
+    let names = Names::of_groups(api).await?;
 
     let group = |group: &GroupName| group.to_string().parse().map_or_else(|_| cell(group), |id| names.group(id));
     let mut lines = Vec::new();
@@ -143,8 +144,11 @@ async fn list(api: &Api) -> Result {
 
 async fn add(api: &Api, flags: Flags) -> Result<()> {
     let Flags { kind, claims, issuer, audience, name, jwks_url, group: group_id, role, consent } = flags;
-    let issuer = issuer.or_else(|| (kind == Kind::Github).then(|| GITHUB_ISSUER.to_owned()));
-    let issuer = issuer.ok_or_else(|| InputError::Invalid("name the URL of the provider with --issuer".to_owned()))?;
+    let issuer = match issuer {
+        Some(issuer) => issuer,
+        None if kind == Kind::Github => GITHUB_ISSUER.to_owned(),
+        None => bail!(InputError::Invalid("name the URL of the provider with --issuer".to_owned())),
+    };
 
     let number = claims.len();
     let claims = BTreeMap::from_iter(claims);
@@ -172,9 +176,8 @@ async fn add(api: &Api, flags: Flags) -> Result<()> {
 
     let audience = audience.unwrap_or_else(|| api.url().to_owned());
     let providers = api.call("list the identity providers", v1::LIST_IDENTITY_PROVIDERS).await?;
-    let stored = providers
-        .iter()
-        .find(|provider| (&provider.settings.issuer, &provider.settings.audience) == (&issuer, &audience));
+    let stored =
+        providers.iter().find(|provider| provider.settings.issuer == issuer && provider.settings.audience == audience);
     let provider_id = match stored {
         Some(stored) => stored.id,
         None => {
@@ -208,12 +211,14 @@ async fn add_project(api: &Api, url: String, rule: ProjectRule) -> Result<()> {
     rules.retain(|other| other.project != rule.project);
     rules.push(rule);
     let change = GitLabChange { settings: GitLabSpec { url, rules }, if_updated_at };
-    Ok(api.call("add the rule", v1::REPLACE_GITLAB.fields(&change)).await.map(drop)?)
+    api.call("add the rule", v1::REPLACE_GITLAB.fields(&change)).await?;
+    Ok(())
 }
 
 async fn remove(api: &Api, rule: &str) -> Result<()> {
     if let Ok(id) = rule.parse() {
-        return Ok(api.call(format!("remove rule {id}"), v1::DELETE_CLAIM_RULE.id(id)).await.map(drop)?);
+        api.call(format!("remove rule {id}"), v1::DELETE_CLAIM_RULE.id(id)).await?;
+        return Ok(());
     }
 
     let stored =
@@ -223,5 +228,6 @@ async fn remove(api: &Api, rule: &str) -> Result<()> {
 
     settings.rules.retain(|other| other.project != rule);
     let change = GitLabChange { settings, if_updated_at: Some(updated_at) };
-    Ok(api.call("remove the rule", v1::REPLACE_GITLAB.fields(&change)).await.map(drop)?)
+    api.call("remove the rule", v1::REPLACE_GITLAB.fields(&change)).await?;
+    Ok(())
 }

@@ -146,7 +146,10 @@ fn named<'a>(explained: &'a Explanation, start: &str) -> Result<&'a TagDigest> {
 /// The digest to release: the one that begins with `start`, else the newest.
 fn held_digest<'a>(explained: &'a Explanation, start: Option<&String>) -> Result<&'a String> {
     let history = &explained.by_rules.history;
-    let seen = start.map(|start| named(explained, start)).transpose()?.or(history.first());
+    let seen = match start {
+        Some(start) => Some(named(explained, start)?),
+        None => history.first(),
+    };
     // A strict cooldown also holds a name without a tag, such as `alpine@sha256:…`, which has no history.
     let by_digest = Some(&explained.reference).filter(|text| text.contains(':') && explained.refused.is_some());
     // The first digest at a host is served, but held for a name that another upstream has had before.
@@ -230,11 +233,11 @@ fn output(explained: Received<Explanation>, done: &str) -> CommandOutput {
     }
 
     text.push_str("\n\n");
-    text.push_str(&if explained.by_rules.history.is_empty() {
-        "No history: it begins with the first pull of a tag.\n".to_owned()
+    if explained.by_rules.history.is_empty() {
+        text.push_str("No history: it begins with the first pull of a tag.\n");
     } else {
-        history(&explained)
-    });
+        text.push_str(&history(&explained));
+    }
     CommandOutput::new(text, explained.into_json())
 }
 

@@ -37,8 +37,8 @@ pub async fn run(api: &Api, Flags { name, members, group, .. }: Flags) -> Result
     let group = find::group(api, group).await?;
     let all = match name {
         Some(name) => {
-            api.call("change the team", v1::CHANGE_TEAMS.id(group).fields(&Teams { teams: [(name, members)].into() }))
-                .await?
+            let change = Teams { teams: [(name, members)].into() };
+            api.call("change the team", v1::CHANGE_TEAMS.id(group).fields(&change)).await?
         }
         None => api.call("list the teams", v1::LIST_TEAMS.id(group)).await?,
     };

@@ -100,11 +100,9 @@ pub async fn run(api: &Api, command: Command) -> Result {
         Command::List { group } => {
             let query = GroupQuery { group_id: group };
             let all = api.list("list tokens", v1::LIST_TOKENS.fields(&query)).await?;
-            CommandOutput::list(
-                &Names::of_groups(api).await?.columns(&COLUMNS),
-                all,
-                "No tokens; create one with `roadstead token create NAME`.",
-            )
+            let names = Names::of_groups(api).await?;
+            let none = "No tokens; create one with `roadstead token create NAME`.";
+            CommandOutput::list(&names.columns(&COLUMNS), all, none)
         }
         Command::Create { name, group, role, check, expires_in, consent } => {
             let is_default = ["default", "1"].contains(&&*group.to_string());
@@ -153,18 +151,10 @@ pub async fn run(api: &Api, command: Command) -> Result {
 
 async fn rotate(api: &Api, out: Option<&Path>) -> Result {
     // The output file is opened before the admin token is replaced, so that the old token stays valid if the file is
-    // not writable. The file is overwritten in place, so its owner does not change.
+    // not writable.
     let open = |path: &Path| {
-        let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path);
-        // If the file is open to all users, the permission bits for "others" are cleared. The group bits are kept,
-        // because the server may read the file as a member of its Unix group.
-        let file = file.and_then(|file| match file.metadata()? {
-            found if found.is_file() && found.mode() & 0o007 != 0 => {
-                file.set_permissions(Permissions::from_mode(found.mode() & 0o770)).map(|()| file)
-            }
-            _ => Ok(file),
-        });
-        file.with_context(|| format!("cannot open {} for the new token; the admin token is unchanged", path.display()))
+        open_token_file(path)
+            .with_context(|| format!("cannot open {} for the new token; the admin token is unchanged", path.display()))
     };
     let file = out.map(open).transpose()?;
 
@@ -187,6 +177,19 @@ async fn rotate(api: &Api, out: Option<&Path>) -> Result {
 
     let text = format!("\nThe new admin token, which is not shown again:\n\n{}\n", cell(&created.token));
     Ok(CommandOutput::new(properties(&names.columns(&COLUMNS), &created.common), created.into_json()).and(&text))
+}
+
+/// Opens the file to overwrite it in place, so that its owner does not change.
+fn open_token_file(path: &Path) -> io::Result<File> {
+    let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path)?;
+
+    // If the file is open to all users, the permission bits for "others" are cleared. The group bits are kept, because
+    // the server may read the file as a member of its Unix group.
+    let metadata = file.metadata()?;
+    if metadata.is_file() && metadata.mode() & 0o007 != 0 {
+        file.set_permissions(Permissions::from_mode(metadata.mode() & 0o770))?;
+    }
+    Ok(file)
 }
 
 fn overwrite(mut file: File, token: &str) -> io::Result<()> {

@@ -66,7 +66,8 @@ fn read_address() -> io::Result<String> {
 pub async fn run(api: &Api, command: Command) -> Result {
     Ok(match command {
         Command::List { group } => {
-            let all = api.call("list the webhooks", v1::LIST_WEBHOOKS.id(find::group(api, group).await?)).await?;
+            let group = find::group(api, group).await?;
+            let all = api.call("list the webhooks", v1::LIST_WEBHOOKS.id(group)).await?;
             CommandOutput::list(&COLUMNS, all, "No webhooks; add one with `roadstead webhook add NAME`.")
         }
         Command::Add { target: Target { name, group }, teams, moves } => {
@@ -74,19 +75,21 @@ pub async fn run(api: &Api, command: Command) -> Result {
             let text =
                 format!("The webhook was added. `roadstead webhook test {}` sends a message.\n", shell_word(&name));
             let spec = WebhookSpec { name: WebhookName { name }, address, teams, reports_moves: moves };
-            let added =
-                api.call("add the webhook", v1::PUT_WEBHOOK.id(find::group(api, group).await?).fields(&spec)).await?;
+            let group = find::group(api, group).await?;
+            let added = api.call("add the webhook", v1::PUT_WEBHOOK.id(group).fields(&spec)).await?;
             let secret =
                 format!("\nThe secret of its signatures, which is not shown again:\n\n{}\n", cell(&added.secret));
             CommandOutput::new(text + &secret, added.into_json())
         }
         Command::Test(Target { name, group }) => {
-            let request = v1::TEST_WEBHOOK.id(find::group(api, group).await?).fields(&WebhookName { name });
+            let group = find::group(api, group).await?;
+            let request = v1::TEST_WEBHOOK.id(group).fields(&WebhookName { name });
             api.call("test the webhook", request).await?;
             CommandOutput::new("The receiver has accepted the message.\n", json!({}))
         }
         Command::Delete(Target { name, group }) => {
-            let request = v1::DELETE_WEBHOOK.id(find::group(api, group).await?).fields(&WebhookName { name });
+            let group = find::group(api, group).await?;
+            let request = v1::DELETE_WEBHOOK.id(group).fields(&WebhookName { name });
             api.call("delete the webhook", request).await?;
             CommandOutput::new("The webhook was deleted.\n", json!({}))
         }

@@ -71,7 +71,7 @@ pub async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result
 
     let is_list = terms.is_empty();
     let is_found = is_list || why.cause.is_some();
-    let mut text = if is_list { list(&why) } else { answer(&why, &terms) };
+    let mut text = if is_list { list(&why) } else { explanation(&why, &terms) };
     if !why.is_complete {
         text.push_str("\nThe metadata has no quorum, so the newest requests at other gateways are missing.\n");
     }
@@ -83,7 +83,10 @@ pub async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result
 
 fn image(story: &Story) -> String {
     let Some(repository) = story.name.as_ref().or(story.repository.as_ref()) else { return UNKNOWN.to_owned() };
-    story.reference.as_ref().map_or_else(|| cell(repository), |reference| short_image(repository, reference))
+    match &story.reference {
+        Some(reference) => short_image(repository, reference),
+        None => cell(repository),
+    }
 }
 
 const COLUMNS: [Column<Story>; 6] = [
@@ -111,41 +114,34 @@ fn list(why: &Why) -> String {
     )
 }
 
-fn answer(why: &Why, terms: &SearchTerms) -> String {
+/// Explains the newest request that matches the search terms.
+fn explanation(why: &Why, terms: &SearchTerms) -> String {
     let Some((story, others)) = why.stories.split_first() else {
         return paragraph(0, &why.summary) + &paragraph(0, &why.advice);
     };
 
-    let outcome = match story.failed {
-        true if terms.has_no_error() => "The log has no known error of a pull. Some pull of its image failed.",
-        true => "The pull failed.",
-        false => "The client got what it requested.",
+    let has_known_error = !terms.has_no_error();
+    let outcome = if !story.failed {
+        "The client got what it requested."
+    } else if has_known_error {
+        "The pull failed."
+    } else {
+        "The log has no known error of a pull. Some pull of its image failed."
     };
-    let mut text = paragraph(0, &format!("{outcome} {}", why.summary)) + &paragraph(0, &why.advice);
-    if !why.is_certain && !terms.has_no_error() {
+
+    let mut text = paragraph(0, &format!("{outcome} {}", why.summary));
+    text += &paragraph(0, &why.advice);
+    if has_known_error && !why.is_certain {
         text.push_str("This is the newest request that fits the text. It may be of another pull.\n");
     }
 
-    let by = story.principal.as_ref().map(|name| format!(" from {}", cell(name))).unwrap_or_default();
-    let from = story.client.as_ref().map(|address| format!(" ({})", cell(address))).unwrap_or_default();
-    let _ = write!(
-        text,
-        "\n{}{}\n{}",
-        paragraph(0, &format!("Request {} for the {} of {}", story.request_id, story.operation, image(story))),
-        paragraph(0, &format!("came{by}{from} to gateway {} at {} UTC:", story.gateway, time(&story.at))),
-        outline(story),
-    );
-    if let Some(trace) = &story.trace_id {
-        let _ = writeln!(text, "Its trace is {}.", cell(trace));
-    }
+    text.push('\n');
+    text += &request_details(story);
 
-    if let Some(count) = why.last_hour.iter().find(|count| count.cause == story.cause && count.requests > 1) {
-        let _ = writeln!(
-            text,
-            "\n{} requests have failed with this cause since {}.",
-            count.requests,
-            time(&count.first_at)
-        );
+    let same_cause = why.last_hour.iter().find(|count| count.cause == story.cause && count.requests > 1);
+    if let Some(count) = same_cause {
+        let since = time(&count.first_at);
+        let _ = writeln!(text, "\n{} requests have failed with this cause since {since}.", count.requests);
     }
 
     // Several failed requests may match the user's query. The newest was printed above. An earlier one is listed only
@@ -153,6 +149,29 @@ fn answer(why: &Why, terms: &SearchTerms) -> String {
     let others: Vec<Story> = others.iter().filter(|other| other.cause != story.cause).cloned().collect();
     if !others.is_empty() {
         let _ = write!(text, "\nEarlier requests that also fit had other causes:\n{}", rows(&COLUMNS, &others));
+    }
+    text
+}
+
+/// Describes who sent the request and when, followed by its timeline and its trace ID.
+fn request_details(story: &Story) -> String {
+    let request = format!("Request {} for the {} of {}", story.request_id, story.operation, image(story));
+
+    let mut arrival = "came".to_owned();
+    if let Some(principal) = &story.principal {
+        let _ = write!(arrival, " from {}", cell(principal));
+    }
+    if let Some(address) = &story.client {
+        let _ = write!(arrival, " ({})", cell(address));
+    }
+    let _ = write!(arrival, " to gateway {} at {} UTC:", story.gateway, time(&story.at));
+
+    let mut text = paragraph(0, &request);
+    text += &paragraph(0, &arrival);
+    text.push('\n');
+    text += &outline(story);
+    if let Some(trace) = &story.trace_id {
+        let _ = writeln!(text, "Its trace is {}.", cell(trace));
     }
     text
 }
@@ -166,7 +185,8 @@ fn paragraph(indent: usize, text: &str) -> String {
 pub(crate) fn outline(story: &Story) -> String {
     let mut text = String::new();
     for stage in &story.outline {
-        let start = format!("{:>6} ms {} ", stage.after_ms, if stage.cause.is_some() { '!' } else { ' ' });
+        let marker = if stage.cause.is_some() { '!' } else { ' ' };
+        let start = format!("{:>6} ms {marker} ", stage.after_ms);
         let _ = writeln!(text, "{start}{}", cell(&stage.fact));
         if !stage.reasons.is_empty() {
             text += &paragraph(start.len() + 2, &stage.reasons.join(" "));

@@ -45,14 +45,11 @@ pub(super) fn leads(settings: Option<&Value>, address: &Address) -> MirrorState 
     }
 
     let trusted = address.loopback || !address.plain || listed("insecure-registries").contains(&&*address.host);
-    MirrorState::Elsewhere(if trusted {
-        format!("its `registry-mirrors` does not have {}", address.url)
-    } else {
-        format!(
-            "its `registry-mirrors` does not have {}, and its `insecure-registries` not {}",
-            address.url, address.host
-        )
-    })
+    let mut reason = format!("its `registry-mirrors` does not have {}", address.url);
+    if !trusted {
+        reason += &format!(", and its `insecure-registries` not {}", address.host);
+    }
+    MirrorState::Elsewhere(reason)
 }
 
 /// Whether the installed Docker engine has at least this major version. Returns `true` if the version cannot be
@@ -62,7 +59,8 @@ pub(super) fn is_at_least(program: &Path, version: u32) -> bool {
     // fallback while the engine is stopped.
     let queries = [&["version", "--format", "Docker version {{.Server.Version}}"][..], &["--version"]];
     let ask = |arguments| {
-        major_version(&String::from_utf8_lossy(&Command::new(program).args(arguments).output().ok()?.stdout))
+        let output = Command::new(program).args(arguments).output().ok()?;
+        major_version(&String::from_utf8_lossy(&output.stdout))
     };
     queries.into_iter().find_map(ask).is_none_or(|major| major >= version)
 }

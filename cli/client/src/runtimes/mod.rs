@@ -195,10 +195,11 @@ impl Runtime {
     /// It is used to find Docker's version, because old engines accept no path in a mirror URL.
     pub(super) fn paste(self, address: &Address, program: Option<&Path>) -> ConfigurationSnippet {
         match self {
-            Self::Docker => docker::paste(
-                address,
-                program.is_none_or(|program| docker::is_at_least(program, docker::MIRROR_PATH_SINCE)),
-            ),
+            Self::Docker => {
+                let accepts_path =
+                    program.is_none_or(|program| docker::is_at_least(program, docker::MIRROR_PATH_SINCE));
+                docker::paste(address, accepts_path)
+            }
             Self::Podman => podman::paste(address),
             Self::Containerd => containerd::paste(address),
         }

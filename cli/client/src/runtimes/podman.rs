@@ -58,9 +58,10 @@ pub(super) fn leads(files: &[toml::Table], address: &Address) -> MirrorState {
         // A `registries.conf` that does not match the expected version of the format is treated as empty.
         let file: RegistriesConf = file.clone().try_into().unwrap_or_default();
         for registry in file.registries {
-            if here(&registry.location) && registry.prefix.as_deref().is_some_and(|prefix| !here(prefix))
-                || registry.mirrors.iter().any(|mirror| here(&mirror.location))
-            {
+            let is_redirected =
+                here(&registry.location) && registry.prefix.as_deref().is_some_and(|prefix| !here(prefix));
+            let is_mirrored = registry.mirrors.iter().any(|mirror| here(&mirror.location));
+            if is_redirected || is_mirrored {
                 names.push(registry.prefix.unwrap_or(registry.location));
             }
         }

@@ -29,26 +29,33 @@ const KINDS: [ObjectKind; 6] = [
 /// Builds the message for a 404. It names the requested objects, and suggests commands to list the existing ones.
 /// `path` is the endpoint's path template, which contains `{id}`.
 pub(super) fn describe(path: &str, arguments: &Arguments) -> String {
-    let id = |kind: &ObjectKind| {
-        if path.contains(&format!("/{}/{{id}}", kind.collection)) {
-            return Some(arguments.id.clone());
+    let mut objects = Vec::new();
+    let mut lists = Vec::new();
+    for kind in &KINDS {
+        if let Some(id) = requested_id(kind, path, arguments) {
+            objects.push(format!("{} `{}`", kind.name, shown(&id)));
+            lists.push(format!("`roadstead {}`", kind.list));
         }
-        let (_, id) = arguments.fields.iter().find(|(name, _)| Some(name.as_str()) == kind.parameter)?;
-        Some(id.as_str().map_or_else(|| id.to_string(), str::to_owned))
-    };
-
-    let (objects, lists): (Vec<String>, Vec<String>) = KINDS
-        .iter()
-        .filter_map(|kind| {
-            Some((format!("{} `{}`", kind.name, shown(&id(kind)?)), format!("`roadstead {}`", kind.list)))
-        })
-        .unzip();
+    }
 
     if objects.is_empty() {
         return format!("the server has nothing at {}; check that it has the version of this program", shown(path));
     }
 
     format!("{} does not exist, or the token has no access to it; see {}", objects.join(" or "), lists.join(" and "))
+}
+
+/// The ID of the object of this kind that the request names, in its path or in a parameter.
+fn requested_id(kind: &ObjectKind, path: &str, arguments: &Arguments) -> Option<String> {
+    if path.contains(&format!("/{}/{{id}}", kind.collection)) {
+        return Some(arguments.id.clone());
+    }
+
+    let (_, id) = arguments.fields.iter().find(|(name, _)| Some(name.as_str()) == kind.parameter)?;
+    match id.as_str() {
+        Some(text) => Some(text.to_owned()),
+        None => Some(id.to_string()),
+    }
 }
 
 #[cfg(test)]

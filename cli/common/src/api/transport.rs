@@ -63,6 +63,8 @@ impl Transport for Http {
         let is_long_work = head.headers.get(ACCEPT).is_some_and(|accepted| accepted == JSON_LINES);
         let url = format!("{}{}", self.url.as_str().trim_end_matches('/'), head.uri);
         let request = self.client.request(head.method, url).headers(head.headers).body(body);
-        Ok(request.timeout(if is_long_work { WORK_TIMEOUT } else { CALL_TIMEOUT }).send().await?.into())
+        let timeout = if is_long_work { WORK_TIMEOUT } else { CALL_TIMEOUT };
+        let response = request.timeout(timeout).send().await?;
+        Ok(response.into())
     }
 }

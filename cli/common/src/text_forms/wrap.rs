@@ -41,9 +41,13 @@ pub fn wrapped_help(help: &str) -> String {
     for paragraph in lines.chunk_by(|line, next| is_prose(line) && is_prose(next) && columns(line) >= FULL_LINE) {
         let line = paragraph.join(" ");
         let mut gaps = line.rmatch_indices("  ").map(|(at, _)| at + 2);
-        let (start, rest) = line.split_at(gaps.find(|at| columns(&line[..*at]) <= LINE_WIDTH / 2).unwrap_or(0));
+        let description_at = gaps.find(|at| columns(&line[..*at]) <= LINE_WIDTH / 2).unwrap_or(0);
+        let (start, description) = line.split_at(description_at);
+
         let indent = columns(start);
-        text += &format!("{start}{}\n", wrapped(rest, LINE_WIDTH - indent).join(&format!("\n{:indent$}", "")));
+        let line_break = format!("\n{:indent$}", "");
+        let description = wrapped(description, LINE_WIDTH - indent).join(&line_break);
+        text += &format!("{start}{description}\n");
     }
     text
 }

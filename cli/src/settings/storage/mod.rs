@@ -44,7 +44,7 @@ pub(crate) fn resolve(options: &StorageOptions, variable: Variable<'_>) -> Resul
         validate(bucket)?;
     }
 
-    let redirects = is_redirected.then(|| redirects(redirect, bucket.is_some())).transpose()?;
+    let redirects = if is_redirected { Some(redirects(redirect, bucket.is_some())?) } else { None };
     let regions = regions.iter().map(|(name, table)| region(name, table, variable)).collect::<Result<_, _>>()?;
     Ok(StorageSettings { bucket, redirects, regions })
 }
@@ -52,18 +52,13 @@ pub(crate) fn resolve(options: &StorageOptions, variable: Variable<'_>) -> Resul
 fn region(name: &str, table: &RegionBucket, variable: Variable<'_>) -> Result<(RegionId, Cloud)> {
     let region: RegionId =
         name.parse().map_err(|error| anyhow!("[storage.regions] has `{name}`, which is not a region: {error}"))?;
-    let bucket = bucket(&table.s3, &table.gcs, &table.azure, variable).and_then(|bucket| {
-        bucket.iter().try_for_each(validate)?;
-        Ok(bucket)
-    });
+    let table_name = format!("[storage.regions.{region}]");
 
-    match bucket {
-        Ok(Some(bucket)) => Ok((region, bucket)),
-        Ok(None) => {
-            bail!("[storage.regions.{region}] has no bucket; add [storage.regions.{region}.s3], .gcs or .azure")
-        }
-        Err(error) => Err(error.context(format!("[storage.regions.{region}]"))),
-    }
+    let Some(bucket) = bucket(&table.s3, &table.gcs, &table.azure, variable).context(table_name.clone())? else {
+        bail!("{table_name} has no bucket; add [storage.regions.{region}.s3], .gcs or .azure");
+    };
+    validate(&bucket).context(table_name)?;
+    Ok((region, bucket))
 }
 
 fn validate(bucket: &Cloud) -> Result<()> {

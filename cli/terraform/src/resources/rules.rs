@@ -41,9 +41,11 @@ impl Resource for Rules {
     async fn list(&self, server: &Server<'_>) -> Result<Vec<Object>, Failure> {
         let mut all = Vec::new();
         for group in server.list(v1::LIST_GROUPS).await? {
-            all.extend(
-                self.read(server, id(&group, "id")).await?.filter(|object| *field(object, "rules") != json!([])),
-            );
+            if let Some(object) = self.read(server, id(&group, "id")).await?
+                && *field(&object, "rules") != json!([])
+            {
+                all.push(object);
+            }
         }
         Ok(all)
     }
@@ -58,7 +60,8 @@ impl Resource for Rules {
     /// Refuses to overwrite rules that Terraform does not know.
     async fn create(&self, server: &Server<'_>, settings: &Object) -> Result<Object, Failure> {
         let group = id(settings, "group_id");
-        let current = rules(field(&existing(self, server, group).await?, "rules"));
+        let stored = existing(self, server, group).await?;
+        let current = rules(field(&stored, "rules"));
         if !current.iter().all(|rule| rule.is_manual_beside(&[])) {
             return Err(Failure::new(format!("group {group} has rules already; import them with the ID {group}")));
         }

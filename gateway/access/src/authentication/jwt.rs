@@ -177,7 +177,9 @@ pub(super) fn verify_for(audience: &str, signing: &SigningKeys, token: &Secret, 
     validation.set_required_spec_claims(&["exp", "iss", "aud"]);
     validation.set_audience(&[audience]);
     validation.set_issuer(&[ISSUER]);
-    let claims: JwtClaims = jsonwebtoken::decode(token.expose(), signing.of(key, now)?, &validation).ok()?.claims;
+
+    let decoding = signing.of(key, now)?;
+    let claims: JwtClaims = jsonwebtoken::decode(token.expose(), decoding, &validation).ok()?.claims;
 
     let scopes = claims.access.map(|scopes| {
         let pulls = scopes.iter().filter(|access| access.actions.iter().any(|action| action == "pull"));

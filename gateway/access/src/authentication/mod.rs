@@ -85,7 +85,8 @@ impl Authenticator {
             return of_jwt(jwt, snapshot, now);
         }
 
-        Ok(Principal::Authenticated(self.sign_in(secret, snapshot, client, now).await?))
+        let principal = self.sign_in(secret, snapshot, client, now).await?;
+        Ok(Principal::Authenticated(principal))
     }
 
     /// Verifies the password of a client that pulls. Accepts a login token (a short-lived JWT that serves as a

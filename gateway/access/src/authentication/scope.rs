@@ -18,12 +18,9 @@ impl Scopes {
     pub fn requested<'a>(parameters: impl Iterator<Item = &'a str>, registry: Option<RegistryId>) -> Self {
         let mut addresses = Vec::new();
         for scope in parameters.flat_map(str::split_ascii_whitespace) {
-            let address = parse_pull_scope(scope)
-                .map(|address| RepositoryAddress { registry: address.registry.or(registry), ..address });
-            if let Some(address) = address
-                && addresses.len() < SCOPES_MAX
-                && !addresses.contains(&address)
-            {
+            let Some(mut address) = parse_pull_scope(scope) else { continue };
+            address.registry = address.registry.or(registry);
+            if addresses.len() < SCOPES_MAX && !addresses.contains(&address) {
                 addresses.push(address);
             }
         }

@@ -25,6 +25,7 @@ pub fn issue(signing: &SigningKeys, grant: &JwtGrant, now: Timestamp) -> Result<
 
 /// Verifies the signature and the expiry of the JWT of a web interface session.
 pub fn verify(signing: &SigningKeys, token: &Secret, now: Timestamp) -> Option<VerifiedJwt> {
-    let is_current = |end: Timestamp| now < end && end.since(now) <= SESSION_LIFETIME + limits::CLOCK_LEEWAY;
-    verify_for(SESSION_AUDIENCE, signing, token, now).filter(|jwt| is_current(jwt.expires_at))
+    let jwt = verify_for(SESSION_AUDIENCE, signing, token, now)?;
+    let is_current = now < jwt.expires_at && jwt.expires_at.since(now) <= SESSION_LIFETIME + limits::CLOCK_LEEWAY;
+    is_current.then_some(jwt)
 }

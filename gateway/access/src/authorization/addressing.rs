@@ -22,12 +22,15 @@ pub fn split_prefix(
     let (prefix, rest) = name.as_str().split_once('/')?;
     let id = *snapshot.prefixes.get(prefix)?;
 
-    if let Some(mirror) = mirror.filter(|mirror| *mirror != id).and_then(|mirror| snapshot.registries.get(&mirror)) {
+    if let Some(mirror_id) = mirror
+        && mirror_id != id
+        && let Some(mirror) = snapshot.registries.get(&mirror_id)
+    {
         let registry = snapshot.registries.get(&id).map(|view| &view.registry);
 
         // Any maintainer can derive a prefix by naming a registry. That must not take names that an upstream owns.
-        let is_chosen = registry
-            .is_some_and(|registry| registry.chosen_prefix.as_ref().is_some_and(|chosen| chosen.as_str() == prefix));
+        let chosen_prefix = registry.and_then(|registry| registry.chosen_prefix.as_ref());
+        let is_chosen = chosen_prefix.is_some_and(|chosen| chosen.as_str() == prefix);
         if !is_chosen
             && mirror.upstreams.iter().any(|view| view.other_group.is_none() && view.policy.owns_literally(name))
         {
@@ -36,14 +39,14 @@ pub fn split_prefix(
 
         // With `ns`, the whole name may be a repository at that host. It cannot be if it has three segments at Docker
         // Hub, or repeats the host. Accounts at public registries rarely look like a prefix without a hyphen.
-        let is_of_mirrors_group = registry.is_some_and(|registry| registry.group == mirror.registry.group);
-        let is_prefix_at = |host: &Namespace| {
-            let is_impossible = |(next, _)| host.is_docker_hub() || next == host.without_port();
-            rest.split_once('/').is_some_and(is_impossible)
-                || (is_of_mirrors_group && host.is_public() && !prefix.contains('-'))
-        };
-        if !ns.is_none_or(is_prefix_at) {
-            return None;
+        if let Some(host) = ns {
+            let is_impossible =
+                rest.split_once('/').is_some_and(|(next, _)| host.is_docker_hub() || next == host.without_port());
+            let is_of_mirrors_group = registry.is_some_and(|registry| registry.group == mirror.registry.group);
+            let is_unlikely = is_of_mirrors_group && host.is_public() && !prefix.contains('-');
+            if !is_impossible && !is_unlikely {
+                return None;
+            }
         }
     }
 
@@ -69,7 +72,10 @@ pub fn split_host(
         None => {
             let hosts = registry.hosts.keys().filter_map(|host| host.split('/').next()?.parse::<Namespace>().ok());
             let mut ports = hosts.filter(|host| host.without_port() == first);
-            ports.next().filter(|candidate| ports.all(|other| other == *candidate)).unwrap_or(written)
+            match ports.next() {
+                Some(only) if ports.all(|other| other == only) => only,
+                _ => written,
+            }
         }
     };
     Some((host, path.parse().ok()?))
@@ -98,7 +104,10 @@ pub fn request_for(
 
     let reference = Some(image.reference_or_latest());
     let (host, repository) = match with_host(&image) {
-        Some(name) => split_host(registry, &name, None).map_or((None, name), |(host, path)| (Some(host), path)),
+        Some(name) => match split_host(registry, &name, None) {
+            Some((host, path)) => (Some(host), path),
+            None => (None, name),
+        },
         // The host has a port.
         None => (image.namespace, image.repository),
     };

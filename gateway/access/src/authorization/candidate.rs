@@ -85,7 +85,8 @@ impl Candidate {
 
     /// The rules for the full name at one of the upstreams. `None` if the group has no rules.
     pub fn rules_at(&self, upstream: UpstreamId) -> Option<&ImageRules> {
-        self.rules.get(self.permit.registry().upstreams.iter().position(|view| view.upstream.id == upstream)?)
+        let position = self.permit.registry().upstreams.iter().position(|view| view.upstream.id == upstream)?;
+        self.rules.get(position)
     }
 
     /// The pin of the tag. A pinned candidate has only upstreams of one host.
@@ -95,25 +96,36 @@ impl Candidate {
 
     /// The manifest to look up: the pinned digest, or else the reference.
     pub fn manifest(&self) -> Option<Reference> {
-        self.pin().map(|pin| Reference::Digest(pin.digest)).or_else(|| self.reference.clone())
+        match self.pin() {
+            Some(pin) => Some(Reference::Digest(pin.digest)),
+            None => self.reference.clone(),
+        }
     }
 
     /// The rule that refuses the image if `upstream` turns out to have it.
     pub fn denial_at(&self, upstream: UpstreamId) -> Option<Denial> {
-        Some(Denial::of_group(self.rules_at(upstream)?.denial(self.tag())?, Some(upstream)))
+        let rule = self.rules_at(upstream)?.denial(self.tag())?;
+        Some(Denial::of_group(rule, Some(upstream)))
     }
 
     /// The refusal of a digest from `upstream`, if it is recalled or withdrawn.
     pub fn blocking(&self, upstream: UpstreamId, digest: Digest) -> Option<Denial> {
-        Some(Denial::of_choice(Refused::Blocked(self.rules_at(upstream)?.blocking(digest)?), upstream))
+        let verdict = self.rules_at(upstream)?.blocking(digest)?;
+        Some(Denial::of_choice(Refused::Blocked(verdict), upstream))
     }
 
     /// The full name at the first upstream, with the tag.
     pub fn full_name(&self) -> String {
         let repository = self.permit.repository();
-        let first = self.permit.registry().upstreams.first();
-        let name = first.map_or_else(|| repository.to_string(), |view| view.full_name(repository));
-        self.tag().map_or(name.clone(), |tag| format!("{name}:{tag}"))
+        let name = match self.permit.registry().upstreams.first() {
+            Some(view) => view.full_name(repository),
+            None => repository.to_string(),
+        };
+
+        match self.tag() {
+            Some(tag) => format!("{name}:{tag}"),
+            None => name,
+        }
     }
 
     /// The full name without the tag, if all upstreams stand for one host.
@@ -132,12 +144,14 @@ impl Candidate {
 
     /// Describes the candidate in sentences, for the story of a pull.
     pub fn steps(&self) -> Vec<Step> {
+        let mut all = Vec::new();
+        if let Some(replaced) = &self.replaced {
+            all.push(steps::replaced(&replaced.original, &self.full_name(), replaced.rule));
+        }
+
         let names = self.permit.registry().upstreams.iter().map(|view| view.upstream.settings.name.as_str());
-        let replaced = self
-            .replaced
-            .iter()
-            .map(|replaced_by| steps::replaced(&replaced_by.original, &self.full_name(), replaced_by.rule));
-        replaced.chain([steps::allowed(names)]).collect()
+        all.push(steps::allowed(names));
+        all
     }
 }
 

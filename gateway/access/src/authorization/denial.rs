@@ -133,7 +133,10 @@ impl fmt::Display for Denial {
             return verdict.fmt(f);
         }
 
-        let owner = self.upstream.as_ref().map_or_else(|| "the group".to_owned(), |name| format!("upstream `{name}`"));
+        let owner = match &self.upstream {
+            Some(name) => format!("upstream `{name}`"),
+            None => "the group".to_owned(),
+        };
         let Some((position, rule)) = &self.rule else { return write!(f, "no rule of {owner} allows it") };
         let named = format!("rule {position} of {owner} ({rule})");
         match self.held_until {

@@ -68,10 +68,14 @@ impl<'a> RegistryAccess<'a> {
     /// from outside the registry's group therefore counts as anonymous, so that it cannot match a rule for a team of
     /// the same name.
     pub(super) fn account(&self) -> String {
+        if let Some(account) = self.as_account {
+            return account.to_owned();
+        }
+
         let group = self.registry.registry.group;
         let is_foreign = matches!(self.principal, Principal::Authenticated(signed) if !signed.can_see(group));
         let name = if is_foreign { Principal::Anonymous.name() } else { self.principal.name() };
-        self.as_account.map_or_else(|| account_label(name.kind.label(), name.account), str::to_owned)
+        account_label(name.kind.label(), name.account)
     }
 }
 

@@ -81,7 +81,8 @@ pub fn candidates(
         candidates.push(candidate((registry.narrowed(Vec::new()), request.repository.clone())));
     }
 
-    let (revision, is_for_worker) = (access.revision, access.check().is_some());
+    let revision = access.revision;
+    let is_for_worker = access.check().is_some();
     Ok(Candidates {
         request,
         registry: Arc::clone(registry),
@@ -95,10 +96,10 @@ pub fn candidates(
 
 /// The upstreams and repositories that a request may mean before the rules of the group apply, in order.
 pub fn before_rules(registry: &Arc<RegistryView>, request: &ImageRequest) -> Vec<(Arc<UpstreamView>, RepositoryName)> {
+    let Ok((written, official)) = repositories(registry, request) else { return Vec::new() };
+
     let mut all = Vec::new();
-    for (view, repository) in
-        repositories(registry, request).into_iter().flat_map(|(first, next)| [Some(first), next]).flatten()
-    {
+    for (view, repository) in std::iter::once(written).chain(official) {
         let (view, _) = upstream_filter::apply(&view, &repository, None);
         all.extend(view.upstreams.iter().map(|upstream| (Arc::clone(upstream), repository.clone())));
     }
@@ -108,7 +109,10 @@ pub fn before_rules(registry: &Arc<RegistryView>, request: &ImageRequest) -> Vec
 /// The full name of a requested image, whether or not it exists. `None` if the name may mean images at several hosts.
 pub fn full_name(registry: &Arc<RegistryView>, request: &ImageRequest) -> Option<String> {
     let mut names = before_rules(registry, request).into_iter().map(|(view, repository)| view.full_name(&repository));
-    let first = names.next().or_else(|| Some(format!("{}/{}", request.host.as_ref()?, request.repository)))?;
+    let Some(first) = names.next() else {
+        let host = request.host.as_ref()?;
+        return Some(format!("{host}/{}", request.repository));
+    };
     names.all(|name| name == first).then_some(first)
 }
 
@@ -123,7 +127,8 @@ fn repositories(
     let name = &request.repository;
     let at = |host: &str| registry.for_host(host, name).map(|(view, repository)| (Arc::clone(view), repository));
     if let Some(host) = &request.host {
-        return Ok((at(host.as_str()).ok_or_else(|| NoCandidate::UnknownHost(host.clone()))?, None));
+        let written = at(host.as_str()).ok_or_else(|| NoCandidate::UnknownHost(host.clone()))?;
+        return Ok((written, None));
     }
 
     let search = registry.search(name);
@@ -134,8 +139,10 @@ fn repositories(
         if !is_owned(name) {
             return Ok((hub, None));
         }
+
         let asked = search.upstreams.iter().filter(|view| view.is_hub() || view.policy.owns(name));
-        return Ok(((search.narrowed(asked.cloned().collect()), name.clone()), None));
+        let written = (search.narrowed(asked.cloned().collect()), name.clone());
+        return Ok((written, None));
     }
 
     let may_be_official = registry.registry.official_images && name.has_one_segment() && !is_owned(name);
@@ -172,8 +179,10 @@ impl<'a> ListBuilder<'a> {
     fn add(&mut self, whole: Candidate, rules: &ClientRules) -> ControlFlow<()> {
         let (repository, tag) = (whole.permit.repository(), whole.tag());
         let (view, excluded) = upstream_filter::apply(&whole.permit.registry, repository, tag);
-        let with_name =
-            |denial: Denial| Arc::new(denial.of_replacement(whole.replaced.as_ref().map(|_| whole.full_name())));
+        let with_name = |denial: Denial| {
+            let replacement = if whole.replaced.is_some() { Some(whole.full_name()) } else { None };
+            Arc::new(denial.of_replacement(replacement))
+        };
         self.excluded = self.excluded.take().or(excluded.map(with_name));
 
         if let Some(rules) = rules.of_any_images(view.upstreams.len()) {
@@ -192,14 +201,7 @@ impl<'a> ListBuilder<'a> {
             }
 
             if self.is_by_digest {
-                for rule in of_image.replacing() {
-                    if self.replacements.len() < limits::REPLACEMENTS_MAX
-                        && let Some(target) = rule.replacement(&name)
-                        && self.replacements.iter().all(|(known, _)| *known != target)
-                    {
-                        self.replacements.push((target, replacement(self.registry, &whole, &name, rule, &of_image)));
-                    }
-                }
+                self.collect_replacements(&whole, &name, &of_image);
             }
 
             let of_list = if whole.reference.is_none() { of_image.replacing_all_tags() } else { None };
@@ -240,6 +242,19 @@ impl<'a> ListBuilder<'a> {
 
         self.push_some(&whole, &view, asked);
         ControlFlow::Continue(())
+    }
+
+    /// For a request by digest, remembers the replacements of `whole`, which has the full name `name`.
+    fn collect_replacements(&mut self, whole: &Candidate, name: &str, rules: &ImageRules) {
+        for rule in rules.replacing() {
+            if self.replacements.len() < limits::REPLACEMENTS_MAX
+                && let Some(target) = rule.replacement(name)
+                && self.replacements.iter().all(|(known, _)| *known != target)
+            {
+                let candidate = replacement(self.registry, whole, name, rule, rules);
+                self.replacements.push((target, candidate));
+            }
+        }
     }
 
     /// Adds the replacements for a request by digest. The number of their upstreams is limited, so that no

@@ -49,7 +49,11 @@ pub(super) fn newer_tag<'a>(pulled: &Tag, listed: &'a [Tag], is_allowed: impl Fn
 
     let if_newer = |version: &'a str| {
         let numbers = version_numbers(version)?;
-        (numbers[..] > *own.get(..numbers.len())?).then(|| (own.len() - numbers.len(), numbers, version))
+        if numbers[..] <= *own.get(..numbers.len())? {
+            return None;
+        }
+        let missing_components = own.len() - numbers.len();
+        Some((missing_components, numbers, version))
     };
     let newer: BTreeSet<_> = versions.into_iter().filter_map(if_newer).collect();
 
@@ -59,7 +63,8 @@ pub(super) fn newer_tag<'a>(pulled: &Tag, listed: &'a [Tag], is_allowed: impl Fn
 
 /// Splits a tag into its version and the rest: `3.13-slim` becomes `3.13` and `-slim`.
 fn split_version(tag: &Tag) -> (&str, &str) {
-    tag.as_str().split_at(tag.as_str().find('-').unwrap_or(tag.as_str().len()))
+    let text = tag.as_str();
+    text.split_at(text.find('-').unwrap_or(text.len()))
 }
 
 fn version_numbers(version: &str) -> Option<Vec<u64>> {

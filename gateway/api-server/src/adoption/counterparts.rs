@@ -129,12 +129,15 @@ impl GroupUpstreams {
         let names: Vec<RepositoryName> = short.into_iter().chain([repository.clone()]).collect();
 
         let mut candidates = Vec::new();
-        for view in
-            self.hardened().take(SEARCHED_MAX).filter(|view| owners.iter().all(|owner| *owner == view.upstream.id))
-        {
-            let candidate =
-                |name: &RepositoryName| Candidate { view: Arc::clone(view), repository: name.clone(), tag: None };
-            candidates.extend(names.iter().map(candidate));
+        for view in self.hardened().take(SEARCHED_MAX) {
+            let has_other_owner = owners.iter().any(|owner| *owner != view.upstream.id);
+            if has_other_owner {
+                continue;
+            }
+
+            for name in &names {
+                candidates.push(Candidate { view: Arc::clone(view), repository: name.clone(), tag: None });
+            }
         }
         candidates
     }
@@ -143,9 +146,14 @@ impl GroupUpstreams {
 /// Builds a candidate from the image name in a configured mapping. If the name begins with the upstream's own host, as
 /// it would in `docker pull`, that host is removed.
 fn by_exception(view: &Arc<UpstreamView>, name: &CounterpartName) -> Candidate {
-    let is_own_host = |host: &str| Namespace::host(host).is_ok_and(|host| view.upstream.settings.serves(&host));
-    let below_host = name.repository.as_str().split_once('/').filter(|(host, _)| is_own_host(host));
-    let repository = below_host.and_then(|(_, rest)| rest.parse().ok()).unwrap_or_else(|| name.repository.clone());
+    let repository = if let Some((host, path)) = name.repository.as_str().split_once('/')
+        && Namespace::host(host).is_ok_and(|host| view.upstream.settings.serves(&host))
+        && let Ok(repository) = path.parse::<RepositoryName>()
+    {
+        repository
+    } else {
+        name.repository.clone()
+    };
     Candidate { view: Arc::clone(view), repository, tag: name.tag.clone() }
 }
 

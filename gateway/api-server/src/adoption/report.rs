@@ -147,11 +147,10 @@ impl<'a> AdoptionReport<'a> {
     async fn look_up(&mut self, pulls: &[AccountPulls]) {
         let mut searches = Vec::new();
         for AccountPulls { image, .. } in pulls {
-            let Some(source) =
-                self.upstreams.get(&image.upstream).filter(|source| !source.is_hardened_for(image.group))
-            else {
+            let Some(source) = self.upstreams.get(&image.upstream) else { continue };
+            if source.is_hardened_for(image.group) {
                 continue;
-            };
+            }
             let Some(group) = self.groups.get_mut(&image.group) else { continue };
             if self.lookups.contains_key(image) {
                 continue;
@@ -281,7 +280,10 @@ fn images(
     let mut images = Vec::new();
     for ((image, registry), mut accounts) in by_image {
         let Some(Lookup::Found(counterpart)) = lookups.get(&image) else { continue };
-        accounts.sort_by(|a, b| (requests(b.1), &a.0).cmp(&(requests(a.1), &b.0)));
+        accounts.sort_by(|(account_a, counts_a), (account_b, counts_b)| {
+            requests(*counts_b).cmp(&requests(*counts_a)).then_with(|| account_a.cmp(account_b))
+        });
+
         let mut total = Counts::default();
         for (_, counts) in &accounts {
             total.add(*counts);

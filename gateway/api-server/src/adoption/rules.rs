@@ -14,8 +14,8 @@ pub async fn add(adoption: &mut Adoption, snapshot: &Snapshot, now: Timestamp) {
     let mut work = WorkLimit::default();
     for image in &mut adoption.images {
         let Some(view) = snapshot.registries.get(&RegistryId(image.registry_id)) else { continue };
-        image.replacement =
-            view.upstream(UpstreamId(image.counterpart.upstream_id)).map(|_| image.counterpart.tagged());
+        let has_counterpart_upstream = view.upstream(UpstreamId(image.counterpart.upstream_id)).is_some();
+        image.replacement = has_counterpart_upstream.then(|| image.counterpart.tagged());
 
         let Some(upstream) = view.upstream(UpstreamId(image.upstream_id)) else { continue };
         image.name = format!("{}/{}", upstream.host, image.image);
@@ -34,12 +34,14 @@ pub async fn add(adoption: &mut Adoption, snapshot: &Snapshot, now: Timestamp) {
 fn applied(rules: &ImageRules, name: &str, tag: Option<&Tag>) -> Option<AppliedRule> {
     let found = rules.denying_or_replacing(tag).or_else(|| Some(rules.warning(tag)?.0))?;
     let rule = &found.rule;
-    let replacement = found.replacement(name).zip(found.replacement_tag().or(tag));
-    matches!(rule.effect, Effect::Deny | Effect::Replace | Effect::Warn).then(|| AppliedRule {
-        effect: rule.effect.into(),
-        from: rule.from.filter(|from| *from > rules.now()).map(Into::into),
-        instead: replacement
-            .map(|(name, tag)| format!("{name}:{tag}"))
-            .or(rule.instead.as_ref().map(ToString::to_string)),
-    })
+    if !matches!(rule.effect, Effect::Deny | Effect::Replace | Effect::Warn) {
+        return None;
+    }
+
+    let instead = match (found.replacement(name), found.replacement_tag().or(tag)) {
+        (Some(name), Some(tag)) => Some(format!("{name}:{tag}")),
+        _ => rule.instead.as_ref().map(ToString::to_string),
+    };
+    let from = rule.from.filter(|from| *from > rules.now());
+    Some(AppliedRule { effect: rule.effect.into(), from: from.map(Into::into), instead })
 }

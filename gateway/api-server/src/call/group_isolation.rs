@@ -66,12 +66,14 @@ impl Call {
 
     /// The registry in the path, if the caller is authorised for it.
     pub(crate) async fn registry_in_path(&self) -> Result<Registry, ApiError> {
-        self.registry(&self.configuration().await?, self.id())
+        let configuration = self.configuration().await?;
+        self.registry(&configuration, self.id())
     }
 
     /// The upstream in the path, if the caller is authorised for it.
     pub(crate) async fn upstream_in_path(&self) -> Result<Upstream, ApiError> {
-        self.upstream(&self.configuration().await?, self.id())
+        let configuration = self.configuration().await?;
+        self.upstream(&configuration, self.id())
     }
 
     /// Converts an upstream to its API form. The caller's group must own or use the upstream. The user name is removed

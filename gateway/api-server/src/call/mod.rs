@@ -163,7 +163,8 @@ impl Call {
     /// Applies a change that creates or replaces an object. Returns the object's ID and the new configuration.
     pub(crate) async fn save(&self, command: Command) -> Result<(u64, Configuration), ApiError> {
         let (outcome, configuration) = self.change(command).await?;
-        Ok((created_id(&outcome).ok_or_else(|| ApiError::unexpected(&outcome))?, configuration))
+        let id = created_id(&outcome).ok_or_else(|| ApiError::unexpected(&outcome))?;
+        Ok((id, configuration))
     }
 
     pub(crate) async fn change_with(
@@ -223,7 +224,10 @@ impl Call {
             self.common.changes.fetch_add(1, Ordering::Relaxed);
         }
 
-        let outcome = applied.as_ref().map_or_else(MetaError::without_addresses, |_| "ok".to_owned());
+        let outcome = match &applied {
+            Ok(_) => "ok".to_owned(),
+            Err(error) => error.without_addresses(),
+        };
         let changes_access = may_be_applied && may_change_access(&command);
         let mut change =
             AuditedChange { rules, changes_access, ..described(&command, applied.as_ref().ok(), &snapshot) };
@@ -234,7 +238,8 @@ impl Call {
             Err(error) => Err(error),
         };
         if let Some(before) = &before {
-            audited_values::complete(&mut change, &command, before, result.as_ref().ok().map(|(_, after)| after));
+            let after = result.as_ref().ok().map(|(_, after)| after);
+            audited_values::complete(&mut change, &command, before, after);
         }
 
         self.record(change, outcome).await;
@@ -276,11 +281,11 @@ impl Call {
         let mut changes = values.unwrap_or_default();
         changes.retain(|change| change.field != "rules" || rules.is_none());
         let fields = if was_compared {
-            changes
-                .iter()
-                .map(|change| change.field.clone())
-                .chain(rules.as_ref().map(|_| "rules".to_owned()))
-                .collect()
+            let mut fields: Vec<String> = changes.iter().map(|change| change.field.clone()).collect();
+            if rules.is_some() {
+                fields.push("rules".to_owned());
+            }
+            fields
         } else {
             self.fields.iter().filter(|name| *name != "if_updated_at").cloned().collect()
         };

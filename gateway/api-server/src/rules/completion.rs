@@ -42,8 +42,8 @@ fn meanings(registry: &Arc<RegistryView>, request: &ImageRequest) -> Vec<(Arc<Up
 
 impl RuleCheck<'_> {
     pub(crate) async fn complete(&self, mut rule: Rule) -> Result<Rule, ApiError> {
-        rule.image =
-            self.full_name("image", rule.image.as_str()).await?.parse().map_err(|_| ApiError::invalid("image"))?;
+        let image = self.full_name("image", rule.image.as_str()).await?;
+        rule.image = image.parse().map_err(|_| ApiError::invalid("image"))?;
 
         if let (Some(short), Some(instead)) = (rule.replacement_name(), &rule.instead) {
             let full = self.full_name("instead", short).await? + &instead.as_str()[short.len()..];
@@ -80,24 +80,26 @@ impl RuleCheck<'_> {
             let segments = request.repository.as_str().split('/').count() - usize::from(is_completed);
             let path = pattern.rmatch_indices('/').nth(segments - 1).map_or(pattern, |(at, _)| &pattern[at + 1..]);
             for (view, repository) in work.run(|| meanings(registry, &request)).await.unwrap_or_default() {
-                names.insert(match repository == request.repository {
-                    _ if view.is_hub() => at_hub(path),
-                    true => format!("{}/{path}", view.host),
+                let name = if view.is_hub() {
+                    at_hub(path)
+                } else if repository == request.repository {
+                    format!("{}/{path}", view.host)
+                } else {
                     // The upstream's address has a path, which the pattern already contains.
-                    false => pattern.to_owned(),
-                });
+                    pattern.to_owned()
+                };
+                names.insert(name);
             }
         }
 
         let mut names = Vec::from_iter(names);
-        match names.len() {
-            1 => Ok(names.remove(0)),
-            _ if names.iter().all(|name| name != pattern) && !names.is_empty() => Err(ApiError::field(
-                field,
-                format_args!("`{pattern}` can mean several images; write {}", names.join(" or ")),
-            )),
-            _ => Ok(pattern.to_owned()),
+        if names.len() == 1 {
+            return Ok(names.remove(0));
         }
+        if names.is_empty() || names.iter().any(|name| name == pattern) {
+            return Ok(pattern.to_owned());
+        }
+        Err(ApiError::field(field, format_args!("`{pattern}` can mean several images; write {}", names.join(" or "))))
     }
 
     /// Removes the prefix of one of the rule's registries from a pasted name, unless an upstream owns the name. A pattern
@@ -186,9 +188,10 @@ impl RuleCheck<'_> {
             Err(NoCandidate::UnknownHost(_)) => return None,
         };
 
-        let (candidate, client) = (&candidates.all()[0], &self.call.services.client);
-        let (repository, deadline) =
-            (candidate.permit.repository(), Deadline::of_one(candidate.permit.requester(), limits::LIST_TIMEOUT));
+        let candidate = &candidates.all()[0];
+        let client = &self.call.services.client;
+        let repository = candidate.permit.repository();
+        let deadline = Deadline::of_one(candidate.permit.requester(), limits::LIST_TIMEOUT);
 
         let mut reason = "does not exist".to_owned();
         for view in &candidate.permit.registry().upstreams {

@@ -41,8 +41,10 @@ pub struct RuleTrialReport<'a> {
 }
 
 fn full_name(configuration: &Configuration, image: &PulledImage) -> String {
-    let upstream = configuration.upstream(image.upstream);
-    upstream.map_or_else(|| image.repository.to_string(), |upstream| upstream.full_name(image.group, &image.repository))
+    match configuration.upstream(image.upstream) {
+        Some(upstream) => upstream.full_name(image.group, &image.repository),
+        None => image.repository.to_string(),
+    }
 }
 
 impl<'a> RuleTrialReport<'a> {
@@ -119,11 +121,15 @@ impl<'a> RuleTrialReport<'a> {
 
     /// Adds a week, or notes that it could not be read. An urgent rule must not depend on the statistics.
     pub async fn add(&mut self, week: Option<WeekOfPulls>) {
-        self.is_complete &= week.as_ref().is_some_and(|week| week.is_complete);
+        let Some(week) = week else {
+            self.is_complete = false;
+            return;
+        };
+        self.is_complete &= week.is_complete;
 
         // Tag lookups count as well as pulls. A client that already has the image only looks up its tag, but the rule
         // applies to that request too.
-        for pulls in week.into_iter().flat_map(|week| week.pulls.into_iter().chain(week.lookups)) {
+        for pulls in week.pulls.into_iter().chain(week.lookups) {
             if self.upstream.is_some_and(|upstream| upstream != pulls.image.upstream) {
                 continue;
             }

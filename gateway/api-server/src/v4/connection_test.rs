@@ -148,16 +148,8 @@ async fn test_stored(call: SettingsCall, fields: ConnectionTestFields) -> Result
         permitted_address(&call, url).await?;
     }
 
-    run(
-        call,
-        Target {
-            group: upstream.group,
-            stored: Some(upstream.id),
-            settings,
-            with_details: fields.details == Some(true),
-        },
-    )
-    .await
+    let with_details = fields.details == Some(true);
+    run(call, Target { group: upstream.group, stored: Some(upstream.id), settings, with_details }).await
 }
 
 /// Refuses an IP address that the network policy forbids. A host name is not resolved here: if a name with a forbidden
@@ -237,7 +229,8 @@ async fn known_layer(call: &SettingsCall, upstream: UpstreamId) -> Option<(Repos
     let query =
         EntryQuery { upstream, repository: None, search, reserved: false, page: 1, per_page: MANIFESTS_FOR_A_LAYER };
 
-    for cached in newest_available(|read| call.common.meta.entries(&query, read)).await.ok()?.entries {
+    let found = newest_available(|read| call.common.meta.entries(&query, read)).await.ok()?;
+    for cached in found.entries {
         let repository = cached.entry.repository;
         let Some(stored) = call.services.resolver.stored_manifest(&view, &repository, &cached.digest).await else {
             continue;
@@ -289,7 +282,8 @@ async fn connect(call: &SettingsCall, view: &UpstreamView, with_details: bool) -
         return (result, Audience::Group);
     }
     if !hides_ports {
-        return (result, if call.is_admin() { Audience::Admins } else { Audience::Group });
+        let audience = if call.is_admin() { Audience::Admins } else { Audience::Group };
+        return (result, audience);
     }
     if matches!(fault, UpstreamFault::ForeignRealm(_)) {
         // A registry has answered. This text names the setting, but not the host.

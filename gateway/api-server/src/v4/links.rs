@@ -31,13 +31,15 @@ fn link(call: &Call, configuration: &Configuration) -> Result<Link, ApiError> {
 }
 
 async fn create(call: Call, fields: LinkFields) -> Result<Reply, ApiError> {
-    link_upstream(&call, fields, false, ChangeOptions::default()).await
+    let across_groups = false;
+    link_upstream(&call, fields, across_groups, ChangeOptions::default()).await
 }
 
 /// Links an upstream that may belong to another group than the registry. Only an admin is authorised for both groups.
 async fn share(call: Call, fields: SharedLinkFields) -> Result<Reply, ApiError> {
     let open_shared_upstreams = fields.open_shared_upstreams.unwrap_or_default();
-    link_upstream(&call, fields.common, true, ChangeOptions { rules: None, open_shared_upstreams }).await
+    let across_groups = true;
+    link_upstream(&call, fields.common, across_groups, ChangeOptions { rules: None, open_shared_upstreams }).await
 }
 
 /// With `across_groups`, the upstream may belong to another group than the registry.

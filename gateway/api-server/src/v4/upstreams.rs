@@ -105,8 +105,9 @@ pub(super) fn credentials(call: &SettingsCall, fields: &ConnectionFields) -> Res
     let params = CredentialParams::new(fields.clone())?;
 
     let snapshot = call.snapshot();
-    let has_own = |password| has_own_secret(password, &snapshot, &call.services.keyring, &call.services.own_secrets);
-    if fields.password.as_ref().is_some_and(|password| has_own(password.expose())) {
+    if let Some(password) = &fields.password
+        && has_own_secret(password.expose(), &snapshot, &call.services.keyring, &call.services.own_secrets)
+    {
         // This is logged as a warning, because the refusal tells the caller that the value is a valid secret.
         warn!(request = ?call.request, name = call.caller.name().name, "a secret of Roadstead was given as the password of an upstream: replace it unless this caller may know it");
         return Err(ApiError::field("password", "is a token or key of Roadstead itself, and is not sent to upstreams"));
@@ -235,15 +236,17 @@ fn check_host_in_rules(call: &Call, upstream: &Upstream, new: &UpstreamSettings)
     });
     let rules = losing.next().map(|view| view.rules.to_vec()).unwrap_or_default();
 
-    match rules.iter().find(|rule| rule.image.as_str().starts_with(&format!("{old}/"))) {
-        Some(rule) => Err(ApiError::field(
-            "stands_for",
-            format_args!(
-                "must be {old} while the rule `{rule}` names that host, which would become {new}; or remove the rule first"
-            ),
-        )),
-        None => Ok(()),
-    }
+    let old_prefix = format!("{old}/");
+    let Some(rule) = rules.iter().find(|rule| rule.image.as_str().starts_with(&old_prefix)) else {
+        return Ok(());
+    };
+
+    Err(ApiError::field(
+        "stands_for",
+        format_args!(
+            "must be {old} while the rule `{rule}` names that host, which would become {new}; or remove the rule first"
+        ),
+    ))
 }
 
 /// Updates an upstream. The closure `settings` computes the new settings from the upstream's current state. Retries if

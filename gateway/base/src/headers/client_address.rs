@@ -63,8 +63,11 @@ impl TrustedProxies {
 fn address(text: &[u8]) -> Option<IpAddr> {
     let text = std::str::from_utf8(text).ok()?.trim();
     let bare = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
-    let with_port = || text.parse::<SocketAddr>().map(|address| address.ip());
-    bare.parse().or_else(|_| with_port()).ok().map(|address: IpAddr| address.to_canonical())
+    let address = match bare.parse::<IpAddr>() {
+        Ok(address) => address,
+        Err(_) => text.parse::<SocketAddr>().ok()?.ip(),
+    };
+    Some(address.to_canonical())
 }
 
 /// A request extension that marks a request over TLS.
@@ -73,10 +76,12 @@ pub struct OverTls;
 
 /// The scheme that the client used: as reported by a trusted proxy, otherwise that of the connection.
 pub fn scheme(head: &Parts) -> &'static str {
-    let forwarded = first_value(head, &FORWARDED_PROTO);
-    let reported = forwarded
-        .and_then(|forwarded| ["https", "http"].into_iter().find(|scheme| forwarded.eq_ignore_ascii_case(scheme)));
-    reported.unwrap_or(if head.extensions.get::<OverTls>().is_some() { "https" } else { "http" })
+    match first_value(head, &FORWARDED_PROTO) {
+        Some(forwarded) if forwarded.eq_ignore_ascii_case("https") => "https",
+        Some(forwarded) if forwarded.eq_ignore_ascii_case("http") => "http",
+        _ if head.extensions.get::<OverTls>().is_some() => "https",
+        _ => "http",
+    }
 }
 
 /// The host that the client used, as reported by a trusted proxy.

@@ -59,9 +59,9 @@ impl ClusterNames {
         // upstream request would then fail.
         let clusters: Vec<&str> = entries.map(str::trim).filter(|name| is_cluster_name(name)).collect();
 
-        let is_own = |name: &&&str| self.0.iter().any(|own| own == **name);
-        let returns = clusters.iter().filter(is_own).count();
-        let returned_directly = clusters.last().as_ref().is_some_and(is_own);
+        let is_own = |name: &str| self.0.iter().any(|own| own.as_str() == name);
+        let returns = clusters.iter().filter(|name| is_own(name)).count();
+        let returned_directly = clusters.last().is_some_and(|name| is_own(name));
         if clusters.len() > CLUSTERS_MAX || returns > 1 || (returns == 1 && !returned_directly) {
             return Err(LoopDetected);
         }
@@ -75,8 +75,11 @@ impl ClusterNames {
     pub fn header(&self) -> Option<HeaderValue> {
         let own = self.0.first()?;
         let passed = passed_clusters();
-        let passed = passed.as_ref().and_then(|passed| passed.names.to_str().ok());
-        HeaderValue::from_str(&passed.map_or_else(|| own.clone(), |passed| format!("{passed}, {own}"))).ok()
+        let names = match passed.as_ref().and_then(|passed| passed.names.to_str().ok()) {
+            Some(passed) => format!("{passed}, {own}"),
+            None => own.clone(),
+        };
+        HeaderValue::from_str(&names).ok()
     }
 }
 

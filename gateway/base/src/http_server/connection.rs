@@ -230,7 +230,8 @@ impl ClientConnection {
             self.handler.answer(received).await
         };
 
-        if response.headers().values().map(HeaderValue::len).sum::<usize>() > RESPONSE_HEADERS_MAX_BYTES {
+        let header_bytes: usize = response.headers().values().map(HeaderValue::len).sum();
+        if header_bytes > RESPONSE_HEADERS_MAX_BYTES {
             let message = "the answer would repeat an address that is too long: shorten the query or the host name\n";
             response = (StatusCode::URI_TOO_LONG, message).into_response();
         }
@@ -250,7 +251,8 @@ impl ClientConnection {
             }
         }
 
-        let counted_for = response.extensions().get::<HasOwnBudget>().is_none().then_some(authorized);
+        let has_own_budget = response.extensions().get::<HasOwnBudget>().is_some();
+        let counted_for = (!has_own_budget).then_some(authorized);
         Ok(response.map(|body| RunningBody {
             body,
             counted_for,
@@ -314,9 +316,13 @@ impl RunningBody {
                 let Some(frame) = ready!(Pin::new(&mut self.body).poll_frame(cx)?) else { return Poll::Ready(None) };
                 let budgets = &self.running.connection.budgets;
                 let budget = if client.is_signed_in() { &budgets.signed_in } else { &budgets.others };
-                match frame.into_data().and_then(|data| budget.hold(data, client.is_set()).map_err(Frame::data)) {
+                let data = match frame.into_data() {
+                    Ok(data) => data,
+                    Err(trailers) => return Poll::Ready(Some(Ok(trailers))),
+                };
+                match budget.hold(data, client.is_set()) {
                     Ok(unread) => unread,
-                    Err(small) => return Poll::Ready(Some(Ok(small))),
+                    Err(small) => return Poll::Ready(Some(Ok(Frame::data(small)))),
                 }
             }
         };

@@ -64,11 +64,13 @@ impl OpenConnections {
     /// Closes connections that never had an authorized request, until only three quarters of the limit `most` remain.
     /// Closing many at once avoids a scan of all connections for each new one during a flood.
     fn close_unidentified(&mut self, most: usize) {
-        let is_unidentified = |open: &&OpenConnection| !open.connection.authorized().is_set();
-        let open =
-            self.all.iter().filter(|open| Arc::strong_count(&open.connection) > 1 && !open.connection.is_closing());
-        let mut found: Vec<_> =
-            open.filter(is_unidentified).map(|open| (open.client, Arc::clone(&open.connection))).collect();
+        let mut found = Vec::new();
+        for OpenConnection { connection, client, .. } in &self.all {
+            let is_open = Arc::strong_count(connection) > 1 && !connection.is_closing();
+            if is_open && !connection.authorized().is_set() {
+                found.push((*client, Arc::clone(connection)));
+            }
+        }
 
         let surplus = unidentified_connections::remove_surplus(&mut found, most - most / 4, |(client, _)| *client);
         for (_, connection) in &surplus {
@@ -94,7 +96,8 @@ impl OpenConnections {
                 open.connection.close(CloseMode::AtOnce);
             } else if is_idle && quiet >= limits::CONNECTION_IDLE {
                 let closes_gracefully = open.progress > 0 && !open.connection.is_closing();
-                open.connection.close(if closes_gracefully { CloseMode::Gracefully } else { CloseMode::AtOnce });
+                let mode = if closes_gracefully { CloseMode::Gracefully } else { CloseMode::AtOnce };
+                open.connection.close(mode);
             }
         }
     }

@@ -100,8 +100,8 @@ impl ListenerTransport {
 
         let Some(certificate) = &self.certificate else { return Ok(Established { stream, client, is_tls: false }) };
         let config = Arc::clone(&certificate.0.load().config);
-        let stream = Box::new(TlsAcceptor::from(config).accept(stream).await?);
-        Ok(Established { stream, client, is_tls: true })
+        let stream = TlsAcceptor::from(config).accept(stream).await?;
+        Ok(Established { stream: Box::new(stream), client, is_tls: true })
     }
 }
 

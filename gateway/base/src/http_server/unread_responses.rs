@@ -176,7 +176,8 @@ impl UnreadFrame {
     }
 
     pub(super) fn is_sent(&self) -> bool {
-        self.sent == self.range.1
+        let (_address, length) = self.range;
+        self.sent == length
     }
 }
 

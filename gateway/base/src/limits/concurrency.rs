@@ -360,8 +360,11 @@ impl SourceLimits {
         // The limits are acquired from the narrowest to the widest. Requests that queue for a stalled upstream
         // therefore do not use up the limit of the whole group.
         let of_client = clients.take(&client).await;
-        let in_group = [shares.clients.take(&client).await, shares.sources.take(&(client, source.clone())).await];
-        SourceSlot { _of_client: of_client, _in_group: in_group, _of_group: self.groups.take(&group).await }
+        let client_share = shares.clients.take(&client).await;
+        let source_share = shares.sources.take(&(client, source.clone())).await;
+        let in_group = [client_share, source_share];
+        let of_group = self.groups.take(&group).await;
+        SourceSlot { _of_client: of_client, _in_group: in_group, _of_group: of_group }
     }
 
     /// Whether any request of `group` is waiting for the concurrency limit of the upstream account `source`.

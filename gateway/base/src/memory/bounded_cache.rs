@@ -86,12 +86,13 @@ where
     }
 
     pub fn get(&self, key: &K) -> Option<V> {
-        Self::value(&self.stored.get(&self.hasher.hash_one(key))?, key)
+        let stored = self.stored.get(&self.hasher.hash_one(key))?;
+        Self::value(&stored, key)
     }
 
     pub fn contains_key(&self, key: &K) -> bool {
-        let stored = self.stored.get(&self.hasher.hash_one(key));
-        stored.is_some_and(|stored| stored.entry.downcast_ref::<(K, V)>().is_some_and(|entry| entry.0 == *key))
+        let Some(stored) = self.stored.get(&self.hasher.hash_one(key)) else { return false };
+        stored.entry.downcast_ref::<(K, V)>().is_some_and(|(stored_key, _)| stored_key == key)
     }
 
     /// Returns the value of a key and inserts the default if there is none. Concurrent callers get the same value.
@@ -100,12 +101,14 @@ where
         K: Clone,
         V: Default,
     {
-        self.get(key).unwrap_or_else(|| {
-            let value = V::default();
-            let new = || Ok::<_, Infallible>(self.store(key.clone(), value.clone()));
-            let Ok(stored) = self.stored.get_or_insert_with(&self.hasher.hash_one(key), new);
-            Self::value(&stored, key).unwrap_or(value)
-        })
+        if let Some(value) = self.get(key) {
+            return value;
+        }
+
+        let value = V::default();
+        let new = || Ok::<_, Infallible>(self.store(key.clone(), value.clone()));
+        let Ok(stored) = self.stored.get_or_insert_with(&self.hasher.hash_one(key), new);
+        Self::value(&stored, key).unwrap_or(value)
     }
 
     pub fn insert(&self, key: K, value: V) {
@@ -113,7 +116,8 @@ where
     }
 
     pub fn remove(&self, key: &K) -> Option<V> {
-        Self::value(&self.stored.remove(&self.hasher.hash_one(key))?.1, key)
+        let (_hash, stored) = self.stored.remove(&self.hasher.hash_one(key))?;
+        Self::value(&stored, key)
     }
 
     pub fn clear(&self) {

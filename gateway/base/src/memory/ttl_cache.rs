@@ -90,8 +90,11 @@ where
 
     /// Removes the answers whose keys match.
     pub fn remove_if(&self, matches: impl Fn(&K) -> bool) {
-        for entry in self.answers.iter().filter(|entry| matches(&entry.0)) {
-            self.remove(&entry.0);
+        for entry in self.answers.iter() {
+            let (key, _) = &*entry;
+            if matches(key) {
+                self.remove(key);
+            }
         }
     }
 

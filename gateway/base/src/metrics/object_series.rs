@@ -105,13 +105,14 @@ impl SeriesByObject {
         let mut before = std::mem::take(&mut *all);
         for (id, label, source) in objects {
             all.entry(id).or_insert_with(|| {
-                let series = before.remove(&id).map(|mut object| {
-                    if object.source.as_ref() != source {
-                        object.series.retain(|(name, _), _| !is_gauge(name));
+                let mut series = HashMap::default();
+                if let Some(previous) = before.remove(&id) {
+                    series = previous.series;
+                    if previous.source.as_ref() != source {
+                        series.retain(|(name, _), _| !is_gauge(name));
                     }
-                    object.series
-                });
-                ObjectSeries { label: Arc::clone(label), source: source.cloned(), series: series.unwrap_or_default() }
+                }
+                ObjectSeries { label: Arc::clone(label), source: source.cloned(), series }
             });
         }
     }

@@ -58,13 +58,12 @@ fn descriptor(text: &RawValue, kind: ContentKind) -> Option<Descriptor> {
 /// be pulled, but the cache does not know in advance which upstream has it.
 pub fn children(bytes: &[u8]) -> Vec<Descriptor> {
     let outline = ManifestOutline::of(bytes);
-    let manifests =
-        outline.manifests.unwrap_or_default().0.into_iter().map(|child| descriptor(child, ContentKind::Manifest));
-    let blobs = outline
-        .config
-        .into_iter()
-        .chain(outline.layers.unwrap_or_default().0)
-        .chain(outline.blobs.unwrap_or_default().0);
+    let BoundedList(manifests) = outline.manifests.unwrap_or_default();
+    let BoundedList(layers) = outline.layers.unwrap_or_default();
+    let BoundedList(other_blobs) = outline.blobs.unwrap_or_default();
+
+    let manifests = manifests.into_iter().map(|child| descriptor(child, ContentKind::Manifest));
+    let blobs = outline.config.into_iter().chain(layers).chain(other_blobs);
     let blobs = blobs.map(|child| descriptor(child, ContentKind::Blob));
     manifests.chain(blobs).flatten().take(DESCRIPTORS_PER_MANIFEST).collect()
 }
@@ -246,13 +245,14 @@ pub fn media_type(bytes: &[u8]) -> MediaType {
     let outline = ManifestOutline::of(bytes);
     let stated = outline.media_type.and_then(|text| text.parse().ok());
 
-    let by_shape = if outline.manifests.is_some_and(|list| !list.0.is_empty()) {
-        media_type::OCI_INDEX
+    let is_index = outline.manifests.is_some_and(|BoundedList(entries)| !entries.is_empty());
+    let derived = if is_index {
+        media_type::OCI_INDEX.parse().ok()
+    } else if outline.config.is_some() {
+        media_type::OCI_MANIFEST.parse().ok()
     } else {
-        media_type::OCI_MANIFEST
+        None
     };
-    let is_known = outline.config.is_some() || by_shape == media_type::OCI_INDEX;
-    let derived = if is_known { by_shape.parse().ok() } else { None };
 
     stated.or(derived).unwrap_or_else(MediaType::octet_stream)
 }

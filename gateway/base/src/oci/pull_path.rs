@@ -38,20 +38,24 @@ pub struct ApiBase(pub Option<RegistryId>);
 impl ApiBase {
     /// Splits a URL path into the leading part that selects a virtual registry, if it has one, and the rest.
     pub fn split(path: &str) -> (Self, &str) {
-        let registry = path.strip_prefix('/').and_then(|path| path.strip_prefix(BY_NUMBER)).and_then(|below| {
-            let (registry, rest) = below.split_at(below.find('/')?);
-            Some((registry_id(registry).ok()?, rest))
-        });
-        match registry {
-            Some((registry, rest)) => (Self(Some(registry)), rest),
-            None => (Self(None), path),
+        if let Some(relative) = path.strip_prefix('/')
+            && let Some(below) = relative.strip_prefix(BY_NUMBER)
+            && let Some(slash) = below.find('/')
+            && let Ok(registry) = registry_id(&below[..slash])
+        {
+            return (Self(Some(registry)), &below[slash..]);
         }
+
+        (Self(None), path)
     }
 }
 
 impl fmt::Display for ApiBase {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.map_or(Ok(()), |registry| write!(f, "/{BY_NUMBER}{registry}"))
+        match self.0 {
+            Some(registry) => write!(f, "/{BY_NUMBER}{registry}"),
+            None => Ok(()),
+        }
     }
 }
 

@@ -178,12 +178,14 @@ impl Telemetry {
         let presented = head.headers.get(AUTHORIZATION).and_then(|value| value.as_bytes().strip_prefix(b"Bearer "));
         // The tokens are compared by their digests, so that the time of the comparison does not reveal how much of a
         // guess was right.
-        let is_admitted = |token: &Secret| {
-            presented.is_some_and(|text| Digest::sha256(text) == Digest::sha256(token.expose().as_bytes()))
+        let is_authorized = match (&self.token, presented) {
+            (None, _) => true,
+            (Some(_), None) => false,
+            (Some(token), Some(presented)) => Digest::sha256(presented) == Digest::sha256(token.expose().as_bytes()),
         };
 
         // The token is checked first, so that refused requests do not cause the expensive rendering.
-        let (status, body) = if !self.token.as_ref().is_none_or(is_admitted) {
+        let (status, body) = if !is_authorized {
             (StatusCode::UNAUTHORIZED, b"the metrics require the token of --metrics-token-file\n".to_vec())
         } else if self.token.is_none() && is_rebound {
             let reason = "without a token, the metrics are for requests to localhost or an IP address: use one of these as the \

@@ -53,9 +53,14 @@ fn setting(name: &str) -> Option<String> {
 
 fn is_enabled() -> bool {
     let is_disabled = variable("OTEL_SDK_DISABLED").is_some_and(|value| value.eq_ignore_ascii_case("true"));
-    let exporters = variable("OTEL_TRACES_EXPORTER");
-    let has_otlp = |names: String| names.split(',').any(|name| name.trim().eq_ignore_ascii_case("otlp"));
-    !is_disabled && exporters.map_or(setting("ENDPOINT").is_some(), has_otlp)
+    if is_disabled {
+        return false;
+    }
+
+    match variable("OTEL_TRACES_EXPORTER") {
+        Some(exporters) => exporters.split(',').any(|name| name.trim().eq_ignore_ascii_case("otlp")),
+        None => setting("ENDPOINT").is_some(),
+    }
 }
 
 fn otlp_exporter() -> Result<opentelemetry_otlp::SpanExporter, TraceExportError> {
@@ -65,11 +70,12 @@ fn otlp_exporter() -> Result<opentelemetry_otlp::SpanExporter, TraceExportError>
     let read = |path: String| std::fs::read(&path).map_err(|error| invalid(format!("cannot read {path}: {error}")));
     let authority = setting("CERTIFICATE").map(read).transpose()?;
 
+    let protocol = setting("PROTOCOL").map(|name| name.to_ascii_lowercase());
+    let is_plaintext = setting("ENDPOINT").is_none_or(|url| url.starts_with("http://"));
+
     let builder = opentelemetry_otlp::SpanExporter::builder();
-    match setting("PROTOCOL").map(|name| name.to_ascii_lowercase()).as_deref() {
-        Some("grpc") if setting("ENDPOINT").is_none_or(|url| url.starts_with("http://")) => {
-            builder.with_tonic().build()
-        }
+    let exporter = match protocol.as_deref() {
+        Some("grpc") if is_plaintext => builder.with_tonic().build(),
         Some("grpc") => {
             let tls = match authority {
                 Some(pem) => ClientTlsConfig::new().ca_certificate(Certificate::from_pem(pem)),
@@ -81,7 +87,7 @@ fn otlp_exporter() -> Result<opentelemetry_otlp::SpanExporter, TraceExportError>
             let timeout =
                 setting("TIMEOUT").and_then(|ms| ms.parse().ok()).map_or(EXPORT_TIMEOUT, Duration::from_millis);
             let mut client = roadstead_https::Proxies::of_process().client_builder().timeout(timeout);
-            if authority.is_some() || setting("ENDPOINT").is_none_or(|url| url.starts_with("http://")) {
+            if authority.is_some() || is_plaintext {
                 let certificates = reqwest::Certificate::from_pem_bundle(&authority.unwrap_or_default());
                 client = client.tls_certs_only(certificates.map_err(invalid)?);
             }
@@ -90,8 +96,8 @@ fn otlp_exporter() -> Result<opentelemetry_otlp::SpanExporter, TraceExportError>
         Some(other) => {
             return Err(invalid(format!("the protocol `{other}` is not supported, only grpc and http/protobuf")));
         }
-    }
-    .map_err(invalid)
+    };
+    exporter.map_err(invalid)
 }
 
 /// The resource attributes of this process. A service name from the `OTEL_*` variables overrides the default name.

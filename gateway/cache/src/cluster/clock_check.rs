@@ -39,7 +39,11 @@ impl ClockCheck {
     /// Lists the wrong clocks. A clock in the cluster is wrong if it differs from the raft leader's. This gateway's
     /// clock is also compared with that of the bucket or the upstreams.
     pub fn wrong_clocks(&self) -> Vec<WrongClock> {
-        self.session.fleet().wrong_clocks.iter().cloned().chain(self.clock.compare().and_then(Result::err)).collect()
+        let mut wrong = self.session.fleet().wrong_clocks.clone();
+        if let Some(Err(own)) = self.clock.compare() {
+            wrong.push(own);
+        }
+        wrong
     }
 
     /// Returns the local time, but only if the clock of the bucket or of an upstream agrees with it. If the last

@@ -69,9 +69,8 @@ impl FleetReporter {
         let configuration = self.snapshots.current().revision;
 
         // After a recall, its author wants to know at once who has got the digest.
-        if self.reported.swap(configuration.0, Ordering::Relaxed) != configuration.0
-            && self.statistics.unsent_since().is_some()
-        {
+        let has_changed = self.reported.swap(configuration.0, Ordering::Relaxed) != configuration.0;
+        if has_changed && self.statistics.unsent_since().is_some() {
             self.statistics.send_soon();
         }
 

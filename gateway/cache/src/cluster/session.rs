@@ -286,9 +286,10 @@ impl Session {
             loop {
                 // A keep-alive that takes longer than the session's lifetime counts as failed: the session has expired
                 // by then.
-                let answer = tokio::time::timeout(SESSION_TTL, self.exchange(&reporter)).await;
-                let answer =
-                    answer.unwrap_or_else(|_| Err(MetaError::Unavailable(format!("no answer within {SESSION_TTL:?}"))));
+                let answer = match tokio::time::timeout(SESSION_TTL, self.exchange(&reporter)).await {
+                    Ok(answer) => answer,
+                    Err(_) => Err(MetaError::Unavailable(format!("no answer within {SESSION_TTL:?}"))),
+                };
                 if let Err(error) = answer {
                     debug!(%error, "the session could not be kept alive");
                     self.record_answer(Err(&error));

@@ -137,7 +137,8 @@ impl BlobSource {
 
         // The cache status is determined after the download has begun, because only then is it known whether the bytes
         // come from the upstream or from another region's bucket.
-        let status = download.cache_status(is_first || !download.target.is_of(upstream, &target.repository));
+        let counts_as_first = is_first || !download.target.is_of(upstream, &target.repository);
+        let status = download.cache_status(counts_as_first);
         Ok(UpstreamAnswer::Here(Self {
             upstream,
             size,

@@ -90,7 +90,12 @@ impl ClientBody {
 
         let source = body.continue_from(Some(source), None).await?;
         body.blobs.objects.add_client(Arc::downgrade(&body.source) as _);
-        Ok((source, unfold(body, |mut body| async move { body.next().await.map(|item| (item, body)) }).boxed()))
+
+        let bytes = unfold(body, |mut body| async move {
+            let item = body.next().await?;
+            Some((item, body))
+        });
+        Ok((source, bytes.boxed()))
     }
 
     async fn next(&mut self) -> Option<Result<Bytes, BodyFailure>> {
@@ -148,8 +153,10 @@ impl ClientBody {
             unreadable = Some(object);
         }
 
-        let opened = self.continue_from(source, unreadable).await;
-        opened.map(drop).map_err(|_| failure.unwrap_or(BodyFailure::Download(FetchError::Abandoned)))
+        match self.continue_from(source, unreadable).await {
+            Ok(_) => Ok(()),
+            Err(_) => Err(failure.unwrap_or(BodyFailure::Download(FetchError::Abandoned))),
+        }
     }
 
     /// Opens `source`, or first looks the blob up if `source` is `None`. If a stored object is unreadable, this retries

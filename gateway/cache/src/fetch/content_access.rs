@@ -83,7 +83,10 @@ impl ContentAccessChecker {
     ) -> UpstreamAnswer<Option<AccessibleContent>> {
         let reader = AdmittedReader { target: target.clone(), began: looked_up.revision };
         match self.probe(target, looked_up.stored_size).await {
-            UpstreamAnswer::Here(Some(_)) => UpstreamAnswer::Here(self.record(&reader).await),
+            UpstreamAnswer::Here(Some(_)) => {
+                let content = self.record(&reader).await;
+                UpstreamAnswer::Here(content)
+            }
             unconfirmed => unconfirmed.map(|_| None),
         }
     }

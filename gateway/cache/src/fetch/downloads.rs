@@ -86,11 +86,11 @@ impl Drop for DownloadGuard {
 }
 
 fn key(target: &BlobTarget, shared_by: SharedBy) -> DownloadKey {
-    (
-        target.source(),
-        target.digest,
-        (shared_by == SharedBy::Repository).then(|| (target.view.upstream.id, target.repository.clone())),
-    )
+    let repository = match shared_by {
+        SharedBy::Repository => Some((target.view.upstream.id, target.repository.clone())),
+        SharedBy::Region | SharedBy::Gateway => None,
+    };
+    (target.source(), target.digest, repository)
 }
 
 impl RunningDownloads {
@@ -136,7 +136,8 @@ impl RunningDownloads {
     /// Removes `download` from the map of running downloads. A newer download of the same blob is left in the map.
     pub(super) fn remove(&self, download: &Arc<Download>) {
         let mut running = self.running.lock();
-        for repository in [None, key(&download.target, SharedBy::Repository).2] {
+        let (_, _, own_repository) = key(&download.target, SharedBy::Repository);
+        for repository in [None, own_repository] {
             let key = (download.source.clone(), download.digest(), repository);
             if running.get(&key).is_some_and(|current| Arc::ptr_eq(current, download)) {
                 running.remove(&key);
@@ -157,8 +158,9 @@ impl RunningDownloads {
 
         // `joined` includes a reader of the downloaded bytes, which a prefetch does not need. The reader is dropped on
         // return, so that the download never waits for it.
-        let joined =
-            self.join_or_start(target, DownloadPriority::prefetch(size), SharedBy::Region, unreadable, false).ok()?;
+        let priority = DownloadPriority::prefetch(size);
+        let has_copy = false;
+        let joined = self.join_or_start(target, priority, SharedBy::Region, unreadable, has_copy).ok()?;
         joined.is_first.then_some(joined.download)
     }
 
@@ -282,7 +284,11 @@ impl RunningDownloads {
         let reader = AdmittedReader { target: download.target.clone(), began };
         // Another download may still be storing the blob. If so, this repository's right to use the blob is recorded
         // when that download ends. Otherwise it is recorded now.
-        if self.find(&download.source, &download.digest()).is_none_or(|shared| shared.admit(reader.clone())) {
+        let must_record_now = match self.find(&download.source, &download.digest()) {
+            Some(shared) => shared.admit(reader.clone()),
+            None => true,
+        };
+        if must_record_now {
             self.coordinator.access().record(&reader).await;
         }
     }

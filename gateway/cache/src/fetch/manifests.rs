@@ -252,8 +252,9 @@ impl Manifests {
             match self.session.acquire(key.clone(), entry.clone(), view.upstream.epoch, unreadable).await {
                 Ok(LeaseResponse::Held(held)) => lease = Some(held),
                 Ok(LeaseResponse::Stored(found)) => {
-                    let object = found.0.key;
-                    let content = AccessibleContent { access: found.1, location: Some(found.0) };
+                    let (location, access) = (found.0, found.1);
+                    let object = location.key;
+                    let content = AccessibleContent { access, location: Some(location) };
                     self.metadata.insert(view, &entry.repository, &object.digest, content.clone());
                     if !self.metadata.is_unreadable(&object) {
                         stored = self.load(view, &entry.repository, &object.digest, &content).await;
@@ -332,7 +333,9 @@ impl ManifestRequest<'_> {
         // A list of referrers cannot be requested by HEAD. It is fetched, and its digest shows whether the stored copy
         // is current.
         if entry.reference.tag().is_some_and(Tag::is_referrers) {
-            return Ok(self.fetch(true).await?.map(|list| ManifestHead { digest: Some(list.digest), etag: None }));
+            let has_copy = true;
+            let answer = self.fetch(has_copy).await?;
+            return Ok(answer.map(|list| ManifestHead { digest: Some(list.digest), etag: None }));
         }
 
         let answer = manifest_requests::head(&manifests.client, view, &entry.repository, &entry.reference, deadline);
@@ -382,7 +385,8 @@ impl ManifestRequest<'_> {
         let Self { manifests, group, view, ref entry, .. } = *self;
         let Manifests { metadata, recorder, clock, .. } = manifests;
         let generation = metadata.generation();
-        let fetched = match self.fetch(false).await? {
+        let has_copy = false;
+        let fetched = match self.fetch(has_copy).await? {
             UpstreamAnswer::Here(fetched) => fetched,
             UpstreamAnswer::NotHere(not_here) => return Ok(UpstreamAnswer::NotHere(not_here)),
         };
@@ -390,7 +394,10 @@ impl ManifestRequest<'_> {
         // The time of the upstream's answer is noted now, because the tag may be written to the metadata much later.
         let tag = verdict(&fetched).map(|verdict| (verdict, clock.monotonic()));
         let target = self.target();
-        let token = self.lease.as_ref().map_or_else(|| manifests.session.provisional_token(), |lease| lease.token);
+        let token = match &self.lease {
+            Some(lease) => lease.token,
+            None => manifests.session.provisional_token(),
+        };
         let content = FetchedContent {
             media_type: fetched.media_type.clone(),
             kind: ContentKind::Manifest,

@@ -69,9 +69,13 @@ impl Peer for PeerService {
 
         let trace = trace_of(request.metadata());
         let request = request.into_inner();
-        let find = || self.find(&request);
-        let Some(download) = trace.as_ref().map_or_else(find, |trace| trace.call(find))? else {
-            return Ok(Response::new(futures::stream::iter([Ok(message(Pb::Gone(pb::Gone {})))]).boxed()));
+        let found = match &trace {
+            Some(trace) => trace.call(|| self.find(&request)),
+            None => self.find(&request),
+        };
+        let Some(download) = found? else {
+            let gone = message(Pb::Gone(pb::Gone {}));
+            return Ok(Response::new(futures::stream::iter([Ok(gone)]).boxed()));
         };
 
         debug!(digest = %download.digest(), gateway = request.gateway, offset = request.offset, "followed by another gateway");

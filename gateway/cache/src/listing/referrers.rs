@@ -56,6 +56,7 @@ impl Lister {
         let mut failed = None;
         let mut has_answer = false;
         for (position, (view, answer)) in views.iter().zip(answers).enumerate() {
+            let is_source = is_source_known && position == 0;
             match answer {
                 Ok((part, part_status)) => {
                     has_answer = true;
@@ -64,7 +65,7 @@ impl Lister {
                 }
                 // Fail if the upstream that has the image did not answer. It is the most likely one to have referrers,
                 // so the list could wrongly be empty.
-                Err(error) if is_source_known && position == 0 => return Err(error),
+                Err(error) if is_source => return Err(error),
                 Err(error) => {
                     warn!(upstream = %view.label, repository = %permit.repository(), %subject, error = error.detail(),
                           "an upstream could not list the referrers of a manifest: the list has only those of the other upstreams");
@@ -121,8 +122,9 @@ impl Lister {
             // Referrers are cached under a tag that contains the digest. This digest is too long for a tag, so the
             // upstream is asked every time.
             let deadline = Deadline::of_one(permit.requester(), limits::LIST_TIMEOUT);
+            let has_copy = false;
             let answer =
-                list_requests::referrers(&self.client, view, permit.repository(), subject, false, &deadline).await;
+                list_requests::referrers(&self.client, view, permit.repository(), subject, has_copy, &deadline).await;
             return match answer.map_err(|fault| upstream_fault(view, fault))? {
                 UpstreamAnswer::Here(list) => Ok((Some(list.bytes), CacheStatus::Miss)),
                 UpstreamAnswer::NotHere(_) => Ok((None, CacheStatus::Miss)),

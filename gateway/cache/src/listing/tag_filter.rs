@@ -36,9 +36,15 @@ impl Lister {
         } else {
             None
         };
-        for digests in newest.iter().flat_map(|newest| newest.tags.chunk_by(|left, right| left.tag == right.tag)) {
-            let history: Vec<_> = digests.iter().map(|record| record.seen).collect();
-            refused.extend(digests[0].tag.as_ref().filter(|tag| rules.choose(tag, &history, &[]).is_err()));
+        if let Some(newest) = &newest {
+            for records in newest.tags.chunk_by(|left, right| left.tag == right.tag) {
+                let history: Vec<_> = records.iter().map(|record| record.seen).collect();
+                if let Some(tag) = &records[0].tag
+                    && rules.choose(tag, &history, &[]).is_err()
+                {
+                    refused.insert(tag);
+                }
+            }
         }
 
         let tags = list.tags.iter().filter(|tag| !refused.contains(tag)).cloned().collect();

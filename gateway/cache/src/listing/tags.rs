@@ -121,15 +121,22 @@ impl ListCache {
         let list = (view.upstream.id, view.upstream.epoch, permit.repository().clone());
         let key = (list.clone(), view.source.credential);
         let credential = view.source.credential;
-        if let Some((answer, _)) = self.cached.get(&list).filter(|cached| cached.1 == credential) {
+        if let Some((answer, fetched_with)) = self.cached.get(&list)
+            && fetched_with == credential
+        {
             return Ok((answer, CacheStatus::Hit));
         }
 
         // An expired tag list may be served if the upstream fails. An expired "not found" is never served.
         let stale = || {
-            let cached = self.cached.last(&list).filter(|cached| matches!(cached.answer.0, UpstreamAnswer::Here(_)))?;
+            let cached = self.cached.last(&list)?;
+            if !matches!(cached.answer, (UpstreamAnswer::Here(_), _)) {
+                return None;
+            }
+
             let by = self.clock.monotonic().since(cached.until());
-            (by < view.upstream.settings.stale_if_error).then_some((cached.answer.0, by))
+            let (answer, _) = cached.answer;
+            (by < view.upstream.settings.stale_if_error).then_some((answer, by))
         };
 
         let fetch = |requesters| {
@@ -138,18 +145,19 @@ impl ListCache {
             let view = Arc::clone(view);
             let cached = self.cached.clone();
             let failures = self.failures.clone();
-            let key = key.clone();
+            let list = list.clone();
             async move {
-                let answer = list_requests::tags(&client, &view, &key.0.2, &deadline).await;
+                let (_, _, repository) = &list;
+                let answer = list_requests::tags(&client, &view, repository, &deadline).await;
                 let answer = answer.map(|answer| answer.map(sorted)).map_err(|fault| upstream_fault(&view, fault));
                 match &answer {
-                    Ok(answer) => cached.insert(key.0, (answer.clone(), credential), validity(answer)),
+                    Ok(answer) => cached.insert(list, (answer.clone(), credential), validity(answer)),
                     Err(error) if error.applies_to_others() => {
                         if error.denial().is_some() {
-                            cached.remove(&key.0);
+                            cached.remove(&list);
                         }
                         let validity = error.retry_after().unwrap_or(Duration::MAX).min(limits::FAULT_TTL);
-                        failures.insert(key, error.clone(), validity);
+                        failures.insert((list, credential), error.clone(), validity);
                     }
                     Err(_) => {}
                 }
@@ -177,7 +185,10 @@ impl ListCache {
             },
         };
 
-        stale().map(|(answer, by)| (answer, CacheStatus::Stale { reason: error.reason(), by })).ok_or(error)
+        match stale() {
+            Some((answer, by)) => Ok((answer, CacheStatus::Stale { reason: error.reason(), by })),
+            None => Err(error),
+        }
     }
 }
 

@@ -117,7 +117,13 @@ impl MetadataCache {
         digest: &Digest,
     ) -> Option<AccessibleContent> {
         let content = self.content.get(&content_key(view, repository, digest))?;
-        content.location.is_none_or(|location| !self.is_unreadable(&location.key)).then_some(content)
+        if let Some(location) = content.location
+            && self.is_unreadable(&location.key)
+        {
+            return None;
+        }
+
+        Some(content)
     }
 
     /// The key under which a digest is stored, if the row is in memory. The key is returned even if the object is known
@@ -167,7 +173,9 @@ impl MetadataCache {
         // Insert first, and then remove the row if it is outdated. With the check first, the cache could be cleared
         // between the two steps, and the outdated row would stay.
         let key = content_key(view, repository, digest);
-        if generation.0 < self.purged_in.load(Ordering::SeqCst).max(self.evicted_in.get(&key).unwrap_or_default()) {
+        let purged_in = self.purged_in.load(Ordering::SeqCst);
+        let evicted_in = self.evicted_in.get(&key).unwrap_or_default();
+        if generation.0 < purged_in.max(evicted_in) {
             self.content.remove(&key);
         }
     }
@@ -317,8 +325,11 @@ impl MetadataCache {
         }
 
         let EntryRef { upstream, repository, reference } = entry;
-        if let Some(cached) = reference.tag().and_then(|tag| self.tags.get(&(upstream, repository, tag.clone()))) {
-            cached.merge_entry(row, true, self.clock.now());
+        if let Some(tag) = reference.tag()
+            && let Some(cached) = self.tags.get(&(upstream, repository, tag.clone()))
+        {
+            let is_announced = true;
+            cached.merge_entry(row, is_announced, self.clock.now());
         }
     }
 
@@ -328,7 +339,8 @@ impl MetadataCache {
             && let Some(cached) = self.tags.get(&(*upstream, repository.clone(), tag.clone()))
             && let Ok(Some(entry)) = self.meta.tag_entry(*upstream, repository, tag, Consistency::Local).await
         {
-            cached.merge_entry(entry, false, self.clock.now());
+            let is_announced = false;
+            cached.merge_entry(entry, is_announced, self.clock.now());
         }
     }
 
@@ -344,7 +356,8 @@ impl MetadataCache {
         consistency: Consistency,
     ) -> Result<(), MetaError> {
         if let Some(entry) = self.meta.tag_entry(view.upstream.id, repository, tag, consistency).await? {
-            cached.merge_entry(entry, false, self.clock.now());
+            let is_announced = false;
+            cached.merge_entry(entry, is_announced, self.clock.now());
         }
         Ok(())
     }
@@ -365,11 +378,15 @@ impl MetadataCache {
         // `route` records which upstream last served the tag, and which upstreams did not have it. That may be
         // outdated, because an upstream may have gained the tag since. So `route` is applied only to the upstreams
         // whose current entry for the tag could be read.
-        for ((view, cached), _) in tags.iter().zip(entries).filter(|(_, read)| read.is_ok()) {
+        for ((view, cached), read) in tags.iter().zip(entries) {
+            if read.is_err() {
+                continue;
+            }
+
             let known = cached.get(id).absence.map(|(absence, routing)| (routing, absence.asked_at));
             let absence = route.not_here.iter().find(|absence| absence.upstream == view.upstream.id);
-            if (route.served.upstream, &route.served.repository) == (view.upstream.id, repository) && absence.is_none()
-            {
+            let is_serving = route.served.upstream == view.upstream.id && route.served.repository == *repository;
+            if is_serving && absence.is_none() {
                 cached.set_served(&registry.registry);
             } else if let Some(absence) = absence
                 && Some((route.routing, absence.asked_at)) > known
@@ -437,7 +454,9 @@ impl MetadataCache {
     /// Drops all cached rows. Called when cache entries were deleted on request, or when this gateway has missed change
     /// notifications. Both are rare, and each dropped row costs only one read of the metadata.
     pub fn forget(&self) {
-        self.purged_in.fetch_max(self.generation.fetch_add(1, Ordering::SeqCst) + 1, Ordering::SeqCst);
+        let generation = self.generation.fetch_add(1, Ordering::SeqCst) + 1;
+        self.purged_in.fetch_max(generation, Ordering::SeqCst);
+
         self.content.clear();
         self.descriptors.clear();
         self.tags.clear();

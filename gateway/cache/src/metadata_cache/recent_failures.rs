@@ -113,7 +113,10 @@ impl RecentFailures {
     /// Remembers that a blob has arrived damaged.
     pub fn download_damaged(&self, view: &UpstreamView, blob: EntryRef, cause: String) {
         let key = (blob, view.upstream.epoch);
-        let pause = self.damaged.get(&key).map_or(0, |(before, ..)| (before + 1).min(DAMAGE_PAUSES.len() - 1));
+        let pause = match self.damaged.get(&key) {
+            Some((previous, ..)) => (previous + 1).min(DAMAGE_PAUSES.len() - 1),
+            None => 0,
+        };
         self.damaged.insert(key, (pause, self.clock.monotonic(), cause), FAILED_DOWNLOAD_TTL);
     }
 
@@ -169,8 +172,9 @@ impl RecentFailures {
         reported.retain(|known| {
             (known.answer.upstream, &known.answer.repository) != (content.upstream, &content.repository)
         });
-        reported
-            .insert(0, Timed { answer: content.clone(), at: self.clock.monotonic(), validity: DELETION_REPORTED_FOR });
+
+        let deletion = Timed { answer: content.clone(), at: self.clock.monotonic(), validity: DELETION_REPORTED_FOR };
+        reported.insert(0, deletion);
         reported.truncate(REPORTED_DELETIONS_MAX);
     }
 
@@ -188,7 +192,8 @@ impl RecentFailures {
     /// The remembered "not found" or failure for a request, unless the upstream's address or credentials have changed
     /// since.
     pub fn get(&self, view: &UpstreamView, key: &RequestKey) -> Option<Failure> {
-        self.entries.get(key).filter(|(then, _)| *then == account(view)).map(|(_, failure)| failure)
+        let (asked_with, failure) = self.entries.get(key)?;
+        (asked_with == account(view)).then_some(failure)
     }
 
     /// Forgets the remembered "not found" or failure for a tag, so that its upstream is asked again.

@@ -71,8 +71,10 @@ impl CachedTag {
     /// last invalidated (another `epoch`) are ignored.
     pub fn is_missing(&self, epoch: Epoch) -> bool {
         let shared = self.0.read();
-        let entry = shared.entry.as_ref().filter(|entry| entry.upstream_epoch == epoch);
-        entry.map_or(shared.missing == Some(epoch), |entry| entry.gone_since.is_some())
+        match &shared.entry {
+            Some(entry) if entry.upstream_epoch == epoch => entry.gone_since.is_some(),
+            _ => shared.missing == Some(epoch),
+        }
     }
 
     pub fn get(&self, registry: RegistryId) -> TagAnswers {
@@ -113,7 +115,9 @@ impl CachedTag {
         // Merge the two lists of digests that the tag has pointed to. The list in memory may lack older digests, if the
         // upstream answered while the metadata was unavailable.
         let mut shared = self.0.write();
-        if let Some(known) = shared.entry.as_mut().filter(|known| known.history != recorded) {
+        if let Some(known) = &mut shared.entry
+            && known.history != recorded
+        {
             let current = recorded.first().map(|seen| seen.digest);
             let unrecorded = known.history.iter().take_while(|seen| Some(seen.digest) != current);
             let unrecorded: Vec<_> = unrecorded.copied().collect();
@@ -137,7 +141,9 @@ impl CachedTag {
     /// upstream order or rules changed. The caller should then update the metadata, which may still name another
     /// upstream for the tag.
     pub fn set_served(&self, registry: &Registry) -> bool {
-        let before = self.0.write().registries.entry(registry.id).or_default().served.replace(registry.routing);
+        let mut shared = self.0.write();
+        let in_registry = shared.registries.entry(registry.id).or_default();
+        let before = in_registry.served.replace(registry.routing);
         before != Some(registry.routing)
     }
 

@@ -76,8 +76,12 @@ impl CandidateLoop {
                 LastAnswers::MayExist => attempt.await,
                 // If the upstreams fail or are slow, their earlier "not found" still applies.
                 LastAnswers::AbsentBefore => match tokio::time::timeout(self.stale_timeout, attempt).await {
-                    Ok(result) if !matches!(&result, Err(ServeError::Fetch(error)) if is_outage(error)) => result,
-                    _ => {
+                    Ok(Err(ServeError::Fetch(error))) if is_outage(&error) => {
+                        self.note_absence(candidate, |_| 1);
+                        continue;
+                    }
+                    Ok(result) => result,
+                    Err(_) => {
                         self.note_absence(candidate, |_| 1);
                         continue;
                     }
@@ -109,8 +113,11 @@ impl CandidateLoop {
     /// The position of the candidate that [`Self::run`] tries first, judged by what is in memory.
     pub fn first_in_memory(&self, candidates: &Candidates) -> usize {
         let all = candidates.all();
+        if all.len() == 1 {
+            return 0;
+        }
+
         match candidates.request.digest() {
-            _ if all.len() == 1 => 0,
             Some(digest) => {
                 all.iter().position(|candidate| self.copies.metadata.knows(&candidate.permit, &digest)).unwrap_or(0)
             }
@@ -207,9 +214,10 @@ impl CandidateLoop {
         let (permit, metadata) = (&candidate.permit, &self.copies.metadata);
         let (Some(tag), Some(view)) = (candidate.tag(), permit.registry().upstreams.last()) else { return true };
 
-        let last = (Arc::clone(view), metadata.tag(view, permit.repository(), tag));
+        let cached = metadata.tag(view, permit.repository(), tag);
+        let last = (Arc::clone(view), cached.clone());
         let is_read = metadata.read_tag(&last, permit.repository(), tag, Consistency::Local).await.is_ok();
-        let answers = last.1.get(permit.registry_id());
+        let answers = cached.get(permit.registry_id());
         answers.entry.is_none() && (is_read || answers.absence.is_some())
     }
 
@@ -239,7 +247,8 @@ impl CandidateLoop {
         let mut absences = Vec::new();
         for view in &permit.registry().upstreams {
             let cached = self.copies.metadata.tag(view, permit.repository(), tag);
-            let times = count(absence(permit, view, &cached.get(registry.id)).map_or(0, |before| before.times));
+            let previous = absence(permit, view, &cached.get(registry.id));
+            let times = count(previous.map_or(0, |previous| previous.times));
             let absence = Absence { upstream: view.upstream.id, asked_at: self.copies.clock.now(), times };
             cached.set_absence(registry.id, absence, registry.routing);
             absences.push(absence);

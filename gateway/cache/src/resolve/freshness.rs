@@ -64,7 +64,8 @@ impl CachedCopy {
     /// Converts this cached tag into the result that a pull gets, marked as stale. `reason` says why the upstream could
     /// not confirm the tag.
     pub(super) fn stale(self, tag: &Tag, reason: &'static str, now: Timestamp) -> Resolved {
-        let by = self.age(now).saturating_sub(self.view.upstream.settings.lifetime(tag).0);
+        let (validity, _) = self.view.upstream.settings.lifetime(tag);
+        let by = self.age(now).saturating_sub(validity);
         self.resolved(CacheStatus::Stale { reason, by }, now)
     }
 }
@@ -229,13 +230,12 @@ impl CachedCopies {
             let were_asked = oldest < validity
                 || validity.is_zero()
                 || oldest < self.client.validity(view, tag, entry.checked_at, now);
-            return were_asked.then_some(FreshEntry {
-                view,
-                entry,
-                status,
-                is_recheck_due,
-                has_route: answers.served == Some(permit.routing()),
-            });
+            if !were_asked {
+                return None;
+            }
+
+            let has_route = answers.served == Some(permit.routing());
+            return Some(FreshEntry { view, entry, status, is_recheck_due, has_route });
         }
         None
     }

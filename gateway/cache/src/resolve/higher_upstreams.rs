@@ -87,13 +87,16 @@ impl HigherUpstreams {
         }
 
         let route = copies.metadata.route(permit, tag, Consistency::Linearizable).await;
-        let recorded =
-            route.filter(|route| route.routing == permit.routing()).map(|route| route.not_here).unwrap_or_default();
+        let recorded = match route {
+            Some(route) if route.routing == permit.routing() => route.not_here,
+            _ => Vec::new(),
+        };
         let state = &*copies.read(permit, tag).await;
         if let Some(absence) = recorded.iter().find(|absence| absence.upstream == view.upstream.id)
             && !self.is_due(view, absence, copies.clock.now())
         {
-            state.upstreams[position].1.set_absence(permit.registry_id(), *absence, permit.routing());
+            let (_, cached) = &state.upstreams[position];
+            cached.set_absence(permit.registry_id(), *absence, permit.routing());
             return Ok(());
         }
 

@@ -114,7 +114,8 @@ impl RefreshAhead {
         // hold a slightly later time than `confirmed` for that same old check. To tell the two apart, a check counts as
         // new only if it is closer to now than to `confirmed`.
         let newer_than = confirmed.after(self.lookups.copies.clock.now().since(confirmed) / 2);
-        let outcome = match self.lookups.join(permit, &state, Some(newer_than)).await.map(|resolved| resolved.status) {
+        let result = self.lookups.join(permit, &state, Some(newer_than)).await;
+        let outcome = match result.map(|resolved| resolved.status) {
             Ok(CacheStatus::Revalidated) => "same",
             Ok(CacheStatus::Miss | CacheStatus::KnownDigest) => "moved",
             Ok(CacheStatus::Stale { reason: "not-found", .. })

@@ -74,7 +74,8 @@ impl TagResolver {
         }
 
         let digest = &choose(fresh.view.upstream.id, &fresh.entry)?;
-        let manifest = manifests.in_memory(digest, &metadata.cached(fresh.view, repository, digest)?)?;
+        let content = metadata.cached(fresh.view, repository, digest)?;
+        let manifest = manifests.in_memory(digest, &content)?;
         Some(self.serve_fresh(permit, tag, fresh, manifest, now))
     }
 
@@ -120,13 +121,17 @@ impl TagResolver {
 
         trace::step(if state.copy.is_some() { steps::unconfirmed } else { steps::not_cached });
         let stale = async {
-            let view = state.copy.as_ref().map(|copy| &copy.view).or_else(|| state.lacks_signature())?;
+            let view = match &state.copy {
+                Some(copy) => &copy.view,
+                None => state.lacks_signature()?,
+            };
             let reason = self.stale_wait.elapsed(&self.copies.client, permit, key, view).await;
             trace::step(steps::not_confirmed_in_time);
             // The cached copy is looked up again, because another gateway may have replaced it during the wait.
             match self.copies.fallback_copy(permit, &state).await {
                 Some(copy) => Some(Ok(copy.stale(tag, reason, self.copies.clock.now()))),
-                None => state.lacks_signature().map(|_| Err(FetchError::NotFound)),
+                None if state.lacks_signature().is_some() => Some(Err(FetchError::NotFound)),
+                None => None,
             }
         };
         let resolved = tokio::select! {

@@ -54,8 +54,10 @@ impl TagRequest<'_> {
             // The upstream has recently failed for this tag. That failure is returned without a new request if the pull
             // can fall back on a stale copy, or if the upstream denied access. Otherwise the upstream is asked again,
             // because that is the pull's only chance to succeed.
-            Err(fault) => (self.state.copy.is_some() || matches!(fault, UpstreamFault::Denied(_)))
-                .then(|| Err(upstream_fault(view, fault))),
+            Err(fault) => {
+                let is_final = self.state.copy.is_some() || matches!(fault, UpstreamFault::Denied(_));
+                if is_final { Some(Err(upstream_fault(view, fault))) } else { None }
+            }
         }
     }
 
@@ -73,7 +75,8 @@ impl TagRequest<'_> {
         }
 
         let status = self.copies.fresh_status(view, self.permit.repository(), &self.state.tag, &entry, now)?;
-        Some(self.copies.load(self.permit, self.state, view, entry).await?.resolved(status, now))
+        let copy = self.copies.load(self.permit, self.state, view, entry).await?;
+        Some(copy.resolved(status, now))
     }
 
     /// Asks the upstream, unless its answer is cached.
@@ -128,7 +131,10 @@ impl TagRequest<'_> {
                 request.record(TagOutcome::NotHere { forbidden: false, registry: None });
             }
             Ok(UpstreamAnswer::NotHere(miss)) => self.record_missing(&mut request, *miss == UpstreamMiss::Forbidden),
-            Err(error) if error.denial().is_some() && !error.is_loop() => self.record_missing(&mut request, true),
+            Err(error) if error.denial().is_some() && !error.is_loop() => {
+                let forbidden = true;
+                self.record_missing(&mut request, forbidden);
+            }
             _ => {}
         }
         answer
@@ -166,10 +172,8 @@ impl TagRequest<'_> {
         let answer =
             request.get(|fetched| Some(self.verdict(fetched.digest, fetched.etag.clone())), self.supersedes()).await?;
         Ok(answer.map(|manifest| {
-            self.keep(
-                CachedCopy { view: view.clone(), entry: self.entry(manifest.digest), manifest },
-                CacheStatus::Miss,
-            )
+            let copy = CachedCopy { view: view.clone(), entry: self.entry(manifest.digest), manifest };
+            self.keep(copy, CacheStatus::Miss)
         }))
     }
 
@@ -226,21 +230,20 @@ impl TagRequest<'_> {
     fn record_missing(&self, request: &mut ManifestRequest<'_>, forbidden: bool) {
         let (view, cached) = &self.state.upstreams[self.position];
         let now = self.copies.clock.now();
+        let Some(mut entry) = cached.entry() else { return };
+
         // A denial of access is recorded even if the cached copy has already expired. Without the record, an admin who
         // later extends the validity of tags would make the forbidden image available again.
-        let is_new_refusal = |entry: &TagEntry| {
-            forbidden && entry.upstream_epoch == view.upstream.epoch && entry.gone_since != Some(Timestamp(0))
-        };
-        let Some(mut entry) =
-            cached.entry().filter(|entry| is_usable(view, &self.state.tag, entry, now) || is_new_refusal(entry))
-        else {
+        let is_new_refusal =
+            forbidden && entry.upstream_epoch == view.upstream.epoch && entry.gone_since != Some(Timestamp(0));
+        if !is_usable(view, &self.state.tag, &entry, now) && !is_new_refusal {
             return;
-        };
+        }
 
         // If the upstream denies access, the tag is marked as gone since time zero, so that its cached copy is never
         // served as stale.
-        entry.gone_since =
-            if forbidden { Some(Timestamp(0)) } else { Some(entry.gone_since.map_or(now, |since| since.min(now))) };
+        let gone_since = if forbidden { Timestamp(0) } else { entry.gone_since.unwrap_or(now).min(now) };
+        entry.gone_since = Some(gone_since);
         if !is_usable(view, &self.state.tag, &entry, now) {
             info!(
                 repository = %self.permit.repository(), tag = %self.state.tag, upstream = %view.label, forbidden,

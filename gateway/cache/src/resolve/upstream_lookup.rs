@@ -97,16 +97,14 @@ fn look_up<'a>(first: TagRequest<'a>, deadline: &'a Deadline) -> BoxFuture<'a, R
             // If the next upstream is asked when this one fails (`on_error = "next"`), this one gets only half of the
             // remaining time.
             let has_next = may_be_skipped(view) && position + 1 < upstreams.len();
-            let answer = request.ask(&if has_next { deadline.half() } else { deadline.clone() }).await;
+            let deadline = if has_next { deadline.half() } else { deadline.clone() };
+            let answer = request.ask(&deadline).await;
             if let Ok(UpstreamAnswer::Here(_)) = answer {
                 // This upstream has the tag. Record that the earlier upstreams did not serve it, even if they were only
                 // skipped after a failure. Later pulls ask them again in the background.
                 for (view, cached) in &state.upstreams[..position] {
-                    cached.set_absence(
-                        permit.registry_id(),
-                        Absence { upstream: view.upstream.id, asked_at, times: 1 },
-                        permit.routing(),
-                    );
+                    let absence = Absence { upstream: view.upstream.id, asked_at, times: 1 };
+                    cached.set_absence(permit.registry_id(), absence, permit.routing());
                 }
             }
             with_own_copy(request, answer).await

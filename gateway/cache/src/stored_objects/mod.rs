@@ -261,8 +261,9 @@ impl StoredObjects {
         }
 
         for client in clients.iter().filter_map(Weak::upgrade) {
-            let patience = client.object().and_then(|object| patience.get(&object));
-            client.release_beyond(*patience.unwrap_or(&SlowClientLimit::Pause(UNREAD_MAX)));
+            let of_object = client.object().and_then(|object| patience.get(&object));
+            let limit = of_object.copied().unwrap_or(SlowClientLimit::Pause(UNREAD_MAX));
+            client.release_beyond(limit);
         }
     }
 

@@ -62,7 +62,9 @@ impl StoredObjects {
         let own = group.and_then(|group| reserved.get(&group)).copied().unwrap_or_default();
         let others = reserved.iter().filter(|(other, _)| group.is_some_and(|group| group != **other));
         let largest = others.map(|(_, bytes)| *bytes).max().unwrap_or_default();
-        let being_stored = (reserved.values().sum::<u64>() - ignored - largest).min(limit / 2).max(own - ignored);
+
+        let counted = reserved.values().sum::<u64>() - ignored - largest;
+        let being_stored = counted.min(limit / 2).max(own - ignored);
         self.used.load(Ordering::Relaxed).saturating_add(being_stored) >= limit / 100 * FULL
     }
 
@@ -95,6 +97,10 @@ impl StoredObjects {
     /// Waits until an object of `bytes` can be stored. Eviction makes room within seconds, unless protected images fill
     /// the store. Returns whether there is room now.
     pub async fn until_room(&self, bytes: u64, timeout: Duration) -> bool {
+        if self.is_too_large(bytes) {
+            return false;
+        }
+
         let room = async {
             loop {
                 let checked = self.checked.notified();
@@ -104,12 +110,15 @@ impl StoredObjects {
                 checked.await;
             }
         };
-        !self.is_too_large(bytes) && tokio::time::timeout(timeout, room).await.is_ok()
+        tokio::time::timeout(timeout, room).await.is_ok()
     }
 
     /// The size limit of the store in bytes. `None` without a limit.
     pub fn limit(&self) -> Option<u64> {
-        Some(self.limit.load(Ordering::Relaxed)).filter(|limit| *limit != u64::MAX)
+        match self.limit.load(Ordering::Relaxed) {
+            u64::MAX => None,
+            limit => Some(limit),
+        }
     }
 
     /// Sets the size limit of the store and the bytes in use, as just measured.

@@ -126,8 +126,10 @@ impl WarmUp {
     ) -> Result<WarmImage, WarmUpError> {
         let candidates = self.candidates(request, name)?;
         let (candidate, served) = self.resolve(&candidates).await?;
-        let Candidate { permit, reference, .. } =
-            served.previous.map_or_else(|| candidate.clone(), |previous| *previous);
+        let Candidate { permit, reference, .. } = match served.previous {
+            Some(previous) => *previous,
+            None => candidate.clone(),
+        };
         let Resolved { manifest, upstream, status, history, .. } = served.resolved;
         let is_stale = matches!(status, CacheStatus::Stale { .. });
         let newest = history.and_then(|history| Some(history.first()?.digest)).unwrap_or(manifest.digest);
@@ -140,7 +142,10 @@ impl WarmUp {
         // The layers and other parts of the image are fetched only from the upstream that served its manifest. The
         // image then stays complete if the cache of another upstream is cleared.
         let whole = permit;
-        let permit = whole.registry().upstream(upstream).map_or_else(|| whole.clone(), |view| whole.at(view));
+        let permit = match whole.registry().upstream(upstream) {
+            Some(view) => whole.at(view),
+            None => whole.clone(),
+        };
         let ImageContent { manifests, blobs, missing } = self.content(&permit, &manifest, request.platforms).await?;
 
         let bytes = blobs.iter().map(|blob| blob.size).fold(0_u64, u64::saturating_add);
@@ -226,7 +231,8 @@ impl WarmUp {
     /// Finds the manifest that a pull gets, but asks the upstreams again even if the tag is cached.
     async fn resolve<'a>(&self, candidates: &'a Candidates) -> Result<(&'a Candidate, Served), WarmUpError> {
         let attempt = |candidate: &'a Candidate| async move {
-            let current = self.manifest(&candidate.permit, &candidate.manifest().ok_or(FetchError::NotFound)?).await;
+            let reference = candidate.manifest().ok_or(FetchError::NotFound)?;
+            let current = self.manifest(&candidate.permit, &reference).await;
             self.admission.select(candidates, candidate, current).await
         };
         let (candidate, result) = self.resolver.candidates.run(candidates, Recheck::Now, attempt).await;
@@ -257,7 +263,8 @@ impl WarmUp {
             if !matches!(resolved.status, CacheStatus::Stale { .. }) {
                 return None;
             }
-            Some(upstream_fault(view, self.client.open_fault(view, Circuit::Manifests, &permit.requester())?))
+            let fault = self.client.open_fault(view, Circuit::Manifests, &permit.requester())?;
+            Some(upstream_fault(view, fault))
         };
         within_rate_limit(request, behind_stale_copy).await
     }
@@ -281,15 +288,15 @@ impl WarmUp {
                     if manifests.len() > MANIFESTS_MAX {
                         return Err(WarmUpError::TooManyManifests(MANIFESTS_MAX));
                     }
-                    manifests.insert(digest, self.manifest(permit, &Reference::Digest(digest)).await?.manifest);
+                    let resolved = self.manifest(permit, &Reference::Digest(digest)).await?;
+                    manifests.insert(digest, resolved.manifest);
                 }
 
                 let bytes = &manifests[&digest].bytes;
                 let entries = manifest::index_entries(bytes);
                 if !entries.is_empty() {
-                    pending.extend(
-                        platform::select(platform, &entries).into_iter().filter(|entry| visited.insert(*entry)),
-                    );
+                    let selected = platform::select(platform, &entries);
+                    pending.extend(selected.into_iter().filter(|entry| visited.insert(*entry)));
                 } else if manifest::children(bytes).is_empty() {
                     return Err(WarmUpError::UnknownManifest(digest));
                 } else {
@@ -330,10 +337,11 @@ impl WarmUp {
         let mut blobs = manifest::remote_blobs(&tagged);
         for referrer in manifest::index_entries(&tagged).into_iter().take(MANIFESTS_MAX) {
             match self.manifest(permit, &Reference::Digest(referrer.digest)).await {
+                Ok(resolved) => blobs.extend(manifest::remote_blobs(&resolved.manifest.bytes)),
                 // A referrers list that comes from the fallback tag of the OCI specification may name deleted
                 // manifests.
                 Err(FetchError::NotFound) => {}
-                found => blobs.extend(manifest::remote_blobs(&found?.manifest.bytes)),
+                Err(error) => return Err(error.into()),
             }
         }
 
@@ -359,8 +367,12 @@ impl WarmUp {
         add: &(impl Fn(u64) + Sync),
     ) -> Result<(), WarmUpError> {
         let received = AtomicU64::new(0);
-        let add_up_to =
-            |now: u64| add(now.min(size).saturating_sub(received.fetch_max(now.min(size), Ordering::Relaxed)));
+        let add_up_to = |total: u64| {
+            let total = total.min(size);
+            let before = received.fetch_max(total, Ordering::Relaxed);
+            add(total.saturating_sub(before));
+        };
+
         self.blob(permit, &digest, size, StoreAs::New, add_up_to).await?;
         add_up_to(size);
         Ok(())
@@ -433,11 +445,17 @@ impl WarmUp {
         let snapshot = self.snapshots.current();
         snapshot.registries.iter().find_map(|(registry, whole)| {
             let view = whole.upstream(upstream)?;
-            let (_, request) = authorization::request_for(&snapshot, whole, view.full_name(repository).parse().ok()?);
+            let name = view.full_name(repository).parse().ok()?;
+            let (_, request) = authorization::request_for(&snapshot, whole, name);
+
             // The gateway pulls on its own behalf, so anonymous access is granted regardless of the registry's setting.
-            let access = authorization::registry_access(&snapshot, &Principal::Anonymous, *registry, true).ok()?;
+            let anonymous_pull = true;
+            let access =
+                authorization::registry_access(&snapshot, &Principal::Anonymous, *registry, anonymous_pull).ok()?;
+
             let request = ImageRequest { reference: Some(Reference::Digest(*digest)), ..request };
-            Some(authorization::candidates(&access, request, self.clock.now()).ok()?.at(upstream, repository)?.permit)
+            let candidates = authorization::candidates(&access, request, self.clock.now()).ok()?;
+            Some(candidates.at(upstream, repository)?.permit)
         })
     }
 }

@@ -18,11 +18,17 @@ fn includes(wanted: &Platform, stated: &EntryPlatform) -> bool {
 /// The entries of an index that a client of the wanted platform may pull. As in containerd, entries without a platform
 /// count only if no entry states the wanted platform.
 pub(super) fn select(wanted: &Platform, entries: &[IndexEntry]) -> Vec<Digest> {
-    let digests = |is_selected: &dyn Fn(Option<&EntryPlatform>) -> bool| -> Vec<Digest> {
-        entries.iter().filter(|entry| is_selected(entry.platform.as_ref())).map(|entry| entry.digest).collect()
-    };
-    let stated = digests(&|platform| platform.is_some_and(|platform| includes(wanted, platform)));
-    if stated.is_empty() { digests(&|platform| platform.is_none()) } else { stated }
+    let mut matching = Vec::new();
+    let mut without_platform = Vec::new();
+    for entry in entries {
+        match &entry.platform {
+            Some(stated) if includes(wanted, stated) => matching.push(entry.digest),
+            Some(_) => {}
+            None => without_platform.push(entry.digest),
+        }
+    }
+
+    if matching.is_empty() { without_platform } else { matching }
 }
 
 #[cfg(test)]

@@ -23,7 +23,10 @@ pub(super) async fn within_rate_limit<T, F: Future<Output = Result<T, FetchError
     let mut left = RATE_LIMIT_WAIT;
     loop {
         let result = request().await;
-        let error = result.as_ref().map_or_else(|error| Some(error.clone()), &hidden);
+        let error = match &result {
+            Ok(value) => hidden(value),
+            Err(error) => Some(error.clone()),
+        };
         let Some(limit) = error.filter(|error| error.code() == ErrorCode::ResourceExhausted) else { return result };
 
         let wait = limit.retry_after().unwrap_or(limits::RETRY_AFTER_DEFAULT).max(Duration::from_secs(1));

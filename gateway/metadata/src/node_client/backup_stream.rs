@@ -12,12 +12,15 @@ use super::members::Members;
 
 pub(super) async fn open(members: &Members) -> Result<SnapshotPieces, MetaError> {
     let mut failure = MetaError::NotLeader { leader: None };
-    for address in members.leader().into_iter().chain(members.addresses().await?) {
+    let leader = members.leader();
+    let addresses = members.addresses().await?;
+    for address in leader.into_iter().chain(addresses) {
         let mut client = AdminClient::new(members.channel(&address)?);
         match in_time(client.snapshot(SnapshotRequest { local: false })).await {
             Ok(response) => {
                 return Ok(Box::pin(stream::try_unfold(response.into_inner(), |mut pieces| async move {
-                    Ok(in_time(pieces.message()).await?.map(|piece| (piece.data, pieces)))
+                    let piece = in_time(pieces.message()).await?;
+                    Ok(piece.map(|piece| (piece.data, pieces)))
                 })));
             }
             Err(error) => failure = error,
@@ -27,6 +30,8 @@ pub(super) async fn open(members: &Members) -> Result<SnapshotPieces, MetaError>
 }
 
 async fn in_time<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, MetaError> {
-    let silent = |_| MetaError::Unavailable(format!("a node has sent nothing for {BACKUP_SILENCE_MAX:?}"));
-    tokio::time::timeout(BACKUP_SILENCE_MAX, call).await.map_err(silent)?.map_err(|status| from_status(&status))
+    match tokio::time::timeout(BACKUP_SILENCE_MAX, call).await {
+        Ok(answer) => answer.map_err(|status| from_status(&status)),
+        Err(_) => Err(MetaError::Unavailable(format!("a node has sent nothing for {BACKUP_SILENCE_MAX:?}"))),
+    }
 }

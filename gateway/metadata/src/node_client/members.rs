@@ -116,13 +116,15 @@ impl Members {
     }
 
     pub(super) async fn resolve(&self, name: &str) -> Result<Vec<String>, String> {
-        match timeout(limits::RPC_CONNECT_TIMEOUT, self.dialer.resolve(name)).await {
-            Ok(Ok(addresses)) if !addresses.is_empty() => Ok(addresses),
-            Ok(Ok(_)) => Err(format!("the name `{name}` has no address")),
-            Ok(Err(error)) => Err(format!("the name `{name}` cannot be resolved: {error}")),
-            Err(_) => Err(format!("the name `{name}` could not be resolved in time")),
-        }
-        .inspect_err(|reason| warn!(reason, "the address of a metadata node is unknown"))
+        let reason = match timeout(limits::RPC_CONNECT_TIMEOUT, self.dialer.resolve(name)).await {
+            Ok(Ok(addresses)) if !addresses.is_empty() => return Ok(addresses),
+            Ok(Ok(_)) => format!("the name `{name}` has no address"),
+            Ok(Err(error)) => format!("the name `{name}` cannot be resolved: {error}"),
+            Err(_) => format!("the name `{name}` could not be resolved in time"),
+        };
+
+        warn!(reason = reason.as_str(), "the address of a metadata node is unknown");
+        Err(reason)
     }
 
     /// The address of the member that answered fastest. `None` if that is unknown or was measured too long ago.

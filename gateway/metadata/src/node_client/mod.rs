@@ -155,8 +155,8 @@ impl MetaStore for GrpcMeta {
             Consistency::Local => {
                 let deadline = Instant::now() + limits::META_LOCAL_TIMEOUT;
                 let min_timeout = if must_be_current { META_CONFIGURATION_ATTEMPT } else { Duration::ZERO };
-                match hedging::call(&self.members, deadline, min_timeout, send(self.highest_revision.revision())).await
-                {
+                let floor = self.highest_revision.revision();
+                match hedging::call(&self.members, deadline, min_timeout, send(floor)).await {
                     Err(error) if error.all_are_behind && !must_be_current => {
                         hedging::call(&self.members, deadline, min_timeout, send(Revision(0))).await?
                     }
@@ -189,7 +189,8 @@ impl Leases for GrpcMeta {
         // This command is safe to retry if its response is lost. The retry opens a new session for this gateway, which
         // replaces the unused session of the first attempt.
         let command = Command::OpenSession(registration.clone());
-        metadata::session_opened(self.propose_with(command, SideEffects::Repeatable).await?)
+        let outcome = self.propose_with(command, SideEffects::Repeatable).await?;
+        metadata::session_opened(outcome)
     }
 
     async fn keep_alive(&self, session: SessionId, report: &Report) -> Result<Fleet, MetaError> {
@@ -211,7 +212,8 @@ impl Leases for GrpcMeta {
     async fn acquire(&self, request: AcquireRequest) -> Result<Acquired, MetaError> {
         // This command is safe to retry if its response is lost. If the first attempt has acquired the lease, the retry
         // acquires it again with a new fencing token. The first token then becomes invalid.
-        metadata::acquired(self.propose_with(Command::Acquire(request), SideEffects::Repeatable).await?)
+        let outcome = self.propose_with(Command::Acquire(request), SideEffects::Repeatable).await?;
+        metadata::acquired(outcome)
     }
 
     async fn complete(&self, completion: Completion) -> Result<CompletionResult, MetaError> {

@@ -72,7 +72,9 @@ async fn group_status(members: &Members, address: &str, deadline: Instant) -> Op
     let mut client = AdminClient::new(members.channel(address).ok()?);
     let answer = timeout_at(deadline, client.status(StatusRequest { local: false })).await.ok()?.ok()?;
     // A list without voters is discarded. It comes from a node that has not joined a raft group and lists only itself.
-    Some(answer.into_inner().nodes).filter(|nodes| nodes.iter().any(|node| node.voter))
+    let nodes = answer.into_inner().nodes;
+    let has_voter = nodes.iter().any(|node| node.voter);
+    has_voter.then_some(nodes)
 }
 
 async fn probe(members: &Members, address: &str, query: &Query) -> Result<NodeProbe, String> {

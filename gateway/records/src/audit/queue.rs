@@ -113,7 +113,8 @@ impl AuditLog {
     /// urgent changes, such as replacing a password.
     pub fn has_room_for_change(&self, group: GroupId, has_rules: bool) -> bool {
         let (used, allowed) = self.space.add_access_change(Day::of(self.clock.now()), group, 0);
-        used < if has_rules { allowed / 2 } else { allowed }
+        let quota = if has_rules { allowed / 2 } else { allowed };
+        used < quota
     }
 
     async fn send_change(&self, event: AuditEvent) {

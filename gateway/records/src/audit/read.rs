@@ -136,7 +136,10 @@ impl AuditFilter {
         // The name of a CI job is its account, a space and the job's number.
         let account: &str =
             if record.principal.kind == "job" { name.split(' ').next().unwrap_or(&name) } else { &name };
-        record.group_id.and_then(|group| self.teams.get(&group)).unwrap_or(&Teams::default()).of(account) == wanted
+        match record.group_id.and_then(|group| self.teams.get(&group)) {
+            Some(teams) => teams.of(account) == wanted,
+            None => Teams::default().of(account) == wanted,
+        }
     }
 }
 
@@ -156,8 +159,9 @@ fn matches_image(image: &ImageFilter, record: &Record) -> bool {
 
     let separator = if pull.reference.contains(':') { '@' } else { ':' };
     let requested = pull.requested.as_deref().and_then(|name| {
-        let path = name.find('/')?;
-        name.split_at_checked(path + name[path..].find([':', '@'])?)
+        let path_start = name.find('/')?;
+        let path_length = name[path_start..].find([':', '@'])?;
+        name.split_at_checked(path_start + path_length)
     });
 
     let suffix = format!("{separator}{}", pull.reference);
@@ -166,11 +170,8 @@ fn matches_image(image: &ImageFilter, record: &Record) -> bool {
         None => image.matches(&pull.image, suffix),
     };
 
-    let answered = if image.as_str().contains("sha256:") || image.as_str().contains("sha512:") {
-        pull.digest.as_ref()
-    } else {
-        None
-    };
+    let filters_by_digest = image.as_str().contains("sha256:") || image.as_str().contains("sha512:");
+    let answered = if filters_by_digest { pull.digest.as_ref() } else { None };
     is_image(&suffix)
         || answered.is_some_and(|digest| is_image(&format!("@{digest}")))
         || requested.is_some_and(|(name, suffix)| image.matches_full_name(name, suffix))
@@ -195,7 +196,8 @@ async fn scan_lines(
         let mut newest = NewestRecords { max_records, records: BTreeMap::new() };
         for (position, line) in tail.lines_backwards() {
             let Some(at) = time_of(line).filter(|at| (from..to).contains(at)) else { continue };
-            if Some(at) <= floor.max(newest.floor()) || (filter.kind == Some(RecordKind::Change) && is_pull(line)) {
+            let is_too_old = Some(at) <= floor.max(newest.floor());
+            if is_too_old || (filter.kind == Some(RecordKind::Change) && is_pull(line)) {
                 continue;
             }
 

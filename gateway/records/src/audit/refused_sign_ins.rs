@@ -42,26 +42,25 @@ impl RefusedSignIns {
     pub async fn add(&self, client: IpAddr, request: &HeaderValue) {
         let now = self.clock.monotonic();
         let count = self.by_client.get_or_default(&client.into());
-        let summed_up = {
+        let times = {
             let mut count = count.lock();
             count.refused += 1;
-            let refused = count.refused;
             let is_due = count.recorded_at.is_none_or(|at| now.since(at) >= MERGE_FOR);
-            if is_due {
-                *count = RefusalCount { recorded_at: Some(now), refused: 0 };
+            if !is_due {
+                return;
             }
-            is_due.then_some(refused)
+
+            count.recorded_at = Some(now);
+            std::mem::take(&mut count.refused)
         };
 
-        if let Some(times) = summed_up {
-            warn!(%client, times, ?request, "sign-ins with wrong credentials were refused");
-            let outcome = format!("wrong credentials were refused, {times} since the last record");
-            let record = ChangeRecord {
-                request: request.clone(),
-                principal: PrincipalLine { kind: UNKNOWN.to_owned(), name: client.to_string(), ..Default::default() },
-                ..ChangeRecord::by_system(self.clock.now(), "sign_in", outcome)
-            };
-            self.audit.change(record).await;
-        }
+        warn!(%client, times, ?request, "sign-ins with wrong credentials were refused");
+        let outcome = format!("wrong credentials were refused, {times} since the last record");
+        let record = ChangeRecord {
+            request: request.clone(),
+            principal: PrincipalLine { kind: UNKNOWN.to_owned(), name: client.to_string(), ..Default::default() },
+            ..ChangeRecord::by_system(self.clock.now(), "sign_in", outcome)
+        };
+        self.audit.change(record).await;
     }
 }

@@ -174,7 +174,8 @@ impl EventMerger {
     }
 
     fn bytes_of(&mut self, event: &AuditEvent) -> &mut DailyBytes {
-        &mut self.bytes[usize::from(matches!(event, AuditEvent::Change(_)))][usize::from(event.is_signed_in())]
+        let is_change = matches!(event, AuditEvent::Change(_));
+        &mut self.bytes[usize::from(is_change)][usize::from(event.is_signed_in())]
     }
 }
 

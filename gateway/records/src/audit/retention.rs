@@ -39,6 +39,21 @@ fn size(segments: &[Segment]) -> u64 {
     segments.iter().map(|segment| stored_size(segment.size)).sum()
 }
 
+/// The oldest of `segments`, as many as have to be deleted to bring `stored` bytes down to `limit`.
+fn oldest_excess(mut segments: Vec<Segment>, mut stored: u64, limit: u64) -> Vec<Segment> {
+    segments.sort_unstable_by_key(|segment| first_record_at(&segment.name));
+
+    let mut excess = Vec::new();
+    for segment in segments {
+        if stored <= limit {
+            break;
+        }
+        stored = stored.saturating_sub(stored_size(segment.size));
+        excess.push(segment);
+    }
+    excess
+}
+
 impl AuditRetention {
     /// Deletes the oldest files until the audit log is within its limits. Past days are deleted as a whole, and today's
     /// files one by one.
@@ -70,14 +85,7 @@ impl AuditRetention {
 
             let mut segments = self.segments.of_day(day).await?;
             if day >= today {
-                segments.sort_unstable_by_key(|segment| first_record_at(&segment.name));
-                let mut rest = stored;
-                let is_excess = |segment: &Segment| {
-                    let is_excess = rest > limit;
-                    rest = rest.saturating_sub(stored_size(segment.size));
-                    is_excess
-                };
-                segments = segments.into_iter().take_while(is_excess).collect();
+                segments = oldest_excess(segments, stored, limit);
             }
 
             let deleted = size(&segments);
@@ -99,7 +107,8 @@ impl AuditRetention {
         for day in stored {
             // Yesterday is measured again too, because gateways may still upload its last files.
             if day >= today.before(1) || !days.0.contains_key(&day) {
-                days.0.insert(day, size(&self.segments.of_day(day).await?));
+                let segments = self.segments.of_day(day).await?;
+                days.0.insert(day, size(&segments));
             }
         }
         Ok(())

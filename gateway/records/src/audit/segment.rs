@@ -38,7 +38,9 @@ impl SegmentFormat {
     }
 
     pub(super) fn encode(&self, name: &SegmentName, lines: &[u8]) -> std::io::Result<Vec<u8>> {
-        let comment = format!("{SCHEME}{}", encode_hex(hmac::sign(&file_key(&self.keys[0], name), lines).as_ref()));
+        let tag = hmac::sign(&file_key(&self.keys[0], name), lines);
+        let comment = format!("{SCHEME}{}", encode_hex(tag.as_ref()));
+
         // The fast level is used, because a higher one takes three times as long for a file that is a tenth smaller.
         let mut file = GzBuilder::new().comment(comment).write(Vec::new(), Compression::fast());
         file.write_all(lines)?;

@@ -214,18 +214,20 @@ pub(super) struct SpoolFile {
     pub(super) size: u64,
 }
 
+/// Parses the name of a local file, as [`path_of`] forms it.
+fn parse_file_name(file_name: &str) -> Option<SegmentName> {
+    let (day, file) = file_name.split_once('.')?;
+    let name = SegmentName::new(day.parse().ok()?, format!("{file}{COMPRESSED}"))?;
+    first_record_at(&name).is_some().then_some(name)
+}
+
 /// Lists the local audit log files in `dir`, oldest first. Files whose names do not have the expected format are
 /// ignored.
 pub(super) fn files(dir: &Path) -> io::Result<Vec<SpoolFile>> {
     let mut spool_files = Vec::new();
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
-        let file = entry.file_name();
-        let parsed = file.to_str().and_then(|text| {
-            let (day, file) = text.split_once('.')?;
-            SegmentName::new(day.parse().ok()?, format!("{file}{COMPRESSED}"))
-                .filter(|name| first_record_at(name).is_some())
-        });
+        let parsed = entry.file_name().to_str().and_then(parse_file_name);
 
         // If the metadata of a file cannot be read, the file was just uploaded and removed, so it is skipped.
         if let (Some(name), Ok(meta)) = (parsed, entry.metadata()) {

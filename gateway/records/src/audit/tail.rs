@@ -36,7 +36,8 @@ impl SegmentTail {
     /// Returns a copy with only about the last `bytes` bytes. The cut is moved back to the beginning of a line.
     pub(super) fn shortened(&self, bytes: usize) -> Self {
         let excess = &self.lines[..self.lines.len().saturating_sub(bytes)];
-        let (earlier, kept) = self.lines.split_at(excess.iter().rposition(is_line_break).map_or(0, |at| at + 1));
+        let cut = excess.iter().rposition(is_line_break).map_or(0, |at| at + 1);
+        let (earlier, kept) = self.lines.split_at(cut);
 
         let mut tail = Self { lines: kept.to_vec(), offset: self.offset + earlier.len(), ..*self };
         for line in earlier.split(is_line_break) {
@@ -60,7 +61,9 @@ pub(super) fn time_of(line: &[u8]) -> Option<Timestamp> {
     let Some(rest) = line.strip_prefix(br#"{"at":""#) else {
         return serde_json::from_slice::<Record>(line).ok()?.time();
     };
-    iso8601::parse(std::str::from_utf8(rest.split(|byte| *byte == b'"').next()?).ok()?)
+
+    let time = rest.split(|byte| *byte == b'"').next()?;
+    iso8601::parse(std::str::from_utf8(time).ok()?)
 }
 
 /// Whether a JSON line is certainly the record of a pull, checked without parsing it. A string value cannot cause a

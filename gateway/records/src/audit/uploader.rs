@@ -76,7 +76,8 @@ impl Uploader {
             let size = stored_size(bytes.len() as u64);
 
             let put = self.segments.put(&file.name, bytes).await;
-            self.metrics.audit_segments.add(if put.is_ok() { "shipped" } else { "failed" }, 1);
+            let outcome = if put.is_ok() { "shipped" } else { "failed" };
+            self.metrics.audit_segments.add(outcome, 1);
             put?;
 
             self.space.add_stored(size);
@@ -103,12 +104,13 @@ impl Uploader {
                 }
             };
 
+            let has_succeeded = wait == Duration::MAX;
             tokio::select! {
                 () = stop.cancelled() => break,
                 // A newly finished file wakes the loop only if the last upload succeeded. Otherwise each new file would
                 // cut the backoff short.
-                () = self.segment_closed.notified(), if wait == Duration::MAX => {}
-                () = tokio::time::sleep(wait), if wait != Duration::MAX => {}
+                () = self.segment_closed.notified(), if has_succeeded => {}
+                () = tokio::time::sleep(wait), if !has_succeeded => {}
             }
         }
 

@@ -81,7 +81,8 @@ impl<B: Buffer> BatchSender<B> {
 
     /// Sends the buffered items now. Returns whether the metadata has confirmed all of them.
     pub async fn send(&self) -> bool {
-        self.send_exclusively(&mut *self.sending.lock().await).await
+        let mut has_failed = self.sending.lock().await;
+        self.send_exclusively(&mut has_failed).await
     }
 
     /// Sends the buffered counts before a query of the statistics, so that the answer includes them. Does nothing if
@@ -100,18 +101,21 @@ impl<B: Buffer> BatchSender<B> {
     }
 
     async fn send_exclusively(&self, has_failed: &mut bool) -> bool {
-        let sent = async {
-            // Earlier commands are retried first, and new ones are taken from the buffer only once those are confirmed.
-            // During an outage the counts thus add up in the buffer, and the list of unconfirmed commands does not
-            // grow.
-            self.propose_unconfirmed().await?;
-            self.with_buffer(|buffer| self.unconfirmed.lock().extend(buffer.take_commands()));
-            self.propose_unconfirmed().await
-        };
+        let sent = self.propose_all().await;
+        if let Err(error) = &sent {
+            debug!(%error, "{} could not be sent to the metadata: they are sent again later", B::CONTENT);
+        }
 
-        let log = |error: &MetaError| debug!(%error, "{} could not be sent to the metadata: they are sent again later", B::CONTENT);
-        *has_failed = sent.await.inspect_err(log).is_err();
-        !*has_failed
+        *has_failed = sent.is_err();
+        sent.is_ok()
+    }
+
+    async fn propose_all(&self) -> Result<(), MetaError> {
+        // Earlier commands are retried first, and new ones are taken from the buffer only once those are confirmed.
+        // During an outage the counts thus add up in the buffer, and the list of unconfirmed commands does not grow.
+        self.propose_unconfirmed().await?;
+        self.with_buffer(|buffer| self.unconfirmed.lock().extend(buffer.take_commands()));
+        self.propose_unconfirmed().await
     }
 
     async fn propose_unconfirmed(&self) -> Result<(), MetaError> {
@@ -125,19 +129,27 @@ impl<B: Buffer> BatchSender<B> {
 
     /// Sends batches until `stop` is cancelled, and then sends what is left.
     pub async fn run(&self, stop: &CancellationToken) {
-        let is_due = || self.with_buffer(|buffer| buffer.is_due());
-        let wait = async |has_succeeded: bool| {
-            sleep(if has_succeeded { B::PAUSE } else { B::RETRY_PAUSE }).await;
-            if has_succeeded && !is_due() {
-                let _ = timeout(B::INTERVAL, self.due.notified()).await;
-            }
-        };
-
         let mut has_succeeded = true;
-        while stop.run_until_cancelled(wait(has_succeeded)).await.is_some() {
+        while stop.run_until_cancelled(self.until_next_send(has_succeeded)).await.is_some() {
             has_succeeded = self.send().await;
         }
-        while self.send().await && is_due() {}
+        while self.send().await && self.is_due() {}
+    }
+
+    async fn until_next_send(&self, has_succeeded: bool) {
+        if !has_succeeded {
+            sleep(B::RETRY_PAUSE).await;
+            return;
+        }
+
+        sleep(B::PAUSE).await;
+        if !self.is_due() {
+            let _ = timeout(B::INTERVAL, self.due.notified()).await;
+        }
+    }
+
+    fn is_due(&self) -> bool {
+        self.with_buffer(|buffer| buffer.is_due())
     }
 }
 

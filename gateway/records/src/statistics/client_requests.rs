@@ -99,15 +99,16 @@ impl ClientRequestCounter {
         }
 
         for ((registry, upstream, repository, digest, tag, kind, account, address), counts) in sums {
+            let client = match address {
+                Some(address) => address.to_string(),
+                None => account.to_owned(),
+            };
             self.statistics.add(StatisticsRow {
                 upstream: upstream.map(|id| id.0),
                 repository: repository.to_string(),
                 digest: digest.to_str().unwrap_or_default().to_owned(),
                 tag: tag.map(Tag::to_string).unwrap_or_default(),
-                account: account_label(
-                    kind,
-                    &address.map_or_else(|| account.to_owned(), |address| address.to_string()),
-                ),
+                account: account_label(kind, &client),
                 ..digest_row(registry, counts)
             });
         }
@@ -131,11 +132,12 @@ impl ClientRequestCounter {
 
         if labels.upstream.is_some() {
             let series = if labels.rule.is_some() { Series::RefusedImages } else { Series::Images };
+            let (kind, account) = labels.account;
             self.statistics.add(StatisticsRow {
                 start: labels.half_hour.day().start().0,
                 repository: labels.repository.to_string(),
                 tag: labels.tag.map(Tag::to_string).unwrap_or_default(),
-                account: account_label(labels.account.0, labels.account.1),
+                account: account_label(kind, account),
                 ..row(series, counts)
             });
         }

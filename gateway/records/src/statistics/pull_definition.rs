@@ -114,7 +114,8 @@ impl OpenLookups {
         };
 
         while self.0.pop_front_if(|lookup| at.distance(lookup.at) > limits::SAME_PULL).is_some() {}
-        self.0.remove(self.0.iter().rposition(is_continued)?)
+        let position = self.0.iter().rposition(is_continued)?;
+        self.0.remove(position)
     }
 
     fn remember(&mut self, lookup: PullRecord) {

@@ -16,11 +16,13 @@ pub fn sum(rows: Vec<StatisticsRow>, configuration: &Configuration) -> Vec<Pulle
     let mut sums = BTreeMap::<_, (BTreeSet<String>, Counts)>::new();
     for row in rows {
         let (group, upstream, counts) = (GroupId(row.group()), UpstreamId(row.upstream()), row.counts());
-        let name: &String = names.entry((group, upstream, row.repository)).or_insert_with_key(|(_, _, repository)| {
-            configuration
+        let name: &String =
+            names.entry((group, upstream, row.repository)).or_insert_with_key(|(_, _, repository)| match configuration
                 .upstream(upstream)
-                .map_or_else(|| repository.clone(), |found| found.full_name(group, repository))
-        });
+            {
+                Some(found) => found.full_name(group, repository),
+                None => repository.clone(),
+            });
         let (tags, sum) = sums.entry((group, row.account, name.clone(), row.digest)).or_default();
         if !row.tag.is_empty() {
             tags.insert(row.tag);
@@ -34,10 +36,13 @@ pub fn sum(rows: Vec<StatisticsRow>, configuration: &Configuration) -> Vec<Pulle
 
     let mut pullers: Vec<Puller> = Vec::new();
     for ((group, principal, name, digest), (tags, counts)) in sums {
-        let same_client = pullers.last().filter(|last| (last.group_id, &last.principal) == (group.0, &principal));
+        let team = match pullers.last() {
+            Some(last) if last.group_id == group.0 && last.principal == principal => last.team.clone(),
+            _ => configuration.team(group, &principal),
+        };
         pullers.push(Puller {
             group_id: group.0,
-            team: same_client.map_or_else(|| configuration.team(group, &principal), |last| last.team.clone()),
+            team,
             principal,
             name,
             tags,

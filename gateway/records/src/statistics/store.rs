@@ -74,7 +74,9 @@ impl Statistics {
                 row = StatisticsRow { series: row.series, registry: row.registry, ..StatisticsRow::default() };
             }
 
-            *since = since.or((counts.first_pulled_at > 0).then_some(Timestamp(counts.first_pulled_at)));
+            if since.is_none() && counts.first_pulled_at > 0 {
+                *since = Some(Timestamp(counts.first_pulled_at));
+            }
             rows.entry(row).or_default().add(counts);
         });
     }

@@ -160,19 +160,23 @@ impl RunningStory {
         // The first error is reported as the cause, but errors of the object store come last. Such an error is rarely
         // the cause, because the pull continues without the store.
         let faults = steps.iter().filter(|step| step.cause.is_some());
-        let fault = faults.min_by_key(|step| step.cause == Some(Cause::Storage)).cloned();
-        fault.or_else(|| match (self.is_complete, self.is_slow(after)) {
-            (false, _) if steps.last().is_some_and(steps::is_asked) => {
-                let text = format!(
-                    "The client or its load balancer gives up after {}, before the upstream has answered.",
-                    seconds(after)
-                );
-                at_end(Cause::UpstreamTimeout, text)
-            }
-            (false, _) => at_end(Cause::Slow, format!("The client gives up after {}.", seconds(after))),
-            (true, true) => at_end(Cause::Slow, format!("The request takes {}.", seconds(after))),
-            (true, false) => None,
-        })
+        if let Some(fault) = faults.min_by_key(|step| step.cause == Some(Cause::Storage)) {
+            return Some(fault.clone());
+        }
+        if !self.is_slow(after) {
+            return None;
+        }
+
+        let elapsed = seconds(after);
+        if self.is_complete {
+            at_end(Cause::Slow, format!("The request takes {elapsed}."))
+        } else if steps.last().is_some_and(steps::is_asked) {
+            let text =
+                format!("The client or its load balancer gives up after {elapsed}, before the upstream has answered.");
+            at_end(Cause::UpstreamTimeout, text)
+        } else {
+            at_end(Cause::Slow, format!("The client gives up after {elapsed}."))
+        }
     }
 
     /// The timeline of the request for its diagnostic record: the authorisation decision, the events in `traced`, and
@@ -180,7 +184,9 @@ impl RunningStory {
     fn all_steps(&self, traced: Vec<Step>, explanation: Option<&Step>, duration: Duration) -> Vec<Step> {
         let mut all = self.candidates.as_ref().map(|candidates| candidates.steps(0)).unwrap_or_default();
         all.extend(traced);
-        if let Some((status, cache, after)) = self.response.filter(|(status, ..)| status.is_success()) {
+        if let Some((status, cache, after)) = self.response
+            && status.is_success()
+        {
             if cache == "hit" {
                 all.push(Step { after, ..steps::cached() });
             }
@@ -188,7 +194,11 @@ impl RunningStory {
             all.push(Step { after, ..Step::new(format!("The client gets {status}{stale}.")) });
         }
 
-        all.extend(explanation.filter(|step| all.iter().all(|other| other.text != step.text)).cloned());
+        if let Some(explanation) = explanation
+            && all.iter().all(|step| step.text != explanation.text)
+        {
+            all.push(explanation.clone());
+        }
         all.sort_by_key(|step| step.after);
 
         let last = match self.response {
@@ -279,7 +289,8 @@ impl RunningStory {
 
         // In OpenTelemetry's semantic conventions, a status below 500 is not an error of a server span.
         let is_error = !self.is_complete || self.response.is_some_and(|(status, ..)| status.is_server_error());
-        span.end(if is_error { cause.map(Cause::name) } else { None });
+        let error = if is_error { cause.map(Cause::name) } else { None };
+        span.end(error);
     }
 }
 

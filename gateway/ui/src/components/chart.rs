@@ -73,13 +73,19 @@ impl Chart {
     /// label, only the first one shows it.
     fn time_labels(&self) -> Vec<(f64, &str)> {
         let last = self.times.len().saturating_sub(1).max(1) as f64;
-        let begins = |index: &usize| *index == 0 || self.times[*index].0 != self.times[index - 1].0;
+        let min_distance = 100.0 / (TIME_LABELS + 1) as f64;
 
         let mut labels: Vec<(f64, &str)> = Vec::new();
-        for index in (0..self.times.len()).filter(begins) {
+        let mut previous_label = None;
+        for (index, (label, _)) in self.times.iter().enumerate() {
+            if previous_label == Some(label) {
+                continue;
+            }
+            previous_label = Some(label);
+
             let position = index as f64 / last * 100.0;
-            if labels.last().is_none_or(|(previous, _)| position - previous >= 100.0 / (TIME_LABELS + 1) as f64) {
-                labels.push((position, &self.times[index].0));
+            if labels.last().is_none_or(|(previous, _)| position - previous >= min_distance) {
+                labels.push((position, label.as_str()));
             }
         }
         labels
@@ -87,11 +93,16 @@ impl Chart {
 
     /// The tooltip texts for `page.js`: one line for each data point, with its time and values separated by `|`.
     fn readouts(&self) -> String {
-        let line = |(index, (_, time)): (usize, &(String, String))| {
-            let values = self.series.iter().filter_map(|series| series.values.get(index));
-            values.fold(time.clone(), |line, value| line + "|" + &(self.unit)(*value))
-        };
-        self.times.iter().enumerate().map(line).collect::<Vec<_>>().join("\n")
+        let mut lines = Vec::new();
+        for (index, (_, time)) in self.times.iter().enumerate() {
+            let mut line = time.clone();
+            for value in self.series.iter().filter_map(|series| series.values.get(index)) {
+                line.push('|');
+                line.push_str(&(self.unit)(*value));
+            }
+            lines.push(line);
+        }
+        lines.join("\n")
     }
 }
 

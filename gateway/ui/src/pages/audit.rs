@@ -48,8 +48,10 @@ async fn show(visit: Visit) -> Result {
     }
 
     let query = &visit.query;
-    let kept =
-        ["image", "principal", "days"].iter().fold(Fields::default(), |kept, name| kept.with(name, query.text(name)));
+    let mut kept = Fields::default();
+    for name in ["image", "principal", "days"] {
+        kept = kept.with(name, query.text(name));
+    }
     let shown = kept.clone().with("kind", query.text("kind")).with("failed", query.text("failed"));
 
     let page = query.parsed("page").unwrap_or(1);
@@ -137,11 +139,13 @@ fn summary(query: &Fields, rows: &[AuditRow], is_all: bool) -> String {
         }
         RecordBody::Change(_) => "change",
     };
-    let count = |wanted: &str| {
+    let mut counts: Vec<String> = Vec::new();
+    for wanted in ["pull", "failed pull", "change", "other event"] {
         let number: u64 = rows.iter().filter(|row| noun(row) == wanted).map(|row| row.first().count.unwrap_or(1)).sum();
-        (number > 0).then(|| counted(number, wanted))
-    };
-    let counts: Vec<String> = ["pull", "failed pull", "change", "other event"].into_iter().filter_map(count).collect();
+        if number > 0 {
+            counts.push(counted(number, wanted));
+        }
+    }
 
     let found = match (&counts[..], query.text("kind")) {
         ([], _) if query.has("failed") => "No failed pull".to_owned(),
@@ -150,14 +154,19 @@ fn summary(query: &Fields, rows: &[AuditRow], is_all: bool) -> String {
         _ => format::list(&counts),
     };
 
-    let [image, who] = [("of", "image"), ("by", "principal")].map(|(word, name)| {
-        query
-            .optional(name)
-            .map(|text| format!(" {word} “{}”", format::account(text.trim_start_matches("team:"))))
-            .unwrap_or_default()
-    });
-    let span = format!("in the last {}", format::span((days(query) * DAY).as_secs()));
-    format!("{found}{image}{who} {}.", if is_all { &span } else { "on this page" })
+    let filter_phrase = |word: &str, name: &str| match query.optional(name) {
+        Some(text) => format!(" {word} “{}”", format::account(text.trim_start_matches("team:"))),
+        None => String::new(),
+    };
+    let image = filter_phrase("of", "image");
+    let who = filter_phrase("by", "principal");
+
+    let scope = if is_all {
+        format!("in the last {}", format::span((days(query) * DAY).as_secs()))
+    } else {
+        "on this page".to_owned()
+    };
+    format!("{found}{image}{who} {scope}.")
 }
 
 async fn today(visit: &Visit) -> String {
@@ -201,8 +210,11 @@ fn image(row: &AuditRow) -> Option<ImageName> {
 /// If an audit record describes a change to an upstream or registry, returns the URL of that object's page.
 fn object_page(row: &AuditRow) -> Option<String> {
     let RecordBody::Change(change) = &row.first().body else { return None };
+    if change.action.ends_with(".delete") {
+        return None;
+    }
+
     match (change.object.kind.as_str(), change.object.id?) {
-        _ if change.action.ends_with(".delete") => None,
         ("upstream", id) => Some(format!("/ui/upstreams/{id}")),
         ("registry", id) => Some(format!("/ui/registries/{id}")),
         _ => None,
@@ -215,8 +227,11 @@ fn details(row: &AuditRow) -> String {
 }
 
 fn result(row: &AuditRow) -> State {
+    if !row.has_failed() {
+        return State::new(Sign::Well, row.result());
+    }
+
     let sign = match row.pulls().next().map(|pull| pull.status) {
-        _ if !row.has_failed() => Sign::Well,
         None | Some(401 | 403 | 404) => Sign::Warn,
         Some(_) => Sign::Bad,
     };

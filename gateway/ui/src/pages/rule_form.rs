@@ -41,15 +41,23 @@ pub fn address(registry: u64, values: &Fields) -> String {
 
 /// The URL of the form that edits `rule`, and gives it the effect `effect`.
 pub fn edit_address(registry: u64, rule: &Rule, effect: Effect) -> String {
-    let image = rule.tag.as_ref().map_or_else(|| rule.image.clone(), |tag| format!("{}:{tag}", rule.image));
-    let values = Fields::of("effect", effect).with("image", image).with("edited", rule);
+    let image = match &rule.tag {
+        Some(tag) => format!("{}:{tag}", rule.image),
+        None => rule.image.clone(),
+    };
+    let mut values = Fields::of("effect", effect).with("image", image).with("edited", rule);
 
     let (teams, strict) = (rule.teams.as_ref().map(|teams| teams.join(", ")), rule.strict.map(|_| "on".to_owned()));
     let Rule { instead, reason, registry: only, from, until, digest, delay, check, .. } = rule;
     let texts = [instead, reason, only, from, until, digest, delay, check, &teams, &strict];
     let names = ["instead", "reason", "registry", "from", "until", "digest", "delay", "check", "teams", "strict"];
-    let set = names.into_iter().zip(texts).filter_map(|(name, text)| Some((name, text.as_ref()?)));
-    address(registry, &set.fold(values, |values, (name, text)| values.with(name, text)))
+    for (name, text) in names.into_iter().zip(texts) {
+        if let Some(text) = text {
+            values = values.with(name, text);
+        }
+    }
+
+    address(registry, &values)
 }
 
 #[derive(Template)]
@@ -93,7 +101,8 @@ fn parse(values: &Fields) -> Result<domain::Rule> {
 /// Converts a validation message to a form error. The first word of the message is the name of the field.
 fn field_error(error: &str) -> PageError {
     let (field, reason) = error.split_once(' ').unwrap_or_default();
-    PageError::field(if field == "tag" { "image" } else { field }, reason)
+    let field = if field == "tag" { "image" } else { field };
+    PageError::field(field, reason)
 }
 
 async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
@@ -137,11 +146,11 @@ async fn page(
     if let Some((rule, trial)) = &tried {
         notes.extend(trial.doubts.iter().map(|doubt| State::new(Sign::Bad, doubt)));
         let rules = visit.api.call(v1::LIST_GROUP_RULES.id(group(registry))).await?;
-        let former =
-            Rule::displaced(&rules, rule).map(Rule::to_string).filter(|former| former != values.text("edited"));
-        notes.extend(
-            former.map(|former| State::new(Sign::Warn, format!("It takes the place of “{}”.", short(&former)))),
-        );
+        if let Some(former) = Rule::displaced(&rules, rule).map(Rule::to_string)
+            && former != values.text("edited")
+        {
+            notes.push(State::new(Sign::Warn, format!("It takes the place of “{}”.", short(&former))));
+        }
         if rule.effect == domain::Effect::Deny {
             notes.push(State::new(Sign::Warn, MIRRORS_GO_PAST));
         }
@@ -192,8 +201,10 @@ async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
 /// The URL to redirect to after a change of the rules: the image page that the form was opened from, or else the
 /// registry's page.
 fn next(visit: &Visit, id: u64) -> String {
-    let image = visit.form.optional("page");
-    image.map_or_else(|| format!("/ui/registries/{id}#rules"), |image| ImageName::address(&image, Some(id)))
+    match visit.form.optional("page") {
+        Some(image) => ImageName::address(&image, Some(id)),
+        None => format!("/ui/registries/{id}#rules"),
+    }
 }
 
 /// Shortens the digest in the text of a rule to 12 digits.
@@ -204,10 +215,13 @@ pub fn short(rule: &str) -> String {
 
 impl RulePage<'_> {
     fn headline(&self) -> (String, &'static str) {
+        if !self.may_add() {
+            return ("Try a rule.".to_owned(), "A trial changes nothing.");
+        }
+
         let image = self.form.values.text("image");
         let digest = format::short_id(self.form.values.text("digest"));
         match self.effect {
-            _ if !self.may_add() => ("Try a rule.".to_owned(), "A trial changes nothing."),
             "pin" => (
                 format!("Pin {image} to {digest}."),
                 "Within seconds, pulls of the tag get this digest in all registries of the group. Running pulls finish.",

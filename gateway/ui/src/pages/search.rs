@@ -46,7 +46,10 @@ impl Hit {
     }
 
     fn cached(image: &Image, reference: Option<&str>) -> Self {
-        let name = reference.map_or_else(|| image.name.clone(), |reference| with_reference(&image.name, reference));
+        let name = match reference {
+            Some(reference) => with_reference(&image.name, reference),
+            None => image.name.clone(),
+        };
         Self::image(&name, image.registry_id, &format!("from {}", image.upstream_name))
     }
 
@@ -83,9 +86,11 @@ async fn show(visit: Visit) -> Result {
     if visit.is_partial() {
         // The search dialog inserts this response into the current page, where a full error page would not fit. So a
         // failure is rendered as a search result.
-        let retry = Fields::of("q", text).link("/ui/search");
-        let failed = |_| Hits { found: Vec::new(), offers: vec![Hit::new(retry, "The search failed", "see why")] };
-        return Ok(Html(hits.unwrap_or_else(failed).render()?).into_response());
+        let hits = hits.unwrap_or_else(|_| {
+            let retry = Fields::of("q", text).link("/ui/search");
+            Hits { found: Vec::new(), offers: vec![Hit::new(retry, "The search failed", "see why")] }
+        });
+        return Ok(Html(hits.render()?).into_response());
     }
 
     let hits = hits?;
@@ -110,10 +115,8 @@ async fn search(visit: &Visit, text: &str) -> Result<Hits> {
     };
 
     if found.is_empty() && (text.contains(char::is_whitespace) || !text.contains(':')) {
-        found.push(Hit::why(
-            text,
-            if is_request_id(text.as_bytes()) { "Explain this request" } else { "Explain this error" },
-        ));
+        let label = if is_request_id(text.as_bytes()) { "Explain this request" } else { "Explain this error" };
+        found.push(Hit::why(text, label));
     }
 
     Ok(Hits { found, offers: Vec::new() })
@@ -131,13 +134,9 @@ async fn by_word(visit: &Visit, word: &str) -> Result<Hits> {
     }
 
     let shared = SharedImages::read(visit, word).await?;
-    found.extend(
-        shared
-            .rows
-            .iter()
-            .take(HITS_MAX)
-            .map(|row| Hit::image(&row.name, row.usage.registry_id, &format!("from {}", row.upstream))),
-    );
+    for row in shared.rows.iter().take(HITS_MAX) {
+        found.push(Hit::image(&row.name, row.usage.registry_id, &format!("from {}", row.upstream)));
+    }
 
     let mut offers: Vec<Hit> = cached.similar.iter().map(|name| Hit::image(name, None, "did you mean this?")).collect();
     if let Ok(image) = word.parse::<ImageReference>() {
@@ -203,6 +202,10 @@ async fn by_reference(visit: &Visit, image: &ImageReference) -> Result<Hit> {
     if let ([only], None) = (&cached[..], image.registry) {
         return Ok(Hit::cached(only, reference.as_deref()));
     }
-    let name = reference.map_or(name.clone(), |reference| with_reference(&name, &reference));
+
+    let name = match reference {
+        Some(reference) => with_reference(&name, &reference),
+        None => name,
+    };
     Ok(Hit::image(&name, image.registry.map(|id| id.0).or(mirror), "image"))
 }

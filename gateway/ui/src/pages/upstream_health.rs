@@ -62,14 +62,12 @@ impl UpstreamHealth {
             _ => State::new(Sign::Well, "answers"),
         };
 
+        let answers_in =
+            if requests == 0 { "–".to_owned() } else { format::seconds(waited.sum::<f64>() / requests as f64) };
         Self {
             state,
             strip: FailureTimeline { faults: own.iter().filter_map(mark).collect() },
-            answers_in: if requests == 0 {
-                "–".to_owned()
-            } else {
-                format::seconds(waited.sum::<f64>() / requests as f64)
-            },
+            answers_in,
             manifest_downloads: own.iter().map(|period| period.manifest_downloads).sum(),
             pulls_left: upstream.pull_limit.as_ref().map(|limit| PullsLeft::new(limit, clock)),
             upstream,
@@ -103,10 +101,15 @@ impl PullsLeft {
     pub fn new(limit: &PullLimit, clock: LocalClock) -> Self {
         let fill = if limit.is_low { "f-warn" } else { "f-accent" };
         let remaining = count(limit.remaining);
+        let numbers = match limit.limit {
+            Some(total) => format!("{remaining} of {}", count(total)),
+            None => remaining,
+        };
+
         Self {
             bar: limit.limit.map(|total| Bar::of_total(total, &[(limit.remaining, fill)])),
             is_low: limit.is_low,
-            numbers: limit.limit.map_or_else(|| remaining.clone(), |total| format!("{remaining} of {}", count(total))),
+            numbers,
             until: clock.format(timestamp(&limit.until), "%H:%M"),
         }
     }

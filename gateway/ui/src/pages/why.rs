@@ -118,12 +118,15 @@ impl<'a> WhyPage<'a> {
             self.chart = failures_over_time(self.visit, story).await;
         }
 
-        self.doubt = match (why.is_complete, why.is_certain || !self.form.values.has("text")) {
-            (false, _) => Some("The metadata nodes do not answer, so the newest pulls of other gateways are missing."),
-            (_, false) => Some(
+        let is_certain = why.is_certain || !self.form.values.has("text");
+        self.doubt = if !why.is_complete {
+            Some("The metadata nodes do not answer, so the newest pulls of other gateways are missing.")
+        } else if !is_certain {
+            Some(
                 "This is the newest failure that fits the text. It may not be yours. If Roadstead is a mirror, the client may have printed the error of its next registry.",
-            ),
-            _ => None,
+            )
+        } else {
+            None
         };
         self.form = Form::default();
 
@@ -190,11 +193,8 @@ async fn failures_over_time(visit: &Visit, story: &Story) -> Option<Chart> {
         let period = periods.iter().find(|period| format::timestamp(&period.start) == start);
         (start, period.map_or(0, |period| if is_rule { period.refused_pulls } else { period.failed_pulls }))
     });
-    chart(
-        if is_rule { "refused by any rule" } else { "failed for any reason" },
-        &failures.collect::<Vec<_>>(),
-        visit.clock,
-    )
+    let name = if is_rule { "refused by any rule" } else { "failed for any reason" };
+    chart(name, &failures.collect::<Vec<_>>(), visit.clock)
 }
 
 /// The chart of failed requests per half hour. `None` if no request failed.

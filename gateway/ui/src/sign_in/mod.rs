@@ -95,7 +95,8 @@ async fn enter(browser: &Browser, api: Api, token: &Secret, next: &str) -> Resul
     }
 
     let cookie = session_cookie(browser, caller.token_id, token)?;
-    browser.backend.sessions.signed_in(&caller, api.transport.origin().1).await;
+    let (_, request_id) = api.transport.origin();
+    browser.backend.sessions.signed_in(&caller, request_id).await;
     Ok(([(SET_COOKIE, cookie)], Redirect::to(local_target(next))).into_response())
 }
 
@@ -107,16 +108,14 @@ pub fn session_cookie(browser: &Browser, token_id: Option<u64>, token: &Secret) 
 
 async fn sign_out(Extension(browser): Extension<Arc<Browser>>, visit: Option<Extension<Visit>>) -> Result {
     let cookie = [(SET_COOKIE, SESSION.delete(&browser))];
-    if let Some(Extension(visit)) = visit
-        && browser
-            .backend
-            .sessions
-            .sign_out(&visit.caller, visit.session_ends_at, visit.api.transport.origin().1)
-            .await
-            .is_err()
-    {
-        let error = PageError::new(StatusCode::SERVICE_UNAVAILABLE, NOT_SIGNED_OUT);
-        return Ok((error.status, cookie, layout::render(&browser, None, error.title(), &error)?).into_response());
+    if let Some(Extension(visit)) = visit {
+        let (_, request_id) = visit.api.transport.origin();
+        let signed_out = browser.backend.sessions.sign_out(&visit.caller, visit.session_ends_at, request_id).await;
+        if signed_out.is_err() {
+            let error = PageError::new(StatusCode::SERVICE_UNAVAILABLE, NOT_SIGNED_OUT);
+            let page = layout::render(&browser, None, error.title(), &error)?;
+            return Ok((error.status, cookie, page).into_response());
+        }
     }
 
     Ok((cookie, Redirect::to(PATH)).into_response())

@@ -105,10 +105,10 @@ impl ImagesInUse {
         now: Timestamp,
     ) -> Result<(CheckRunsByImage, Events), MetaError> {
         let of_group = Some(group.id.0);
+        let query = ChecksQuery { group: of_group, ..Default::default() };
+        let stored = self.meta.checks(&query, Consistency::Local).await?.runs;
         let mut runs = CheckRunsByImage::new();
-        for run in
-            self.meta.checks(&ChecksQuery { group: of_group, ..Default::default() }, Consistency::Local).await?.runs
-        {
+        for run in stored {
             runs.entry((run.name.clone(), run.digest.clone())).or_default().push(run);
         }
 
@@ -127,14 +127,19 @@ impl ImagesInUse {
 
             // Docker asks for the tag, and then for its digest.
             let is_repeated = row.tag.is_empty() && tagged.contains(&(&row.repository, &row.digest, &row.account));
-            let (Ok(repository), Ok(digest), false) = (row.repository.parse(), row.digest.parse(), is_repeated) else {
+            if is_repeated {
                 continue;
-            };
+            }
+            let (Ok(repository), Ok(digest)) = (row.repository.parse(), row.digest.parse()) else { continue };
 
             let (upstream, tag) = (UpstreamId(row.upstream()), row.tag.parse::<Tag>().ok());
             let key = tag.clone().map(|tag| (upstream, RepositoryName::clone(&repository), tag));
-            if let Some(key) = key.as_ref().filter(|key| !entries.contains_key(key)) {
-                entries.insert(key.clone(), self.meta.tag_entry(upstream, &key.1, &key.2, Consistency::Local).await?);
+            if let Some(key) = &key
+                && !entries.contains_key(key)
+            {
+                let (_, repository, tag) = key;
+                let entry = self.meta.tag_entry(upstream, repository, tag, Consistency::Local).await?;
+                entries.insert(key.clone(), entry);
             }
             let entry = key.and_then(|key| entries.get(&key)?.as_ref());
 

@@ -50,14 +50,21 @@ fn teams<'a>(group: &'a Group, webhook: &Webhook, event: &'a Event) -> Option<BT
 
 fn notice(group: &Group, webhook: &Webhook, event: &Event, teams: &BTreeSet<&str>) -> Value {
     let Event { kind, name, tag, digest, new_digest, predicate, .. } = event;
-    let image = tag.as_ref().map_or_else(|| name.clone(), |tag| format!("{name}:{tag}"));
+    let image = match tag {
+        Some(tag) => format!("{name}:{tag}"),
+        None => name.clone(),
+    };
     let link = if tag.is_some() && !matches!(*kind, "recalled" | "finding") {
         format!("{}/ui/images/{image}", webhook.own_url)
     } else {
         format!("{}/ui/who?group={}&image={digest}", webhook.own_url, group.id)
     };
 
-    let named: Vec<_> = teams.iter().copied().take(TEAMS_MAX).chain((teams.len() > TEAMS_MAX).then_some("…")).collect();
+    let mut named: Vec<_> = teams.iter().copied().take(TEAMS_MAX).collect();
+    if teams.len() > TEAMS_MAX {
+        named.push("…");
+    }
+
     // Slack and Mattermost read these three as markup, and `@` as a mention. Names of projects come from CI jobs.
     let text = format!("`{image}` {predicate}. Used by {}.", named.join(", "));
     let text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('@', "@\u{200b}");
@@ -77,10 +84,14 @@ fn notice(group: &Group, webhook: &Webhook, event: &Event, teams: &BTreeSet<&str
 /// A message has no field `type`, because Mattermost refuses those that it does not know.
 fn message(notices: &[String]) -> Value {
     let notices: Vec<Value> = notices.iter().filter_map(|notice| serde_json::from_str(notice).ok()).collect();
-    let lines = notices.iter().take(LINES_MAX).filter_map(|notice| Some(notice["text"].as_str()?.to_owned()));
-    let more = notices.len().checked_sub(LINES_MAX).filter(|more| *more > 0);
-    let more = more.map(|more| format!("And {}.", counted(more as u64, "further notice")));
-    json!({ "text": Vec::from_iter(lines.chain(more)).join("\n"), "notices": notices })
+    let texts = notices.iter().take(LINES_MAX).filter_map(|notice| notice["text"].as_str());
+    let mut lines: Vec<String> = texts.map(str::to_owned).collect();
+    if notices.len() > LINES_MAX {
+        let more = notices.len() - LINES_MAX;
+        lines.push(format!("And {}.", counted(more as u64, "further notice")));
+    }
+
+    json!({ "text": lines.join("\n"), "notices": notices })
 }
 
 /// Adds the events that are new to a webhook. Recalls come first, so that a long message shows them.
@@ -111,9 +122,11 @@ fn add(outbox: &mut Outbox, group: &Group, webhook: &Webhook, events: &Events, n
 pub(super) async fn update_all(meta: &dyn MetaStore, client: &WebhookClient, group: &Group, events: Events) {
     let Ok(stored) = meta.outboxes(group.id, Consistency::Local).await else { return };
     let update = async |webhook: &Webhook| {
-        let outbox = stored.outboxes.iter().find(|outbox| outbox.webhook == webhook.name).cloned();
-        let empty = || Outbox { group: group.id.0, webhook: webhook.name.clone(), ..Outbox::default() };
-        if let Err(error) = update(meta, client, group, webhook, &events, outbox.unwrap_or_else(empty)).await {
+        let outbox = match stored.outboxes.iter().find(|outbox| outbox.webhook == webhook.name) {
+            Some(outbox) => outbox.clone(),
+            None => Outbox { group: group.id.0, webhook: webhook.name.clone(), ..Outbox::default() },
+        };
+        if let Err(error) = update(meta, client, group, webhook, &events, outbox).await {
             debug!(%error, webhook = webhook.name, "an outbox could not be stored: this is tried again");
         }
     };
@@ -139,8 +152,8 @@ async fn update(
         if outbox.attempts == 0 {
             outbox.sending = outbox.pending.len() as u32;
         }
-        outbox.next_attempt_at =
-            now.after((NOTICE_BATCH_WAIT * (1 << outbox.attempts.min(10))).min(NOTICE_RETRY_MAX)).0;
+        let backoff = NOTICE_BATCH_WAIT * (1 << outbox.attempts.min(10));
+        outbox.next_attempt_at = now.after(backoff.min(NOTICE_RETRY_MAX)).0;
         outbox.attempts += 1;
     }
 
@@ -172,7 +185,9 @@ async fn update(
 
     if result.is_ok() || outbox.attempts >= ATTEMPTS_MAX {
         outbox.pending.drain(..outbox.sending as usize);
-        (outbox.sending, outbox.attempts, outbox.next_attempt_at) = (0, 0, now.0);
+        outbox.sending = 0;
+        outbox.attempts = 0;
+        outbox.next_attempt_at = now.0;
     }
     outbox.error = result.err().unwrap_or_default();
     store(&mut outbox).await

@@ -67,7 +67,8 @@ impl BucketOwner {
     /// # Errors
     /// If the metadata or the store is unavailable.
     pub async fn take_over(&self) -> Result<(), OwnerError> {
-        self.store.set_owner(&self.name().await?).await?;
+        let name = self.name().await?;
+        self.store.set_owner(&name).await?;
         self.check().await
     }
 

@@ -149,8 +149,11 @@ impl SpaceManager {
         let mut progress = KeeperProgress::default();
         let work = async {
             loop {
-                let log = |error: &MetaError| debug!(%error, "the object store could not be checked");
-                while let Ok(true) = self.check(&mut progress).await.inspect_err(log) {}
+                match self.check(&mut progress).await {
+                    Ok(true) => continue,
+                    Ok(false) => {}
+                    Err(error) => debug!(%error, "the object store could not be checked"),
+                }
                 drop(timeout(limits::FAST_CHECK_EVERY, self.objects.until_check_due()).await);
             }
         };
@@ -248,11 +251,8 @@ impl SpaceManager {
         }
 
         if progress.protected_forgotten_at.is_none_or(|at| at.elapsed() >= PROTECTED_CHECK_EVERY) {
-            evict(
-                &*self.meta,
-                Command::EvictObjects(EvictObjects { forget_protected: true, ..self.eviction(u64::MAX) }),
-            )
-            .await?;
+            let step = EvictObjects { forget_protected: true, ..self.eviction(u64::MAX) };
+            evict(&*self.meta, Command::EvictObjects(step)).await?;
             progress.protected_forgotten_at = Some(Instant::now());
         }
 
@@ -283,13 +283,16 @@ impl SpaceManager {
     async fn owns_store(&self, progress: &mut KeeperProgress) -> bool {
         if progress.next_owner_check.is_none_or(|at| Instant::now() >= at) {
             // A failed check leaves the last known owner in place, because an outage does not show who owns the store.
-            let checked = self.scrubber.owner.check().await;
-            let checked =
-                checked.inspect_err(|error| debug!(%error, "the object store is not known to be this cluster's"));
-            // After a failed check, the next one follows soon. The store may belong to another cluster now, but be
-            // handed over to this one at any time.
-            progress.next_owner_check =
-                Some(Instant::now() + checked.map_or(limits::BUCKET_RETRY_PAUSE, |()| limits::SLOW_CHECK_EVERY));
+            let pause = match self.scrubber.owner.check().await {
+                Ok(()) => limits::SLOW_CHECK_EVERY,
+                // After a failed check, the next one follows soon. The store may belong to another cluster now, but be
+                // handed over to this one at any time.
+                Err(error) => {
+                    debug!(%error, "the object store is not known to be this cluster's");
+                    limits::BUCKET_RETRY_PAUSE
+                }
+            };
+            progress.next_owner_check = Some(Instant::now() + pause);
         }
         !self.objects.has_other_owner()
     }

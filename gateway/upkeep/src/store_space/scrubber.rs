@@ -91,11 +91,7 @@ impl Scrubber {
             self.owner.check().await?;
         }
 
-        // The current time is taken from the object store, because the objects' timestamps come from its clock. If that
-        // fails, this gateway's clock is the fallback. If the gateway's clock is known to be wrong, `now` is zero, so
-        // that no object looks old enough to delete.
-        let own = || self.clock.compare().map_or_else(|| self.clock.now(), Result::unwrap_or_default);
-        let now = self.store.time().await.ok().flatten().unwrap_or_else(own);
+        let now = self.store_time().await;
         if delete {
             self.abort_uploads(now).await;
         }
@@ -135,6 +131,20 @@ impl Scrubber {
             );
         }
         Ok(found)
+    }
+
+    /// The current time is taken from the object store, because the objects' timestamps come from its clock. If that
+    /// fails, this gateway's clock is the fallback. If the gateway's clock is known to be wrong, the result is zero, so
+    /// that no object looks old enough to delete.
+    async fn store_time(&self) -> Timestamp {
+        if let Ok(Some(time)) = self.store.time().await {
+            return time;
+        }
+
+        match self.clock.compare() {
+            Some(compared) => compared.unwrap_or_default(),
+            None => self.clock.now(),
+        }
     }
 
     async fn abort_uploads(&self, now: Timestamp) {

@@ -162,7 +162,8 @@ impl CredentialGuard {
     pub(crate) fn note_password(&self, source: &SourceId, password: &HeaderValue) {
         let attempts = self.attempts.get_or_default(source);
         let mut state = attempts.state.lock();
-        if state.password.replace(password.clone()).is_some_and(|earlier| earlier != password) {
+        let earlier = state.password.replace(password.clone());
+        if earlier.is_some_and(|earlier| earlier != password) {
             state.renewed_at = Some(self.clock.monotonic());
             self.end_pause(&mut state);
         }
@@ -189,8 +190,14 @@ impl CredentialGuard {
         let slot = deadline.queue(async |requester| attempts.requests.take(&requester.key()).await).await?;
         let state = attempts.state.lock();
         let now = self.clock.monotonic();
-        let Some(refusal) = state.refusal.as_ref().filter(|refusal| refusal.is_valid(now)) else { return Ok(slot) };
-        Err(UpstreamFault::CredentialsRefused(refusal.answer.status).paused(refusal.until().since(now)))
+        if let Some(refusal) = &state.refusal
+            && refusal.is_valid(now)
+        {
+            let remaining = refusal.until().since(now);
+            return Err(UpstreamFault::CredentialsRefused(refusal.answer.status).paused(remaining));
+        }
+
+        Ok(slot)
     }
 
     /// After an upstream has denied access to a repository, checks whether the password is wrong. `sign_in` must try
@@ -206,12 +213,13 @@ impl CredentialGuard {
         let mut checked_at = attempts.checked_at.lock().await;
 
         let refusal = attempts.state.lock().refusal.clone();
+        let was_checked_meanwhile = *checked_at > Some(answered_at);
         let began = Instant::now();
         let result = match refusal {
             Some(refusal) if refusal.is_valid(self.clock.monotonic()) => {
                 Err(UpstreamFault::CredentialsRefused(refusal.answer.status))
             }
-            _ if *checked_at > Some(answered_at) => Ok(()),
+            _ if was_checked_meanwhile => Ok(()),
             _ => sign_in.await.inspect(|()| *checked_at = Some(began)),
         };
         self.record(account, &result);

@@ -17,7 +17,9 @@ use crate::UpstreamClient;
 /// known to work, so it can be used to test the password. Gives up if the metadata is unavailable.
 pub async fn load(meta: Arc<dyn MetaStore>, snapshot: Arc<Snapshot>, client: Arc<UpstreamClient>) {
     let views = snapshot.upstreams().filter(|view| view.upstream.settings.has_account());
-    for (upstream, view) in views.map(|view| (view.upstream.id, view)).collect::<BTreeMap<_, _>>() {
+    let views_by_id: BTreeMap<_, _> = views.map(|view| (view.upstream.id, view)).collect();
+
+    for (upstream, view) in views_by_id {
         let query = EntryQuery { upstream, repository: None, search: None, reserved: false, page: 1, per_page: 1 };
         let Ok(page) = meta.entries(&query, Consistency::Local).await else { return };
         if let Some(newest) = page.entries.first() {

@@ -10,8 +10,11 @@ pub(super) fn may_see_credentials(registry: &Url, token_host: Option<&Namespace>
         return false;
     }
 
+    if token_host.is_some_and(|host| host.is_host_of(realm)) {
+        return true;
+    }
+
     match (registry.host(), realm.host()) {
-        _ if token_host.is_some_and(|host| host.is_host_of(realm)) => true,
         (Some(Host::Domain(registry)), Some(Host::Domain(realm))) if registry != realm => {
             let [registry, realm] = [registry, realm].map(|host| psl2::lookup(host)?.registrable_domain());
             registry.is_some() && registry == realm

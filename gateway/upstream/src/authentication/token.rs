@@ -166,7 +166,8 @@ impl UpstreamTokens {
         deadline: &Deadline,
     ) -> Result<UpstreamAnswer<Authorization>> {
         let fresh = |header| Authorization { header, answers: sent.clone(), cached_at: None };
-        let login = if sent.is_own { self.passwords.current(view, scope.is_empty()).await? } else { None };
+        let is_test = scope.is_empty();
+        let login = if sent.is_own { self.passwords.current(view, is_test).await? } else { None };
         let credentials = login.map(|login| basic(&login.username, &login.password)).transpose()?;
         if let Some(header) = &credentials {
             self.guard.note_password(&view.source, header);
@@ -197,7 +198,7 @@ impl UpstreamTokens {
         }
 
         let account = UpstreamAccount::of(view);
-        let is_guarded = credentials.is_some() && !scope.is_empty();
+        let is_guarded = credentials.is_some() && !is_test;
         let slot = if is_guarded { Some(self.guard.password_slot(&account, deadline).await?) } else { None };
         let turn = deadline.turn(&self.requests, &view.source).await?;
 
@@ -221,8 +222,9 @@ impl UpstreamTokens {
             account,
         };
 
-        if scope.is_empty() {
-            return Ok(fetch.without_repository().await?.map(fresh));
+        if is_test {
+            let answer = fetch.without_repository().await?;
+            return Ok(answer.map(fresh));
         }
 
         let flight = self.flights.run(fetch.key.clone(), move || async move {
@@ -231,8 +233,8 @@ impl UpstreamTokens {
             let _slots = (slot, turn);
             fetch.for_repository().await
         });
-        let abandoned = |_| UpstreamFault::bad_answer("the token request was abandoned");
-        Ok(flight.await.map_err(abandoned)?.0?.map(fresh))
+        let (answer, _) = flight.await.map_err(|_| UpstreamFault::bad_answer("the token request was abandoned"))?;
+        Ok(answer?.map(fresh))
     }
 }
 
@@ -272,8 +274,8 @@ impl TokenFetch {
             }
             Err(response) => {
                 if signed_in && response.may_refuse_password() {
-                    match guard.check_password(&self.account, async { self.without_repository().await.map(drop) }).await
-                    {
+                    let sign_in = async { self.without_repository().await.map(drop) };
+                    match guard.check_password(&self.account, sign_in).await {
                         // The token request got 403, and the password check got 400. The 400 means that this endpoint
                         // requires a scope, and such an endpoint answers a wrong password with 401. So the password is
                         // right, and the account just has no access to the repository.
@@ -328,7 +330,10 @@ impl TokenFetch {
         let is_blocked = last.status == StatusCode::FORBIDDEN
             && self.send(self.registry.clone(), None).await.is_ok_and(|root| root.status == last.status);
         let is_refused = signed_in && is_about_password && last.may_refuse_password() && !is_blocked;
-        Err(if is_refused { UpstreamFault::CredentialsRefused(last.status) } else { last.fault() })
+        if is_refused {
+            return Err(UpstreamFault::CredentialsRefused(last.status));
+        }
+        Err(last.fault())
     }
 
     /// Requests a token. Returns it with its lifetime, or the response that came instead.
@@ -353,9 +358,12 @@ impl TokenFetch {
         deadline.waits_for(&url);
         if response.status != StatusCode::OK {
             let now = self.tokens.clock.now();
-            return Ok(Err(StatusResponse::read(response, self.credentials.as_ref(), buffer, &deadline, now).await));
+            let refusal = StatusResponse::read(response, self.credentials.as_ref(), buffer, &deadline, now).await;
+            return Ok(Err(refusal));
         }
-        parse_response(&deadline.limit(read_body(response, buffer, ANSWER_MAX_BYTES, "token")).await??).map(Ok)
+
+        let body = deadline.limit(read_body(response, buffer, ANSWER_MAX_BYTES, "token")).await??;
+        parse_response(&body).map(Ok)
     }
 
     /// Sends a GET request to a token endpoint, and follows its redirects. `credentials` are sent only to hosts that

@@ -161,17 +161,18 @@ impl CircuitBreaker {
     }
 
     fn refusal_of(&self, subject: Option<u64>, now: Monotonic) -> Option<UpstreamFault> {
+        let BreakerState::Open { pause, probing, scope } = &self.state else { return None };
+
         let has_failed_before = subject.is_some_and(|subject| self.failed_probes.contains(&subject));
-        match &self.state {
-            BreakerState::Open { pause, probing, scope }
-                if *probing || (pause.is_valid(now) && (has_failed_before || *scope == PauseScope::All)) =>
-            {
-                // Refused requests are told to retry when the pause ends. While a trial request runs, they get a short
-                // wait, because its result is known soon.
-                Some(pause.answer.clone().paused(pause.until().since(now).max(BREAKER_PROBE_WAIT)))
-            }
-            _ => None,
+        let is_paused = pause.is_valid(now) && (has_failed_before || *scope == PauseScope::All);
+        if !*probing && !is_paused {
+            return None;
         }
+
+        // Refused requests are told to retry when the pause ends. While a trial request runs, they get a short wait,
+        // because its result is known soon.
+        let retry_in = pause.until().since(now).max(BREAKER_PROBE_WAIT);
+        Some(pause.answer.clone().paused(retry_in))
     }
 
     /// Decides whether a request may be sent. `subject` is a hash of the content that it asks for.
@@ -229,9 +230,8 @@ impl CircuitBreaker {
                 *faults += 1;
                 *subjects_differ |= *first_subject != admission.subject;
 
-                let is_threshold_reached = *faults >= limits::BREAKER_FAULTS
-                    && (*subjects_differ
-                        || matches!(fault, UpstreamFault::Connection(_) | UpstreamFault::ForbiddenAddress(_)));
+                let is_unreachable = matches!(fault, UpstreamFault::Connection(_) | UpstreamFault::ForbiddenAddress(_));
+                let is_threshold_reached = *faults >= limits::BREAKER_FAULTS && (*subjects_differ || is_unreachable);
                 if is_threshold_reached || matches!(fault, UpstreamFault::RateLimited { .. }) {
                     self.open(fault, PauseScope::All, now);
                 }
@@ -290,9 +290,10 @@ impl CircuitBreaker {
             _ => BREAKER_PAUSE_MAX,
         };
         let backoff = limits::RETRY_AFTER_DEFAULT.saturating_mul(1 << self.openings.min(16)).min(max_backoff);
-        let pause = fault.retry_after().map_or(backoff, |requested_wait| {
-            requested_wait.clamp(BREAKER_PROBE_WAIT, limits::BREAKER_RETRY_AFTER_MAX)
-        });
+        let pause = match fault.retry_after() {
+            Some(requested_wait) => requested_wait.clamp(BREAKER_PROBE_WAIT, limits::BREAKER_RETRY_AFTER_MAX),
+            None => backoff,
+        };
         let mut until = now.after(pause);
 
         self.requested_wait = match &fault {

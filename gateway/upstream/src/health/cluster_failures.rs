@@ -38,11 +38,13 @@ impl FailingSources {
     pub fn of(&self, upstream: &Upstream, includes: impl Fn(GroupId) -> bool) -> Option<SourceFailure> {
         let source = upstream.source();
         let of_source = self.0.iter().filter(|status| status.source == source);
-        SourceFailure::most_relevant(of_source.filter_map(|status| {
-            status.failure.clone().filter(|failure| {
-                if failure.refuses_credentials { status.group == upstream.group } else { includes(status.group) }
-            })
-        }))
+        let failures = of_source.filter_map(|status| {
+            let failure = status.failure.as_ref()?;
+            let is_visible =
+                if failure.refuses_credentials { status.group == upstream.group } else { includes(status.group) };
+            is_visible.then(|| failure.clone())
+        });
+        SourceFailure::most_relevant(failures)
     }
 }
 
@@ -61,7 +63,8 @@ impl ClusterFailures {
     pub fn apply(&self, fleet: &Fleet, reported_at: Monotonic) {
         let is_of_other =
             |status: &&SourceStatus| status.failure.as_ref().is_some_and(|failure| failure.gateway != self.gateway);
-        self.sources.store(Arc::new((fleet.circuits.iter().filter(is_of_other).cloned().collect(), reported_at)));
+        let of_others = fleet.circuits.iter().filter(is_of_other).cloned().collect();
+        self.sources.store(Arc::new((of_others, reported_at)));
     }
 
     /// The upstream accounts whose last request or sign-in failed at a gateway.
@@ -73,27 +76,34 @@ impl ClusterFailures {
         // Another gateway's report of a failure is left out if this gateway has since used the upstream successfully.
         // The other gateway keeps reporting the failure until it learns of that success.
         let successes = self.client.source_statuses();
-        let current = of_others.iter().filter_map(|status| {
-            let mut failure = status.failure.clone()?;
+        let mut failing = Vec::new();
+        for status in of_others {
+            let Some(mut failure) = status.failure.clone() else { continue };
             failure.age += ago;
 
-            let success_age = |own: &SourceStatus| {
-                if failure.refuses_credentials {
-                    own.signed_in
-                } else if own.group == status.group {
-                    own.recovered
-                } else {
-                    None
-                }
-            };
-            let is_over = successes
-                .iter()
-                .filter(|own| own.source == status.source)
-                .filter_map(success_age)
-                .any(|age| age < failure.age);
-            (!is_over).then(|| SourceStatus { failure: Some(failure), ..status.clone() })
-        });
+            let is_over = successes.iter().any(|own| has_succeeded_since(own, status, &failure));
+            if !is_over {
+                failing.push(SourceStatus { failure: Some(failure), ..status.clone() });
+            }
+        }
 
-        FailingSources(current.chain(self.client.failing_sources(&self.gateway)).collect())
+        failing.extend(self.client.failing_sources(&self.gateway));
+        FailingSources(failing)
     }
+}
+
+/// Whether this gateway's status `own` shows a success that is newer than the `failure` in another gateway's status.
+fn has_succeeded_since(own: &SourceStatus, other: &SourceStatus, failure: &SourceFailure) -> bool {
+    if own.source != other.source {
+        return false;
+    }
+
+    let success_age = if failure.refuses_credentials {
+        own.signed_in
+    } else if own.group == other.group {
+        own.recovered
+    } else {
+        None
+    };
+    success_age.is_some_and(|age| age < failure.age)
 }

@@ -247,11 +247,8 @@ impl CircuitBreakers {
 
     /// Records that a connection test failed.
     pub(crate) fn record_failed_test(&self, view: &UpstreamView, fault: &UpstreamFault, now: Monotonic) {
-        self.sources.get_or_default(&key(view)).lock().last_failure.record(
-            Circuit::Manifests.label(),
-            Some(fault),
-            now,
-        );
+        let health = self.sources.get_or_default(&key(view));
+        health.lock().last_failure.record(Circuit::Manifests.label(), Some(fault), now);
     }
 
     /// The upstream accounts whose last request failed, each with the time and the error.
@@ -308,7 +305,9 @@ impl CircuitBreakers {
                 locked.apply_recovery(requested_at.before(age));
             }
 
-            if locked.identity.is_some() && status.counted.is_some() && locked.identity != status.counted {
+            let is_counted_separately =
+                locked.identity.is_some() && status.counted.is_some() && locked.identity != status.counted;
+            if is_counted_separately {
                 continue;
             }
 

@@ -158,7 +158,8 @@ impl Host {
     /// now.
     pub(super) fn useful_and_free(&self) -> (usize, usize) {
         let state = self.state.lock();
-        (state.useful(), state.useful().saturating_sub(state.plain + state.speed_ups).min(state.room()))
+        let unused = state.useful().saturating_sub(state.plain + state.speed_ups);
+        (state.useful(), unused.min(state.room()))
     }
 
     /// Whether parallel ranges would speed up a download, given its current speeds `now`. They would if the host's

@@ -149,7 +149,8 @@ impl Rounds {
         // and makes one interval look slow.
         let speeds = last.max(now);
         let host_before = (self.sustained > GROWTH * speeds.host).then_some(self.sustained);
-        (host_before.is_some() || now.own <= SLOW_GROWTH * last.own).then_some(Plateau { speeds, ramp, host_before })
+        let has_stopped_growing = now.own <= SLOW_GROWTH * last.own;
+        (host_before.is_some() || has_stopped_growing).then_some(Plateau { speeds, ramp, host_before })
     }
 
     /// Discards the current measurement interval, and begins a new one.

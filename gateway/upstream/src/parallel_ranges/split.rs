@@ -154,11 +154,13 @@ impl<E: Send + 'static> SplitBody<E> {
             let of_range = match (&mut self.single, reached) {
                 (None, None) if self.rest.is_empty() => return Ok(None),
                 (None, None) => {
-                    self.single = Some(Connection::new(self.source.open(self.rest.clone()).await?, &host, self.unit));
+                    let body = self.source.open(self.rest.clone()).await?;
+                    self.single = Some(Connection::new(body, &host, self.unit));
                     continue;
                 }
                 (Some(single), None) => {
-                    return Ok(single.body.try_next().await?.inspect(|piece| self.advance(piece, asked_at)));
+                    let piece = single.body.try_next().await?;
+                    return Ok(piece.inspect(|piece| self.advance(piece, asked_at)));
                 }
                 (Some(single), Some(ranges)) => tokio::select! {
                     biased;
@@ -190,7 +192,8 @@ impl<E: Send + 'static> SplitBody<E> {
 
         // Parallel ranges are abandoned if the original connection has already read past the end of all of them. That
         // happens if the server is so slow to answer new requests that ranges cannot help.
-        self.has_failed |= self.ranges.take_if(|ranges| ranges.ahead.end() <= Some(self.rest.start)).is_some();
+        let overtaken = self.ranges.take_if(|ranges| ranges.ahead.end() <= Some(self.rest.start));
+        self.has_failed |= overtaken.is_some();
         if self.ranges.is_some() || self.has_failed {
             return;
         }
@@ -211,8 +214,8 @@ impl<E: Send + 'static> SplitBody<E> {
     fn consider_ranges(&mut self, plateau: Plateau, bursts: watch::Receiver<ThroughputMark>) {
         let bytes_in = |time: Duration| (plateau.speeds.own * time.as_secs_f64()) as u64;
         let rest = self.rest.end.saturating_sub(self.rest.start);
-        let is_short =
-            rest < (SHORTEST_REST * self.unit).max(bytes_in(LONG_WAIT.min(RAMPS_OF_THE_REST * plateau.ramp)));
+        let shortest_wait = LONG_WAIT.min(RAMPS_OF_THE_REST * plateau.ramp);
+        let is_short = rest < (SHORTEST_REST * self.unit).max(bytes_in(shortest_wait));
         let sent_units = self.source.readers() as f64 * plateau.speeds.own / self.unit as f64;
         if is_short || sent_units > SENT_UNITS_MAX || !self.source.allows_parallel() {
             return;

@@ -79,7 +79,8 @@ pub(super) async fn login(api: &CloudApi, host: &str, keys: Option<Login>, role:
     let head = http::Request::post(endpoints.ecr)
         .header(CONTENT_TYPE, "application/x-amz-json-1.1")
         .header("x-amz-target", "AmazonEC2ContainerRegistry_V20150921.GetAuthorizationToken");
-    let response = api.json(signed(with_body(head, "{}".to_owned())?, &credential, "ecr", region)?).await?;
+    let request = with_body(head, "{}".to_owned())?;
+    let response = api.json(signed(request, &credential, "ecr", region)?).await?;
 
     let issued = &response["authorizationData"][0];
     let pair = STANDARD.decode(text(issued, "authorizationToken")?).unwrap_or_default();
@@ -100,7 +101,12 @@ async fn of_machine(api: &CloudApi, region: &str, sts: &str) -> object_store::Re
 /// Extracts the credentials from an `AssumeRole` response. No XML parser is needed, because the three values contain
 /// only Base64 characters, which XML does not escape.
 fn assumed(xml: &str) -> Option<AwsCredential> {
-    let element = |name| Some(xml.split_once(name)?.1.split_once('<')?.0.trim().to_owned());
+    let element = |start_tag: &str| {
+        let (_, rest) = xml.split_once(start_tag)?;
+        let (content, _) = rest.split_once('<')?;
+        Some(content.trim().to_owned())
+    };
+
     let token = Some(element("<SessionToken>")?);
     Some(AwsCredential { key_id: element("<AccessKeyId>")?, secret_key: element("<SecretAccessKey>")?, token })
 }

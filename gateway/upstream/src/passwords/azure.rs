@@ -25,38 +25,49 @@ pub(super) async fn login(api: &CloudApi, host: &str, client_id: Option<&str>) -
 
     let fields =
         [("grant_type", "access_token"), ("service", host), ("access_token", text(&identity, "access_token")?)];
-    let response = api.json(form(&format!("https://{host}/oauth2/exchange"), &fields)?).await?;
+    let request = form(&format!("https://{host}/oauth2/exchange"), &fields)?;
+    let response = api.json(request).await?;
     let token = text(&response, "refresh_token")?;
 
-    let claims = URL_SAFE_NO_PAD.decode(token.split('.').nth(1).unwrap_or_default()).unwrap_or_default();
+    let payload = token.split('.').nth(1).unwrap_or_default();
+    let claims = URL_SAFE_NO_PAD.decode(payload).unwrap_or_default();
     let end = serde_json::from_slice::<Value>(&claims).unwrap_or_default()["exp"].as_f64();
-    Ok((Login { username: USERNAME.to_owned(), password: Secret::new(token) }, api.lifetime(end, USUAL_LIFETIME)))
+
+    let login = Login { username: USERNAME.to_owned(), password: Secret::new(token) };
+    Ok((login, api.lifetime(end, USUAL_LIFETIME)))
 }
 
 async fn of_machine(api: &CloudApi, client_id: Option<String>) -> Result<Value, String> {
-    let base = |name, default: &str| variable(name).as_deref().unwrap_or(default).trim_end_matches('/').to_owned();
-    let Some((file, tenant)) = variable("AZURE_FEDERATED_TOKEN_FILE").zip(variable("AZURE_TENANT_ID")) else {
-        // Container Apps, App Service and Functions have their own identity endpoint instead of the metadata service of
-        // virtual machines.
-        let (url, header) = match variable("IDENTITY_ENDPOINT").zip(variable("IDENTITY_HEADER")) {
-            Some((endpoint, secret)) => (format!("{endpoint}?api-version=2019-08-01"), ("x-identity-header", secret)),
-            None => {
-                let base = base("AZURE_POD_IDENTITY_AUTHORITY_HOST", "http://169.254.169.254");
-                (
-                    format!("{base}/metadata/identity/oauth2/token?api-version=2018-02-01"),
-                    ("metadata", "true".to_owned()),
-                )
-            }
-        };
+    match (variable("AZURE_FEDERATED_TOKEN_FILE"), variable("AZURE_TENANT_ID")) {
+        (Some(file), Some(tenant)) => of_workload_identity(api, client_id, &file, &tenant).await,
+        _ => of_managed_identity(api, client_id).await,
+    }
+}
 
-        let client = client_id.map(|id| format!("&client_id={id}")).unwrap_or_default();
-        let head = http::Request::get(format!("{url}&resource={RESOURCE}{client}")).header(header.0, header.1);
-        return api.json(with_body(head, String::new())?).await;
+async fn of_managed_identity(api: &CloudApi, client_id: Option<String>) -> Result<Value, String> {
+    // Container Apps, App Service and Functions have their own identity endpoint instead of the metadata service of
+    // virtual machines.
+    let (url, header_name, header_value) = match (variable("IDENTITY_ENDPOINT"), variable("IDENTITY_HEADER")) {
+        (Some(endpoint), Some(secret)) => (format!("{endpoint}?api-version=2019-08-01"), "x-identity-header", secret),
+        _ => {
+            let base = base_url("AZURE_POD_IDENTITY_AUTHORITY_HOST", "http://169.254.169.254");
+            (format!("{base}/metadata/identity/oauth2/token?api-version=2018-02-01"), "metadata", "true".to_owned())
+        }
     };
 
+    let client = client_id.map(|id| format!("&client_id={id}")).unwrap_or_default();
+    let head = http::Request::get(format!("{url}&resource={RESOURCE}{client}")).header(header_name, header_value);
+    api.json(with_body(head, String::new())?).await
+}
+
+async fn of_workload_identity(
+    api: &CloudApi,
+    client_id: Option<String>,
+    file: &str,
+    tenant: &str,
+) -> Result<Value, String> {
     // The file is read each time, because the kubelet rotates the token in it.
-    let assertion =
-        tokio::fs::read_to_string(&file).await.map_err(|error| format!("{file} cannot be read: {error}"))?;
+    let assertion = tokio::fs::read_to_string(file).await.map_err(|error| format!("{file} cannot be read: {error}"))?;
     let fields = [
         ("grant_type", "client_credentials"),
         ("client_id", &client_id.unwrap_or_default()),
@@ -64,6 +75,13 @@ async fn of_machine(api: &CloudApi, client_id: Option<String>) -> Result<Value, 
         ("client_assertion", assertion.trim()),
         ("scope", &format!("{RESOURCE}/.default")),
     ];
-    let authority = base("AZURE_AUTHORITY_HOST", "https://login.microsoftonline.com");
-    api.json(form(&format!("{authority}/{tenant}/oauth2/v2.0/token"), &fields)?).await
+
+    let authority = base_url("AZURE_AUTHORITY_HOST", "https://login.microsoftonline.com");
+    let request = form(&format!("{authority}/{tenant}/oauth2/v2.0/token"), &fields)?;
+    api.json(request).await
+}
+
+/// The URL in the environment variable `name`, or else `default`, without a trailing slash.
+fn base_url(name: &'static str, default: &str) -> String {
+    variable(name).as_deref().unwrap_or(default).trim_end_matches('/').to_owned()
 }

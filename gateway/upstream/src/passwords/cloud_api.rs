@@ -60,6 +60,18 @@ fn first_line(message: &str) -> String {
     message.chars().take_while(|char| !char.is_control()).take(MESSAGE_MAX_CHARS).collect()
 }
 
+/// The first line of the message in a JSON or XML error response. Each cloud has its own place for it.
+fn error_message(body: &str) -> String {
+    let json: Value = serde_json::from_str(body).unwrap_or_default();
+    let places = ["/message", "/Message", "/error/message", "/error_description", "/errors/0/message"];
+    if let Some(message) = places.iter().find_map(|place| json.pointer(place)?.as_str()) {
+        return first_line(message);
+    }
+
+    let Some((_, rest)) = body.split_once("<Message>") else { return "no reason".to_owned() };
+    first_line(rest.split('<').next().unwrap_or(rest))
+}
+
 impl CloudApi {
     /// Sends a request to a cloud's identity service, and returns the response body. Any status but 2xx is an error.
     pub(super) async fn send(&self, request: library::HttpRequest) -> Result<Bytes, String> {
@@ -71,23 +83,22 @@ impl CloudApi {
             return Ok(body);
         }
 
-        let body = String::from_utf8_lossy(&body);
-        let json: Value = serde_json::from_str(&body).unwrap_or_default();
-        let places = ["/message", "/Message", "/error/message", "/error_description", "/errors/0/message"];
-        let in_json = places.iter().find_map(|place| json.pointer(place)?.as_str());
-        let message = in_json.or_else(|| body.split_once("<Message>")?.1.split('<').next()).unwrap_or("no reason");
-        Err(format!("{host} answers {status}: {}", first_line(message)))
+        let message = error_message(&String::from_utf8_lossy(&body));
+        Err(format!("{host} answers {status}: {message}"))
     }
 
     pub(super) async fn json(&self, request: library::HttpRequest) -> Result<Value, String> {
-        serde_json::from_slice(&self.send(request).await?).map_err(|_| "the response is no JSON".to_owned())
+        let body = self.send(request).await?;
+        serde_json::from_slice(&body).map_err(|_| "the response is no JSON".to_owned())
     }
 
     /// The lifetime of a new password that expires at the Unix time `end_seconds`, at most `usual`. If that time is
     /// unknown, or has passed because a clock is wrong, the lifetime is `usual`.
     pub(super) fn lifetime(&self, end_seconds: Option<f64>, usual: Duration) -> Duration {
-        let left = end_seconds.map(|end| Timestamp((end * 1000.0) as u64).since(self.clock.now()));
-        left.filter(|left| !left.is_zero()).unwrap_or(usual).min(usual)
+        let Some(end_seconds) = end_seconds else { return usual };
+
+        let left = Timestamp((end_seconds * 1000.0) as u64).since(self.clock.now());
+        if left.is_zero() { usual } else { left.min(usual) }
     }
 
     async fn exchange(&self, request: library::HttpRequest) -> Result<(StatusCode, Bytes), String> {

@@ -16,11 +16,11 @@ const USUAL_LIFETIME: Duration = Duration::from_hours(1);
 
 pub(super) async fn login(api: &CloudApi, key: Option<Login>, service_account: Option<&str>) -> RenewalResult {
     let (mut token, mut lifetime) = match key {
-        // The error of `object_store` is discarded, because it may quote the key.
-        Some(key) => (
-            of_key(api, &key.password).await.map_err(|_| "the password is no key of a service account")?,
-            USUAL_LIFETIME,
-        ),
+        Some(key) => {
+            // The error of `object_store` is discarded, because it may quote the key.
+            let token = of_key(api, &key.password).await.map_err(|_| "the password is no key of a service account")?;
+            (token, USUAL_LIFETIME)
+        }
         None => of_machine(api).await.map_err(|error| format!("the machine has no identity at Google: {error}"))?,
     };
 
@@ -47,7 +47,9 @@ pub(super) async fn login(api: &CloudApi, key: Option<Login>, service_account: O
 /// Creates a self-signed JWT from a service account key. No request is sent to the URLs in the key.
 async fn of_key(api: &CloudApi, key: &Secret) -> object_store::Result<String> {
     let builder = GoogleCloudStorageBuilder::new().with_bucket_name("unused").with_service_account_key(key.expose());
-    Ok(builder.with_http_connector(api.clone()).build()?.credentials().get_credential().await?.bearer.clone())
+    let store = builder.with_http_connector(api.clone()).build()?;
+    let credential = store.credentials().get_credential().await?;
+    Ok(credential.bearer.clone())
 }
 
 /// Fetches the machine's access token and its remaining lifetime. The metadata server returns the same token until

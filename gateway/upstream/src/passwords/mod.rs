@@ -105,8 +105,10 @@ impl Passwords {
         }
 
         let account = self.accounts.get_or_default(&view.source);
-        let valid_login =
-            || account.state().login.filter(|(_, until)| self.clock.monotonic() < *until).map(|(login, _)| login);
+        let valid_login = || {
+            let (login, until) = account.state().login?;
+            (self.clock.monotonic() < until).then_some(login)
+        };
 
         // A password file is read for each sign-in, because its previous password may be revoked as soon as the file
         // changes.
@@ -183,10 +185,13 @@ impl Passwords {
         match renewed.unwrap_or_else(|_| Err(format!("no answer within {RENEWAL_TIMEOUT:?}"))) {
             Ok((login, lifetime)) => {
                 // The password is used until shortly before its expiry, so that it does not expire during a request.
-                state.login = Some((login, began.after(lifetime - (lifetime / 10).min(Duration::from_mins(1)))));
+                let margin = (lifetime / 10).min(Duration::from_mins(1));
+                state.login = Some((login, began.after(lifetime - margin)));
+
                 let is_file = view.upstream.settings.auth.method == AuthMethod::File;
-                state.renew_at =
-                    began.after(if is_file { limits::FAST_CHECK_EVERY } else { (lifetime / 2).min(RENEWED_AFTER_MAX) });
+                let renew_in = if is_file { limits::FAST_CHECK_EVERY } else { (lifetime / 2).min(RENEWED_AFTER_MAX) };
+                state.renew_at = began.after(renew_in);
+
                 if state.failure.take().is_some() {
                     info!(upstream = %view.label, "the credentials of the upstream are renewed again");
                 }
@@ -197,10 +202,8 @@ impl Passwords {
                     warn!(upstream = %view.label, cause, "the credentials of an upstream cannot be renewed; cached images are still served");
                 }
 
-                state.renew_at = self
-                    .clock
-                    .monotonic()
-                    .after((began.since(since) / 2).clamp(limits::FAST_CHECK_EVERY, limits::WORK_RETRY_PAUSE_MAX));
+                let retry_in = (began.since(since) / 2).clamp(limits::FAST_CHECK_EVERY, limits::WORK_RETRY_PAUSE_MAX);
+                state.renew_at = self.clock.monotonic().after(retry_in);
                 state.failure = Some((since, cause));
             }
         }
@@ -214,12 +217,13 @@ impl Passwords {
         let host = url.host_str().unwrap_or_default();
         let keys = stored(view).map_err(|_| "the stored keys cannot be decrypted")?;
 
-        match (AuthMethod::of_cloud_at(&settings.url).filter(|cloud| cloud == method), keys) {
-            _ if *method == AuthMethod::File => {
-                let password =
-                    self.read(file).await.map_err(|error| format!("the file {file} cannot be used: {error}"))?;
-                Ok((Login { username: account.clone(), password }, Duration::MAX))
-            }
+        if *method == AuthMethod::File {
+            let password = self.read(file).await.map_err(|error| format!("the file {file} cannot be used: {error}"))?;
+            return Ok((Login { username: account.clone(), password }, Duration::MAX));
+        }
+
+        let cloud = AuthMethod::of_cloud_at(&settings.url).filter(|cloud| cloud == method);
+        match (cloud, keys) {
             (Some(AuthMethod::Aws), keys) => aws::login(&self.cloud, host, keys, role).await,
             // Unless a role has to be assumed, no token exchange is needed: the registries of Google and Azure accept
             // the stored keys as a password.
@@ -238,7 +242,8 @@ impl Passwords {
 
         // Symbolic links are resolved first, so that a link cannot lead out of the allowed folder.
         let path = &tokio::fs::canonicalize(path).await?;
-        if !path.starts_with(tokio::fs::canonicalize(folder).await?) {
+        let folder = tokio::fs::canonicalize(folder).await?;
+        if !path.starts_with(folder) {
             return refused("it is not below the folder that the gateway's setting auth_file_dir names");
         }
 
@@ -249,9 +254,12 @@ impl Passwords {
         }
 
         let text = tokio::fs::read_to_string(path).await?;
+        // The length check also rejects files in `/proc`, because they report a size of zero.
+        if text.len() as u64 != file.len() {
+            return refused("it has changed while it was read");
+        }
+
         match text.trim_end_matches(['\r', '\n']) {
-            // The length check also rejects files in `/proc`, because they report a size of zero.
-            _ if text.len() as u64 != file.len() => refused("it has changed while it was read"),
             "" => refused("it is empty"),
             text if (self.is_own_secret)(text) => refused("it holds a secret of Roadstead itself"),
             text => Ok(Secret::new(text)),

@@ -83,29 +83,39 @@ struct RawChallenge {
     parameters: Vec<(String, String)>,
 }
 
+impl RawChallenge {
+    fn parameter(&self, name: &str) -> Option<String> {
+        let (_, value) = self.parameters.iter().find(|(key, _)| key == name)?;
+        Some(value.clone())
+    }
+
+    /// `None` if the challenge has another scheme, or names no realm.
+    fn to_bearer(&self) -> Option<Challenge> {
+        if self.scheme != "bearer" {
+            return None;
+        }
+
+        Some(Challenge::Bearer {
+            realm: self.parameter("realm").filter(|realm| !realm.is_empty())?,
+            service: self.parameter("service"),
+            scope: self.parameter("scope"),
+            error: self.parameter("error"),
+        })
+    }
+}
+
 /// The first challenge that the gateway can answer; Bearer is preferred to Basic.
 pub fn choose(headers: &HeaderMap) -> Option<Challenge> {
     // The header is decoded leniently, because realms and error descriptions are not always ASCII.
     let values = headers.get_all(WWW_AUTHENTICATE).iter().map(|value| String::from_utf8_lossy(value.as_bytes()));
     let all: Vec<RawChallenge> = values.flat_map(|text| parse(&text)).collect();
 
-    let bearer = all.iter().find_map(|challenge| {
-        let parameter =
-            |name: &str| challenge.parameters.iter().find(|(key, _)| key == name).map(|(_, value)| value.clone());
-        if challenge.scheme != "bearer" {
-            return None;
-        }
+    if let Some(bearer) = all.iter().find_map(RawChallenge::to_bearer) {
+        return Some(bearer);
+    }
 
-        let realm = parameter("realm").filter(|realm| !realm.is_empty())?;
-        Some(Challenge::Bearer {
-            realm,
-            service: parameter("service"),
-            scope: parameter("scope"),
-            error: parameter("error"),
-        })
-    });
-
-    bearer.or_else(|| all.iter().any(|challenge| challenge.scheme == "basic").then_some(Challenge::Basic))
+    let has_basic = all.iter().any(|challenge| challenge.scheme == "basic");
+    has_basic.then_some(Challenge::Basic)
 }
 
 fn parse(text: &str) -> Vec<RawChallenge> {
@@ -118,17 +128,17 @@ fn parse(text: &str) -> Vec<RawChallenge> {
         scanner.skip(|c| c.is_ascii_whitespace());
 
         // `word = value` is a parameter of the challenge before it; a word without `=` begins a challenge.
-        match (scanner.take('='), challenges.last_mut()) {
-            (true, Some(challenge)) => {
-                scanner.skip(|c| c.is_ascii_whitespace());
-                let Some(value) = scanner.value() else { return challenges };
-                // Thousands of challenges are kept in memory, so longer parameters are dropped.
-                if value.len() <= CHALLENGE_PARAMETER_MAX {
-                    challenge.parameters.push((word, value));
-                }
-            }
-            (true, None) => return challenges,
-            (false, _) => challenges.push(RawChallenge { scheme: word, parameters: Vec::new() }),
+        if !scanner.take('=') {
+            challenges.push(RawChallenge { scheme: word, parameters: Vec::new() });
+            continue;
+        }
+
+        scanner.skip(|c| c.is_ascii_whitespace());
+        let Some(value) = scanner.value() else { return challenges };
+        let Some(challenge) = challenges.last_mut() else { return challenges };
+        // Thousands of challenges are kept in memory, so longer parameters are dropped.
+        if value.len() <= CHALLENGE_PARAMETER_MAX {
+            challenge.parameters.push((word, value));
         }
     }
 }

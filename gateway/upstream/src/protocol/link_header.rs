@@ -14,14 +14,15 @@ const LISTING_QUERY_MAX: usize = 2048;
 pub(crate) fn next(headers: &HeaderMap) -> Result<Option<String>, &'static str> {
     for value in headers.get_all(LINK) {
         let text = String::from_utf8_lossy(value.as_bytes());
-        if let Some(target) = target_of_next(&text).or_else(|| only_target(&text)) {
-            let query = target.split_once('?').map_or("", |(_, query)| query.split('#').next().unwrap_or_default());
-            return match query.len() {
-                0 => Err("it leads to the same page"),
-                1..=LISTING_QUERY_MAX => Ok(Some(query.to_owned())),
-                _ => Err("its query is too long"),
-            };
-        }
+        let Some(target) = target_of_next(&text).or_else(|| only_target(&text)) else { continue };
+
+        let (_, after_path) = target.split_once('?').unwrap_or_default();
+        let query = after_path.split('#').next().unwrap_or_default();
+        return match query.len() {
+            0 => Err("it leads to the same page"),
+            1..=LISTING_QUERY_MAX => Ok(Some(query.to_owned())),
+            _ => Err("its query is too long"),
+        };
     }
     Ok(None)
 }
@@ -30,7 +31,9 @@ pub(crate) fn next(headers: &HeaderMap) -> Result<Option<String>, &'static str> 
 fn target_of_next(text: &str) -> Option<&str> {
     let mut rest = text;
     loop {
-        let (target, mut after) = rest.split_once('<')?.1.split_once('>')?;
+        let (_, link) = rest.split_once('<')?;
+        let (target, mut after) = link.split_once('>')?;
+
         let mut relation = None;
         loop {
             let (parameter, end, following) = parameter(after);

@@ -112,7 +112,10 @@ fn verbatim(target: Url, location: &str) -> Url {
 
 fn exactly(target: &Url, location: &str) -> Option<Url> {
     let written = location.split('#').next()?;
-    let (path, query) = written.split_once('?').map_or((written, None), |(path, query)| (path, Some(query)));
+    let (path, query) = match written.split_once('?') {
+        Some((path, query)) => (path, Some(query)),
+        None => (written, None),
+    };
 
     let origin = &target[..Position::BeforePath];
     let mut text = origin.to_owned();
@@ -131,7 +134,7 @@ fn exactly(target: &Url, location: &str) -> Option<Url> {
 
     let mut fields = target.serialize_internal(serde_json::value::Serializer).ok()?;
     let [serialization, .., query_field, fragment_field] = fields.as_array_mut()?.as_mut_slice() else { return None };
-    *query_field = query.map_or(Value::Null, |_| Value::from(query_start));
+    *query_field = if query.is_some() { Value::from(query_start) } else { Value::Null };
     *fragment_field = Value::Null;
     *serialization = Value::from(text);
     Url::deserialize_internal(fields).ok()

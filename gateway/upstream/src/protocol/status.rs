@@ -192,9 +192,12 @@ fn repeats_credentials(message: &str, sent: &HeaderValue) -> bool {
     let token = if username.len() > limits::NAME_MAX { username } else { "" };
 
     let parts: HashSet<_> = message.as_bytes().windows(COMPARED_BYTES).collect();
-    [value.trim_end_matches('='), password, token].into_iter().filter(|secret| !secret.is_empty()).any(|secret| {
+    let is_quoted = |secret: &str| {
         message.contains(secret) || secret.as_bytes().windows(COMPARED_BYTES).any(|part| parts.contains(part))
-    })
+    };
+
+    let secrets = [value.trim_end_matches('='), password, token];
+    secrets.into_iter().any(|secret| !secret.is_empty() && is_quoted(secret))
 }
 
 /// Fails if the headers of a successful response are those of a web page instead of the content.
@@ -280,15 +283,19 @@ pub(crate) fn retry_after(headers: &HeaderMap, now: Timestamp) -> Option<Duratio
     let wait = if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()) {
         text.parse().map_or(Duration::MAX, Duration::from_secs)
     } else {
-        date(headers, &RETRY_AFTER)?.since(date(headers, &DATE).unwrap_or(now))
+        let retry_at = date(headers, &RETRY_AFTER)?;
+        let sent_at = date(headers, &DATE).unwrap_or(now);
+        retry_at.since(sent_at)
     };
     Some(wait.min(limits::RATE_WINDOW_MAX))
 }
 
 /// The value of a header that is a date (RFC 9110 §5.6.7).
 pub(crate) fn date(headers: &HeaderMap, name: &HeaderName) -> Option<Timestamp> {
-    let date = httpdate::parse_http_date(headers.get(name)?.to_str().ok()?.trim()).ok()?;
-    Some(Timestamp(0).after(date.duration_since(std::time::UNIX_EPOCH).ok()?))
+    let text = headers.get(name)?.to_str().ok()?;
+    let date = httpdate::parse_http_date(text.trim()).ok()?;
+    let since_epoch = date.duration_since(std::time::UNIX_EPOCH).ok()?;
+    Some(Timestamp(0).after(since_epoch))
 }
 
 #[cfg(test)]

@@ -60,6 +60,28 @@ impl BlobRanges {
     fn is_at_registry(&self) -> bool {
         self.view.upstream.settings.url.is_origin_of(&self.at.chain.url)
     }
+
+    /// Reduces or stops parallel range requests, because the server sent `response` instead of the requested range.
+    fn back_off(&self, response: &HttpResponse) {
+        let Self { client, view, .. } = self;
+        match response.status {
+            StatusCode::TOO_MANY_REQUESTS if self.is_at_registry() => {
+                self.host().give_way(LIMIT_REMEMBERED_FOR);
+                // `Retry-After` indicates a limit on the rate of requests, and not on connections. Fewer parallel
+                // ranges would still hit that limit, so they are turned off entirely.
+                if response.headers.contains_key(RETRY_AFTER) {
+                    client.avoid_ranges(view, LIMIT_REMEMBERED_FOR);
+                }
+            }
+            StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE => {
+                self.host().give_way(RANGES_PAUSE);
+            }
+            status if status.is_success() || !self.has_worked.load(Ordering::Relaxed) => {
+                client.avoid_ranges(view, RANGES_PAUSE);
+            }
+            _ => {}
+        }
+    }
 }
 
 #[async_trait]
@@ -91,24 +113,7 @@ impl RangeSource<ExchangeError> for BlobRanges {
         }
 
         if !is_range(&response, &range, self.size) {
-            match response.status {
-                StatusCode::TOO_MANY_REQUESTS if self.is_at_registry() => {
-                    self.host().give_way(LIMIT_REMEMBERED_FOR);
-                    // `Retry-After` indicates a limit on the rate of requests, and not on connections. Fewer parallel
-                    // ranges would still hit that limit, so they are turned off entirely.
-                    if response.headers.contains_key(RETRY_AFTER) {
-                        client.avoid_ranges(view, LIMIT_REMEMBERED_FOR);
-                    }
-                }
-                StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE => {
-                    self.host().give_way(RANGES_PAUSE);
-                }
-                status if status.is_success() || !self.has_worked.load(Ordering::Relaxed) => {
-                    client.avoid_ranges(view, RANGES_PAUSE);
-                }
-                _ => {}
-            }
-
+            self.back_off(&response);
             count("range_refused");
             return Err(ExchangeError::Connection(format!(
                 "status {} instead of the requested range",

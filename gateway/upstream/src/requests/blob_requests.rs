@@ -82,17 +82,13 @@ pub async fn get(
     let ranges_at = if ignores_ranges { None } else { request.final_hop.take().map(Box::new) };
 
     let (offset, size, body) = match response.status {
-        StatusCode::OK => {
-            let body = if length.is_some_and(|length| length <= POSSIBLE_MANIFEST_MAX_BYTES) {
-                match without_manifest(response.body).await {
-                    Some(body) => body,
-                    None => return Ok(UpstreamAnswer::NotHere(UpstreamMiss::NotFound)),
-                }
-            } else {
-                response.body
+        StatusCode::OK if length.is_some_and(|length| length <= POSSIBLE_MANIFEST_MAX_BYTES) => {
+            let Some(body) = without_manifest(response.body).await else {
+                return Ok(UpstreamAnswer::NotHere(UpstreamMiss::NotFound));
             };
             (0, length, body)
         }
+        StatusCode::OK => (0, length, response.body),
         StatusCode::PARTIAL_CONTENT if offset > 0 => {
             let range = header(&response.headers, &CONTENT_RANGE).and_then(parse_content_range);
             let (first, size) = range.ok_or_else(|| UpstreamFault::bad_answer("status 206 without a Content-Range"))?;
@@ -178,7 +174,10 @@ async fn without_manifest(body: ByteStream<ExchangeError>) -> Option<ByteStream<
         }
     }
 
-    (!manifest::is_manifest(&buffered)).then(|| futures::stream::iter(chunks).chain(body).boxed())
+    if manifest::is_manifest(&buffered) {
+        return None;
+    }
+    Some(futures::stream::iter(chunks).chain(body).boxed())
 }
 
 /// Parses a `Content-Range` of the form `bytes <first>-<last>/<size or *>`. Returns the first offset and the total
@@ -203,7 +202,8 @@ fn number(text: &str) -> Option<u64> {
 
 /// The complete size in a `Content-Range`, also in that of an unsatisfied range (`bytes */0`).
 fn whole_size(text: &str) -> Option<u64> {
-    number(text.strip_prefix("bytes ")?.split_once('/')?.1)
+    let (_, size) = text.strip_prefix("bytes ")?.split_once('/')?;
+    number(size)
 }
 
 #[cfg(test)]

@@ -74,8 +74,12 @@ pub async fn run(
             client.breakers.record_failed_test(view, &fault, client.clock.monotonic());
         }
 
-        let other = deadline.host().filter(|host| *host != host_of(&view.upstream.settings.url.api("")));
-        return Err(TestFailure { fault, at: other.map_or(FailedHost::Registry, FailedHost::SignIn) });
+        let registry_host = host_of(&view.upstream.settings.url.api(""));
+        let at = match deadline.host() {
+            Some(host) if host != registry_host => FailedHost::SignIn(host),
+            _ => FailedHost::Registry,
+        };
+        return Err(TestFailure { fault, at });
     }
 
     client.guard.record_accepted(&UpstreamAccount::of(view));
@@ -151,13 +155,13 @@ async fn sign_in_once(client: &UpstreamClient, view: &UpstreamView, deadline: &D
         return refused;
     }
 
-    match client.tokens.answer(view, &challenge, "", None, deadline).await? {
-        // A token need not be valid for `/v2/`, so only a password is checked there.
-        UpstreamAnswer::Here(sent)
-            if sent.is_password() && ping(client, view, Some(&sent), deadline).await?.is_some() =>
-        {
-            refused
-        }
-        _ => Ok(()),
+    let answer = client.tokens.answer(view, &challenge, "", None, deadline).await?;
+    let UpstreamAnswer::Here(sent) = answer else { return Ok(()) };
+    // A token need not be valid for `/v2/`, so only a password is checked there.
+    if !sent.is_password() {
+        return Ok(());
     }
+
+    let is_challenged_again = ping(client, view, Some(&sent), deadline).await?.is_some();
+    if is_challenged_again { refused } else { Ok(()) }
 }

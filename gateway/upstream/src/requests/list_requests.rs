@@ -57,10 +57,10 @@ struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
 
 /// Parses one page. `earlier_tags` is the number of tags on earlier pages.
 fn read_tags(body: &[u8], earlier_tags: usize) -> Result<Vec<Tag>> {
-    let page = serde_json::from_slice::<TagPage<'_>>(body).ok();
-    let page = page
-        .filter(|page| page.name.is_some() || page.tags.is_some())
-        .ok_or_else(|| UpstreamFault::bad_answer("the list of tags is not valid JSON of the distribution API"))?;
+    let page = match serde_json::from_slice::<TagPage<'_>>(body) {
+        Ok(page) if page.name.is_some() || page.tags.is_some() => page,
+        _ => return Err(UpstreamFault::bad_answer("the list of tags is not valid JSON of the distribution API")),
+    };
 
     let names = page.tags.unwrap_or_default().0;
     if earlier_tags + names.len() > TAGS_MAX {
@@ -102,24 +102,25 @@ pub async fn tags(
     loop {
         let mut request = UpstreamRequest::new(RequestKind::TagsList, repository, "tags/list".to_owned(), deadline);
         request.query = query.take();
-        let has_page_size = total_bytes == 0 && request.query.is_some();
+        let is_first_page = total_bytes == 0;
+        let has_page_size = is_first_page && request.query.is_some();
+
         let response = match request.send(client, view).await {
+            Ok(UpstreamAnswer::Here(response)) => response,
+            Ok(UpstreamAnswer::NotHere(miss)) if is_first_page => return Ok(UpstreamAnswer::NotHere(miss)),
+            Ok(UpstreamAnswer::NotHere(_)) => return Err(bad_link("its page is missing")),
             // The registry refuses the page size. The request is repeated without `n`, so that the registry chooses the
             // size.
             Err(UpstreamFault::Status { status: StatusCode::BAD_REQUEST, .. }) if has_page_size => continue,
-            Ok(UpstreamAnswer::Here(response)) => response,
-            Ok(UpstreamAnswer::NotHere(_)) if total_bytes > 0 => return Err(bad_link("its page is missing")),
-            Ok(UpstreamAnswer::NotHere(not_here)) => return Ok(UpstreamAnswer::NotHere(not_here)),
             Err(fault) => return Err(fault),
         };
 
         let next = link_header::next(&response.headers).map_err(bad_link)?;
-        let body = page(response, client.buffer(view), &mut total_bytes, deadline).await?;
+        let body = read_page(response, client.buffer(view), &mut total_bytes, deadline).await?;
         tags.extend(read_tags(&body, tags.len())?);
-        match next {
-            None => return Ok(UpstreamAnswer::Here(tags)),
-            Some(next) => query = Some(visited.visit(next)?),
-        }
+
+        let Some(next) = next else { return Ok(UpstreamAnswer::Here(tags)) };
+        query = Some(visited.visit(next)?);
     }
 }
 
@@ -137,30 +138,33 @@ pub async fn referrers(
     has_listed: bool,
     deadline: &Deadline,
 ) -> Result<UpstreamAnswer<FetchedManifest>> {
-    let (mut pages, doubt) = match referrers_by_api(client, view, repository, subject, deadline).await {
-        Err(fault @ UpstreamFault::Status { status: StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, .. }) => {
-            (Vec::new(), Some(fault))
-        }
-        Err(fault) if fault == web_page() => (Vec::new(), Some(fault)),
-        pages => (pages?, None),
+    let (mut pages, api_fault) = match referrers_by_api(client, view, repository, subject, deadline).await {
+        Ok(pages) => (pages, None),
+        Err(fault) if may_be_unsupported(&fault) => (Vec::new(), Some(fault)),
+        Err(fault) => return Err(fault),
     };
+
     if pages.is_empty() {
         let tag = Reference::Tag(Tag::referrers_fallback(subject));
         match manifest_requests::get(client, view, repository, &tag, Purpose::Optional, deadline).await? {
             UpstreamAnswer::Here(index) => pages.push(index.bytes),
-            miss @ UpstreamAnswer::NotHere(_) => {
-                return match doubt {
-                    Some(fault) if has_listed => Err(fault),
-                    _ => Ok(miss),
-                };
+            UpstreamAnswer::NotHere(miss) => {
+                if has_listed && let Some(fault) = api_fault {
+                    return Err(fault);
+                }
+                return Ok(UpstreamAnswer::NotHere(miss));
             }
         }
     }
 
     // This runs outside the async worker threads, because it may parse megabytes of JSON.
-    let index = offload(move || referrers_index::of_pages(&pages)).await.ok().and_then(Result::ok);
-    let invalid = || UpstreamFault::bad_answer("the list of referrers is not an image index of at most 4 MiB");
-    let Some(bytes) = index.ok_or_else(invalid)? else { return Ok(UpstreamAnswer::NotHere(UpstreamMiss::NotFound)) };
+    let merged = offload(move || referrers_index::of_pages(&pages)).await;
+    let bytes = match merged {
+        Ok(Ok(Some(bytes))) => bytes,
+        Ok(Ok(None)) => return Ok(UpstreamAnswer::NotHere(UpstreamMiss::NotFound)),
+        _ => return Err(UpstreamFault::bad_answer("the list of referrers is not an image index of at most 4 MiB")),
+    };
+
     let media_type = OCI_INDEX.parse().expect("a valid media type");
     Ok(UpstreamAnswer::Here(FetchedManifest { digest: Digest::sha256(&bytes), bytes, media_type, etag: None }))
 }
@@ -183,36 +187,55 @@ async fn referrers_by_api(
             UpstreamRequest::new(RequestKind::Referrers, repository, format!("referrers/{subject}"), deadline);
         request.query = query;
         request.headers.insert(ACCEPT, HeaderValue::from_static(OCI_INDEX));
-        let response = match request.send(client, view).await {
-            Ok(UpstreamAnswer::Here(response)) if !pages.is_empty() || is_index(&response) => response,
-            Ok(_) if !pages.is_empty() => return Err(bad_link("its page is missing")),
-            Err(fault) if !pages.is_empty() || !is_unsupported(&fault) => return Err(fault),
-            Ok(UpstreamAnswer::NotHere(miss)) if miss != UpstreamMiss::NotFound => {
-                return Err(UpstreamFault::Status { status: StatusCode::FORBIDDEN, retry_after: None });
-            }
-            // Any other result is taken to mean that the upstream has no referrers API. If a proxy is in fact failing
-            // all requests, the following request for the fallback tag reports the error.
-            _ => return Ok(pages),
+
+        let is_first_page = pages.is_empty();
+        let answer = request.send(client, view).await;
+        let response = if is_first_page {
+            let Some(response) = first_referrers_page(answer)? else { return Ok(Vec::new()) };
+            response
+        } else {
+            let UpstreamAnswer::Here(response) = answer? else { return Err(bad_link("its page is missing")) };
+            response
         };
 
         let next = link_header::next(&response.headers).map_err(bad_link)?;
-        pages.push(page(response, client.buffer(view), &mut total_bytes, deadline).await?);
-        match next {
-            None => return Ok(pages),
-            Some(next) => query = Some(visited.visit(next)?),
+        let body = read_page(response, client.buffer(view), &mut total_bytes, deadline).await?;
+        pages.push(body);
+
+        let Some(next) = next else { return Ok(pages) };
+        query = Some(visited.visit(next)?);
+    }
+}
+
+/// Interprets the answer to the first request to the referrers API. Returns `None` if the upstream does not seem to
+/// have that API. If a proxy is in fact failing all requests, the following request for the fallback tag reports the
+/// error.
+fn first_referrers_page(answer: Result<UpstreamAnswer<HttpResponse>>) -> Result<Option<HttpResponse>> {
+    match answer {
+        Ok(UpstreamAnswer::Here(response)) if is_index(&response) => Ok(Some(response)),
+        Ok(UpstreamAnswer::Here(_) | UpstreamAnswer::NotHere(UpstreamMiss::NotFound)) => Ok(None),
+        Ok(UpstreamAnswer::NotHere(_)) => {
+            Err(UpstreamFault::Status { status: StatusCode::FORBIDDEN, retry_after: None })
         }
+        Err(fault) if is_unsupported(&fault) => Ok(None),
+        Err(fault) => Err(fault),
     }
 }
 
 /// Reads one page, within the remaining size limit of the list.
-async fn page(response: HttpResponse, buffer: Buffer, total_bytes: &mut u64, deadline: &Deadline) -> Result<Bytes> {
+async fn read_page(
+    response: HttpResponse,
+    buffer: Buffer,
+    total_bytes: &mut u64,
+    deadline: &Deadline,
+) -> Result<Bytes> {
     if response.status != StatusCode::OK {
         return Err(UpstreamFault::Status { status: response.status, retry_after: None });
     }
 
-    let left = LISTING_MAX_BYTES - *total_bytes;
-    let body = tokio::time::timeout(deadline.remaining(), read_body(response, buffer, left, "list"));
-    let body = body.await.map_err(|_| deadline.over())??;
+    let bytes_left = LISTING_MAX_BYTES - *total_bytes;
+    let read = tokio::time::timeout(deadline.remaining(), read_body(response, buffer, bytes_left, "list"));
+    let body = read.await.map_err(|_| deadline.over())??;
     *total_bytes += body.len() as u64;
     Ok(body)
 }
@@ -224,6 +247,14 @@ fn is_unsupported(fault: &UpstreamFault) -> bool {
             matches!(status.as_u16(), 400 | 404..=406 | 410 | 501)
         }
         _ => false,
+    }
+}
+
+/// Whether a fault can mean either that the registry has no referrers API, or that it is failing temporarily.
+fn may_be_unsupported(fault: &UpstreamFault) -> bool {
+    match fault {
+        UpstreamFault::Status { status: StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, .. } => true,
+        _ => *fault == web_page(),
     }
 }
 

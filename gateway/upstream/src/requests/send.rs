@@ -177,23 +177,29 @@ impl<'a> UpstreamRequest<'a> {
                 (answer, Some(breaker_guard)) => breaker_guard.finish(answer, client.clock.monotonic()),
             }
 
-            match &answer {
-                Ok(UpstreamAnswer::Here(response)) => trace::step(|| steps::answered(name, response.status)),
-                // A "not found" is added to the pull's trace by the caller (`ask_in_order`), which also traces cached
-                // "not found" results.
-                Ok(UpstreamAnswer::NotHere(_)) => {}
-                Err(_) if self.purpose == Purpose::Probe => {}
-                Err(fault) => trace::step(|| fault.step(name)),
-            }
-
-            let outcome = match &answer {
-                Ok(UpstreamAnswer::Here(_)) => "here",
-                Ok(UpstreamAnswer::NotHere(not_here)) => not_here.reason(),
-                Err(fault) => fault.exact_reason(),
-            };
-            client.metrics.request(view.upstream.id, self.kind.label(), outcome);
+            self.record_outcome(client, view, &answer);
             answer
         })
+    }
+
+    /// Adds the outcome of the request to the pull's trace and to the metrics.
+    fn record_outcome(&self, client: &UpstreamClient, view: &UpstreamView, answer: &RequestResult) {
+        let name = &view.upstream.settings.name;
+        match answer {
+            Ok(UpstreamAnswer::Here(response)) => trace::step(|| steps::answered(name, response.status)),
+            // A "not found" is added to the pull's trace by the caller (`ask_in_order`), which also traces cached
+            // "not found" results.
+            Ok(UpstreamAnswer::NotHere(_)) => {}
+            Err(_) if self.purpose == Purpose::Probe => {}
+            Err(fault) => trace::step(|| fault.step(name)),
+        }
+
+        let outcome = match answer {
+            Ok(UpstreamAnswer::Here(_)) => "here",
+            Ok(UpstreamAnswer::NotHere(not_here)) => not_here.reason(),
+            Err(fault) => fault.exact_reason(),
+        };
+        client.metrics.request(view.upstream.id, self.kind.label(), outcome);
     }
 
     /// Sends the request, and follows redirects and answers authentication challenges until a response is final.
@@ -212,10 +218,12 @@ impl<'a> UpstreamRequest<'a> {
         }
 
         let sign_in = SignIn { client, view, repository, deadline: self.deadline };
+        let authorization = sign_in.by_last_challenge().await?;
+
         let is_head = matches!(self.kind, RequestKind::ManifestHead | RequestKind::BlobHead);
         let mut next = NextRequest {
             original: self,
-            authorization: sign_in.by_last_challenge().await?,
+            authorization,
             sign_in,
             account: UpstreamAccount::of(view),
             method: if is_head { Method::HEAD } else { Method::GET },
@@ -410,9 +418,8 @@ impl NextRequest<'_> {
             return Ok(None);
         }
 
-        if let Some(challenge) =
-            self.sign_in.next_challenge(&response, server, self.is_own(), sent, self.sign_ins).await?
-        {
+        let challenge = self.sign_in.next_challenge(&response, server, self.is_own(), sent, self.sign_ins).await?;
+        if let Some(challenge) = challenge {
             // This request's slot in the limit on concurrent sign-ins is released first, because answering the
             // challenge takes time and needs such a slot itself.
             drop(password_slot);
@@ -442,9 +449,8 @@ impl NextRequest<'_> {
         // Like docker, repeat a HEAD as GET before the content counts as missing. Some proxies fetch uncached content
         // only for a GET.
         let is_404 = response.status == StatusCode::NOT_FOUND;
-        if self.method == Method::HEAD
-            && (is_404 || (response.status == StatusCode::UNAUTHORIZED && !self.sends_password()))
-        {
+        let is_unexplained_401 = response.status == StatusCode::UNAUTHORIZED && !self.sends_password();
+        if self.method == Method::HEAD && (is_404 || is_unexplained_401) {
             self.method = Method::GET;
             return Ok(None);
         }

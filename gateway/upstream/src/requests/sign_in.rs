@@ -95,8 +95,11 @@ impl SignIn<'_> {
             }
         };
 
+        if !challenge.is_own {
+            return answer;
+        }
+
         match &answer {
-            _ if !challenge.is_own => {}
             Ok(UpstreamAnswer::Here(_)) if challenges.get(&key).as_ref() == Some(challenge) => {}
             Ok(UpstreamAnswer::Here(_)) => {
                 challenges.insert(key, challenge.clone(), CHALLENGE_VALIDITY);
@@ -124,6 +127,10 @@ impl SignIn<'_> {
         sent: Option<&Authorization>,
         sign_ins: usize,
     ) -> Result<Option<SentChallenge>> {
+        if sign_ins > 1 {
+            return Ok(None);
+        }
+
         let is_outdated = sent.is_some_and(|token| self.is_outdated(token, response.status));
         // A challenge may ask for access to other repositories than the requested one. That access is requested only if
         // the challenge came from a redirect target, or if a new token without it has just been refused.
@@ -134,7 +141,6 @@ impl SignIn<'_> {
 
         let challenge = if response.status == StatusCode::UNAUTHORIZED { response.challenge.clone() } else { None };
         Ok(match challenge {
-            _ if sign_ins > 1 => None,
             // A registry that has asked for a token may accept the password only at its token endpoint. Gitea does not
             // accept it at `/v2/`, yet denies access to a repository with a Basic challenge. Answering that challenge
             // would make a correct password look wrong.
@@ -214,21 +220,23 @@ impl SignIn<'_> {
 
         // If `/v2/` needs no authentication, it also accepts a wrong password. The password is then tested with a
         // repository that is known to work.
-        if status == StatusCode::UNAUTHORIZED && ping(client, view, None, deadline).await?.is_none() {
-            let refused = UpstreamFault::CredentialsRefused(status);
-            let known = client.guard.known_repositories(&UpstreamAccount::of(view));
-            let known = known.min_by_key(|known| known == self.repository).ok_or(refused.clone())?;
-
-            let url = view.upstream.settings.url.api(&format!("{known}/manifests/latest"));
-            let hop =
-                Hop { method: Method::HEAD, url: &url, headers: HeaderMap::new(), bulk: false, referred_by: None };
-            match client.send(view, hop, Some(password), deadline).await?.status.as_u16() {
-                200..=399 | 404 => {}
-                401 | 403 => return Err(refused),
-                _ => return Err(UpstreamFault::of_status(status, None)),
-            }
+        let is_root_open = status == StatusCode::UNAUTHORIZED && ping(client, view, None, deadline).await?.is_none();
+        if !is_root_open {
+            return Ok(());
         }
-        Ok(())
+
+        let refused = UpstreamFault::CredentialsRefused(status);
+        let known = client.guard.known_repositories(&UpstreamAccount::of(view));
+        let Some(known) = known.min_by_key(|known| known == self.repository) else { return Err(refused) };
+
+        let url = view.upstream.settings.url.api(&format!("{known}/manifests/latest"));
+        let hop = Hop { method: Method::HEAD, url: &url, headers: HeaderMap::new(), bulk: false, referred_by: None };
+        let response = client.send(view, hop, Some(password), deadline).await?;
+        match response.status.as_u16() {
+            200..=399 | 404 => Ok(()),
+            401 | 403 => Err(refused),
+            _ => Err(UpstreamFault::of_status(status, None)),
+        }
     }
 }
 
@@ -249,22 +257,24 @@ pub(crate) async fn ping(
         let hop = Hop { method: Method::GET, url, headers: HeaderMap::new(), bulk: false, referred_by };
         let response = client.send(view, hop, sent, deadline).await?;
 
-        if !is_redirect(response.status) {
-            let server = ReferredBy(response.remote);
-            let header = sent.map(|sent| &sent.header);
-            let response =
-                StatusResponse::read(response, header, client.buffer(view), deadline, client.clock.now()).await;
-            let challenge = response.of_root(sent.is_some_and(Authorization::is_password))?;
-            return Ok(challenge.map(|challenge| SentChallenge {
-                challenge,
-                server,
-                is_own,
-                is_hidden: true,
-                is_borrowed: false,
-                scope: String::new(),
-            }));
+        if is_redirect(response.status) {
+            chain.advance_at(view, &response)?;
+            continue;
         }
 
-        chain.advance_at(view, &response)?;
+        let server = ReferredBy(response.remote);
+        let header = sent.map(|sent| &sent.header);
+        let response = StatusResponse::read(response, header, client.buffer(view), deadline, client.clock.now()).await;
+
+        let sent_password = sent.is_some_and(Authorization::is_password);
+        let Some(challenge) = response.of_root(sent_password)? else { return Ok(None) };
+        return Ok(Some(SentChallenge {
+            challenge,
+            server,
+            is_own,
+            is_hidden: true,
+            is_borrowed: false,
+            scope: String::new(),
+        }));
     }
 }

@@ -76,13 +76,15 @@ pub(super) fn exchange_error(error: reqwest::Error, timeout: Duration, proxy: Op
     if let Some(forbidden) = error_chain(&error).find_map(|cause| cause.downcast_ref::<ForbiddenAddress>()) {
         return ExchangeError::Forbidden(forbidden.clone());
     }
-    if let (None, Some(unresolved)) = (&proxy, error_chain(&error).find_map(|cause| cause.downcast_ref::<Unresolved>()))
+    if proxy.is_none()
+        && let Some(unresolved) = error_chain(&error).find_map(|cause| cause.downcast_ref::<Unresolved>())
     {
         return ExchangeError::Connection(unresolved.to_string());
     }
 
+    let proxy = if connecting { proxy } else { None };
     // The URL is removed from the error, because the URL of a redirect target contains a signature.
-    connection_error(&error.without_url(), over_tls, proxy.filter(|_| connecting))
+    connection_error(&error.without_url(), over_tls, proxy)
 }
 
 pub(super) fn connection_error(

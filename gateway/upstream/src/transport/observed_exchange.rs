@@ -74,13 +74,14 @@ impl HttpExchange for ObservedExchange {
             }
         }
 
-        span.end(match &response {
+        let error_type = match &response {
             // A 401 (challenge) and a 404 (miss) are not errors, because they also occur in pulls that succeed.
             Ok(response) if response.status.as_u16() < 400 || matches!(response.status.as_u16(), 401 | 404) => None,
             Ok(response) => Some(response.status.canonical_reason().unwrap_or("_OTHER")),
             Err(ExchangeError::Timeout(_)) => Some("timeout"),
             Err(ExchangeError::Connection(_) | ExchangeError::Forbidden(_)) => Some("connection"),
-        });
+        };
+        span.end(error_type);
         response
     }
 

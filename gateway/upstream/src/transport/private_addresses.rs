@@ -265,7 +265,8 @@ impl GuardedResolver {
             // host name would therefore bypass the policy, so its addresses are checked here.
             Some(Host::Domain(host)) if self.proxies.contains(host) => {
                 let addresses = self.addresses(host).await;
-                for address in addresses.map_err(|error| ExchangeError::Connection(Unresolved(error).to_string()))? {
+                let addresses = addresses.map_err(|error| ExchangeError::Connection(Unresolved(error).to_string()))?;
+                for address in addresses {
                     self.policy.check(address)?;
                 }
                 Ok(())
@@ -290,8 +291,9 @@ impl GuardedResolver {
         let contains_server = |network: &&IpNet| server.is_some_and(|address| network.contains(&address));
         let reach = NetworkReach::Within(self.policy.opened().iter().filter(contains_server).copied().collect());
 
+        let (url, _) = target;
         let policy = reach.policy(&self.policy);
-        policy.check_url(target.0).map_err(ForbiddenAddress::led)?;
+        policy.check_url(url).map_err(ForbiddenAddress::led)?;
         if !self.policy.opened().is_empty() {
             let addresses = self
                 .resolve_url(target)
@@ -337,12 +339,16 @@ impl GuardedResolver {
     /// name that does not resolve, so that users cannot probe which internal names exist. It is always `true` behind a
     /// proxy, because the error names the proxy and the target's address is unknown.
     pub(crate) async fn reveals_network(&self, url: &Url, is_proxied: bool) -> bool {
-        if is_proxied || self.policy.opened().is_empty() {
-            return is_proxied;
+        if is_proxied {
+            return true;
+        }
+        if self.policy.opened().is_empty() {
+            return false;
         }
 
         let addresses = tokio::time::timeout(limits::HTTP_CONNECT_TIMEOUT, self.resolve_url((url, false))).await;
-        let addresses = addresses.unwrap_or_else(|_| Ok(Vec::new())).unwrap_or_default();
+        let Ok(Ok(addresses)) = addresses else { return true };
+
         let public = NetworkPolicy::default();
         addresses.is_empty() || addresses.iter().any(|address| public.check(*address).is_err())
     }

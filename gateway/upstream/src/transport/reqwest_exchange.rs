@@ -160,10 +160,16 @@ impl ReqwestExchange {
             return Ok(clients.clone());
         }
 
-        let mut settings =
-            configured.map_or_else(ConnectionSettings::default, |index| connections[index].settings.clone());
-        let added = Certificates::from_pem(key.0.as_bytes()).map_err(|error| TransportError(error.to_string()))?;
-        settings.authorities = Some(settings.authorities.map_or_else(|| added.clone(), |own| own.and(&added)));
+        let mut settings = match configured {
+            Some(index) => connections[index].settings.clone(),
+            None => ConnectionSettings::default(),
+        };
+        let (pem, _) = &key;
+        let added = Certificates::from_pem(pem.as_bytes()).map_err(|error| TransportError(error.to_string()))?;
+        settings.authorities = match settings.authorities {
+            Some(own) => Some(own.and(&added)),
+            None => Some(added),
+        };
         let clients = Clients::new(&self.transport, &settings, &self.resolver)?;
 
         // When an upstream's CA certificates are changed, the HTTP clients for the old ones stay in this cache. So the
@@ -228,15 +234,16 @@ fn body(response: reqwest::Response, idle: Duration) -> impl Stream<Item = Resul
     let has_end = response.version() > Version::HTTP_11
         || [CONTENT_LENGTH, TRANSFER_ENCODING].iter().any(|name| response.headers().contains_key(name));
     let chunks = response.bytes_stream().take_while(move |chunk| {
-        ready(
-            has_end
-                || !chunk.as_ref().is_err_and(|error| with_causes(error).contains("without sending TLS close_notify")),
-        )
+        let lacks_close_notify =
+            |error: &reqwest::Error| with_causes(error).contains("without sending TLS close_notify");
+        let is_end = !has_end && chunk.as_ref().is_err_and(lacks_close_notify);
+        ready(!is_end)
     });
 
     futures::stream::try_unfold(chunks, move |mut chunks| async move {
         let next = tokio::time::timeout(idle, chunks.try_next()).await.map_err(|_| ExchangeError::timeout(idle))?;
-        Ok(next.map_err(|error| exchange_error(error, idle, None))?.map(|chunk| (chunk, chunks)))
+        let chunk = next.map_err(|error| exchange_error(error, idle, None))?;
+        Ok(chunk.map(|chunk| (chunk, chunks)))
     })
 }
 
@@ -281,8 +288,11 @@ impl ReqwestExchange {
         let is_kept = configured.is_some() || self.kept_origins.lock().keeps(&url, Instant::now());
         let with_ca = ca.map(|ca| self.clients_with(ca, configured)).transpose();
         let with_ca = with_ca.map_err(|error| ExchangeError::Connection(error.to_string()))?;
-        let clients =
-            with_ca.as_ref().or(configured.map(|index| &self.configured[index])).unwrap_or(&self.default_clients);
+        let clients = match (&with_ca, configured) {
+            (Some(clients), _) => clients,
+            (None, Some(index)) => &self.configured[index],
+            (None, None) => &self.default_clients,
+        };
         let client = if bulk || !is_kept { &clients.bulk } else { &clients.small };
 
         if !is_kept {
@@ -301,11 +311,11 @@ impl ReqwestExchange {
                 // A server may close an idle connection just as it is reused, so the request is repeated once. Blob
                 // downloads are not repeated here, because they have their own retries.
                 let again = if bulk { None } else { request.try_clone() };
-                return match (request.send().await, again) {
+                let response = match (request.send().await, again) {
                     (Err(error), Some(again)) if is_closed_unanswered(&error) => again.send().await,
-                    (sent, _) => sent,
-                }
-                .map_err(failed);
+                    (response, _) => response,
+                };
+                return response.map_err(failed);
             };
 
             let request = request.header(USER_AGENT, AGENT).build().and_then(TryInto::try_into).map_err(failed)?;

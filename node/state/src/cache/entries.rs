@@ -56,9 +56,9 @@ pub(crate) fn complete(context: &mut Context<'_>, completion: &Completion) -> Re
             if fetched.copied {
                 // The blob or manifest was copied from the store of another region, not downloaded. Its cache entry may
                 // have been removed since the copy began. Then nothing refers to the copy, and it is discarded.
-                if read::content_access(context.rows, &upstream, &by_digest.repository, &fetched.object.digest)?
-                    .is_none()
-                {
+                let access =
+                    read::content_access(context.rows, &upstream, &by_digest.repository, &fetched.object.digest)?;
+                if access.is_none() {
                     return discard(context, completion);
                 }
                 Some(objects::record(context, fetched, fetched.is_prefetched)?)
@@ -187,14 +187,12 @@ pub(crate) fn record_access_by_head(
 
     references::add(context, *id, repository, digest)?;
     last_used::add_group(context, &confirmed.entry, confirmed.group)?;
+
+    let other_group = entry_index::other_group(&upstream, confirmed.group);
     entry_index::entry_recorded(
         context,
         &confirmed.entry,
-        Indexed {
-            kind: access.kind,
-            descriptors: 0,
-            other_group: entry_index::other_group(&upstream, confirmed.group),
-        },
+        Indexed { kind: access.kind, descriptors: 0, other_group },
         before.as_ref().map(IndexPosition::from),
         IndexPosition::from(&access),
     )?;
@@ -213,8 +211,12 @@ pub(crate) fn is_image(context: &Context<'_>, entry: &EntryRef) -> Result<bool, 
 /// Whether an entry is cached or is being downloaded. Uses are recorded only for such entries: clients also get content
 /// that is never stored, and no quota would limit the usage rows for that.
 fn is_cached_or_fetched(context: &Context<'_>, region: &RegionId, entry: &EntryRef) -> Result<bool, ApplyError> {
-    if read::has_entry(context.rows, entry)? || read::lease(context.rows, &LeaseKey::Manifest(entry.clone()))?.is_some()
-    {
+    if read::has_entry(context.rows, entry)? {
+        return Ok(true);
+    }
+
+    let manifest_lease = read::lease(context.rows, &LeaseKey::Manifest(entry.clone()))?;
+    if manifest_lease.is_some() {
         return Ok(true);
     }
 

@@ -132,7 +132,8 @@ impl RepositoryImages {
             self.content(self.tags.iter().filter(|(tag, _)| selects(tag)).map(|(_, digest)| *digest), None)
         };
         let images = &content_of_tags(&selects) | &self.content(manifests.iter().copied(), None);
-        &images | &content_of_tags(&|tag| tag.subject().is_some_and(|subject| images.contains(&subject)))
+        let signatures = content_of_tags(&|tag| tag.subject().is_some_and(|subject| images.contains(&subject)));
+        &images | &signatures
     }
 
     /// Returns `digests` together with all manifests and blobs that they reference, directly or indirectly. The

@@ -26,12 +26,12 @@ pub(crate) fn drop_next(context: &mut Context<'_>) -> Result<Outcome, ApplyError
             return Ok(Outcome::InvalidatedDropped { entries: 0, is_complete: true });
         };
 
-        let group = table::indexed_group(key).ok_or(InvalidKey(Table::Indexed))?;
-        let upstream = read::upstream(context.rows, group.0)?;
-        if upstream.as_ref().is_none_or(|upstream| upstream.epoch != group.1) {
-            return drop_group(context, group, upstream.is_some());
+        let (id, epoch) = table::indexed_group(key).ok_or(InvalidKey(Table::Indexed))?;
+        let upstream = read::upstream(context.rows, id)?;
+        if upstream.as_ref().is_none_or(|upstream| upstream.epoch != epoch) {
+            return drop_group(context, (id, epoch), upstream.is_some());
         }
-        after = Some(table::indexed_end(group.0, group.1));
+        after = Some(table::indexed_end(id, epoch));
     }
 }
 

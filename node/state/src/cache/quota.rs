@@ -47,10 +47,10 @@ pub(crate) fn drop_unused(
         let (entry, created_at) = table::parse_indexed_key(&key).ok_or(InvalidKey(Table::Indexed))?;
         let row = Indexed::decode(&value)?;
         examined += 1;
-        if row.other_group.unwrap_or(upstream.group) == group
-            && last_used::at(context, &entry, created_at)? < unused_since
-            && !pass_to_other_group(context, group, &upstream, &entry, created_at, row)?
-        {
+
+        let is_in_quota = row.other_group.unwrap_or(upstream.group) == group;
+        let is_unused = is_in_quota && last_used::at(context, &entry, created_at)? < unused_since;
+        if is_unused && !pass_to_other_group(context, group, &upstream, &entry, created_at, row)? {
             // Removing a manifest may examine thousands of entries that it references. Their number is added to
             // `examined`, which limits the size of this batch.
             examined += removal::remove(context, &entry, &links)?;

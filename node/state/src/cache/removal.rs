@@ -86,13 +86,8 @@ pub(crate) fn purge(context: &mut Context<'_>, entry: &EntryRef) -> Result<Outco
     }
     remove(context, entry, &links)?;
 
-    let key = table::entry_key(entry);
-    store(
-        context.rows,
-        Table::Purges,
-        &key,
-        &Purge { epoch: Epoch::from(context.revision), at: context.counters.now },
-    )?;
+    let record = Purge { epoch: Epoch::from(context.revision), at: context.counters.now };
+    store(context.rows, Table::Purges, &table::entry_key(entry), &record)?;
     context.changed(Changed::Purged(entry.clone()));
     Ok(Outcome::Done)
 }
@@ -108,7 +103,8 @@ fn steered_digest(context: &Context<'_>, entry: &EntryRef, links: &[Link]) -> Re
 
     let rules = KeepingRules::load(context, links)?.of(*upstream, repository);
     let mut kept = rules.iter().flat_map(|rules| rules.kept_digests(&[(tag.clone(), row.history.clone())]));
-    Ok(kept.any(|digest| row.history.iter().any(|seen| seen.digest == digest)).then_some(row.digest))
+    let needs_history = kept.any(|digest| row.history.iter().any(|seen| seen.digest == digest));
+    Ok(needs_history.then_some(row.digest))
 }
 
 /// Forgets that this tag is served by the entry's upstream, in all virtual registries that use the upstream. Upstreams

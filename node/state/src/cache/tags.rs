@@ -35,11 +35,8 @@ pub(super) fn record_tag(
     match verdict {
         TagOutcome::NotHere { forbidden, registry } => {
             if let Some(registry) = *registry {
-                record_absence(
-                    context,
-                    upstream,
-                    TagKey { registry, repository: entry.repository.clone(), tag: tag.clone() },
-                )?;
+                let tag_key = TagKey { registry, repository: entry.repository.clone(), tag: tag.clone() };
+                record_absence(context, upstream, tag_key)?;
             }
 
             if let Some(mut tag_entry) = current {
@@ -61,9 +58,9 @@ pub(super) fn record_tag(
             let checked_at = now.before(*age);
             // This check of the tag happened `age` ago and is recorded late. It is ignored if the stored check is
             // newer. A stored time in the future comes from a wrong clock, and does not count as newer.
-            if !age.is_zero()
-                && current.as_ref().is_some_and(|current| (checked_at..=now).contains(&current.checked_at))
-            {
+            let is_superseded = !age.is_zero()
+                && current.as_ref().is_some_and(|current| (checked_at..=now).contains(&current.checked_at));
+            if is_superseded {
                 return Ok(());
             }
 
@@ -101,8 +98,10 @@ pub(super) fn record_tag(
             if let Some(registry) = *registry {
                 let route_key = TagKey { registry, repository: entry.repository.clone(), tag: tag.clone() };
                 let route: Option<Route> = load(context.rows, Table::Routes, &table::route_key(&route_key))?;
-                let absences =
-                    route.filter(|route| route.routing == *routing).map(|route| route.not_here).unwrap_or_default();
+                let absences = match route {
+                    Some(route) if route.routing == *routing => route.not_here,
+                    _ => Vec::new(),
+                };
                 let absence = |id: &UpstreamId| {
                     let times =
                         absences.iter().find(|absence| absence.upstream == *id).map_or(0, |absence| absence.times);
@@ -131,7 +130,8 @@ fn without_refused_digest(context: &Context<'_>, mut row: TagEntry) -> Result<Ta
 
     let blocked = verdicts.iter().rposition(|of_digest| of_digest.iter().any(|verdict| verdict.kind.blocks()));
     let passed = verdicts.iter().position(|of_digest| of_digest.iter().any(|verdict| verdict.check.is_some()));
-    if let Some(dropped) = blocked.or(passed.filter(|at| *at > HISTORY_MAX / 2).map(|at| at - 1)) {
+    let before_passed = passed.filter(|at| *at > HISTORY_MAX / 2).map(|at| at - 1);
+    if let Some(dropped) = blocked.or(before_passed) {
         row.history = row.history.iter().enumerate().filter(|(at, _)| *at != dropped).map(|(_, seen)| *seen).collect();
     }
     Ok(row)
@@ -142,13 +142,13 @@ pub(crate) fn confirm_digest(
     entry: &EntryRef,
     digest: Digest,
 ) -> Result<Outcome, ApplyError> {
-    if let Some(key) = entry.reference.tag().map(|tag| table::tag_key(entry.upstream, &entry.repository, tag))
-        && let Some(mut row) = load::<TagEntry>(context.rows, Table::Tags, &key)?
-    {
-        row.history = row.history.confirmed(digest, context.counters.now);
-        store(context.rows, Table::Tags, &key, &row)?;
-        context.changed(Changed::Tag(entry.clone(), Box::new(row)));
-    }
+    let Some(tag) = entry.reference.tag() else { return Ok(Outcome::Done) };
+    let key = table::tag_key(entry.upstream, &entry.repository, tag);
+    let Some(mut row) = load::<TagEntry>(context.rows, Table::Tags, &key)? else { return Ok(Outcome::Done) };
+
+    row.history = row.history.confirmed(digest, context.counters.now);
+    store(context.rows, Table::Tags, &key, &row)?;
+    context.changed(Changed::Tag(entry.clone(), Box::new(row)));
     Ok(Outcome::Done)
 }
 
@@ -170,12 +170,16 @@ pub(crate) fn record_route(context: &mut Context<'_>, key: &TagKey, route: &Rout
 /// Whether a cooldown may have kept all digests of the tag `entry` from the clients of the registry so far.
 fn may_be_held(context: &Context<'_>, key: &TagKey, entry: &EntryRef) -> Result<bool, ApplyError> {
     let Some(tag) = entry.reference.tag() else { return Ok(false) };
-    let rules = context.group(context.registry(key.registry)?.group)?.rules.to_vec();
-    let longest = rules.iter().filter_map(|rule| rule.delay).max();
-    let history = read::tag_entry(context.rows, entry.upstream, &entry.repository, tag)?.map(|row| row.history);
-    Ok(history.is_some_and(|history| {
-        history.iter().all(|seen| Some(context.counters.now.since(seen.first_seen_at)) < longest)
-    }))
+    let group = context.registry(key.registry)?.group;
+    let rules = context.group(group)?.rules.to_vec();
+    let Some(row) = read::tag_entry(context.rows, entry.upstream, &entry.repository, tag)? else { return Ok(false) };
+
+    let longest_delay = rules.iter().filter_map(|rule| rule.delay).max();
+    let is_held = row
+        .history
+        .iter()
+        .all(|seen| longest_delay.is_some_and(|delay| context.counters.now.since(seen.first_seen_at) < delay));
+    Ok(is_held)
 }
 
 /// Whether the tag that `route` leads to is cached.

@@ -13,11 +13,11 @@ use crate::{ApplyError, Context};
 pub(crate) fn create(context: &mut Context<'_>, create: &CreateRegistry) -> Result<Outcome, ApplyError> {
     let existing = groups::find(context, &create.group)?;
     if existing.is_none() && !create.create_group {
-        return Err(match create.group {
+        let refusal = match create.group {
             GroupRef::Id(id) => Refusal::NoGroup(id),
             GroupRef::Path(_) => Refusal::NoGroupPath,
-        }
-        .into());
+        };
+        return Err(refusal.into());
     }
 
     let others = match existing {

@@ -110,13 +110,10 @@ pub(crate) fn update(
 
     let mut settings = settings.clone();
     settings.note_rotation(&before.settings, Rotation { at: context.counters.now, revision: context.revision });
+    let invalidates_entries = source_changed && settings.rotation().is_none();
     let upstream = Upstream {
         settings: settings.clone(),
-        epoch: if source_changed && settings.rotation().is_none() {
-            Epoch::from(context.revision)
-        } else {
-            before.epoch
-        },
+        epoch: if invalidates_entries { Epoch::from(context.revision) } else { before.epoch },
         updated_at: next_update_time(context, &before),
         ..before.clone()
     };

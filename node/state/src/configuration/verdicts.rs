@@ -63,7 +63,9 @@ pub(crate) fn change(
     if !remove.is_empty() {
         remove_if(context, is_removed)?;
     }
-    new.iter().try_for_each(|(key, verdict)| store(context.rows, Table::Verdicts, key, verdict))?;
+    for (key, verdict) in &new {
+        store(context.rows, Table::Verdicts, key, verdict)?;
+    }
     context.configuration_changed();
     Ok(Outcome::Done)
 }
@@ -91,10 +93,10 @@ pub(crate) fn of_digest(rows: &dyn Rows, digest: &Digest) -> Result<Vec<Verdict>
 /// served, but its recalled platform is not.
 pub(crate) fn manifest_seen(context: &mut Context<'_>, manifest: &EntryRef, digest: Digest) -> Result<(), RowsError> {
     let mut by_group = BTreeMap::<_, Vec<_>>::new();
-    for digest in RelatedManifests::platforms(context.rows, manifest, &digest)?.into_iter().chain([digest]) {
-        for recall in
-            blocking(context.rows, &digest)?.into_iter().filter(|verdict| verdict.kind == VerdictKind::Recalled)
-        {
+    let platforms = RelatedManifests::platforms(context.rows, manifest, &digest)?;
+    for digest in platforms.into_iter().chain([digest]) {
+        let verdicts = blocking(context.rows, &digest)?;
+        for recall in verdicts.into_iter().filter(|verdict| verdict.kind == VerdictKind::Recalled) {
             by_group.entry(recall.group).or_default().push(recall);
         }
     }
@@ -113,7 +115,9 @@ pub(crate) fn manifest_seen(context: &mut Context<'_>, manifest: &EntryRef, dige
         let mut used = size.group.max(size.total * limits::CONFIGURATION_PER_GROUP / limits::CONFIGURATION_MAX);
 
         let mut has_changed = !spared.is_empty();
-        spared.iter().try_for_each(|key| context.rows.delete(Table::Verdicts, key))?;
+        for key in &spared {
+            context.rows.delete(Table::Verdicts, key)?;
+        }
         for (key, verdict) in caused {
             if used < limits::CONFIGURATION_PER_GROUP / 2 && !context.rows.contains(Table::Verdicts, &key)? {
                 store(context.rows, Table::Verdicts, &key, &verdict)?;
@@ -191,10 +195,13 @@ impl<'a> RecallPropagation<'a> {
 
     /// Whether a tag has pointed to `digest` before `cause`. `None` if no tag has had both.
     fn precedes_in_a_tag(&self, place: &EntryRef, digest: Digest, cause: Digest) -> Result<Option<bool>, RowsError> {
-        Ok(self.related.tags(place, &digest)?.iter().find_map(|tag| {
+        for tag in self.related.tags(place, &digest)? {
             let seen_at = |digest| tag.history.iter().find(|seen| seen.digest == digest).map(|seen| seen.first_seen_at);
-            Some(seen_at(digest)? < seen_at(cause)?)
-        }))
+            if let (Some(digest_seen_at), Some(cause_seen_at)) = (seen_at(digest), seen_at(cause)) {
+                return Ok(Some(digest_seen_at < cause_seen_at));
+            }
+        }
+        Ok(None)
     }
 
     /// Whether `index` at `place` is not recalled, and was seen before `cause`. The history of a tag outlasts an eviction.
@@ -212,9 +219,8 @@ impl<'a> RecallPropagation<'a> {
 
         let cached_at = |place: &EntryRef, digest| {
             let key = table::content_key(place.upstream, &place.repository, digest);
-            Ok::<_, RowsError>(
-                load(self.rows, Table::ContentAccess, &key)?.map(|row: ContentAccess| row.create_revision),
-            )
+            let access: Option<ContentAccess> = load(self.rows, Table::ContentAccess, &key)?;
+            Ok::<_, RowsError>(access.map(|access| access.create_revision))
         };
         let Some(of_cause) = self.related.places(&cause)?.into_iter().next() else { return Ok(false) };
         Ok(cached_at(place, &index)? < cached_at(&of_cause, &cause)?)

@@ -44,12 +44,9 @@ pub fn digest_tags(rows: &dyn Rows, query: &DigestTagsQuery) -> Result<DigestTag
             let names = parents(manifest, b't', room)?;
             for tag in names.iter().filter_map(Reference::tag) {
                 let entry: Option<TagEntry> = load(rows, Table::Tags, &table::tag_key(upstream, repository, tag))?;
-                tags.extend(
-                    entry
-                        .iter()
-                        .flat_map(|entry| history(tag, entry))
-                        .find(|digest_tag| digest_tag.seen.digest == *manifest),
-                );
+                let Some(entry) = entry else { continue };
+                let of_manifest = history(tag, &entry).find(|digest_tag| digest_tag.seen.digest == *manifest);
+                tags.extend(of_manifest);
             }
 
             if names.is_empty() && *manifest != digest {

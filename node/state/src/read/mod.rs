@@ -137,13 +137,12 @@ pub fn tokens(rows: &dyn Rows, group: Option<GroupId>) -> Result<Vec<TokenView>,
 
 /// The gateways that are registered in the cluster (their open sessions), ordered by session id.
 pub fn sessions(rows: &dyn Rows) -> Result<Vec<(SessionId, Session)>, RowsError> {
-    rows.scan(Table::Sessions, &[], None, usize::MAX)?
-        .iter()
-        .map(|(key, value)| {
-            let id = table::session_of_key(key).ok_or(InvalidKey(Table::Sessions))?;
-            Ok((id, Session::decode(value)?))
-        })
-        .collect()
+    let mut sessions = Vec::new();
+    for (key, value) in &rows.scan(Table::Sessions, &[], None, usize::MAX)? {
+        let id = table::session_of_key(key).ok_or(InvalidKey(Table::Sessions))?;
+        sessions.push((id, Session::decode(value)?));
+    }
+    Ok(sessions)
 }
 
 /// The lease that a gateway currently holds on the download `key`, if any.

@@ -41,23 +41,22 @@ pub fn storage(rows: &dyn Rows, query: &StorageQuery) -> Result<StorageView, Row
     };
     let is_cut = found.len() == limit;
 
-    let mut retired = found
-        .into_iter()
-        .map(|(key, value)| {
-            let parsed = table::parse_retired_key(&key);
-            let (revision, object) = parsed.ok_or(InvalidKey(Table::RetiredObjects))?;
-            let RetiredObject { size, retired_at } = RetiredObject::decode(&value)?;
-            let is_live = single::is_live(rows, &object, region)?;
-            Ok(Retired { revision, object, size, retired_at, is_live })
-        })
-        .collect::<Result<Vec<_>, RowsError>>()?;
+    let mut retired = Vec::with_capacity(found.len());
+    for (key, value) in found {
+        let (revision, object) = table::parse_retired_key(&key).ok_or(InvalidKey(Table::RetiredObjects))?;
+        let RetiredObject { size, retired_at } = RetiredObject::decode(&value)?;
+        let is_live = single::is_live(rows, &object, region)?;
+        retired.push(Retired { revision, object, size, retired_at, is_live });
+    }
 
     // The scan has hit its limit, so it may have missed some objects of the last revision (raft log index). All objects
     // of that revision are left for the next page.
     if is_cut && let Some(last) = retired.last().map(|retired| retired.revision) {
         retired.retain(|retired| retired.revision < last);
     }
-    Ok(StorageView { usage: load(rows, Table::StoreUsage, &table::region_key(region))?.unwrap_or_default(), retired })
+
+    let usage = load(rows, Table::StoreUsage, &table::region_key(region))?.unwrap_or_default();
+    Ok(StorageView { usage, retired })
 }
 
 pub fn objects(rows: &dyn Rows, query: &ObjectsQuery) -> Result<ObjectsPage, RowsError> {
@@ -74,7 +73,8 @@ pub fn objects(rows: &dyn Rows, query: &ObjectsQuery) -> Result<ObjectsPage, Row
 
     let mut objects = Vec::new();
     for ((key, value), (digest, region)) in found.iter().zip(positions) {
-        if region != query.region || next.is_some() && Some(digest) == last {
+        let is_for_next_page = next.is_some() && Some(digest) == last;
+        if region != query.region || is_for_next_page {
             continue;
         }
         let Some(stored) = load(rows, Table::Objects, key)? else { continue };
@@ -97,12 +97,12 @@ pub fn objects(rows: &dyn Rows, query: &ObjectsQuery) -> Result<ObjectsPage, Row
 fn last_use(rows: &dyn Rows, entry: &EntryRef) -> Result<Timestamp, RowsError> {
     let key = table::entry_key(entry);
     let needed = load::<EntryUse>(rows, Table::EntryUses, &key)?.map(|needed| needed.at).filter(|at| at.0 > 0);
-    let used = needed.max(single::usage(rows, entry)?.map(|usage| usage.downloaded_at));
-    let Reference::Digest(digest) = &entry.reference else { return Ok(used.unwrap_or_default()) };
-    if let Some(used) = used {
+    let downloaded = single::usage(rows, entry)?.map(|usage| usage.downloaded_at);
+    if let Some(used) = needed.max(downloaded) {
         return Ok(used);
     }
 
+    let Reference::Digest(digest) = &entry.reference else { return Ok(Timestamp::default()) };
     let key = table::content_key(entry.upstream, &entry.repository, digest);
     Ok(load::<ContentAccess>(rows, Table::ContentAccess, &key)?.map(|access| access.created_at).unwrap_or_default())
 }

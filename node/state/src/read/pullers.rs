@@ -61,7 +61,8 @@ pub(crate) fn search(rows: &dyn Rows, query: &PullersQuery) -> Result<PullersPag
             }
             found.retain(|row| {
                 let is_member = || group.teams.of(&row.account) == query.team;
-                (row.counts().last_pulled_at >= query.from && row.counts().first_pulled_at < query.to)
+                let is_in_period = row.counts().last_pulled_at >= query.from && row.counts().first_pulled_at < query.to;
+                is_in_period
                     && (query.team.is_empty() || *is_in_team.entry(row.account.clone()).or_insert_with(is_member))
             });
 
@@ -88,9 +89,8 @@ fn read(
 
     let mut found = Vec::new();
     for digest in lookups {
-        for (key, value) in
-            rows.scan(Table::Pullers, &table::puller_prefix(group.id.0, repository, digest), None, *room)?
-        {
+        let prefix = table::puller_prefix(group.id.0, repository, digest);
+        for (key, value) in rows.scan(Table::Pullers, &prefix, None, *room)? {
             *room -= 1;
             let row = table::puller_of_key(&key).ok_or(InvalidKey(Table::Pullers))?;
             if digests.is_empty() || row.digest.parse().is_ok_and(|digest| digests.contains(&digest)) {

@@ -84,10 +84,10 @@ impl<'a> RelatedManifests<'a> {
     }
 
     pub(crate) fn tags(&self, place: &EntryRef, digest: &Digest) -> Result<Vec<TagView>, RowsError> {
+        let names = self.limited(|limit| parents(self.rows, place, digest, b't', limit))?;
+
         let mut tags = Vec::new();
-        for tag in
-            self.limited(|limit| parents(self.rows, place, digest, b't', limit))?.iter().filter_map(Reference::tag)
-        {
+        for tag in names.iter().filter_map(Reference::tag) {
             let row: Option<TagEntry> =
                 load(self.rows, Table::Tags, &table::tag_key(place.upstream, &place.repository, tag))?;
             let entry = EntryRef { reference: Reference::Tag(tag.clone()), ..place.clone() };
@@ -117,7 +117,9 @@ pub fn images(rows: &dyn Rows, group: Option<GroupId>, digests: &[Digest]) -> Re
     let mut view = ImagesView { lost_gateways: load_all(rows, Table::LostGateways, &[])?, ..ImagesView::default() };
     for digest in digests {
         let places = related.places(digest)?;
-        view.uncached.extend(places.is_empty().then_some(digest));
+        if places.is_empty() {
+            view.uncached.push(*digest);
+        }
         for place in places {
             view.platforms.extend(RelatedManifests::platforms(rows, &place, digest)?);
             view.tags.extend(related.tags(&place, digest)?);

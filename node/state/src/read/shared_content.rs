@@ -62,10 +62,12 @@ fn repositories_at(
     let mut repositories = Vec::new();
     for (key, _) in rows.scan(Table::References, &prefix, None, EXAMINED_MAX)? {
         let entry = table::entry_of_reference_key(&key).ok_or(InvalidKey(Table::References))?;
-        if policy.allows(&entry.repository, None)
-            && content_access(rows, other, &entry.repository, digest)?
-                .is_some_and(|access| !other.settings.was_rotated_after(access.create_revision))
-        {
+        if !policy.allows(&entry.repository, None) {
+            continue;
+        }
+
+        let Some(access) = content_access(rows, other, &entry.repository, digest)? else { continue };
+        if !other.settings.was_rotated_after(access.create_revision) {
             repositories.push(entry.repository);
         }
     }

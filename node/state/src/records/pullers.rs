@@ -34,7 +34,8 @@ pub(super) fn record(context: &mut Context<'_>, group: u64, row: &StatisticsRow)
     if known.is_none() {
         let free = limits::PULLER_ROWS_MAX.saturating_sub(count(context.rows, 0)?.rows);
         // Anonymous clients can have any number of addresses, and must not displace the others.
-        if count(context.rows, group)?.rows >= if row.account.starts_with(ANONYMOUS) { free / 2 } else { free } {
+        let limit = if row.account.starts_with(ANONYMOUS) { free / 2 } else { free };
+        if count(context.rows, group)?.rows >= limit {
             return dropped(context);
         }
         change_count(context, group, |count| count.rows += 1)?;

@@ -80,17 +80,18 @@ fn key_within_limit(
         return Ok(key);
     }
 
-    let count_keys = [None, Some(labels.group)].map(|group| table::row_count_key(day, series, group));
-    let count = |key: &[u8]| load::<RowCount>(context.rows, table, key).map(|count| count.unwrap_or_default().rows);
-    let [of_all, of_group] = [count(&count_keys[0])?, count(&count_keys[1])?];
+    let total_key = table::row_count_key(day, series, None);
+    let group_key = table::row_count_key(day, series, Some(labels.group));
+    let total_rows = load::<RowCount>(context.rows, table, &total_key)?.unwrap_or_default().rows;
+    let group_rows = load::<RowCount>(context.rows, table, &group_key)?.unwrap_or_default().rows;
+
     let max = if series == Series::Images { limits::IMAGE_ROWS_MAX } else { limits::SERIES_ROWS_MAX };
-    if of_group >= max.saturating_sub(of_all) {
+    if group_rows >= max.saturating_sub(total_rows) {
         return Ok(overflow.key(&prefix));
     }
 
-    for (key, rows) in count_keys.iter().zip([of_all, of_group]) {
-        store(context.rows, table, key, &RowCount { rows: rows + 1 })?;
-    }
+    store(context.rows, table, &total_key, &RowCount { rows: total_rows + 1 })?;
+    store(context.rows, table, &group_key, &RowCount { rows: group_rows + 1 })?;
     Ok(key)
 }
 

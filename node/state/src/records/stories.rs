@@ -94,7 +94,9 @@ pub(crate) fn remove_if(
     if !is_obsolete(&story) {
         return Ok(false);
     }
-    remove(context, &series_key(&story), key, value).map(|_| true)
+
+    remove(context, &series_key(&story), key, value)?;
+    Ok(true)
 }
 
 /// Removes the record of a failed or slow request (a story). Returns the total size of the remaining records with the

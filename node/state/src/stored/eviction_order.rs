@@ -66,19 +66,32 @@ pub(crate) fn replace(
         return Ok(());
     }
 
-    for (object, change) in [(before, u64::saturating_sub as fn(u64, u64) -> u64), (after, u64::saturating_add)] {
-        let Some(StoredObject { group, size, is_unread, .. }) = object else { continue };
-        let GroupUsage { bytes, unread_bytes } = usage(context, region, *group)?;
-        let unread_bytes = if *is_unread { change(unread_bytes, *size) } else { unread_bytes };
-        let usage = GroupUsage { bytes: change(bytes, *size), unread_bytes };
-
-        let key = table::group_usage_key(region, *group);
-        match usage.bytes {
-            0 => context.rows.delete(Table::GroupUsage, &key)?,
-            _ => store(context.rows, Table::GroupUsage, &key, &usage)?,
-        }
+    if let Some(object) = before {
+        change_usage(context, region, object, u64::saturating_sub)?;
+    }
+    if let Some(object) = after {
+        change_usage(context, region, object, u64::saturating_add)?;
     }
 
+    Ok(())
+}
+
+/// Adds the size of `object` to the space that its group takes, or subtracts it, depending on `change`.
+fn change_usage(
+    context: &mut Context<'_>,
+    region: &RegionId,
+    object: &StoredObject,
+    change: fn(u64, u64) -> u64,
+) -> Result<(), ApplyError> {
+    let GroupUsage { bytes, unread_bytes } = usage(context, region, object.group)?;
+    let unread_bytes = if object.is_unread { change(unread_bytes, object.size) } else { unread_bytes };
+    let usage = GroupUsage { bytes: change(bytes, object.size), unread_bytes };
+
+    let key = table::group_usage_key(region, object.group);
+    match usage.bytes {
+        0 => context.rows.delete(Table::GroupUsage, &key)?,
+        _ => store(context.rows, Table::GroupUsage, &key, &usage)?,
+    }
     Ok(())
 }
 
@@ -119,7 +132,8 @@ pub(crate) fn protected(context: &Context<'_>, region: &RegionId, limit: usize) 
         let prefix = table::group_queue(region, group, QueueKind::Regular);
         let after = table::eviction_position(&prefix, EvictionPosition::FIRST_PROTECTED);
         for (key, _) in context.rows.scan(Table::EvictionOrder, &prefix, Some(&after), limit - found.len())? {
-            found.push(parse(&key[prefix.len()..])?.1);
+            let (_, digest) = parse(&key[prefix.len()..])?;
+            found.push(digest);
         }
     }
 
@@ -154,7 +168,9 @@ impl Queue {
             let rows = context.rows.scan(Table::EvictionOrder, &self.prefix, self.after.as_deref(), limit)?;
             self.is_read = rows.len() < limit;
             self.keys.extend(rows.iter().map(|(key, _)| key[self.prefix.len()..].to_vec()));
-            self.after = rows.into_iter().next_back().map(|(key, _)| key).or(self.after.take());
+            if let Some((last_key, _)) = rows.into_iter().next_back() {
+                self.after = Some(last_key);
+            }
         }
 
         Ok(self.keys.front())

@@ -58,7 +58,9 @@ pub(crate) fn record(
         Some(replaced) => {
             // The new object replaces a damaged copy. Its size is charged to the same group (tenant) as that copy, even
             // if another group has downloaded the replacement.
-            group = stored(context, region, &object.digest)?.map_or(group, |object| object.group);
+            if let Some(damaged) = stored(context, region, &object.digest)? {
+                group = damaged.group;
+            }
             retire_live(context, region, &replaced)?;
         }
         None => {}
@@ -202,15 +204,14 @@ pub(crate) fn record_download(
     at: Timestamp,
     is_download: bool,
 ) -> Result<(), ApplyError> {
-    let is_due =
-        |object: &StoredObject| object.is_unread || (is_download && at >= object.last_used.after(DOWNLOAD_PRECISION));
-    match stored(context, region, digest)?.filter(|object| object.kind == ContentKind::Blob && is_due(object)) {
-        Some(object) => {
-            let read = StoredObject { is_unread: false, ..moved_to(object, object.last_used.max(at)) };
-            replace(context, region, digest, object, read)
-        }
-        None => Ok(()),
+    let Some(object) = stored(context, region, digest)? else { return Ok(()) };
+    let is_due = object.is_unread || (is_download && at >= object.last_used.after(DOWNLOAD_PRECISION));
+    if object.kind != ContentKind::Blob || !is_due {
+        return Ok(());
     }
+
+    let read = StoredObject { is_unread: false, ..moved_to(object, object.last_used.max(at)) };
+    replace(context, region, digest, object, read)
 }
 
 /// Changes the last use of an object, and with it the position in the eviction order.

@@ -216,9 +216,17 @@ pub fn pin_key(group: GroupId, pin: &Rule) -> Vec<u8> {
 
 /// Key of `Table::Verdicts`. It begins with the [`digest_prefix`].
 pub fn verdict_key(verdict: &Verdict) -> Vec<u8> {
-    let key = Key::default().digest(&verdict.digest).id(verdict.group.map_or(0, |group| group.0));
-    let key = verdict.cause.iter().fold(key.text(verdict.name.as_deref().unwrap_or_default()), Key::digest);
-    verdict.check.iter().fold(key, |key, check| key.text(check.as_str())).0
+    let group = verdict.group.map_or(0, |group| group.0);
+    let name = verdict.name.as_deref().unwrap_or_default();
+
+    let mut key = Key::default().digest(&verdict.digest).id(group).text(name);
+    if let Some(cause) = &verdict.cause {
+        key = key.digest(cause);
+    }
+    if let Some(check) = &verdict.check {
+        key = key.text(check.as_str());
+    }
+    key.0
 }
 
 /// Key of `Table::Parents`: the tag or index `parent` leads to `manifest`.
@@ -273,7 +281,8 @@ impl<'a> Parts<'a> {
     }
 
     pub(super) fn text<T: FromStr>(&mut self) -> Option<T> {
-        let text = self.take(self.0.iter().position(|byte| *byte == 0)?)?;
+        let length = self.0.iter().position(|byte| *byte == 0)?;
+        let text = self.take(length)?;
         self.take(1)?;
         std::str::from_utf8(text).ok()?.parse().ok()
     }

@@ -19,7 +19,9 @@ pub fn series_prefix(day: Day, series: Series) -> Vec<u8> {
 /// of `group`, or of all groups if that is `None`.
 pub fn row_count_key(day: Day, series: Series, group: Option<u64>) -> Vec<u8> {
     let mut key = [&id_key(day.0.into())[..], &[ROW_COUNT, series as u8]].concat();
-    key.extend(group.into_iter().flat_map(id_key));
+    if let Some(group) = group {
+        key.extend(id_key(group));
+    }
     key
 }
 
@@ -67,7 +69,11 @@ impl<'a> Labels<'a> {
 
 /// The common prefix of a group's rows for a repository in `Table::Pullers`, or of those for one of its digests.
 pub fn puller_prefix(group: u64, repository: &str, digest: Option<&Digest>) -> Vec<u8> {
-    digest.into_iter().fold(Key::default().id(group).text(repository), Key::digest).0
+    let mut key = Key::default().id(group).text(repository);
+    if let Some(digest) = digest {
+        key = key.digest(digest);
+    }
+    key.0
 }
 
 pub fn puller_key(group: u64, digest: &Digest, row: &StatisticsRow) -> Vec<u8> {

@@ -52,8 +52,9 @@ impl Adoption {
     /// The number of images that could be replaced by a hardened one. An image that is pulled through several
     /// registries counts once.
     pub fn image_count(&self) -> u64 {
-        self.images.iter().map(|image| (image.upstream_id, &image.image, &image.tag)).collect::<HashSet<_>>().len()
-            as u64
+        let distinct: HashSet<_> =
+            self.images.iter().map(|image| (image.upstream_id, &image.image, &image.tag)).collect();
+        distinct.len() as u64
     }
 }
 

@@ -171,14 +171,19 @@ impl RuleChanges {
         text: impl Fn(&T) -> String,
     ) -> Option<Self> {
         let mut more = 0;
-        let [added, removed] = [(after, before), (before, after)].map(|(rules, others)| {
-            let (warnings, others): (Vec<&T>, Vec<&T>) =
-                rules.iter().filter(|rule| !others.contains(rule)).partition(|rule| only_warns(rule));
+        let mut list_missing = |rules: &[T], others: &[T]| -> Vec<String> {
+            let missing = rules.iter().filter(|rule| !others.contains(rule));
+            let (warnings, binding): (Vec<&T>, Vec<&T>) = missing.partition(|rule| only_warns(rule));
             more += warnings.len().saturating_sub(WARNINGS_MAX) as u64;
-            others.into_iter().chain(warnings.into_iter().take(WARNINGS_MAX)).map(&text).collect::<Vec<_>>()
-        });
+            binding.into_iter().chain(warnings.into_iter().take(WARNINGS_MAX)).map(&text).collect()
+        };
 
-        (!added.is_empty() || !removed.is_empty()).then_some(Self { added, removed, more })
+        let added = list_missing(after, before);
+        let removed = list_missing(before, after);
+        if added.is_empty() && removed.is_empty() {
+            return None;
+        }
+        Some(Self { added, removed, more })
     }
 }
 

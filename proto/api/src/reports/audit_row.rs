@@ -124,7 +124,7 @@ impl AuditRow {
 
     /// What happened, in three parts: the words before the name of the image or object, that name, and the words after it.
     pub fn phrase(&self) -> [String; 3] {
-        let [verb, name, rest] = match &self.first().body {
+        let [verb, name, mut rest] = match &self.first().body {
             RecordBody::Change(change) => change_phrase(change),
             RecordBody::Pull(pull) if pull.operation == "blob" => {
                 ["tried to pull a layer of".to_owned(), pull.shown_name().to_owned(), String::new()]
@@ -136,8 +136,12 @@ impl AuditRow {
             }
         };
 
-        let times = self.first().count.filter(|count| *count > 1).map(|count| format!(" {count} times"));
-        [verb, name, (rest + &times.unwrap_or_default()).trim_start().to_owned()]
+        if let Some(count) = self.first().count
+            && count > 1
+        {
+            rest += &format!(" {count} times");
+        }
+        [verb, name, rest.trim_start().to_owned()]
     }
 
     /// What happened, as one text: the three parts of `phrase`, joined.
@@ -201,7 +205,10 @@ fn change_phrase(change: &ChangeLine) -> [String; 3] {
 
     let related = |kind: &str| change.related.iter().find(|object| object.kind == kind)?.name.clone();
     let own_name = change.object.name.clone().or_else(|| change.object.id.map(|id| id.to_string()));
-    let (kind, name) = related("upstream").map_or((kind, own_name.unwrap_or_default()), |name| ("upstream", name));
+    let (kind, name) = match related("upstream") {
+        Some(upstream) => ("upstream", upstream),
+        None => (kind, own_name.unwrap_or_default()),
+    };
     let rest = related("registry").map(|name| format!("{preposition} registry {name}")).unwrap_or_default();
 
     [format!("{verb} {}", kind.replace('_', " ")).trim_end().to_owned(), name, rest]

@@ -101,7 +101,10 @@ impl CheckResult {
     /// The state in words, such as `failed after a pass, with 3 findings`.
     pub fn summary(&self) -> String {
         let after = if self.has_passed && self.state == CheckState::Failed { " after a pass" } else { "" };
-        let findings = self.findings.map(|count| roadstead_proto::text::counted(u64::from(count), "finding"));
-        format!("{}{after}{}", self.state, findings.map(|text| format!(", with {text}")).unwrap_or_default())
+        let findings = match self.findings {
+            Some(count) => format!(", with {}", roadstead_proto::text::counted(u64::from(count), "finding")),
+            None => String::new(),
+        };
+        format!("{}{after}{findings}", self.state)
     }
 }

@@ -82,19 +82,18 @@ impl Pullers {
         let distinct = |field: fn(&Puller) -> &str| {
             BTreeSet::from_iter(self.pullers.iter().map(|puller| (puller.group_id, field(puller)))).len() as u64
         };
-        format!(
-            "{} of {}",
-            counted(distinct(|puller| &puller.principal), "client"),
-            counted(distinct(|puller| &puller.team), "team")
-        )
+        let clients = distinct(|puller| &puller.principal);
+        let teams = distinct(|puller| &puller.team);
+        format!("{} of {}", counted(clients, "client"), counted(teams, "team"))
     }
 
     pub fn to_csv(&self) -> String {
-        let line = |Puller { group_id, team, principal, name, tags, digest, first_at, last_at, pulls, .. }: &Puller| {
+        let mut text = "group_id,team,principal,name,tags,digest,first_at,last_at,pulls\r\n".to_owned();
+        for puller in &self.pullers {
+            let Puller { group_id, team, principal, name, tags, digest, first_at, last_at, pulls, .. } = puller;
             let tags = Vec::from_iter(tags.iter().cloned()).join(" ");
-            csv::line(&[group_id, team, principal, name, &tags, digest, first_at, last_at, pulls])
-        };
-        "group_id,team,principal,name,tags,digest,first_at,last_at,pulls\r\n".to_owned()
-            + &self.pullers.iter().map(line).collect::<String>()
+            text += &csv::line(&[group_id, team, principal, name, &tags, digest, first_at, last_at, pulls]);
+        }
+        text
     }
 }

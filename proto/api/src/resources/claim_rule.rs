@@ -64,15 +64,15 @@ pub struct ClaimRuleSpec {
 
 impl ClaimRuleSpec {
     pub fn parsed_claims(&self) -> Result<domain::Claims, FieldError> {
-        let parse = |(name, value): (&String, &String)| {
-            Ok(domain::Claim {
-                name: name.parse().map_err(|error| format!("a name {error}"))?,
-                value: value.parse().map_err(|error| format!("{name} {error}"))?,
-            })
-        };
+        let mut claims = Vec::new();
+        for (name, value) in self.claims.iter().take(limits::CLAIMS_PER_RULE_MAX + 1) {
+            claims.push(domain::Claim {
+                name: name.parse().map_err(|error| invalid("claims")(format!("a name {error}")))?,
+                value: value.parse().map_err(|error| invalid("claims")(format!("{name} {error}")))?,
+            });
+        }
 
-        let claims: Result<_, String> = self.claims.iter().take(limits::CLAIMS_PER_RULE_MAX + 1).map(parse).collect();
-        domain::Claims::new(claims.map_err(invalid("claims"))?).map_err(invalid("claims"))
+        domain::Claims::new(claims).map_err(invalid("claims"))
     }
 }
 

@@ -61,19 +61,18 @@ impl GitLabSpec {
     ) -> Result<(domain::WebUrl, gitlab_project_rules::ProjectRules), E> {
         let url = self.url.parse().map_err(invalid("url"))?;
 
-        let parse = |(number, rule): (usize, &ProjectRule)| {
-            let refused = |error: String| invalid("rules")(format!("rule {number}: project {error}"));
+        let mut rules = Vec::new();
+        for (index, rule) in self.rules.iter().enumerate() {
+            let refused = |error: String| invalid("rules")(format!("rule {}: project {error}", index + 1));
             check_owner(&self.url, [("project_path", &*rule.project)]).map_err(refused)?;
-            let project = rule.project.parse().map_err(|error| refused(format!("{error}")))?;
-            Ok(gitlab_project_rules::ProjectRule {
-                project,
-                group: find_group(&rule.group_id)?,
-                role: rule.role.into(),
-            })
-        };
-        let rules = (1..).zip(&self.rules).map(parse).collect::<Result<_, E>>()?;
 
-        Ok((url, gitlab_project_rules::ProjectRules::new(rules).map_err(invalid("rules"))?))
+            let project = rule.project.parse().map_err(|error| refused(format!("{error}")))?;
+            let group = find_group(&rule.group_id)?;
+            rules.push(gitlab_project_rules::ProjectRule { project, group, role: rule.role.into() });
+        }
+
+        let rules = gitlab_project_rules::ProjectRules::new(rules).map_err(invalid("rules"))?;
+        Ok((url, rules))
     }
 }
 

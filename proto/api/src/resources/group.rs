@@ -118,6 +118,9 @@ impl fmt::Display for GroupName {
 /// Treats a text of digits as a group ID and any other text as a group path, as the API does in URLs.
 impl From<&str> for GroupName {
     fn from(text: &str) -> Self {
-        text.parse().map_or_else(|_| Self::Path(text.to_owned()), Self::Id)
+        match text.parse() {
+            Ok(id) => Self::Id(id),
+            Err(_) => Self::Path(text.to_owned()),
+        }
     }
 }

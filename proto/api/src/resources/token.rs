@@ -118,7 +118,10 @@ impl Caller {
     /// A unique identifier of the caller: the token's ID, or the person's subject. The name is not unique, because
     /// names can be chosen freely and reused.
     pub fn identity(&self) -> String {
-        self.token_id.map(|id| id.to_string()).or_else(|| self.subject.clone()).unwrap_or_default()
+        match self.token_id {
+            Some(id) => id.to_string(),
+            None => self.subject.clone().unwrap_or_default(),
+        }
     }
 }
 
@@ -165,7 +168,10 @@ impl Spec for TokenSpec {
 impl Token {
     /// The role, or the check of a worker.
     pub fn permissions(&self) -> String {
-        self.check.as_ref().map_or_else(|| self.role.to_string(), |check| format!("check {check}"))
+        match &self.check {
+            Some(check) => format!("check {check}"),
+            None => self.role.to_string(),
+        }
     }
 
     pub fn new(token: &domain::Token, last_used_at: Option<Timestamp>) -> Self {

@@ -203,8 +203,13 @@ impl UpstreamFailure {
 impl FullUpstream {
     /// The user or role that the upstream signs in as, for display. `None` if the upstream is anonymous.
     pub fn account(&self) -> Option<String> {
-        let of_machine = || (self.auth != AuthMethod::Password).then(|| format!("({})", self.auth));
-        self.auth_as.clone().or_else(|| self.common.username.clone()).or_else(of_machine)
+        if let Some(account) = self.auth_as.as_ref().or(self.common.username.as_ref()) {
+            return Some(account.clone());
+        }
+        if self.auth == AuthMethod::Password {
+            return None;
+        }
+        Some(format!("({})", self.auth))
     }
 
     /// Rebuilds the settings that decide which image names this upstream serves: its name, URL, rules, `owns`,

@@ -148,7 +148,7 @@ impl UpstreamSpec {
 
         if let Some(name) = &self.stands_for {
             let namespace =
-                (!name.is_empty()).then(|| Namespace::host(name)).transpose().map_err(invalid("stands_for"))?;
+                if name.is_empty() { None } else { Some(Namespace::host(name).map_err(invalid("stands_for"))?) };
             let stays_approved = settings.approved.stands_for && settings.stands_for == namespace;
             settings.approved.stands_for = namespace.is_some() && (stays_approved || by == Role::Admin);
             settings.stands_for = namespace;
@@ -183,7 +183,9 @@ impl UpstreamSpec {
     /// Finds an upstream of `group` with the same address and account. If there is one, the server refuses to create
     /// this upstream.
     pub fn duplicate_in<'a>(&self, all: &'a [FullUpstream], group: u64) -> Option<&'a FullUpstream> {
-        let (url, new) = (self.common.connection.parsed_url().ok()??, self.stored().ok()?);
+        let Ok(Some(url)) = self.common.connection.parsed_url() else { return None };
+        let new = self.stored().ok()?;
+
         all.iter().filter(|existing| existing.common.group_id == group).find(|existing| {
             let reported = json!(existing);
             existing.common.url.parse().is_ok_and(|existing_url| url.is_same_address(&existing_url))
@@ -193,15 +195,17 @@ impl UpstreamSpec {
 
     /// The settings that decide which names the new upstream is asked for. `None` if the fields are invalid.
     pub fn naming(&self) -> Option<UpstreamSettings> {
-        serde_json::from_value::<FullUpstream>(self.stored().ok()?).ok()?.naming()
+        let stored = self.stored().ok()?;
+        let upstream: FullUpstream = serde_json::from_value(stored).ok()?;
+        upstream.naming()
     }
 
     /// Keeps a new public registry out of the search in order, unless `host_only` says otherwise.
     #[must_use]
     pub fn with_default_host_only(mut self) -> Self {
-        if self
-            .naming()
-            .is_some_and(|new| !new.is_docker_hub() && new.namespaces().any(|host| is_public_or_cloud(&host)))
+        if let Some(new) = self.naming()
+            && !new.is_docker_hub()
+            && new.namespaces().any(|host| is_public_or_cloud(&host))
         {
             self.host_only.get_or_insert(true);
         }
@@ -211,9 +215,17 @@ impl UpstreamSpec {
     /// The names of the settings that would be lost if the upstream `existing` were reused instead of creating this
     /// one. A setting is listed if its value here is neither the default nor the value in `existing`.
     pub fn differences(&self, existing: &FullUpstream) -> Vec<&'static str> {
-        let (new, reported) = (self.stored().unwrap_or_default(), json!(existing));
-        let differs = |field: &&spec::Field| ![&field.default, &reported[&field.name]].contains(&&new[&field.name]);
-        spec::upstream_settings().filter(differs).map(spec::Field::key).collect()
+        let new = self.stored().unwrap_or_default();
+        let reported = json!(existing);
+
+        let mut lost = Vec::new();
+        for field in spec::upstream_settings() {
+            let value = &new[&field.name];
+            if *value != field.default && *value != reported[&field.name] {
+                lost.push(field.key());
+            }
+        }
+        lost
     }
 
     /// Builds the settings from a map of field names to values. The fields are those of [`spec::upstream_settings`].
@@ -277,8 +289,10 @@ impl ConnectionFields {
 /// Converts `count` units of `unit` seconds each to a duration. Fails if `count` is negative or too large.
 fn duration(count: i64, unit: u64) -> Result<Duration, String> {
     let most = HOURS_MAX * HOUR / unit;
-    let count = u64::try_from(count).ok().filter(|count| *count <= most);
-    count.map(|count| Duration::from_secs(count * unit)).ok_or_else(|| format!("must be 0 to {most}"))
+    match u64::try_from(count) {
+        Ok(count) if count <= most => Ok(Duration::from_secs(count * unit)),
+        _ => Err(format!("must be 0 to {most}")),
+    }
 }
 
 fn authorities(pem: &str) -> Result<Option<Arc<str>>, String> {

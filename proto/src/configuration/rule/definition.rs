@@ -121,9 +121,14 @@ impl Effect {
 }
 
 fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
-    let time = || Some(humantime::parse_rfc3339_weak(text).ok()?.duration_since(UNIX_EPOCH).ok()?.as_secs() * 1000);
-    let parsed = text.parse().map(Day::start).ok().or_else(|| time().map(Timestamp));
-    parsed.ok_or("must be a date or a time in UTC, such as 2027-01-15 or 2027-01-15T08:00:00Z")
+    const INVALID: &str = "must be a date or a time in UTC, such as 2027-01-15 or 2027-01-15T08:00:00Z";
+    if let Ok(day) = text.parse::<Day>() {
+        return Ok(day.start());
+    }
+
+    let time = humantime::parse_rfc3339_weak(text).map_err(|_| INVALID)?;
+    let since_epoch = time.duration_since(UNIX_EPOCH).map_err(|_| INVALID)?;
+    Ok(Timestamp(since_epoch.as_secs() * 1000))
 }
 
 fn parse_registry(text: &str) -> Result<String, &'static str> {
@@ -190,7 +195,8 @@ impl Rule {
             check: optional("check", fields.check, str::parse)?,
         };
 
-        rule.check().map(|_| rule)
+        rule.check()?;
+        Ok(rule)
     }
 
     /// Checks that the rule has the fields that its effect requires, and no others. Returns the parsed replacement of a
@@ -210,10 +216,11 @@ impl Rule {
             ("strict", self.strict, false, is_cooldown),
             ("check", self.check.is_some(), effect == Effect::Require, effect == Effect::Require),
         ] {
-            match is_set {
-                false if is_required => return Err(format!("{field} is required for the effect {}", effect.name())),
-                true if !is_allowed => return Err(format!("{field} does not belong to the effect {}", effect.name())),
-                _ => {}
+            if is_required && !is_set {
+                return Err(format!("{field} is required for the effect {}", effect.name()));
+            }
+            if is_set && !is_allowed {
+                return Err(format!("{field} does not belong to the effect {}", effect.name()));
             }
         }
 
@@ -239,7 +246,9 @@ impl Rule {
         if self.effect != Effect::Replace {
             return None;
         }
-        self.instead.as_ref().map(|target| split_tag(target.as_str()).0)
+
+        let (name, _tag) = split_tag(self.instead.as_ref()?.as_str());
+        Some(name)
     }
 
     /// Whether the time `at` lies between the rule's start and end dates.

@@ -122,7 +122,7 @@ impl GroupRules {
         let mut rules = Vec::new();
         let mut pins_by_tag = BTreeMap::new();
         for (number, rule) in (1..).zip(all) {
-            let replacement = check(&rule, &replacing).map_err(|reason| RulesError::Rule(number, reason))?;
+            let replacement = validate(&rule, &replacing).map_err(|reason| RulesError::Rule(number, reason))?;
             if rule.effect == Effect::Pin
                 && let Some(tag) = &rule.tag
             {
@@ -138,8 +138,12 @@ impl GroupRules {
         }
 
         rules.sort_by_key(|entry| Reverse(precedence(&entry.rule)));
-        let pins: BTreeMap<_, _> = pins.into_iter().map(|(name, pins)| (name, pins.into())).collect();
-        Ok(Self((!rules.is_empty() || !pins.is_empty()).then(|| Arc::new(Prepared { rules, pins }))))
+        if rules.is_empty() && pins.is_empty() {
+            return Ok(Self(None));
+        }
+
+        let pins = pins.into_iter().map(|(name, pins)| (name, pins.into())).collect();
+        Ok(Self(Some(Arc::new(Prepared { rules, pins }))))
     }
 
     /// The rules in the given order, followed by the pins in the order of their names.
@@ -192,7 +196,7 @@ impl GroupRules {
 }
 
 /// Validates one rule of a group. `replacing` are all `replace` rules of the group.
-fn check(rule: &Rule, replacing: &[Rule]) -> Result<Option<Replacement>, String> {
+fn validate(rule: &Rule, replacing: &[Rule]) -> Result<Option<Replacement>, String> {
     let replacement = rule.check()?;
     let image = rule.image.as_str();
     if !image.starts_with("**") {
@@ -229,7 +233,8 @@ fn check_full_name(field: &str, name: &str) -> Result<(), String> {
 /// The full name of a repository or pattern at Docker Hub, where a name of one word is below `library/`.
 pub fn at_hub(path: &str) -> String {
     let is_one_word = !path.contains('/') && !path.contains("**");
-    format!("{HUB}/{}{path}", if is_one_word { "library/" } else { "" })
+    let library = if is_one_word { "library/" } else { "" };
+    format!("{HUB}/{library}{path}")
 }
 
 #[cfg(test)]

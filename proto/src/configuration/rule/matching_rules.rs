@@ -44,6 +44,16 @@ pub(super) fn input(tag: Option<&Tag>) -> Option<PatternInput<'_>> {
     tag.filter(|tag| tag.subject().is_none()).map(|tag| PatternInput::new(tag.as_str()))
 }
 
+/// Whether `other` competes with the rule `coming` at the time when that one begins.
+fn competes_at_start(other: &GroupRule, coming: &GroupRule) -> bool {
+    let (other, coming) = (&other.rule, &coming.rule);
+    let Some(start) = coming.from else { return false };
+
+    let concerns_same_check =
+        other.check.as_ref().is_none_or(|check| check.is_nothing() || other.check == coming.check);
+    other.effect.competes_with(coming.effect) && concerns_same_check && other.is_in_force(start)
+}
+
 impl ClientRules {
     /// Selects the rules for a client of the registry with this name. `account` returns the client's identity, such as
     /// `job:shop/checkout`. It is called only if some rule is limited to certain teams.
@@ -118,7 +128,12 @@ impl ClientRules {
     }
 
     fn filtered(&self, keeps: impl Fn(&GroupRule) -> bool) -> Self {
-        let selected = self.iter().filter(|(_, entry)| keeps(entry)).fold(0, |selected, (at, _)| selected | 1 << at);
+        let mut selected: Selection = 0;
+        for (at, entry) in self.iter() {
+            if keeps(entry) {
+                selected |= 1 << at;
+            }
+        }
         Self { selected, ..self.clone() }
     }
 
@@ -235,16 +250,8 @@ impl ImageRules {
         let tag = input(tag);
         let of_tag: Vec<_> = self.matching().filter(|entry| entry.rule.matches_tag(tag.as_ref())).collect();
         let will_decide = |entry: &&GroupRule| {
-            let competes = |other: &&&GroupRule| {
-                other.rule.effect.competes_with(entry.rule.effect)
-                    && other
-                        .rule
-                        .check
-                        .as_ref()
-                        .is_none_or(|check| check.is_nothing() || other.rule.check == entry.rule.check)
-                    && entry.rule.from.is_some_and(|at| other.rule.is_in_force(at))
-            };
-            of_tag.iter().find(competes).is_some_and(|first| first.number == entry.number)
+            let first = of_tag.iter().find(|other| competes_at_start(other, entry));
+            first.is_some_and(|first| first.number == entry.number)
         };
         of_tag.iter().copied().filter(is_coming).filter(will_decide).collect()
     }

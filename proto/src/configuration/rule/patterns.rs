@@ -78,7 +78,10 @@ impl ImagePattern {
             Namespace::host(host).is_ok_and(|host| namespaces.iter().any(|own| own.is_same_registry(&host)))
         };
         let written = self.as_str();
-        let name = written.split_once('/').filter(|(host, _)| is_served(host)).map_or(written, |(_, name)| name);
+        let name = match written.split_once('/') {
+            Some((host, name)) if is_served(host) => name,
+            _ => written,
+        };
 
         // A lone `*` is not expanded to `library/*`. Patterns with more literal characters take precedence, so the
         // catch-all rule could then override rules for particular images.
@@ -180,7 +183,8 @@ impl Replacement {
         }
 
         let path = split_host(start).map_or(start, |(_, path)| path);
-        format!("{path}{}", if has_wildcard { "a" } else { "" }).parse::<RepositoryName>().map_err(|_| INVALID)?;
+        let wildcard_sample = if has_wildcard { "a" } else { "" };
+        format!("{path}{wildcard_sample}").parse::<RepositoryName>().map_err(|_| INVALID)?;
         Ok(Self { start: start.to_owned(), replaced_bytes: has_wildcard.then_some(replaced.len()), tag })
     }
 

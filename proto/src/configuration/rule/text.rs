@@ -73,7 +73,8 @@ impl fmt::Display for Rule {
         match (self.effect, &self.instead, self.digest, self.delay) {
             (Effect::Replace, Some(target), ..) => write!(f, " with {target}")?,
             (Effect::Pin, _, Some(digest), _) => write!(f, " to {digest}")?,
-            (.., Some(delay)) => write!(f, " {}{}", duration_text(delay), if self.strict { " strict" } else { "" })?,
+            (.., Some(delay)) if self.strict => write!(f, " {} strict", duration_text(delay))?,
+            (.., Some(delay)) => write!(f, " {}", duration_text(delay))?,
             _ => {}
         }
         if let Some(check) = &self.check {
@@ -101,8 +102,13 @@ impl FromStr for Rule {
     type Err = RuleTextError;
 
     fn from_str(text: &str) -> Result<Self, RuleTextError> {
-        let quoted = text.split_once(" in \"").and_then(|(before, rest)| Some((before, rest.rsplit_once('"')?)));
-        let (before, (registry, after)) = quoted.unwrap_or((text, ("", "")));
+        let (before, registry, after) = if let Some((before, quoted)) = text.split_once(" in \"")
+            && let Some((registry, after)) = quoted.rsplit_once('"')
+        {
+            (before, registry, after)
+        } else {
+            (text, "", "")
+        };
         let words: Vec<&str> = before.split_whitespace().chain(after.split_whitespace()).collect();
 
         let effect = Effect::ALL.into_iter().find(|effect| words.first() == Some(&effect.name()));
@@ -110,11 +116,11 @@ impl FromStr for Rule {
         let malformed = || RuleTextError::Form(effect);
         let [_, image, rest @ ..] = &words[..] else { return Err(malformed()) };
 
-        let mut fields = RuleFields { registry, ..RuleFields::default() };
-        match split_tag(image) {
-            (_, Some("")) => return Err(malformed()),
-            (name, tag) => (fields.image, fields.tag) = (name, tag.unwrap_or_default()),
+        let (image, tag) = split_tag(image);
+        if tag == Some("") {
+            return Err(malformed());
         }
+        let mut fields = RuleFields { image, tag: tag.unwrap_or_default(), registry, ..RuleFields::default() };
 
         let mut rest = rest;
         match (effect, rest) {

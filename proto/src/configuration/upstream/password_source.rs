@@ -82,7 +82,9 @@ pub fn ecr_region(host: &str) -> Option<&str> {
 
     let (area, number) = region.rsplit_once('-')?;
     let is_area = area.find('-') == Some(2) && area.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-');
-    (is_area && number.parse::<u8>().is_ok() && account.len() == 12 && account.parse::<u64>().is_ok()).then_some(region)
+    let is_region = is_area && number.parse::<u8>().is_ok();
+    let is_account = account.len() == 12 && account.parse::<u64>().is_ok();
+    (is_region && is_account).then_some(region)
 }
 
 #[cfg(test)]

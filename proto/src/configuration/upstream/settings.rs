@@ -181,7 +181,10 @@ impl UpstreamSettings {
         match self.stands_for.clone().or(named).or(self.url.namespace()) {
             Some(host) if host.is_docker_hub() => HUB.to_owned(),
             Some(host) => host.to_string(),
-            None => self.url.as_str().split_once("://").unwrap_or_default().1.replacen("/v2/", "/", 1).to_lowercase(),
+            None => {
+                let (_scheme, address) = self.url.as_str().split_once("://").unwrap_or_default();
+                address.replacen("/v2/", "/", 1).to_lowercase()
+            }
         }
     }
 
@@ -217,7 +220,8 @@ impl UpstreamSettings {
     /// of the other group.
     pub fn shared_policy(&self) -> UpstreamPolicy {
         let stands_for = if self.approved.stands_for { self.stands_for.clone() } else { None };
-        self.policy().with_owned_names_at(&stands_for.into_iter().chain(self.url.namespace()).collect::<Vec<_>>())
+        let namespaces: Vec<_> = stands_for.into_iter().chain(self.url.namespace()).collect();
+        self.policy().with_owned_names_at(&namespaces)
     }
 
     /// The registry address and the credentials that the upstream downloads with.

@@ -102,7 +102,10 @@ impl UpstreamUrl {
         }
 
         let host = self.url.host_str()?;
-        Some(self.url.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}")))
+        match self.url.port() {
+            Some(port) => Some(format!("{host}:{port}")),
+            None => Some(host.to_owned()),
+        }
     }
 
     /// The registry host as it appears in image references, in its validated form. `None` if the address has a path.

@@ -112,7 +112,8 @@ pub(super) fn reduced(text: &str) -> Option<String> {
     match log.failures.pop() {
         Some(failure) => Some(failure.text),
         None if log.has_survived && log.open.is_empty() => Some(marks(&log.pulled) + NO_FAILURE),
-        None => is_log.then(|| marks(&log.open) + NO_ERROR),
+        None if is_log => Some(marks(&log.open) + NO_ERROR),
+        None => None,
     }
 }
 

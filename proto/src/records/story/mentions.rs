@@ -79,8 +79,13 @@ pub(super) fn failed_digests(line: &str) -> impl Iterator<Item = &str> {
 /// Finds the images in a line. If no word is certainly an image, returns the words that may be images.
 pub(super) fn images_in(line: &str) -> Vec<ImageReference> {
     let certain = certain_images_in(line);
-    if !certain.is_empty() || (!has_any(&line.to_lowercase(), &["pull", "image"]) && symptoms_in(line).is_empty()) {
+    if !certain.is_empty() {
         return certain;
+    }
+
+    let is_about_pull = has_any(&line.to_lowercase(), &["pull", "image"]) || !symptoms_in(line).is_empty();
+    if !is_about_pull {
+        return Vec::new();
     }
 
     words_of(line).windows(5).filter_map(possible_image).collect()
@@ -108,9 +113,16 @@ fn words_of(line: &str) -> Vec<Word<'_>> {
     for piece in line.split_inclusive(is_separator) {
         let text = piece.trim_end_matches(is_separator).trim_end_matches([':', '.']);
         let is_quoted = piece.ends_with(['"', '\'', '`', '\\']);
+        if text.is_empty() {
+            continue;
+        }
+        if is_value {
+            is_value = false;
+            continue;
+        }
+
         let word = Word { text, is_quoted, has_punctuation: piece.trim_end() != text };
         match text.split_once('=').unwrap_or((text, "")) {
-            _ if text.is_empty() || std::mem::take(&mut is_value) => {}
             ("image" | "imageName" | "ref" | "--image" | "--cache-from", value) => {
                 words.push(Word { text: "image", is_quoted: false, ..word });
                 if !value.is_empty() {
@@ -139,14 +151,19 @@ fn is_before_image(word: &str) -> bool {
 /// `docker://alpine`, or the words before it do, as in `docker run alpine`.
 fn certain_image(words: &[Word<'_>]) -> Option<ImageReference> {
     let [first, second, Word { text, is_quoted, .. }] = *words else { return None };
+    if let Some(name) = text.strip_prefix("docker://").or(text.strip_prefix("oci://")) {
+        return parse(name);
+    }
+    if has_any(text, &["://", "/v2/"])
+        && let Some(name) = image_in_url(text)
+    {
+        return parse(&name);
+    }
+    if text.contains("://") {
+        return None;
+    }
+
     match (first.text, second.text) {
-        _ if let Some(name) = text.strip_prefix("docker://").or(text.strip_prefix("oci://")) => parse(name),
-        _ if has_any(text, &["://", "/v2/"])
-            && let Some(name) = image_in_url(text) =>
-        {
-            parse(&name)
-        }
-        _ if text.contains("://") => None,
         // Matches the `FROM` line in a build log, such as `Step 1/4 : FROM alpine`.
         (step, "FROM") if step.contains('/') || step.is_empty() => parse(text),
         ("docker" | "podman" | "nerdctl", "run" | "create") => parse(text),
@@ -168,9 +185,14 @@ fn possible_image(words: &[Word<'_>]) -> Option<ImageReference> {
     let [first, second, word, next, last] = *words else { return None };
     let image = parse(word.text)?;
 
+    if image.namespace.is_some() {
+        return Some(image);
+    }
+    if !word.text.starts_with(char::is_alphabetic) {
+        return None;
+    }
+
     let is_possible = match word.text.split_once(':') {
-        _ if image.namespace.is_some() => true,
-        _ if !word.text.starts_with(char::is_alphabetic) => false,
         _ if word.text.contains('/') => image.reference.is_some() || word.has_punctuation,
         // A word such as `mssql:2019` could be a host with a port. It counts as an image if a registry error follows,
         // as in `mssql:2019: not found`.
@@ -198,17 +220,24 @@ fn possible_image(words: &[Word<'_>]) -> Option<ImageReference> {
 /// The image in the URL of a request to a registry, to its token service, or to the Docker daemon.
 fn image_in_url(url: &str) -> Option<String> {
     let (path, query) = url.split_once('?').unwrap_or((url, ""));
-    let value = |key| url::form_urlencoded::parse(query.as_bytes()).find(|(name, _)| name == key).map(|pair| pair.1);
+    let value =
+        |key| url::form_urlencoded::parse(query.as_bytes()).find(|(name, _)| name == key).map(|(_, value)| value);
     if let Some(scope) = value("scope") {
-        return Some(scope.strip_prefix("repository:")?.rsplit_once(':')?.0.to_owned());
+        let (name, _actions) = scope.strip_prefix("repository:")?.rsplit_once(':')?;
+        return Some(name.to_owned());
     }
     if let Some(name) = value("fromImage") {
-        return Some(value("tag").map_or_else(|| name.to_string(), |tag| with_reference(&name, &tag)));
+        return match value("tag") {
+            Some(tag) => Some(with_reference(&name, &tag)),
+            None => Some(name.to_string()),
+        };
     }
 
     let (_, path) = path.split_once("/v2/")?;
-    match path.rsplit_once("/manifests/") {
-        Some((name, reference)) => Some(with_reference(name, reference)),
-        None => ["/blobs/", "/referrers/", "/tags/"].iter().find_map(|part| Some(path.rsplit_once(part)?.0.to_owned())),
+    if let Some((name, reference)) = path.rsplit_once("/manifests/") {
+        return Some(with_reference(name, reference));
     }
+
+    let (name, _) = ["/blobs/", "/referrers/", "/tags/"].into_iter().find_map(|part| path.rsplit_once(part))?;
+    Some(name.to_owned())
 }

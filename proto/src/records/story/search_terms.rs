@@ -40,11 +40,15 @@ pub struct SearchTerms {
 
 /// The last distinct items, at most [`TERMS_MAX`].
 fn last<T: PartialEq>(items: impl Iterator<Item = T>) -> Vec<T> {
-    items.fold(Vec::new(), |mut last, item| {
+    let mut last: Vec<T> = Vec::new();
+    for item in items {
         last.retain(|other| *other != item);
         last.push(item);
-        last.split_off(last.len().saturating_sub(TERMS_MAX))
-    })
+        if last.len() > TERMS_MAX {
+            last.remove(0);
+        }
+    }
+    last
 }
 
 impl SearchTerms {
@@ -206,11 +210,8 @@ impl SearchTerms {
     /// for a layer.
     fn have_content_of(&self, story: &Story) -> bool {
         if self.images.is_empty() {
-            return story
-                .reference
-                .as_ref()
-                .and_then(Reference::digest)
-                .is_some_and(|digest| self.digests.contains(digest));
+            let digest = story.reference.as_ref().and_then(Reference::digest);
+            return digest.is_some_and(|digest| self.digests.contains(digest));
         }
         self.images.iter().any(|image| is_of(image, story))
     }
@@ -313,8 +314,12 @@ impl fmt::Display for SearchTerms {
             write!(f, "{} ", DOCKER_HUB_PHRASES[0])?;
         }
 
-        let mut symptoms = SYMPTOMS.iter().filter(|(symptom, _)| self.symptoms.contains(symptom));
-        symptoms.try_for_each(|(_, phrases)| write!(f, "{} ", phrases[0]))
+        for (symptom, phrases) in &SYMPTOMS {
+            if self.symptoms.contains(symptom) {
+                write!(f, "{} ", phrases[0])?;
+            }
+        }
+        Ok(())
     }
 }
 

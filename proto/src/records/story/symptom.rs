@@ -86,11 +86,14 @@ pub(super) fn has_any(text: &str, phrases: &[&str]) -> bool {
 /// The kinds of pull error that a client's output shows, in the order of [`SYMPTOMS`].
 pub(super) fn symptoms_in(text: &str) -> Vec<Symptom> {
     let text = text.to_lowercase();
-    let is_shown = |(symptom, phrases): &&(Symptom, &[&str])| {
+    let mut shown = Vec::new();
+    for (symptom, phrases) in SYMPTOMS {
         // A connection error counts only in a line with `/v2/`, because the log of a job also has the failed
         // connections of other programs.
-        let is_of_pull = |line: &str| *symptom != Symptom::OfClient(Cause::ClientConnection) || line.contains("/v2/");
-        text.lines().any(|line| is_of_pull(line) && has_any(line, phrases))
-    };
-    SYMPTOMS.iter().filter(is_shown).map(|(symptom, _)| *symptom).collect()
+        let is_of_pull = |line: &str| symptom != Symptom::OfClient(Cause::ClientConnection) || line.contains("/v2/");
+        if text.lines().any(|line| is_of_pull(line) && has_any(line, phrases)) {
+            shown.push(symptom);
+        }
+    }
+    shown
 }

@@ -49,9 +49,9 @@ impl ObjectDiff {
         let mut last = None;
         for (index, rule) in desired.iter().enumerate() {
             let pattern = shown(&rule.to_string());
-            let same = left.iter().position(|(_, other)| *other == rule);
-            let Some(found) = same.or_else(|| left.iter().position(|(_, other)| other.to_string() == rule.to_string()))
-            else {
+            let identical = left.iter().position(|(_, other)| *other == rule);
+            let same_pattern = || left.iter().position(|(_, other)| other.to_string() == rule.to_string());
+            let Some(found) = identical.or_else(same_pattern) else {
                 self.add(&format!("rule + {pattern}"));
                 continue;
             };

@@ -38,13 +38,12 @@ pub(crate) async fn execute(
     let mut numbers = ServerIds { registries: HashMap::new(), upstreams: HashMap::new(), links: links.collect() };
 
     for (done, step) in plan.0.iter().enumerate() {
-        execute_step(api, desired, step, &mut numbers).await.inspect_err(|_| {
+        if let Err(error) = execute_step(api, desired, step, &mut numbers).await {
+            let total = plan.0.len();
             let left = plan.lines_after(done).collect::<Vec<_>>().join("\n");
-            progress(format_args!(
-                "{done} of {} steps were completed and stay in force. Remaining:\n{left}\n",
-                plan.0.len()
-            ));
-        })?;
+            progress(format_args!("{done} of {total} steps were completed and stay in force. Remaining:\n{left}\n"));
+            return Err(error);
+        }
     }
     Ok(())
 }

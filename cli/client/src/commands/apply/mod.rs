@@ -96,39 +96,63 @@ pub async fn run(
 
     // The server tries the rules without the new upstreams and registries. It would miss their hosts and the
     // replacements that they serve, and report false doubts.
-    let is_incomplete = plan.adds_upstreams_or_registries();
-    let is_wanted = |rule: &Rule, may_affect_pulls: bool| {
-        if is_incomplete { may_affect_pulls && rule.effect != Effect::Replace } else { may_affect_pulls || dry_run }
+    let adds_objects = plan.adds_upstreams_or_registries();
+    let should_check = |rule: &Rule, may_affect_pulls: bool| {
+        if adds_objects {
+            return may_affect_pulls && rule.effect != Effect::Replace;
+        }
+        may_affect_pulls || dry_run
     };
-    consequences.extend(rules::doubts(api, &desired.rules, &actual, is_wanted).await);
+    let doubts = rules::doubts(api, &desired.rules, &actual, should_check).await;
+    consequences.extend(doubts);
 
     if dry_run {
-        if is_incomplete && !desired.rules.is_empty() {
+        if adds_objects && !desired.rules.is_empty() {
             consequences.push("The rules are checked once the new upstreams and registries exist.".to_owned());
         }
-        say(answer(&plan, false, &(lines(&consequences) + "Nothing was changed: --dry-run.\n")));
+        let footer = lines(&consequences) + "Nothing was changed: --dry-run.\n";
+        say(plan_output(&plan, Stage::Planned, &footer));
         return Ok(());
     }
 
-    if !consequences.is_empty() && !consent.yes {
-        say(answer(&plan, false, ""));
+    let needs_confirmation = !consequences.is_empty() && !consent.yes;
+    if needs_confirmation {
+        say(plan_output(&plan, Stage::Planned, ""));
     }
     consent.ask(consequences)?;
+
     execute(api, &desired, &actual, &plan).await?;
 
-    let mut last = lines(&rules::doubts(api, &desired.rules, &actual, |_, _| true).await) + "Done.\n";
-    if plan.creates_registries() {
-        last += "Each server numbers its registries itself: `roadstead registry list` shows the pull prefixes of the new ones.\n";
-    }
-    say(answer(&plan, true, &last));
+    let every_rule = |_: &Rule, _: bool| true;
+    let remaining_doubts = rules::doubts(api, &desired.rules, &actual, every_rule).await;
+    say(applied_output(&plan, &remaining_doubts));
     Ok(())
+}
+
+/// Whether the steps of a plan have been executed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    Planned,
+    Applied,
 }
 
 fn lines(sentences: &[String]) -> String {
     sentences.iter().map(|sentence| cell(sentence) + "\n").collect()
 }
 
-fn answer(plan: &Plan, applied: bool, last: &str) -> CommandOutput {
-    let text = format!("{plan}{}{last}", if last.is_empty() { "" } else { "\n" });
-    CommandOutput::new(text, json!({"changes": plan.lines().collect::<Vec<_>>(), "applied": applied}))
+fn applied_output(plan: &Plan, doubts: &[String]) -> CommandOutput {
+    let mut footer = lines(doubts) + "Done.\n";
+    if plan.creates_registries() {
+        footer += "Each server numbers its registries itself: `roadstead registry list` shows the pull prefixes of the new ones.\n";
+    }
+    plan_output(plan, Stage::Applied, &footer)
+}
+
+fn plan_output(plan: &Plan, stage: Stage, footer: &str) -> CommandOutput {
+    let separator = if footer.is_empty() { "" } else { "\n" };
+    let text = format!("{plan}{separator}{footer}");
+
+    let changes: Vec<_> = plan.lines().collect();
+    let applied = stage == Stage::Applied;
+    CommandOutput::new(text, json!({"changes": changes, "applied": applied}))
 }

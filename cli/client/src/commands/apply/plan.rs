@@ -135,8 +135,12 @@ impl Planner<'_> {
                 let earlier = &self.desired.registries[..index];
                 let is_new_group = self.actual.group(&desired.group).is_none()
                     && earlier.iter().all(|other| other.group != desired.group);
-                let group = is_new_group.then(|| format!("+ group {}, which cannot be deleted", shown(&desired.group)));
-                let lines = group.into_iter().chain([format!("+ {object}")]).collect();
+
+                let mut lines = Vec::new();
+                if is_new_group {
+                    lines.push(format!("+ group {}, which cannot be deleted", shown(&desired.group)));
+                }
+                lines.push(format!("+ {object}"));
                 steps.push(Step { action: Action::CreateRegistry { index }, lines });
                 continue;
             };
@@ -222,8 +226,8 @@ impl Planner<'_> {
     /// printed plan. Returns `None` if nothing is exposed.
     fn opened(&self, registry: &file::Registry, upstream: ObjectRef) -> Result<Option<String>> {
         let current = self.actual.current_registry(&registry.group, &registry.name);
-        let is_open =
-            registry.settings.access.anonymous_pull.or(current.map(|current| current.anonymous_pull)) == Some(true);
+        let stored = current.map(|current| current.anonymous_pull);
+        let is_open = registry.settings.access.anonymous_pull.or(stored) == Some(true);
         if !is_open {
             return Ok(None);
         }
@@ -301,13 +305,16 @@ impl Planner<'_> {
         };
         require_password(desired, object, reason)?;
 
-        let before = stored.map_or_else(|| "none".to_owned(), |username| abbreviated(username));
         let sent = sent_password(desired);
-        difference.add(&if renamed {
-            format!("username {before} -> {}, with its password{sent}", abbreviated(username))
+        if renamed {
+            let before = match stored {
+                Some(stored) => abbreviated(stored),
+                None => "none".to_owned(),
+            };
+            difference.add(&format!("username {before} -> {}, with its password{sent}", abbreviated(username)));
         } else {
-            format!("the password is sent again{sent}")
-        });
+            difference.add(&format!("the password is sent again{sent}"));
+        }
         Ok(true)
     }
 
@@ -368,8 +375,9 @@ impl Planner<'_> {
                 }
                 _ => self.link(registry, target, *upstream, line)?,
             };
-            step.lines
-                .extend(self.changed_pulls(current, *upstream).map(|pulls| format!("~ {object}: {}", shown(&pulls))));
+            if let Some(pulls) = self.changed_pulls(current, *upstream) {
+                step.lines.push(format!("~ {object}: {}", shown(&pulls)));
+            }
             if is_late(upstream) { later.push(step) } else { steps.push(step) }
         }
 
@@ -406,7 +414,11 @@ impl Planner<'_> {
         let object = self.actual.object("registry", &registry.group, &registry.name);
         let opened = self.opened(registry, upstream)?;
         let open_shared_upstreams = opened.is_some();
-        let lines = [line].into_iter().chain(opened.map(|text| format!("+ {object}: {text}"))).collect();
+
+        let mut lines = vec![line];
+        if let Some(warning) = opened {
+            lines.push(format!("+ {object}: {warning}"));
+        }
         Ok(Step { action: Action::Link { registry: target, upstream, open_shared_upstreams }, lines })
     }
 

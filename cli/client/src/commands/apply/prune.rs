@@ -73,8 +73,9 @@ pub(super) fn prune(desired: &DesiredState, actual: &ServerState) -> Vec<Step> {
 
 /// The step that removes an upstream from the registry that the plan calls `object`.
 pub(super) fn unlink(actual: &ServerState, object: &str, link: &RegistryUpstream) -> Step {
-    let name = actual
-        .upstream(link.upstream_id)
-        .map_or_else(|| link.upstream_id.to_string(), |upstream| shown(upstream.name()));
+    let name = match actual.upstream(link.upstream_id) {
+        Some(upstream) => shown(upstream.name()),
+        None => link.upstream_id.to_string(),
+    };
     Step { action: Action::Unlink { link: link.id }, lines: vec![format!("- {object}: upstream {name}")] }
 }

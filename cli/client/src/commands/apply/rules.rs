@@ -52,15 +52,19 @@ pub(super) async fn doubts(
         let known = before.rules_of(&group.path);
         for rule in group.rules.iter().flatten().filter(|rule| !known.contains(rule)) {
             let query = RuleTrialQuery { rule: rule.to_string(), days: None };
-            let trial =
-                api.call("check the rule", v1::TRY_GROUP_RULE.id(group.path.as_str().into()).fields(&query)).await;
+            let request = v1::TRY_GROUP_RULE.id(group.path.as_str().into()).fields(&query);
+            let trial = api.call("check the rule", request).await;
 
             // If the trial fails, only a rule whose registries do not exist yet is known to affect nothing.
             let has_registry = before.registries.iter().any(|registry| {
                 before.group(&group.path) == Some(registry.group())
                     && rule.registry.as_deref().is_none_or(|only| only == registry.name())
             });
-            if !is_wanted(rule, trial.as_ref().map_or(has_registry, |trial| trial.images > 0)) {
+            let may_affect_pulls = match &trial {
+                Ok(trial) => trial.images > 0,
+                Err(_) => has_registry,
+            };
+            if !is_wanted(rule, may_affect_pulls) {
                 continue;
             }
 

@@ -30,16 +30,14 @@ impl ServerState {
         let caller = api.call("find the token's group", v1::WHOAMI).await?;
         let confined_to = (caller.role != Role::Admin).then_some(caller.group_id);
 
-        let (mut rules, mut teams) = (BTreeMap::new(), BTreeMap::new());
+        let mut rules = BTreeMap::new();
+        let mut teams = BTreeMap::new();
         for group in groups.iter().filter(|group| confined_to.is_none_or(|own| own == group.id)) {
-            rules.insert(
-                group.id,
-                api.call("list rules", v1::LIST_GROUP_RULES.id(GroupName::Id(group.id))).await?.into_value(),
-            );
-            teams.insert(
-                group.id,
-                api.call("list teams", v1::LIST_TEAMS.id(GroupName::Id(group.id))).await?.into_value(),
-            );
+            let group_rules = api.call("list rules", v1::LIST_GROUP_RULES.id(GroupName::Id(group.id))).await?;
+            rules.insert(group.id, group_rules.into_value());
+
+            let group_teams = api.call("list teams", v1::LIST_TEAMS.id(GroupName::Id(group.id))).await?;
+            teams.insert(group.id, group_teams.into_value());
         }
 
         Ok(Self {

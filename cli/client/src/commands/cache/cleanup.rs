@@ -50,14 +50,17 @@ pub(super) async fn run(api: &Api, Flags { unused_for, every, stop, group }: Fla
         Some(_) => api.call(action, v4::UPDATE_CLEANUP_POLICY.id(group).fields(&fields)).await?,
     };
 
-    let mut text = policy.next_run_at.as_ref().map_or(OFF.to_owned(), |next| {
-        let [kept, interval] =
-            [policy.keep_n_days_after_download, policy.cadence].map(|days| counted(u64::from(days), "day"));
-        format!(
-            "Images that were not pulled for {kept} are deleted at intervals of {interval}, next at {}.\n",
-            time(next)
-        )
-    });
+    let mut text = match &policy.next_run_at {
+        Some(next) => {
+            let kept = counted(u64::from(policy.keep_n_days_after_download), "day");
+            let interval = counted(u64::from(policy.cadence), "day");
+            format!(
+                "Images that were not pulled for {kept} are deleted at intervals of {interval}, next at {}.\n",
+                time(next)
+            )
+        }
+        None => OFF.to_owned(),
+    };
     if let Some(at) = &policy.last_run_at {
         text.push_str(&format!("The last run, at {}, deleted {}.\n", time(at), size(policy.last_run_deleted_size)));
     }

@@ -90,7 +90,10 @@ pub(crate) async fn list(api: &Api, flags: ListFlags) -> Result {
         search.as_deref().and_then(|search| image_names.parse(search)).filter(|image| image.registry.is_some());
     let below_prefix = prefixed.clone().map(|image| ImageReference { registry: None, ..image }.to_string());
     let search = below_prefix.as_deref().or(search.as_deref()).map(|search| api.without_own_host(search));
-    if let Some(registry) = find::registry_id(api, registry).await?.or_else(|| Some(prefixed?.registry?.0)) {
+
+    let requested_registry = find::registry_id(api, registry).await?;
+    let registry_of_prefix = prefixed.and_then(|image| image.registry).map(|id| id.0);
+    if let Some(registry) = requested_registry.or(registry_of_prefix) {
         upstreams.retain(|upstream| upstream.registry_upstreams.iter().any(|link| link.registry_id == registry));
     }
 
@@ -128,12 +131,16 @@ pub(crate) async fn list(api: &Api, flags: ListFlags) -> Result {
     };
 
     let most = usize::try_from(limit).unwrap_or(usize::MAX);
-    let in_path = search.clone().or_else(|| (!layers).then(|| "/manifests/".to_owned()));
+    let in_path = if search.is_none() && !layers { Some("/manifests/".to_owned()) } else { search.clone() };
     let query = CacheEntryQuery { search: in_path, reserved: reserved.then_some(true) };
     let entries = find(&query, most).await?;
 
     let mut text = match (entries.is_empty(), reserved) {
-        (false, _) => rows(&COLUMNS[usize::from(upstream.is_some())..], &entries),
+        (false, _) => {
+            // The first column is left out if the user has named the upstream.
+            let columns = if upstream.is_some() { &COLUMNS[1..] } else { &COLUMNS[..] };
+            rows(columns, &entries)
+        }
         (true, true) => "No tag is reserved.\n".to_owned(),
         (true, false) if search.is_some() => "Nothing like that is cached.\n".to_owned(),
         (true, false) => "Nothing is cached.\n".to_owned(),

@@ -42,7 +42,7 @@ pub enum Command {
 }
 
 pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Result<()> {
-    say(match command {
+    let output = match command {
         Command::Gc { dry_run } => maintenance::collect_garbage(api, dry_run).await?,
         Command::Scrub => return maintenance::scrub(api, say).await,
         Command::Cleanup(flags) => cleanup::run(api, flags).await?,
@@ -60,9 +60,13 @@ pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Re
             let query = StorageQuery { group_id: group, group_by: Some(by) };
             let storage = api.call("show the space in use", v1::SHOW_STORAGE.fields(&query)).await?;
             let names = Names::load(api).await?;
-            CommandOutput::new(space(&storage, &names), storage.into_json()).and(&shared_upstreams::note(api).await?)
+            let output = CommandOutput::new(space(&storage, &names), storage.into_json());
+            let note = shared_upstreams::note(api).await?;
+            output.and(&note)
         }
-    });
+    };
+
+    say(output);
     Ok(())
 }
 

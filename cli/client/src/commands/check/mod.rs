@@ -70,8 +70,9 @@ pub struct Worker {
 
 const COLUMNS: [Column<CheckResult>; 6] = [
     ("CHECK", |result| cell(&result.check)),
-    ("IMAGE", |result| {
-        cell(result.tag.as_ref().map_or_else(|| result.name.clone(), |tag| format!("{}:{tag}", result.name)))
+    ("IMAGE", |result| match &result.tag {
+        Some(tag) => cell(format!("{}:{tag}", result.name)),
+        None => cell(&result.name),
     }),
     ("DIGEST", |result| cell(short_id(&result.digest))),
     ("STATE", CheckResult::summary),
@@ -86,13 +87,14 @@ const COLUMNS: [Column<CheckResult>; 6] = [
 pub async fn run(api: &Api, command: Command, authorities: Option<&Path>) -> Result {
     match command {
         Command::List { group, limit } => {
-            let request = v1::LIST_CHECKS.id(find::group(api, group).await?);
-            let all = api.list_first(limit, "list the checks", request).await?;
+            let group = find::group(api, group).await?;
+            let all = api.list_first(limit, "list the checks", v1::LIST_CHECKS.id(group)).await?;
             let more = if all.len() == limit { "A higher --limit may list more.\n" } else { "" };
             Ok(CommandOutput::list(&COLUMNS, all, "No digest has needed a check yet.").and(more))
         }
         Command::Run(worker) => {
-            let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+            let mut terminate = signal(SignalKind::terminate())?;
+            let mut interrupt = signal(SignalKind::interrupt())?;
             tokio::select! {
                 result = worker.run(api, authorities) => result?,
                 _ = terminate.recv() => {}
@@ -114,7 +116,7 @@ impl Worker {
         }
 
         let claim = CheckClaim { check: self.name.to_string() };
-        let mut last_error = None;
+        let mut last_error: Option<String> = None;
         progress(format_args!("Waiting for digests that need the check `{}`.", self.name));
         loop {
             match api.call("ask for a digest", v1::CLAIM_CHECK.fields(&claim)).await.map(|task| task.into_value()) {
@@ -124,9 +126,11 @@ impl Worker {
                 }
                 Ok(None) => last_error = None,
                 Err(error) if error.is_temporary() => {
-                    if last_error.replace(error.to_string()) != last_error {
-                        progress(format_args!("{error}; this is tried again"));
+                    let message = error.to_string();
+                    if last_error.as_ref() != Some(&message) {
+                        progress(format_args!("{message}; this is tried again"));
                     }
+                    last_error = Some(message);
                 }
                 Err(ApiError::Forbidden { .. }) => {
                     bail!("a worker needs a token of `roadstead token create NAME --check {}`", self.name)

@@ -120,8 +120,8 @@ impl Program<'_> {
             .with_context(|| format!("cannot start {}", self.words[0].display()))?;
 
         let group = ProcessGroup(Pid::from_child(&child));
-        let (messages, report) =
-            (collect(messages, group.0), child.stdout.take().map(|stream| collect(stream, group.0)));
+        let messages = collect(messages, group.0);
+        let report = child.stdout.take().map(|stream| collect(stream, group.0));
         let status = timeout(self.timeout, in_thread(move || child.wait())).await;
         drop(group);
 
@@ -154,7 +154,9 @@ impl Program<'_> {
         let text = format!("{}\n{conclusion}", end.trim_end())
             .replace(&task.password, "[password]")
             .replace(&auth, "[password]");
-        let output = text.trim().chars().skip(text.trim().chars().count().saturating_sub(OUTPUT_MAX)).collect();
+        let text = text.trim();
+        let excess = text.chars().count().saturating_sub(OUTPUT_MAX);
+        let output = text.chars().skip(excess).collect();
         Ok(CheckReport {
             has_passed: Some(has_passed),
             output,

@@ -1,7 +1,7 @@
 //! The checks of `roadstead doctor` for settings that work, but that an operator may regret. They fail no check,
 //! because each may be intended.
 
-use roadstead_api::{Effect, FullRegistry, FullUpstream, GroupName, Region, v1};
+use roadstead_api::{Effect, FullUpstream, GroupName, Region, v1};
 use roadstead_cli_common::api::Api;
 
 use super::Check;
@@ -19,25 +19,26 @@ fn warning(what: &str, text: String) -> Check {
 pub(super) async fn published_accounts(api: &Api, upstreams: &[FullUpstream]) -> Vec<Check> {
     let Ok(registries) = api.list("list registries", v1::LIST_REGISTRIES.unfiltered()).await else { return Vec::new() };
 
-    let check = |registry: &FullRegistry| {
+    let mut checks = Vec::new();
+    for registry in registries.iter() {
         let linked = upstreams
             .iter()
             .filter(|upstream| upstream.account().is_some() && registry.link_to(upstream.id()).is_some());
         let open = linked.filter(|upstream| registry.is_public || upstream.group() != registry.group());
         let names: Vec<_> = open.map(|upstream| format!("`{}`", upstream.name())).collect();
         if names.is_empty() {
-            return None;
+            continue;
         }
 
+        let exposure = if registry.is_public { "needs no token" } else { "uses an upstream of another group" };
         let text = format!(
-            "registry `{}` {}, so its clients can pull all that the account of {} can read",
+            "registry `{}` {exposure}, so its clients can pull all that the account of {} can read",
             registry.name(),
-            if registry.is_public { "needs no token" } else { "uses an upstream of another group" },
             joined(&names)
         );
-        Some(warning("access", text))
-    };
-    registries.iter().filter_map(check).collect()
+        checks.push(warning("access", text));
+    }
+    checks
 }
 
 pub(super) async fn endless_pins(api: &Api, group: u64) -> Option<Check> {

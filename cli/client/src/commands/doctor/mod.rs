@@ -113,17 +113,19 @@ pub async fn run(
     // registry 1, which every server creates on its first start.
     let address = match &registry {
         Some(registry) => Address::of_registry(api.address(), registry),
-        None => Address::of(api.address(), flags.registry.as_ref().and_then(|text| text.parse().ok()).unwrap_or(1)),
+        None => {
+            let id = flags.registry.as_ref().and_then(|text| text.parse().ok()).unwrap_or(1);
+            Address::of(api.address(), id)
+        }
     };
-    let installed: Vec<(Runtime, PathBuf, Address, io::Result<MirrorState>)> = Runtime::ALL
-        .into_iter()
-        .filter_map(|runtime| {
-            let program = runtime.find(&machine)?;
-            let address = address.for_client(api.address(), runtime, &program);
-            let leads = runtime.leads(&machine, &address);
-            Some((runtime, program, address, leads))
-        })
-        .collect();
+
+    let mut installed: Vec<(Runtime, PathBuf, Address, io::Result<MirrorState>)> = Vec::new();
+    for runtime in Runtime::ALL {
+        let Some(program) = runtime.find(&machine) else { continue };
+        let address = address.for_client(api.address(), runtime, &program);
+        let leads = runtime.leads(&machine, &address);
+        installed.push((runtime, program, address, leads));
+    }
 
     let mut upstreams = Vec::new();
     if let Some(registry) = &registry {
@@ -153,7 +155,7 @@ pub async fn run(
     if let Some(name) = &flags.pull {
         let (image, may_be_of_hub) = &mirror_hosts::pulled(api.without_own_host(name), &address, &upstreams)?;
         let chosen = installed.iter().find(|(runtime, ..)| flags.with.is_none_or(|with| with == *runtime));
-        checks.push(match chosen {
+        let check = match chosen {
             Some((runtime, program, address, leads)) => {
                 let by_hub = leads.as_ref().is_ok_and(|leads| {
                     let MirrorState::Here { path, .. } = leads else { return false };
@@ -168,14 +170,16 @@ pub async fn run(
                 pull::pull(api, address.registry, image, program, &words, by_hub).await
             }
             None => Check::new("pull", Failed, "the selected client is not installed"),
-        });
+        };
+        checks.push(check);
     } else if !installed.is_empty() {
         checks.push(Check::new("pull", Info, "not tested; add `--pull IMAGE` to check that a client can pull"));
     }
 
     let failed = checks.iter().filter(|check| check.outcome == Failed).count();
     // Lines are wrapped only on a terminal. In a pipe, each check stays on one line for grep.
-    say(answer(&checks, if io::stdout().is_terminal() { LINE_WIDTH } else { usize::MAX }));
+    let line_width = if io::stdout().is_terminal() { LINE_WIDTH } else { usize::MAX };
+    say(report(&checks, line_width));
     ensure!(failed == 0, "failed checks: {failed}");
     Ok(())
 }
@@ -227,7 +231,8 @@ async fn server(api: &Api, name: Option<&str>, checks: &mut Vec<Check>) -> Resul
     let upstreams = found.registry_upstreams.len() as u64;
     let open = if found.needs_token { "pulls need a token" } else { "pulls need no token" };
     let says = format!("registry `{}` has {}; {open}", names.registry(found.id()), counted(upstreams, "upstream"));
-    checks.push(Check::new("registry", if upstreams > 0 { Passed } else { Failed }, says));
+    let outcome = if upstreams > 0 { Passed } else { Failed };
+    checks.push(Check::new("registry", outcome, says));
     Ok((found, names))
 }
 
@@ -266,7 +271,8 @@ async fn expiries(api: &Api, names: &Names) -> Vec<Check> {
         let when = if *days_left < 0 { "has expired".to_owned() } else { format!("expires in {days_left} days") };
         let remedy = if kind == "token" { "create a new one for its clients, and revoke it" } else { "replace it" };
         let says = format!("the {kind} `{}`{group} {when}: {remedy}", cell(name));
-        Check::new("expiry", if *days_left < DAYS_LEFT_MIN { Failed } else { Info }, says)
+        let outcome = if *days_left < DAYS_LEFT_MIN { Failed } else { Info };
+        Check::new("expiry", outcome, says)
     };
     all.iter().filter(|expiry| expiry.days_left < EXPIRY_WARNING_DAYS).map(check).collect()
 }
@@ -365,7 +371,7 @@ fn client(
     }
 }
 
-fn answer(checks: &[Check], line_width: usize) -> CommandOutput {
+fn report(checks: &[Check], line_width: usize) -> CommandOutput {
     let width = checks.iter().map(|check| check.what.len()).max().unwrap_or(0);
     let mut text = String::new();
     for check in checks {
@@ -376,7 +382,8 @@ fn answer(checks: &[Check], line_width: usize) -> CommandOutput {
         };
         let start = format!("{mark}  {:<width$}  ", check.what);
         let lines = wrapped(&shown(&check.says), line_width.saturating_sub(start.len()));
-        text.push_str(&format!("{start}{}\n", lines.join(&format!("\n{}", " ".repeat(start.len())))));
+        let line_break = format!("\n{}", " ".repeat(start.len()));
+        text.push_str(&format!("{start}{}\n", lines.join(&line_break)));
     }
 
     for check in checks {
@@ -431,9 +438,9 @@ mod tests {
         ];
         let text = "ok  server  http://127.0.0.1:8080 lives\n--  docker  it does not\nNO  pull    it fails\n\
                     \nFor docker, add to /etc/docker/daemon.json:\n\n{}\n";
-        assert_eq!(answer(&checks, LINE_WIDTH).shown(Format::Table), text);
-        assert!(answer(&checks, 35).shown(Format::Table).contains(":8080\n            lives\n"));
-        let json: Value = serde_json::from_str(&answer(&checks, LINE_WIDTH).shown(Format::Json)).unwrap();
+        assert_eq!(report(&checks, LINE_WIDTH).shown(Format::Table), text);
+        assert!(report(&checks, 35).shown(Format::Table).contains(":8080\n            lives\n"));
+        let json: Value = serde_json::from_str(&report(&checks, LINE_WIDTH).shown(Format::Json)).unwrap();
         assert_eq!(json[2], json!({"check": "pull", "well": false, "says": "it fails", "paste": null}));
     }
 }

@@ -135,18 +135,24 @@ fn bytes(explained: &Explanation) -> String {
         let count = if stored_blobs == blobs { "all".to_owned() } else { format!("{stored_blobs} of") };
         format!("{count} {blobs} blobs{platform}")
     };
-    match &explained.stored_images[..] {
-        _ if explained.stored_elsewhere => "stored in another region, from which a pull copies them".to_owned(),
-        [] if explained.stored => "stored here: this digest only".to_owned(),
-        images if explained.stored => {
-            format!("stored here: the manifest, {}", images.iter().map(of_image).collect::<Vec<_>>().join(", "))
-        }
-        _ if matches!(explained.freshness, Freshness::Fresh | Freshness::Stale) => {
-            "the manifest is in memory, and not in the store yet".to_owned()
-        }
-        _ if allowed(explained).any(|upstream| upstream.hidden) => "not shown".to_owned(),
-        _ => "not stored here".to_owned(),
+
+    if explained.stored_elsewhere {
+        return "stored in another region, from which a pull copies them".to_owned();
     }
+    if explained.stored {
+        if explained.stored_images.is_empty() {
+            return "stored here: this digest only".to_owned();
+        }
+        let images: Vec<_> = explained.stored_images.iter().map(of_image).collect();
+        return format!("stored here: the manifest, {}", images.join(", "));
+    }
+    if matches!(explained.freshness, Freshness::Fresh | Freshness::Stale) {
+        return "the manifest is in memory, and not in the store yet".to_owned();
+    }
+    if allowed(explained).any(|upstream| upstream.hidden) {
+        return "not shown".to_owned();
+    }
+    "not stored here".to_owned()
 }
 
 /// The upstreams that a pull of this image is allowed to contact.

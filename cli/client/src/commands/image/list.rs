@@ -83,13 +83,20 @@ pub(super) async fn list(api: &Api, ListFlags { text, group, only, sort, limit, 
 
     let shared =
         if only.is_none() { pulled_through_others(api, query.search.clone(), limit).await? } else { String::new() };
-    let text = match (images.is_empty(), query.search.is_some() || only.is_some()) {
-        (true, _) if !shared.is_empty() => "None is from an upstream of this group.\n".to_owned(),
-        (true, true) => "No image fits.\n".to_owned(),
-        (true, false) => "No images yet. The first pull adds one, and so does `roadstead image warm`.\n".to_owned(),
-        (false, _) => rows(&Names::of_groups(api).await?.with_upstreams(api).await?.columns(&COLUMNS), &images),
+    let is_filtered = query.search.is_some() || only.is_some();
+    let text = if !images.is_empty() {
+        let names = Names::of_groups(api).await?.with_upstreams(api).await?;
+        rows(&names.columns(&COLUMNS), &images)
+    } else if !shared.is_empty() {
+        "None is from an upstream of this group.\n".to_owned()
+    } else if is_filtered {
+        "No image fits.\n".to_owned()
+    } else {
+        "No images yet. The first pull adds one, and so does `roadstead image warm`.\n".to_owned()
     };
-    Ok(CommandOutput::new(text, json!(images)).and(more).and(&shared).and(if is_complete { "" } else { INCOMPLETE }))
+
+    let incomplete = if is_complete { "" } else { INCOMPLETE };
+    Ok(CommandOutput::new(text, json!(images)).and(more).and(&shared).and(incomplete))
 }
 
 /// Renders a table of the images that the caller's group has pulled through other groups' upstreams. The table is built

@@ -50,13 +50,16 @@ pub struct Flags {
 const COLUMNS: [Column<DigestVerdict>; 5] = [
     ("DIGEST", |verdict| cell(&verdict.digest)),
     ("VERDICT", |verdict| {
-        let scope = verdict
-            .name
-            .as_ref()
-            .map(|name| format!("as {name}"))
-            .or(verdict.group_id.is_none().then(|| "in all groups".to_owned()));
-        let cause = verdict.cause.as_ref().map(|cause| format!("with {}", short_id(cause)));
-        cell(Vec::from_iter([Some(verdict.kind.to_string()), scope, cause].into_iter().flatten()).join(" "))
+        let mut words = vec![verdict.kind.to_string()];
+        if let Some(name) = &verdict.name {
+            words.push(format!("as {name}"));
+        } else if verdict.group_id.is_none() {
+            words.push("in all groups".to_owned());
+        }
+        if let Some(cause) = &verdict.cause {
+            words.push(format!("with {}", short_id(cause)));
+        }
+        cell(words.join(" "))
     }),
     ("AT", |verdict| time(&verdict.at)),
     ("BY", |verdict| cell(&verdict.author)),
@@ -156,9 +159,10 @@ fn report(effects: &VerdictEffects) -> String {
 
     text += if effects.tags.is_empty() { "\nNo tag has changed.\n" } else { "\nTags:\n" };
     for tag in &effects.tags {
-        let now = tag.digest.as_ref().map_or("is refused, because it has no acceptable image".to_owned(), |digest| {
-            format!("went back to {digest}")
-        });
+        let now = match &tag.digest {
+            Some(digest) => format!("went back to {digest}"),
+            None => "is refused, because it has no acceptable image".to_owned(),
+        };
         let _ = writeln!(text, "  {} {}", cell(&tag.image), cell(now));
     }
     format!("{text}\n{}", who::text(&effects.pulled))

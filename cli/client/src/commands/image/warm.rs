@@ -66,7 +66,8 @@ pub async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result
         api.call("stop the regular downloads", v1::DELETE_WARM_UP.id(id)).await?;
         say(CommandOutput::new("No images are downloaded regularly any longer.\n", json!({})));
     } else if flags.images.is_empty() && flags.pulled.is_none() {
-        say(scheduled(api.call("show the images that are downloaded regularly", v1::SHOW_WARM_UP.id(id)).await?));
+        let stored = api.call("show the images that are downloaded regularly", v1::SHOW_WARM_UP.id(id)).await?;
+        say(scheduled(stored));
     } else if let Some(hours) = flags.every {
         for (name, reason) in &unreadable {
             progress(format_args!("{} is left out: {}", cell(name), cell(reason)));
@@ -76,7 +77,8 @@ pub async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result
         if !warm_up.images.is_empty() || flags.images.is_empty() {
             let pulled_days = flags.pulled.map(|hours| hours.div_ceil(24));
             let fields = WarmUpSpec { warm_up, every_hours: Some(hours), pulled_days };
-            say(scheduled(api.call("schedule the downloads", v1::SCHEDULE_WARM_UP.id(id).fields(&fields)).await?));
+            let stored = api.call("schedule the downloads", v1::SCHEDULE_WARM_UP.id(id).fields(&fields)).await?;
+            say(scheduled(stored));
         }
     } else {
         let mut results = download(api, id, &warm_up).await?;
@@ -112,7 +114,10 @@ fn scheduled(warm_up: Received<ScheduledWarmUp>) -> CommandOutput {
     } else {
         let platforms = platforms.iter().map(cell).collect::<Vec<_>>().join(", ");
         text.push_str(&format!("\nDownloaded every {every_hours} hours for {platforms}.\n"));
-        text.push_str(&last_run.as_ref().map_or_else(|| "The first run has not ended yet.\n".to_owned(), result_of));
+        match last_run {
+            Some(run) => text.push_str(&result_of(run)),
+            None => text.push_str("The first run has not ended yet.\n"),
+        }
     }
     CommandOutput::new(text, warm_up.into_json())
 }
@@ -163,9 +168,13 @@ const COLUMNS: [Column<WarmedImage>; 3] = [
     ("IMAGE", |image| cell(&image.image)),
     ("SIZE", |image| size(image.bytes)),
     ("RESULT", |image| {
+        if let Some(error) = &image.error {
+            return cell(error);
+        }
+
         let [digest, name, upstream] =
             [&image.digest, &image.name, &image.upstream].map(|text| optional(text.as_ref()));
-        image.error.as_ref().map_or_else(|| format!("{name} of upstream {upstream}\n{digest}"), cell)
+        format!("{name} of upstream {upstream}\n{digest}")
     }),
 ];
 

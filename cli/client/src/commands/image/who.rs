@@ -49,11 +49,12 @@ impl Filter {
     async fn read(self, api: &Api, image: Option<String>, group_id: Option<GroupName>) -> Result<Pullers> {
         let names = ImageNames::load(api).await?;
         // A name may be pasted with Roadstead's address and a prefix.
-        let without_prefix = |text: String| {
-            names.parse(&text).filter(|image| image.registry.is_some()).map_or(text, |mut image| {
+        let without_prefix = |text: String| match names.parse(&text) {
+            Some(mut image) if image.registry.is_some() => {
                 image.registry = None;
                 image.to_string()
-            })
+            }
+            _ => text,
         };
 
         let Self { team, from, to } = self;
@@ -83,14 +84,18 @@ pub(super) async fn run(api: &Api, Flags { image, filter, group, csv }: Flags) -
     let answer = filter.read(api, Some(image), group).await?;
     if csv {
         eprint!("{}", incomplete(&answer));
+        return Ok(CommandOutput::new(answer.to_csv(), json!(answer)));
     }
 
-    let verdict = answer.verdict.as_ref().map(|verdict| {
-        let scope = verdict.group_id.map_or("all groups".to_owned(), |id| format!("group {id}"));
-        format!("\nThe digest was {} in {scope} at {}.\n", verdict.kind, time(&verdict.at))
-    });
-    let text = if csv { answer.to_csv() } else { text(&answer) + &verdict.unwrap_or_default() };
-    Ok(CommandOutput::new(text, json!(answer)))
+    let mut report = text(&answer);
+    if let Some(verdict) = &answer.verdict {
+        let scope = match verdict.group_id {
+            Some(id) => format!("group {id}"),
+            None => "all groups".to_owned(),
+        };
+        report += &format!("\nThe digest was {} in {scope} at {}.\n", verdict.kind, time(&verdict.at));
+    }
+    Ok(CommandOutput::new(report, json!(answer)))
 }
 
 /// Lists each pulled image once, as `name:tag@digest`. Other programs read the list, so warnings go to standard error.

@@ -118,13 +118,21 @@ fn get(logins: Logins) -> Result<Option<String>, HelperError> {
     thread::Builder::new()
         .spawn(move || sender.send(password(&logins, &host)).is_ok())
         .map_err(HelperError::Threads)?;
-    let Some(secret) = receiver.recv_timeout(PASSWORD_TIMEOUT).unwrap_or(Err(timeout))? else { return Ok(None) };
-    Ok(Some(serde_json::to_string(&Credentials { server_url, username: USERNAME.to_owned(), secret })?))
+
+    let password = receiver.recv_timeout(PASSWORD_TIMEOUT).unwrap_or(Err(timeout))?;
+    let Some(secret) = password else { return Ok(None) };
+    let credentials = Credentials { server_url, username: USERNAME.to_owned(), secret };
+    Ok(Some(serde_json::to_string(&credentials)?))
 }
 
 fn password(logins: &Logins, host: &str) -> Result<Option<String>, HelperError> {
-    let login = logins.get(host)?.filter(|login| login.token.is_some());
-    login.map(|login| login_token(Connection::of_login(login)?)).transpose()
+    let Some(login) = logins.get(host)? else { return Ok(None) };
+    if login.token.is_none() {
+        return Ok(None);
+    }
+
+    let connection = Connection::of_login(login)?;
+    login_token(connection).map(Some)
 }
 
 fn list(logins: &Logins) -> Result<BTreeMap<String, &'static str>, HelperError> {

@@ -19,7 +19,8 @@ pub async fn run(api: &Api) -> Result {
         return Err(ApiError::Refused { action: action.to_owned(), reason }.into());
     }
 
-    let url = format!("{}{}", api.url(), cell(&*api.call(action, SIGN_IN_LINK).await?));
+    let path = api.call(action, SIGN_IN_LINK).await?;
+    let url = format!("{}{}", api.url(), cell(&*path));
     let minutes = SIGN_IN_LINK_LIFETIME.as_secs() / 60;
     progress(format_args!(
         "Open the web interface as {}. This link works once, for {minutes} minutes:\n",

@@ -56,15 +56,19 @@ pub(super) fn complete(mut fields: UpstreamSpec) -> Result<UpstreamSpec, InputEr
     // password. For private ECR this is the default, because ECR has no anonymous access. The exception is the user
     // name `AWS`, which comes with a password. Other clouds allow anonymous access, so there the identity is used only
     // if the user sets `--auth-as` or gives the name of a well-known registry.
-    let cloud =
-        connection.parsed_url().ok().flatten().as_ref().and_then(AuthMethod::of_cloud_at).filter(|cloud| match cloud {
-            AuthMethod::Aws => connection.username.as_deref() != Some("AWS"),
-            _ => known.is_some() || fields.auth.auth_as.is_some(),
-        });
+    let url = connection.parsed_url().ok().flatten();
+    let cloud = url.as_ref().and_then(AuthMethod::of_cloud_at).filter(|cloud| match cloud {
+        AuthMethod::Aws => connection.username.as_deref() != Some("AWS"),
+        _ => known.is_some() || fields.auth.auth_as.is_some(),
+    });
     let file = fields.auth.auth_file.as_ref().map(|_| AuthMethod::File);
     fields.auth.auth = fields.auth.auth.or(file.or(cloud).map(Into::into));
 
-    if let Some(known) = known.filter(|known| known.is_cloud() && fields.auth.auth.is_none() && !fields.has_account()) {
+    if let Some(known) = known
+        && known.is_cloud()
+        && fields.auth.auth.is_none()
+        && !fields.has_account()
+    {
         return Err(InputError::Invalid(format!(
             "the URL is not one of {}, such as {}; correct it, or choose another name for an upstream without a sign-in",
             known.label, known.url
@@ -140,10 +144,11 @@ pub(super) async fn run(
     if registry.link_to(existing.id()).is_none() {
         lookup_order::add(api, &id, Some(&registry.id().to_string()), false, consent).await?;
     }
-    Ok((
-        find(api, &id).await?,
-        format!("\nThe group already has this upstream as `{name}`. The registry uses that one, with its cache.\n"),
-    ))
+
+    let reused = find(api, &id).await?;
+    let note =
+        format!("\nThe group already has this upstream as `{name}`. The registry uses that one, with its cache.\n");
+    Ok((reused, note))
 }
 
 /// Tests the connection of a newly created upstream that has a password, and deletes the upstream if the test fails.

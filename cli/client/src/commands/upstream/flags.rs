@@ -108,7 +108,10 @@ impl Settings {
 /// upstream's tokens.
 pub(super) fn account(upstream: &FullUpstream) -> String {
     let user = upstream.account().as_deref().map_or_else(|| UNKNOWN.to_owned(), abbreviated);
-    upstream.token_host.iter().fold(user, |user, host| format!("{user} at {}", shown(host)))
+    match &upstream.token_host {
+        Some(host) => format!("{user} at {}", shown(host)),
+        None => user,
+    }
 }
 
 fn read_authorities(path: String) -> Result<String, InputError> {

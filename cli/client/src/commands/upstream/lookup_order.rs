@@ -42,7 +42,8 @@ pub(super) async fn add(
     let action = format!("add upstream {upstream} to registry {registry}");
     let common = LinkFields { registry_id: registry.id, upstream_id: upstream.id };
     let fields = SharedLinkFields { common, open_shared_upstreams: open_shared_upstreams.then_some(true) };
-    let output = positioned(&upstream, &registry, api.call(action, v1::CREATE_LINK.fields(&fields)).await?);
+    let created = api.call(action, v1::CREATE_LINK.fields(&fields)).await?;
+    let output = positioned(&upstream, &registry, created);
 
     let upstream: Received<FullUpstream> = find(api, &upstream.id.to_string()).await?;
     let mut notes = String::new();
@@ -82,7 +83,8 @@ pub(super) async fn move_to(api: &Api, upstream: &str, position: i64, registry: 
     let id = link(&upstream, &before)?;
     let action = format!("move upstream {upstream} in registry {registry}");
     let fields = LinkPosition { position };
-    Ok(positioned(&upstream, &registry, api.call(action, v4::MOVE_LINK.id(id).fields(&fields)).await?))
+    let moved = api.call(action, v4::MOVE_LINK.id(id).fields(&fields)).await?;
+    Ok(positioned(&upstream, &registry, moved))
 }
 
 /// Finds the upstream and the registry of a command. Also returns the registry as it is before the change.
@@ -93,7 +95,8 @@ async fn selected(
 ) -> Result<(ResolvedObject, ResolvedObject, FullRegistry)> {
     let upstream = identify::<FullUpstream>(api, upstream).await?;
     let before = crate::find::registry(api, registry).await?.into_value();
-    Ok((upstream, identify::<FullRegistry>(api, &before.id().to_string()).await?, before))
+    let registry = identify::<FullRegistry>(api, &before.id().to_string()).await?;
+    Ok((upstream, registry, before))
 }
 
 fn positioned(upstream: &ResolvedObject, registry: &ResolvedObject, link: Received<Link>) -> CommandOutput {

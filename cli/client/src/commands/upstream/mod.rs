@@ -11,8 +11,8 @@ use std::ffi::OsString;
 
 use anyhow::bail;
 use roadstead_api::{
-    ConnectionTestFields, FullRegistry, FullUpstream, GroupName, GroupQuery, RuleList, UpstreamSpec, cache_is_lost,
-    deleted_rules, v1, v4,
+    ConnectionFields, ConnectionTestFields, FullRegistry, FullUpstream, GroupName, GroupQuery, RuleList, UpstreamSpec,
+    cache_is_lost, deleted_rules, v1, v4,
 };
 use roadstead_proto::text::shell_word;
 use serde_json::json;
@@ -284,41 +284,13 @@ pub async fn run(
         }
         Command::Test { upstream, upstream_url, sign_in } => {
             let connection = connection(upstream_url, sign_in, variable)?;
-            let upstream = own_upstream(api, &upstream).await?;
-            let fields = ConnectionTestFields { connection, details: Some(true), ..ConnectionTestFields::default() };
-            let test = api
-                .call(format!("test upstream {upstream}"), v4::TEST_UPSTREAM.id(upstream.id).fields(&fields))
-                .await?;
-
-            let error = add::failure(&test);
-            let layers = match test.details.as_ref().and_then(|details| details.layer_host.as_ref()) {
-                Some(host) => format!("Its layers arrive from {}.", cell(host)),
-                None => {
-                    "Its layers were not tested, and may be on another host: pull an image, and test again.".to_owned()
-                }
-            };
-            let text = if test.success {
-                format!("The connection to upstream {upstream} works.\n{layers}\n")
-            } else {
-                String::new()
-            };
-
-            say(CommandOutput::new(text, test.into_json()));
-            return match error {
-                None => Ok(()),
-                Some(error) if error.starts_with(roadstead_api::LAYERS_BLOCKED) => {
-                    bail!("the connection test failed: {error}")
-                }
-                Some(error) => bail!(
-                    "the connection test failed: {error}; `roadstead upstream update` corrects the address, the \
-                     credentials or the authority"
-                ),
-            };
+            return test_connection(api, &upstream, connection, say).await;
         }
         Command::Rules { upstream, set, clear: false, .. } if set.is_empty() => {
             let upstream = identify::<FullUpstream>(api, &upstream).await?;
             let action = format!("show the rules of upstream {upstream}");
-            rules::output(api.list(action, v1::LIST_RULES.id(upstream.id)).await?)
+            let stored = api.list(action, v1::LIST_RULES.id(upstream.id)).await?;
+            rules::output(stored)
         }
         Command::Rules { upstream, set, consent, .. } => {
             let rules = rules::parse(&set)?;
@@ -327,12 +299,43 @@ pub async fn run(
             let stored = api.list(&action, v1::LIST_RULES.id(upstream.id)).await?;
             consent.ask(deleted_rules(&stored, &rules))?;
             let list = RuleList { rules, if_updated_at: None };
-            rules::output(api.call(action, v1::REPLACE_RULES.id(upstream.id).fields(&list)).await?)
+            let replaced = api.call(action, v1::REPLACE_RULES.id(upstream.id).fields(&list)).await?;
+            rules::output(replaced)
         }
     };
 
     say(output);
     Ok(())
+}
+
+async fn test_connection(
+    api: &Api,
+    upstream: &str,
+    connection: ConnectionFields,
+    say: impl Fn(CommandOutput),
+) -> Result<()> {
+    let upstream = own_upstream(api, upstream).await?;
+    let fields = ConnectionTestFields { connection, details: Some(true), ..ConnectionTestFields::default() };
+    let request = v4::TEST_UPSTREAM.id(upstream.id).fields(&fields);
+    let test = api.call(format!("test upstream {upstream}"), request).await?;
+
+    let error = add::failure(&test);
+    let layers = match test.details.as_ref().and_then(|details| details.layer_host.as_ref()) {
+        Some(host) => format!("Its layers arrive from {}.", cell(host)),
+        None => "Its layers were not tested, and may be on another host: pull an image, and test again.".to_owned(),
+    };
+    let text =
+        if test.success { format!("The connection to upstream {upstream} works.\n{layers}\n") } else { String::new() };
+    say(CommandOutput::new(text, test.into_json()));
+
+    let Some(error) = error else { return Ok(()) };
+    if error.starts_with(roadstead_api::LAYERS_BLOCKED) {
+        bail!("the connection test failed: {error}");
+    }
+    bail!(
+        "the connection test failed: {error}; `roadstead upstream update` corrects the address, the credentials or \
+         the authority"
+    )
 }
 
 async fn shown(api: &Api, upstream: Received<FullUpstream>) -> Result {

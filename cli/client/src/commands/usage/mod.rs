@@ -93,7 +93,8 @@ pub async fn run(api: &Api, command: Command) -> Result {
             ask(api, v1::SHOW_SAVINGS.fields(&query), |savings, names| tables::savings(savings, by, names)).await
         }
         Command::PullLimit(filter) => {
-            ask(api, v1::SHOW_PULL_LIMIT_USE.fields(&filter.resolve(api).await?), tables::pull_limit).await
+            let filter = filter.resolve(api).await?;
+            ask(api, v1::SHOW_PULL_LIMIT_USE.fields(&filter), tables::pull_limit).await
         }
     }
 }

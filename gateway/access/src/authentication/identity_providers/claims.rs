@@ -33,9 +33,13 @@ fn satisfies(rule: &ClaimRule, claims: &Claims) -> bool {
 /// Finds a claim by its exact name. If there is none, the name is split at a dot to look inside a nested object:
 /// `a.b.c` is tried as `c` in `a.b`, and then as `b.c` in `a`.
 pub(super) fn find<'a>(claims: &'a Claims, name: &str) -> Option<&'a Value> {
-    claims.get(name).or_else(|| {
-        let mut dots = name.match_indices('.').rev();
-        dots.find_map(|(dot, _)| find(claims.get(&name[..dot])?.as_object()?, &name[dot + 1..]))
+    if let Some(value) = claims.get(name) {
+        return Some(value);
+    }
+
+    name.match_indices('.').rev().find_map(|(dot, _)| {
+        let nested = claims.get(&name[..dot])?.as_object()?;
+        find(nested, &name[dot + 1..])
     })
 }
 

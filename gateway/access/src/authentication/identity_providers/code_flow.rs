@@ -285,7 +285,8 @@ fn person<'a>(claims: &'a Claims, nonce: &str, client_id: &str) -> Result<(&'a s
 
     let is_unverified = claims.get("email_verified").is_some_and(|value| value == false || value == "false");
     let email = if is_unverified { None } else { text("email") };
-    Ok((subject, displayed(email.or_else(|| text("preferred_username")).unwrap_or(subject))))
+    let name = email.or_else(|| text("preferred_username")).unwrap_or(subject);
+    Ok((subject, displayed(name)))
 }
 
 fn displayed(text: &str) -> String {
@@ -294,7 +295,10 @@ fn displayed(text: &str) -> String {
 
 /// The claims about the person, as text.
 fn listed(claims: &Claims) -> Vec<(String, String)> {
-    let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    let text = |value: &Value| match value {
+        Value::String(text) => text.clone(),
+        other => other.to_string(),
+    };
     let values = |value: &Value| match value {
         Value::Array(elements) => elements.iter().map(text).collect::<Vec<_>>().join(", "),
         value => text(value),

@@ -24,5 +24,10 @@ const SEPARATORS: [&str; 3] = [" job ", " run ", " in pod "];
 /// Extracts the account (project, repository or service account) from a CI job's name: `platform/ci` from `platform/ci
 /// job 123`.
 pub fn job_account(name: &str) -> &str {
-    SEPARATORS.iter().find_map(|separator| Some(name.rsplit_once(separator)?.0)).unwrap_or(name)
+    for separator in SEPARATORS {
+        if let Some((account, _)) = name.rsplit_once(separator) {
+            return account;
+        }
+    }
+    name
 }

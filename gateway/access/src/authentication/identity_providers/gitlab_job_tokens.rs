@@ -127,7 +127,8 @@ impl GitLabJobs {
                 return Ok(job);
             }
 
-            let job = request_limited(&limits, &client, &*exchange, &cache_key.0, &token).await?;
+            let (instance, _) = &cache_key;
+            let job = request_limited(&limits, &client, &*exchange, instance, &token).await?;
             let (answers, others) = if job.is_some() { (cache, unknown) } else { (unknown, cache) };
             others.remove(&cache_key);
             answers.insert(cache_key, (job.clone(), now));
@@ -140,8 +141,10 @@ impl GitLabJobs {
             // Keeps `waiting` alive until the lookup ends. The queued request to GitLab checks it to see whether the
             // client is still connected.
             let _waiting = waiting;
-            let cancelled = || ProviderError::of(instance, ProviderErrorKind::Cancelled);
-            lookup.await.map_or_else(|_| Err(cancelled()), |(job, _)| job)
+            match lookup.await {
+                Ok((job, _)) => job,
+                Err(_) => Err(ProviderError::of(instance, ProviderErrorKind::Cancelled)),
+            }
         };
         let Some((stale, _)) = stale else { return lookup.await };
 

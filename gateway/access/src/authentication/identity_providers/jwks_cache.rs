@@ -75,7 +75,12 @@ impl CachedKeys {
     fn usable(&self, now: Monotonic) -> Option<(&Arc<KeySet>, bool)> {
         let (keys, fetched_at) = self.keys.as_ref()?;
         let age = now.since(*fetched_at);
-        (age < PROVIDER_KEYS_STALE_IF_ERROR).then_some((keys, age >= PROVIDER_METADATA_TTL))
+        if age >= PROVIDER_KEYS_STALE_IF_ERROR {
+            return None;
+        }
+
+        let is_old = age >= PROVIDER_METADATA_TTL;
+        Some((keys, is_old))
     }
 
     /// Whether to fetch the keys now.

@@ -135,9 +135,11 @@ impl IdTokens {
         let mut error = IdTokenError::from(IdTokenRefusal::Audience);
         // Several providers may have the same issuer: for different audiences, or because several clusters use the same
         // issuer with different keys.
-        for provider in
-            providers.filter(|provider| claims::has_audience(&unverified, provider.settings.audience.as_str()))
-        {
+        for provider in providers {
+            if !claims::has_audience(&unverified, provider.settings.audience.as_str()) {
+                continue;
+            }
+
             match self.verify_with(token, provider, snapshot, now).await {
                 Ok(job) => return Ok(job),
                 Err(other) => error = error.or(other),
@@ -180,17 +182,14 @@ impl IdTokens {
     ) -> Result<(Claims, Timestamp), IdTokenError> {
         let header = &header(token)?;
         let source = KeySource::of(&provider.settings);
-        let keys =
-            self.keys.of(&source, KeyFreshness::Valid, self.clock.monotonic()).await.map_err(IdTokenError::NoKeys)?;
+        let keys = self.keys.of(&source, KeyFreshness::Valid, self.clock.monotonic()).await;
+        let keys = keys.map_err(IdTokenError::NoKeys)?;
         let claims = match verified_claims(token, header, &keys) {
             // The token's key is not in the cache. The provider may have published a new key, so the keys are fetched
             // again.
             Err(IdTokenRefusal::Key) => {
-                let keys = self
-                    .keys
-                    .of(&source, KeyFreshness::Newer, self.clock.monotonic())
-                    .await
-                    .map_err(IdTokenError::NoKeys)?;
+                let keys = self.keys.of(&source, KeyFreshness::Newer, self.clock.monotonic()).await;
+                let keys = keys.map_err(IdTokenError::NoKeys)?;
                 verified_claims(token, header, &keys)
             }
             result => result,
@@ -247,12 +246,16 @@ fn check(claims: &Claims, provider: &IdentityProvider, now: Timestamp) -> Result
         return Err(IdTokenRefusal::Audience);
     }
 
-    let expiry = time(claims, "exp").ok().flatten().map(|expiry| expiry.after(limits::CLOCK_LEEWAY));
-    let expiry = expiry.filter(|expiry| now < *expiry).ok_or(IdTokenRefusal::Expired)?;
+    let Ok(Some(expiry)) = time(claims, "exp") else { return Err(IdTokenRefusal::Expired) };
+    let expiry = expiry.after(limits::CLOCK_LEEWAY);
+    if now >= expiry {
+        return Err(IdTokenRefusal::Expired);
+    }
+
     for name in ["nbf", "iat"] {
-        match time(claims, name) {
-            Ok(start) if start.is_none_or(|start| now.after(limits::CLOCK_LEEWAY) >= start) => {}
-            _ => return Err(IdTokenRefusal::NotYetValid),
+        let start = time(claims, name).map_err(|()| IdTokenRefusal::NotYetValid)?;
+        if start.is_some_and(|start| now.after(limits::CLOCK_LEEWAY) < start) {
+            return Err(IdTokenRefusal::NotYetValid);
         }
     }
     Ok(expiry)
@@ -262,5 +265,6 @@ fn check(claims: &Claims, provider: &IdentityProvider, now: Timestamp) -> Result
 fn time(claims: &Claims, name: &str) -> Result<Option<Timestamp>, ()> {
     let Some(value) = claims.get(name) else { return Ok(None) };
     let seconds = value.as_f64().ok_or(())?;
-    Ok(Some(Timestamp(0).after(Duration::try_from_secs_f64(seconds).map_err(|_| ())?)))
+    let since_epoch = Duration::try_from_secs_f64(seconds).map_err(|_| ())?;
+    Ok(Some(Timestamp(0).after(since_epoch)))
 }

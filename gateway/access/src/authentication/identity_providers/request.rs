@@ -40,7 +40,10 @@ pub(super) enum ProviderErrorKind {
 impl ProviderError {
     pub(super) fn new(url: &Url, kind: ProviderErrorKind) -> Self {
         let host = url.host_str().unwrap_or_default();
-        let host = url.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"));
+        let host = match url.port() {
+            Some(port) => format!("{host}:{port}"),
+            None => host.to_owned(),
+        };
         Self { host, kind }
     }
 

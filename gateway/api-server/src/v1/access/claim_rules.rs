@@ -37,7 +37,8 @@ async fn list(call: Call) -> Result<Reply, ApiError> {
 }
 
 async fn show(call: Call) -> Result<Reply, ApiError> {
-    Reply::json(&find(&call.configuration().await?, call.id())?)
+    let configuration = call.configuration().await?;
+    Reply::json(&find(&configuration, call.id())?)
 }
 
 async fn create(call: Call, fields: ClaimRuleSpec) -> Result<Reply, ApiError> {

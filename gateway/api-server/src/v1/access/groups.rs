@@ -44,7 +44,8 @@ async fn create(call: Call, fields: GroupSpec) -> Result<Reply, ApiError> {
 }
 
 async fn show(call: Call) -> Result<Reply, ApiError> {
-    Reply::json(&api::Group::from(&call.group(&call.configuration().await?)?))
+    let group = call.group(&call.configuration().await?)?;
+    Reply::json(&api::Group::from(&group))
 }
 
 async fn delete(call: Call) -> Result<Reply, ApiError> {
@@ -53,26 +54,31 @@ async fn delete(call: Call) -> Result<Reply, ApiError> {
 }
 
 async fn list_teams(call: Call) -> Result<Reply, ApiError> {
-    Reply::json(&Teams::from(&call.group(&call.configuration().await?)?))
+    let group = call.group(&call.configuration().await?)?;
+    Reply::json(&Teams::from(&group))
+}
+
+fn parse_team(name: String, members: &[String]) -> Result<Team, ApiError> {
+    let is_pattern = name.parse::<TeamPattern>().is_ok_and(|pattern| pattern.as_str() == name);
+    if !is_pattern || name.contains(['*', ':']) {
+        return Err(ApiError::field("teams", "must have names without `*`, `:` and `,`"));
+    }
+
+    let members = members.iter().map(|text| text.parse()).collect::<Result<_, _>>();
+    Ok(Team {
+        members: members
+            .map_err(|error| ApiError::field("teams", format_args!("`{name}` has a pattern that {error}")))?,
+        name,
+    })
 }
 
 async fn change_teams(call: Call, Teams { teams }: Teams) -> Result<Reply, ApiError> {
     let group = call.group(&call.configuration().await?)?;
 
-    let parse = |(name, members): (String, Vec<String>)| {
-        if !name.parse::<TeamPattern>().is_ok_and(|pattern| pattern.as_str() == name) || name.contains(['*', ':']) {
-            return Err(ApiError::field("teams", "must have names without `*`, `:` and `,`"));
-        }
-        let members = members.iter().map(|text| text.parse()).collect::<Result<_, _>>();
-        Ok(Team {
-            members: members
-                .map_err(|error| ApiError::field("teams", format_args!("`{name}` has a pattern that {error}")))?,
-            name,
-        })
-    };
-
-    let teams: Vec<_> = teams.into_iter().map(parse).collect::<Result<_, _>>()?;
-    if group.teams.with(&teams).as_slice().iter().map(|team| team.members.len()).sum::<usize>() > TEAM_PATTERNS_MAX {
+    let teams: Vec<_> =
+        teams.into_iter().map(|(name, members)| parse_team(name, &members)).collect::<Result<_, _>>()?;
+    let patterns: usize = group.teams.with(&teams).as_slice().iter().map(|team| team.members.len()).sum();
+    if patterns > TEAM_PATTERNS_MAX {
         return Err(ApiError::field("teams", format_args!("may have at most {TEAM_PATTERNS_MAX} patterns together")));
     }
 

@@ -48,10 +48,10 @@ async fn show(call: AccessCall) -> Result<Reply, ApiError> {
 /// already uses that key.
 fn password(call: &AccessCall, upstream: &Upstream) -> Result<Option<Command>, SealError> {
     let keyring = &call.services.keyring;
-    let credentials = upstream.settings.credentials.as_ref();
-    let Some(credentials) = credentials.filter(|stored| KeyId(stored.password.key_id) != keyring.current()) else {
+    let Some(credentials) = &upstream.settings.credentials else { return Ok(None) };
+    if KeyId(credentials.password.key_id) == keyring.current() {
         return Ok(None);
-    };
+    }
 
     let opened = keyring.open(Purpose::UpstreamPassword, &credentials.password)?;
     Ok(Some(Command::ResealCredentials {
@@ -79,7 +79,8 @@ fn webhook(call: &AccessCall, group: GroupId, webhook: &Webhook) -> Result<Optio
         return Ok(None);
     }
 
-    let sealed = keyring.seal(Purpose::Webhook, &keyring.open(Purpose::Webhook, &webhook.sealed)?)?;
+    let opened = keyring.open(Purpose::Webhook, &webhook.sealed)?;
+    let sealed = keyring.seal(Purpose::Webhook, &opened)?;
     Ok(Some(Command::ChangeWebhook {
         group,
         name: webhook.name.clone(),

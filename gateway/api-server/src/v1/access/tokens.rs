@@ -78,7 +78,10 @@ fn chosen(token: &Secret) -> Result<Secret, ApiError> {
 async fn create(call: Call, fields: TokenSpec) -> Result<Reply, ApiError> {
     let configuration = call.configuration().await?;
     let now = call.now();
-    let secret = fields.token.as_ref().map_or_else(make, chosen)?;
+    let secret = match &fields.token {
+        Some(token) => chosen(token)?,
+        None => make()?,
+    };
     let create = CreateToken {
         group: find_group(&configuration, &fields.group_id)?.id,
         name: name(&fields.name)?,
@@ -91,7 +94,9 @@ async fn create(call: Call, fields: TokenSpec) -> Result<Reply, ApiError> {
     let mut tokens = configuration.tokens.iter();
     let same_name = tokens.find(|token| token.group == create.group && token.name == create.name.as_str());
     // An expired token with the same name is revoked, so that the name can be used again.
-    if let Some(expired) = same_name.filter(|token| token.expires_at.is_some_and(|at| at <= now)) {
+    if let Some(expired) = same_name
+        && expired.expires_at.is_some_and(|at| at <= now)
+    {
         match call.change(Command::RevokeToken(expired.id)).await {
             Ok(_) | Err(ApiError::NotFound) => {}
             Err(error) => return Err(error),

@@ -47,6 +47,7 @@ async fn region(call: &DiagnosisCall, name: RegionId) -> Region {
     let store = (query.region == call.common.region).then_some(&call.services.objects);
     let limit = store.and_then(|store| store.limit());
     let backups = &call.services.backups;
+    let has_backups = store.is_some() && backups.interval().is_some();
 
     Region {
         name: query.region.to_string(),
@@ -57,9 +58,8 @@ async fn region(call: &DiagnosisCall, name: RegionId) -> Region {
         is_full: store.is_some_and(|store| store.is_full()),
         is_failing: store.is_some_and(|store| store.is_failing()),
         has_other_owner: store.is_some_and(|store| store.has_other_owner()),
-        backups: store
-            .and(backups.interval())
-            .map(|_| Backups { newest_at: backups.newest().map(Into::into), is_overdue: backups.is_overdue() }),
+        backups: has_backups
+            .then(|| Backups { newest_at: backups.newest().map(Into::into), is_overdue: backups.is_overdue() }),
     }
 }
 
@@ -81,7 +81,8 @@ fn gateway(member: &FleetMember) -> ClusterGateway {
 
 async fn nodes(call: &DiagnosisCall) -> Vec<ClusterNode> {
     let Some(client) = &call.services.nodes else { return Vec::new() };
-    merged(client.probe_nodes(usage_query(call.common.region.clone())).await)
+    let probes = client.probe_nodes(usage_query(call.common.region.clone())).await;
+    merged(probes)
 }
 
 /// Lists the members of the raft group first. Then lists each configured node address that does not belong to a member.

@@ -56,8 +56,8 @@ async fn pulled(
             image: image.repository.as_str().parse().ok(),
             ..AuditFilter::default()
         };
-        let records =
-            search(&call, filter, Timestamp(since).max(now.before(SUCCESSES_OF))).await.map_err(read_error)?;
+        let from = Timestamp(since).max(now.before(SUCCESSES_OF));
+        let records = search(&call, filter, from).await.map_err(read_error)?;
 
         // Only successful requests show that the image was pulled through this cache. After a refused request, the
         // client may have got the image from another registry.
@@ -117,17 +117,19 @@ pub(super) async fn last_deletion(
 ) -> Option<Deletion> {
     let filter =
         AuditFilter { kind: Some(RecordKind::Change), group: Some(view.registry.group.0), ..AuditFilter::default() };
-    let read =
-        tokio::time::timeout(LOOK_FOR, search(call, filter, call.now().before(limits::FAILURES_SHOWN_FOR))).await;
+    let from = call.now().before(limits::FAILURES_SHOWN_FOR);
+    let records = tokio::time::timeout(LOOK_FOR, search(call, filter, from)).await.ok()?.ok()?;
 
     let names: Vec<_> = view
         .upstreams
         .iter()
         .map(|upstream| with_reference(&upstream.full_name(repository), &reference.to_string()))
         .collect();
-    let record = read.ok()?.ok()?.into_iter().find(|record| {
-        matches!(&record.body, RecordBody::Change(change)
-            if change.action == "cache_entry.delete" && change.outcome == "ok" && change.object.name.as_ref().is_some_and(|name| names.contains(name)))
+    let record = records.into_iter().find(|record| {
+        let RecordBody::Change(change) = &record.body else { return false };
+        change.action == "cache_entry.delete"
+            && change.outcome == "ok"
+            && change.object.name.as_ref().is_some_and(|name| names.contains(name))
     })?;
     Some(Deletion { by: record.principal.short(), at: record.at })
 }

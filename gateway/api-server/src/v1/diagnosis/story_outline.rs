@@ -40,7 +40,10 @@ fn result<'a>(story: &Story, topic: Topic, all: &[&'a Step]) -> Option<&'a Step>
 fn stage(story: &Story, result: &Step, all: &[&Step]) -> Stage {
     let text = result.text.as_str();
     let end = [": ", "; ", ". "].into_iter().filter_map(|separator| text.find(separator)).min();
-    let (fact, rest) = end.map_or((text, None), |end| (&text[..end], Some(&text[end + 2..])));
+    let (fact, rest) = match end {
+        Some(end) => (&text[..end], Some(&text[end + 2..])),
+        None => (text, None),
+    };
 
     let mut reasons: Vec<String> = rest.into_iter().chain(new_detail(result)).map(sentence).collect();
     let repeats_result = |step: &Step| step.text.ends_with(rest.unwrap_or(text));
@@ -66,14 +69,17 @@ fn stage(story: &Story, result: &Step, all: &[&Step]) -> Stage {
 /// Returns the `detail` text of a step, unless the step's main text already contains it. The first word of the detail
 /// is ignored in this comparison, because the main text often has it in another grammatical form.
 fn new_detail(step: &Step) -> Option<&str> {
-    step.detail
-        .as_deref()
-        .filter(|detail| !step.text.contains(detail.split_once(' ').map_or(*detail, |(_, rest)| rest)))
+    let detail = step.detail.as_deref()?;
+    let without_first_word = detail.split_once(' ').map_or(detail, |(_, rest)| rest);
+    if step.text.contains(without_first_word) { None } else { Some(detail) }
 }
 
 fn usual_reason(story: &Story, step: &Step) -> Option<&'static str> {
+    if step.text == steps::not_cached().text {
+        return Some("No earlier pull has stored it, or it was deleted since.");
+    }
+
     match (steps::topic(step), story.status) {
-        _ if step.text == steps::not_cached().text => Some("No earlier pull has stored it, or it was deleted since."),
         (Topic::Response, 429 | 500..) => Some("Not 404: the image may exist."),
         (Topic::Response, 400..) => Some("A client that uses Roadstead as a mirror then tries its next registry."),
         _ => None,

@@ -75,7 +75,8 @@ pub(super) async fn search(call: &DiagnosisCall, mut query: StoryQuery) -> (Foun
 
 async fn why(call: DiagnosisCall, query: WhyQuery) -> Result<Reply, ApiError> {
     let query = query_of(&call.common, query)?;
-    Reply::json(&find_cause(query, Some(&call.caller), |query| search(&call, query)).await)
+    let why = find_cause(query, Some(&call.caller), |query| search(&call, query)).await;
+    Reply::json(&why)
 }
 
 async fn why_without_token(call: AnonymousCall, query: WhyQuery) -> Result<Reply, ApiError> {
@@ -86,7 +87,8 @@ async fn why_without_token(call: AnonymousCall, query: WhyQuery) -> Result<Reply
         return Err(ApiError::Unauthorized);
     }
 
-    Reply::json(&find_cause(query, None, |query| search_anonymous(&call, query)).await)
+    let why = find_cause(query, None, |query| search_anonymous(&call, query)).await;
+    Reply::json(&why)
 }
 
 /// Finds the recorded failed pull that explains an error text from a user. If no recent record matches the text, any
@@ -163,7 +165,10 @@ fn answer(terms: &SearchTerms, found: FoundStories, is_complete: bool, caller: O
     if at_client.is_some() {
         stories.clear();
     }
-    let is_certain = stories.first().map_or(at_client.is_some() || terms.is_specific(), |story| terms.identify(story));
+    let is_certain = match stories.first() {
+        Some(story) => terms.identify(story),
+        None => at_client.is_some() || terms.is_specific(),
+    };
 
     let count = |(cause, count): (Cause, story::search::CauseCount)| CauseCount {
         cause: cause.into(),
@@ -171,7 +176,10 @@ fn answer(terms: &SearchTerms, found: FoundStories, is_complete: bool, caller: O
         first_at: count.first_at.into(),
     };
     let registry = stories.first().and_then(|story| story.registry).map(|id| id.0);
-    let advice = cause.map_or_else(|| without_cause.to_owned(), |cause| cause.advice(&summary, registry));
+    let advice = match cause {
+        Some(cause) => cause.advice(&summary, registry),
+        None => without_cause.to_owned(),
+    };
 
     Why {
         cause,
@@ -203,8 +211,11 @@ fn summary_at_client(cause: Cause) -> &'static str {
 fn unknown_prefix(story: &story::Story) -> Option<String> {
     let (first, rest) = story.repository.as_ref()?.as_str().split_once('/')?;
     let (second, _) = rest.split_once('/')?;
-    (story.has_failed && !first.contains('.') && (second == "library" || second.contains('.')))
-        .then(|| format!("`{first}` was read as a part of the image's name. If it is meant as a prefix, correct it. "))
+    let looks_like_prefix = !first.contains('.') && (second == "library" || second.contains('.'));
+    if !story.has_failed || !looks_like_prefix {
+        return None;
+    }
+    Some(format!("`{first}` was read as a part of the image's name. If it is meant as a prefix, correct it. "))
 }
 
 /// Converts the record of a failed or slow pull to its API form, without the details and names that the caller may not

@@ -123,11 +123,11 @@ async fn verify_all(call: &MaintenanceCall, progress: &Progress) -> Result<Scrub
         for (object, is_repaired) in verified.damaged {
             scrub.damaged_objects += 1;
             scrub.repaired_objects += u64::from(is_repaired);
-            let image = object.references.first().map(|(upstream, repository)| {
-                call.snapshot()
-                    .upstream(*upstream)
-                    .map_or_else(|| repository.to_string(), |view| view.full_name(repository))
-            });
+            let image =
+                object.references.first().map(|(upstream, repository)| match call.snapshot().upstream(*upstream) {
+                    Some(view) => view.full_name(repository),
+                    None => repository.to_string(),
+                });
             let damaged = Some(DamagedObject { digest: object.object.digest.to_string(), image, is_repaired });
             progress.send(&Scrub { damaged, ..scrub.clone() }).await;
         }

@@ -44,7 +44,8 @@ async fn download(call: MaintenanceCall, fields: WarmUpFields) -> Result<Reply, 
             if failures <= FAILURES_KEPT {
                 info!(request = ?call.request, image, error = error.detail(), "an image could not be downloaded");
             }
-            WarmedImage::failed(image, if call.is_admin() { error.detail() } else { error.to_string() })
+            let reason = if call.is_admin() { error.detail() } else { error.to_string() };
+            WarmedImage::failed(image, reason)
         };
 
         let mut stored = Vec::new();
@@ -89,14 +90,17 @@ fn warmed(image: &str, state: &WarmUpProgress, is_complete: bool) -> WarmedImage
 }
 
 fn reply(registry: &Registry) -> Result<Reply, ApiError> {
-    let none = || ScheduledWarmUp {
-        images: Vec::new(),
-        platforms: Vec::new(),
-        every_hours: WARM_UP_HOURS_DEFAULT,
-        pulled_days: None,
-        last_run: None,
+    let scheduled = match &registry.warm_up {
+        Some(warm_up) => ScheduledWarmUp::from(warm_up),
+        None => ScheduledWarmUp {
+            images: Vec::new(),
+            platforms: Vec::new(),
+            every_hours: WARM_UP_HOURS_DEFAULT,
+            pulled_days: None,
+            last_run: None,
+        },
     };
-    Reply::json(&registry.warm_up.as_ref().map_or_else(none, ScheduledWarmUp::from))
+    Reply::json(&scheduled)
 }
 
 async fn show(call: MaintenanceCall) -> Result<Reply, ApiError> {

@@ -26,7 +26,8 @@ pub(crate) fn routes() -> Vec<Route> {
 }
 
 async fn list(call: ReportCall) -> Result<Reply, ApiError> {
-    let query = ChecksQuery { group: Some(call.group(&call.configuration().await?)?.id.0), ..ChecksQuery::default() };
+    let group = call.group(&call.configuration().await?)?.id;
+    let query = ChecksQuery { group: Some(group.0), ..ChecksQuery::default() };
     let _slot = call.services.usage_reports.take(&call.caller.group).await;
     let mut runs = newest_available(|consistency| call.common.meta.checks(&query, consistency)).await?.runs;
     runs.sort_by_key(|run| (run.failures == 0, run.has_passed, Reverse(run.queued_at)));
@@ -34,7 +35,8 @@ async fn list(call: ReportCall) -> Result<Reply, ApiError> {
 }
 
 async fn claim(call: Call, CheckClaim { check: name }: CheckClaim) -> Result<Reply, ApiError> {
-    let (group, check) = (call.caller.group, call.caller.check().ok_or(ApiError::Forbidden)?.clone());
+    let group = call.caller.group;
+    let check = call.caller.check().ok_or(ApiError::Forbidden)?.clone();
     if name != check.as_str() {
         return Err(ApiError::field("check", format_args!("must be `{check}`, for which the token was created")));
     }
@@ -53,7 +55,8 @@ async fn claim(call: Call, CheckClaim { check: name }: CheckClaim) -> Result<Rep
     let claimed = runs.pop().and_then(|run| Some((snapshot.registries.get(&RegistryId(run.registry))?, run)));
     let Some((registry, run)) = claimed else { return Reply::json(&None::<CheckTask>) };
 
-    let (reference, password) = (reference(registry, &run), login_token(&call).await?.token);
+    let reference = reference(registry, &run);
+    let password = login_token(&call).await?.token;
     Reply::json(&CheckTask { name: run.name, digest: run.digest, reference, password })
 }
 

@@ -51,7 +51,8 @@ async fn replace(call: Call, RuleList { rules, if_updated_at }: RuleList) -> Res
 }
 
 async fn list(call: Call) -> Result<Reply, ApiError> {
-    Reply::json(&Rule::of_group(&call.group(&call.configuration().await?)?.rules))
+    let group = call.group(&call.configuration().await?)?;
+    Reply::json(&Rule::of_group(&group.rules))
 }
 
 /// Changes the rules of a group. Retries if another client has changed them at the same time.
@@ -74,8 +75,9 @@ async fn change(call: Call, change: RuleChange) -> Result<Reply, ApiError> {
         };
 
         match call.change_with(command, options).await {
+            Ok(_) => return Reply::json(&Rule::of_group(&rules)),
             Err(ApiError::Changed) => {}
-            result => return result.and_then(|_| Reply::json(&Rule::of_group(&rules))),
+            Err(error) => return Err(error),
         }
     }
     Err(ApiError::Changed)
@@ -117,7 +119,8 @@ fn changed(mut rules: Vec<domain::Rule>, change: &RuleChange, now: Timestamp) ->
             return Err(ApiError::field("until", "must be in the future"));
         }
         rules.retain(|other| !other.has_subject_of(&rule));
-        rules.insert(std::mem::replace(&mut position, usize::MAX).min(rules.len()), rule);
+        rules.insert(position.min(rules.len()), rule);
+        position = usize::MAX;
     }
 
     GroupRules::new(rules).map_err(|error| ApiError::field("rules", error))

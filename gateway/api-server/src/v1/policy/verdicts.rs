@@ -144,12 +144,16 @@ fn parse(call: &Call, change: &VerdictChange) -> Result<(Vec<Verdict>, Vec<Diges
         });
     }
 
-    Ok((add, undo.iter().map(|text| parse_digest("undo", text)).collect::<Result<_, _>>()?))
+    let remove = undo.iter().map(|text| parse_digest("undo", text)).collect::<Result<_, _>>()?;
+    Ok((add, remove))
 }
 
 /// Waits until all gateways use `configuration`, and have recorded their earlier pulls. Returns those that do not use it.
 async fn wait_for_gateways(call: &ReportCall, configuration: &Configuration) -> BTreeSet<String> {
-    let (session, changed_at, end) = (&call.services.session, call.now(), Instant::now() + CONFIRMATION_WAIT);
+    let session = &call.services.session;
+    let changed_at = call.now();
+    let end = Instant::now() + CONFIRMATION_WAIT;
+
     let has_change = |member: &FleetMember| {
         member.report.as_ref().is_some_and(|report| report.configuration >= configuration.revision)
     };
@@ -160,9 +164,8 @@ async fn wait_for_gateways(call: &ReportCall, configuration: &Configuration) -> 
     loop {
         let fleet = session.fleet();
         let others = || fleet.gateways.iter().filter(|member| member.registration.gateway != *session.gateway());
-        if Instant::now() >= end
-            || (!fleet.gateways.is_empty() && others().all(|member| has_change(member) && has_sent(member)))
-        {
+        let is_confirmed = !fleet.gateways.is_empty() && others().all(|member| has_change(member) && has_sent(member));
+        if is_confirmed || Instant::now() >= end {
             return others()
                 .filter(|member| !has_change(member))
                 .map(|member| member.registration.gateway.0.clone())

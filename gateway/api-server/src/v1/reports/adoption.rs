@@ -199,13 +199,15 @@ async fn images_held(
         let Some(pulls @ [.., last]) = pulled.get(&(image.clone(), tag.clone())).map(Vec::as_slice) else { continue };
         let is_new = |time: &_| *time >= call.now().before(delay);
 
-        let [first_of_last, first_of_others] = [true, false].map(|is_last| {
-            let pulls = pulls.iter().filter(|puller| (puller.digest == last.digest) == is_last);
-            pulls.filter_map(|puller| Time::parse(puller.first_at.as_str())).min()
-        });
+        let first_pull = |puller: &Puller| Time::parse(puller.first_at.as_str());
+        let first_of_last = pulls.iter().filter(|puller| puller.digest == last.digest).filter_map(first_pull).min();
+        let first_of_others = pulls.iter().filter(|puller| puller.digest != last.digest).filter_map(first_pull).min();
         let Some(first_of_last) = first_of_last.filter(is_new) else { continue };
 
-        let name = tag.as_ref().map_or_else(|| format!("{image}@{}", last.digest), |tag| format!("{image}:{tag}"));
+        let name = match tag {
+            Some(tag) => format!("{image}:{tag}"),
+            None => format!("{image}@{}", last.digest),
+        };
         if begins_to_refuse && (tag.is_none() || first_of_others.as_ref().is_none_or(is_new)) {
             refused.insert(name);
         } else if as_long.is_empty() && tag.is_some() && first_of_others.is_some_and(|other| other <= first_of_last) {
@@ -293,7 +295,8 @@ pub(super) async fn read_weeks(
             most_pulled_first: true,
             ..StatisticsQuery::total(series, from.start(), to.after(1).start())
         };
-        Ok(WeekOfPulls::new(from, to, statistics.read(call.caller.group, &query).await?))
+        let page = statistics.read(call.caller.group, &query).await?;
+        Ok(WeekOfPulls::new(from, to, page))
     };
 
     let weeks = weeks::weeks(Day::of(call.now()), days);

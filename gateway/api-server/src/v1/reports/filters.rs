@@ -43,13 +43,18 @@ pub(super) fn image(call: &ReportCall, text: Option<&str>) -> Result<Option<Imag
     let visible = snapshot.upstreams().filter(|view| call.caller.can_see(view.pulling_group()));
     let splits = visible.filter_map(|view| {
         let rest = text.strip_prefix(&*view.host)?;
-        Some((view.host.to_string(), if ["", "/"].contains(&rest) { "**" } else { rest.strip_prefix('/')? }))
+        let path = if ["", "/"].contains(&rest) { "**" } else { rest.strip_prefix('/')? };
+        Some((view.host.to_string(), path))
     });
     let (host, path) = splits.max_by_key(|(host, _)| host.len()).unzip();
 
     let path = path.unwrap_or(without_registry(text));
-    let filter = (!path.is_empty()).then(|| path.parse::<ImageFilter>().map_err(|_| ApiError::invalid("image")));
-    Ok(filter.transpose()?.map(|filter| filter.at_host(host)))
+    if path.is_empty() {
+        return Ok(None);
+    }
+
+    let filter: ImageFilter = path.parse().map_err(|_| ApiError::invalid("image"))?;
+    Ok(Some(filter.at_host(host)))
 }
 
 /// Checks that the caller can see the registry and the upstream. Admins may also ask about deleted ones.
@@ -62,7 +67,12 @@ pub(super) fn authorise(
     if call.is_admin() {
         return Ok(());
     }
-    registry.map(|id| call.registry(configuration, id)).transpose()?;
-    upstream.map(|id| call.upstream(configuration, id)).transpose()?;
+
+    if let Some(id) = registry {
+        call.registry(configuration, id)?;
+    }
+    if let Some(id) = upstream {
+        call.upstream(configuration, id)?;
+    }
     Ok(())
 }

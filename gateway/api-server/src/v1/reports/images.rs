@@ -46,7 +46,10 @@ async fn list(call: ReportCall, query: ImageQuery) -> Result<Reply, ApiError> {
     let digests = digests.map(|start| listing.with_digest(&start.to_ascii_lowercase()));
     let hosts: HashMap<_, _> =
         configuration.upstreams.iter().map(|upstream| (upstream.id, upstream.settings.host())).collect();
-    let name = |key: &ImageKey| format!("{}/{}", hosts.get(&key.1).map_or("", String::as_str), key.0);
+    let name = |(repository, upstream): &ImageKey| {
+        let host = hosts.get(upstream).map_or("", String::as_str);
+        format!("{host}/{repository}")
+    };
     // A plain word is not searched in hosts, or `docker` would find all images of Docker Hub.
     let contains = |key: &ImageKey, text: &str| {
         key.0.as_str().contains(text) || (text.contains(['.', ':']) && name(key).contains(text))
@@ -137,11 +140,14 @@ pub(super) fn shown(
     let first = registries
         .iter()
         .min_by_key(|registry| (upstream.is_some_and(|own| own.group != registry.group), registry.id.0));
+    let name = match upstream {
+        Some(upstream) => upstream.full_name(upstream.group, repository),
+        None => repository.to_string(),
+    };
 
     Image {
         image: repository.to_string(),
-        name: upstream
-            .map_or_else(|| repository.to_string(), |upstream| upstream.full_name(upstream.group, repository)),
+        name,
         upstream_id: id.0,
         upstream_name: upstream.map(|upstream| upstream.settings.name.clone()).unwrap_or_default(),
         registry_id: first.map(|registry| registry.id.0),

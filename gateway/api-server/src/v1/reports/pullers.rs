@@ -35,7 +35,8 @@ async fn show(call: ReportCall, query: api::PullersQuery) -> Result<Reply, ApiEr
     let group = call.listed_group(&configuration, query.group_id.as_ref())?;
     let (from, to) = span(&call, query.from.as_deref(), query.to.as_deref())?;
     // The clock of another gateway may be ahead, so there is no end unless the caller sets one.
-    let (from, to) = (query.from.map_or(0, |_| from.0), query.to.map_or(u64::MAX, |_| to.0));
+    let to = if query.to.is_some() { to.0 } else { u64::MAX };
+    let from = if query.from.is_some() { from.0 } else { 0 };
     let mut search = PullersQuery {
         group: group.map(|id| id.0),
         team: query.team.unwrap_or_default(),
@@ -72,8 +73,12 @@ async fn show(call: ReportCall, query: api::PullersQuery) -> Result<Reply, ApiEr
     if query.format != Some(UsageFormat::Csv) {
         return Ok(Reply::new(to_json(&answer).map_err(ApiError::internal)?, "application/json"));
     }
-    let incomplete = answer.missing.first().map(|_| (INCOMPLETE, HeaderValue::from_static("true")));
-    Ok(Reply::new(answer.to_csv(), csv::MEDIA_TYPE).with(incomplete.into_iter().collect()))
+
+    let reply = Reply::new(answer.to_csv(), csv::MEDIA_TYPE);
+    if answer.missing.is_empty() {
+        return Ok(reply);
+    }
+    Ok(reply.with([(INCOMPLETE, HeaderValue::from_static("true"))].into_iter().collect()))
 }
 
 /// Whether the text is an ID such as `CVE-2027-1234`. The name of an image has no capitals.
@@ -206,12 +211,8 @@ fn missing(call: &ReportCall, page: &PullersPage, from: u64, until: u64) -> Vec<
     }
 
     let first_pull = page.rows.iter().map(|row| row.counts().first_pulled_at).min().unwrap_or_default();
-    if let Some(lost) = page
-        .lost_gateways
-        .iter()
-        .filter(|lost| is_in_period(lost.at) && lost.at >= first_pull)
-        .max_by_key(|lost| lost.at)
-    {
+    let lost_in_period = page.lost_gateways.iter().filter(|lost| is_in_period(lost.at) && lost.at >= first_pull);
+    if let Some(lost) = lost_in_period.max_by_key(|lost| lost.at) {
         let at = time_text(Timestamp(lost.at));
         missing.push(format!(
             "A gateway that is killed loses its last minute. The last to lose contact was {}, at {at}.",

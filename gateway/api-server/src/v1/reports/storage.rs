@@ -145,7 +145,9 @@ impl Counts {
             let count = self.users.entry(user).or_default();
             count.objects += 1;
             count.bytes += object.stored.size;
-            count.shared_bytes += if is_shared { object.stored.size } else { 0 };
+            if is_shared {
+                count.shared_bytes += object.stored.size;
+            }
             let is_manifest = object.stored.kind == ContentKind::Manifest;
             count.last_used = count.last_used.max((is_manifest, last_used));
         }

@@ -35,7 +35,8 @@ pub(crate) fn routes() -> Vec<Route> {
 }
 
 async fn over_time(call: ReportCall, query: TrafficQuery) -> Result<Reply, ApiError> {
-    let selected = select(&call, &call.configuration().await?, &query.filter).await?;
+    let configuration = call.configuration().await?;
+    let selected = select(&call, &configuration, &query.filter).await?;
     let query = StatisticsQuery {
         resolution: Resolution::from(query.step.unwrap_or(TrafficStep::Day)).into(),
         by_group: matches!(query.group_by, Some(TrafficGrouping::Group | TrafficGrouping::Registry)),
@@ -49,7 +50,8 @@ async fn over_time(call: ReportCall, query: TrafficQuery) -> Result<Reply, ApiEr
 }
 
 async fn saved(call: ReportCall, query: SavingsQuery) -> Result<Reply, ApiError> {
-    let selected = select(&call, &call.configuration().await?, &query.filter).await?;
+    let configuration = call.configuration().await?;
+    let selected = select(&call, &configuration, &query.filter).await?;
     let (span, sums) = read(&call, &selected).await?;
     let price_per_gb = query.price_per_gb.unwrap_or(DEFAULT_PRICE_PER_GB);
     let (total, parts) = savings::calculate(&sums, query.group_by, price_per_gb);
@@ -58,7 +60,8 @@ async fn saved(call: ReportCall, query: SavingsQuery) -> Result<Reply, ApiError>
 
 async fn pull_limit(call: ReportCall, filter: TrafficFilter) -> Result<Reply, ApiError> {
     let configuration = call.configuration().await?;
-    let mut totals = StatisticsQuery { by_registry: false, ..select(&call, &configuration, &filter).await? };
+    let selected = select(&call, &configuration, &filter).await?;
+    let mut totals = StatisticsQuery { by_registry: false, ..selected };
     if filter.from.is_none() {
         totals.from = Timestamp(totals.to).before(limits::RATE_WINDOW_DEFAULT).0;
     }
@@ -103,7 +106,8 @@ fn of_other_groups(sums: &[StatisticsRow], owner: GroupId, configuration: &Confi
 }
 
 async fn refusals(call: ReportCall, filter: TrafficFilter) -> Result<Reply, ApiError> {
-    let selected = select(&call, &call.configuration().await?, &filter).await?;
+    let configuration = call.configuration().await?;
+    let selected = select(&call, &configuration, &filter).await?;
     let (span, sums) = read(&call, &StatisticsQuery { series: Series::Rules.into(), ..selected }).await?;
     let refused = |sum: StatisticsRow| RefusedPulls {
         owner: (&sum).into(),

@@ -150,7 +150,8 @@ async fn update(call: SettingsCall, fields: UpstreamSpec) -> Result<Reply, ApiEr
 async fn create(call: SettingsCall, fields: UpstreamSpec) -> Result<Reply, ApiError> {
     let registry = call.registry_in_path().await?;
     let settings = new_settings(&call, fields.with_default_host_only()).await?;
-    check_new_name(&call.configuration().await?, registry.group, &settings)?;
+    let configuration = call.configuration().await?;
+    check_new_name(&configuration, registry.group, &settings)?;
 
     let (upstream, configuration) = create_upstream(&call, registry.id, settings).await?;
     reply(&call, &configuration, &upstream)
@@ -160,7 +161,8 @@ async fn create_unlinked(call: SettingsCall, fields: UnlinkedUpstreamFields) -> 
     let group = find_group(&call.configuration().await?, &fields.group_id)?.id;
     call.authorise(group)?;
     let settings = new_settings(&call, fields.settings.with_default_host_only()).await?;
-    check_new_name(&call.configuration().await?, group, &settings)?;
+    let configuration = call.configuration().await?;
+    check_new_name(&configuration, group, &settings)?;
 
     let (id, configuration) = call.save(Command::CreateUnlinkedUpstream { group, settings }).await?;
     reply(&call, &configuration, &call.upstream(&configuration, id)?)

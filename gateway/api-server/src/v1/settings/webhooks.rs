@@ -83,7 +83,8 @@ async fn delete(call: SettingsCall, WebhookName { name }: WebhookName) -> Result
 
 async fn test(call: SettingsCall, WebhookName { name }: WebhookName) -> Result<Reply, ApiError> {
     let (group, webhook) = find(&call, &name).await?;
-    let _slot = call.services.connection_tests.take(&(group, false)).await;
+    let is_reader = false;
+    let _slot = call.services.connection_tests.take(&(group, is_reader)).await;
     call.services.webhooks.send_test(group, &webhook).await.map_err(|reason| ApiError::field("base", reason))?;
     Ok(Reply::empty())
 }

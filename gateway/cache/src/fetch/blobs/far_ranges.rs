@@ -69,10 +69,13 @@ impl FarRanges {
         // digest check, the client has all but the last bytes of a damaged blob, and retries with a range for them.
         // Serving that range would complete the damaged blob. If the retry reaches another gateway, only the client's
         // own digest check finds the damage.
-        let has_failed = self.metadata.failures.download_failed_at(&blob).is_some();
-        if has_failed
-            || download.add_passed_through(length.max(REQUEST_BYTES)) > SMALL_BYTES.max(size / PART_OF_THE_BLOB)
-        {
+        if self.metadata.failures.download_failed_at(&blob).is_some() {
+            return None;
+        }
+
+        let budget = SMALL_BYTES.max(size / PART_OF_THE_BLOB);
+        let passed_through = download.add_passed_through(length.max(REQUEST_BYTES));
+        if passed_through > budget {
             return None;
         }
 

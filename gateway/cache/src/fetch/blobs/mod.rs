@@ -72,7 +72,8 @@ impl Blobs {
         let metadata = &self.metadata;
         let repository = permit.repository();
         let in_memory = |view: &Arc<UpstreamView>| {
-            BlobSource::stored(&self.objects, view, &metadata.cached(view, repository, digest).filter(is_blob)?)
+            let content = metadata.cached(view, repository, digest).filter(is_blob)?;
+            BlobSource::stored(&self.objects, view, &content)
         };
         if unreadable.is_empty()
             && let Some(source) = permit.registry().upstreams.iter().find_map(in_memory)
@@ -85,7 +86,9 @@ impl Blobs {
             warn!(%error, %digest, "the metadata cannot tell whether a blob is stored: it is downloaded");
             DigestLookup::default()
         });
-        looked_up.unreadable = unreadable.last().map(|object| object.token).or(looked_up.unreadable);
+        if let Some(object) = unreadable.last() {
+            looked_up.unreadable = Some(object.token);
+        }
         let looked_up = &looked_up;
 
         let shared_by = if unreadable.len() > 1 { SharedBy::Gateway } else { SharedBy::Region };
@@ -145,7 +148,8 @@ impl Blobs {
         if self.access.may_reuse_stored(target, looked_up) {
             match self.access.obtain(target, looked_up).await {
                 UpstreamAnswer::Here(content) => {
-                    if let Some(source) = content.and_then(|content| BlobSource::stored(&self.objects, view, &content))
+                    if let Some(content) = content
+                        && let Some(source) = BlobSource::stored(&self.objects, view, &content)
                     {
                         // The bytes were stored for another repository. `Cache-Status` reports a miss, so that the
                         // client does not learn that another repository has pulled the blob.
@@ -182,20 +186,13 @@ impl Blobs {
             // A download that is buffered only in memory may have discarded its first bytes by now. This client then
             // cannot join it, and the loop tries again.
             let Some(reader) = reader.or_else(|| download.spool.attach()) else { continue };
-            match BlobSource::of_download(
-                &self.objects,
-                target,
-                (Arc::clone(&download), reader),
-                is_first,
-                self.timeouts,
-            )
-            .await
-            {
+            let attached = (Arc::clone(&download), reader);
+            let answer = BlobSource::of_download(&self.objects, target, attached, is_first, self.timeouts).await;
+            let is_for_other_repository = !download.target.is_of(view.upstream.id, &target.repository);
+            match answer {
                 // The joined download was started for another repository. Its miss or failure does not apply to this
                 // repository, so the loop starts a new download.
-                Ok(UpstreamAnswer::NotHere(_)) | Err(_)
-                    if !download.target.is_of(view.upstream.id, &target.repository) =>
-                {
+                Ok(UpstreamAnswer::NotHere(_)) | Err(_) if is_for_other_repository => {
                     self.downloads.remove(&download);
                 }
                 Ok(UpstreamAnswer::Here(source)) if bypasses_store && source.object().is_some() => {

@@ -31,10 +31,10 @@ impl BlobReader {
         let began = tokio::time::Instant::now();
         match source.origin {
             ByteOrigin::Stored(location, _) if self.metadata.failures.is_silent(&location.key) => Err(location.key),
-            ByteOrigin::Download(download, reader, promised) => Ok(download
-                .stream(reader, range, ReadLimit::Released(promised))
-                .map(|item| item.map_err(BodyFailure::from))
-                .boxed()),
+            ByteOrigin::Download(download, reader, promised) => {
+                let bytes = download.stream(reader, range, ReadLimit::Released(promised));
+                Ok(bytes.map(|item| item.map_err(BodyFailure::from)).boxed())
+            }
             ByteOrigin::Stored(location, read) => match self.store.get(&location.key, location.size, range).await {
                 Ok(bytes) => Ok(self.watched(location.key, bytes, read)),
                 Err(error) => {

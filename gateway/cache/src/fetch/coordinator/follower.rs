@@ -70,9 +70,8 @@ impl Follower {
 
         let outcome = match followed {
             Ok(next) => {
-                self.metrics
-                    .followed
-                    .add(if matches!(next, CoordinatorState::Ended) { "ended" } else { "handed_over" }, 1);
+                let outcome = if matches!(next, CoordinatorState::Ended) { "ended" } else { "handed_over" };
+                self.metrics.followed.add(outcome, 1);
                 return next;
             }
             Err(FollowError::HandedOver) => {
@@ -192,9 +191,8 @@ impl Follower {
         }
 
         let view = self.snapshots.current().upstream(*upstream);
-        if !view.is_some_and(|view| target.may_share(&view, repository))
-            || !self.access.group_rules_allow_reuse(target, repository)
-        {
+        let may_share = view.is_some_and(|view| target.may_share(&view, repository));
+        if !may_share || !self.access.group_rules_allow_reuse(target, repository) {
             return ReuseDecision::MustDownload;
         }
 

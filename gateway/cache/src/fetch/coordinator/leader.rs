@@ -84,7 +84,12 @@ impl Destination {
     /// Adjusts the reserved space in the object store to `size`. If the store has no room for that, the reservation is
     /// dropped and the blob is not stored.
     fn resize(&mut self, size: Option<u64>) {
-        self.reservation.take_if(|reservation| size.is_some_and(|size| !reservation.resize(size)));
+        if let Some(size) = size
+            && let Some(reservation) = &mut self.reservation
+            && !reservation.resize(size)
+        {
+            self.reservation = None;
+        }
     }
 }
 
@@ -99,11 +104,8 @@ impl Leader {
         writer: &mut VerifyingWriter<'_>,
     ) -> CoordinatorState {
         // Reserve room in the store.
-        let reservation = self.objects.reserve(
-            download.target.requester.group,
-            download.target.size,
-            if download.replaces().is_some() { StoreAs::Replacement } else { StoreAs::New },
-        );
+        let store_as = if download.replaces().is_some() { StoreAs::Replacement } else { StoreAs::New };
+        let reservation = self.objects.reserve(download.target.requester.group, download.target.size, store_as);
         if reservation.is_none() && download.priority.is_prefetch() {
             return CoordinatorState::failed(download, FetchError::Spool(SpoolError::Unread));
         }
@@ -142,7 +144,8 @@ impl Leader {
         let object = content.temp_file.as_ref().map(|temp_file| *temp_file.key()).or(destination.object());
         let size = content.size;
         let is_stored = is_uploaded || self.store(download, object, content).await;
-        self.metrics.downloads.add(if is_stored { "stored" } else { "not_stored" }, 1);
+        let outcome = if is_stored { "stored" } else { "not_stored" };
+        self.metrics.downloads.add(outcome, 1);
         drop(running);
 
         // Record the object in the metadata.
@@ -165,9 +168,10 @@ impl Leader {
     ) -> Result<bool, Interruption> {
         let download = turn.download;
         let mut budget = RetryBudget::new(&self.timeouts);
+        let has_body = false;
         let opened = tokio::select! {
             opened = self.open(download, destination, writer, &mut budget) => opened.map_err(Interruption::Failed)?,
-            interruption = self.interrupted(turn, false) => return Err(interruption),
+            interruption = self.interrupted(turn, has_body) => return Err(interruption),
         };
         let body = match opened {
             UpstreamAnswer::Here(body) => body,
@@ -203,21 +207,27 @@ impl Leader {
     ) -> Result<(), Interruption> {
         let download = turn.download;
         let upstream = self.upstream(download);
+        let has_body = true;
         let received = tokio::select! {
             received = upstream.run(writer, body, budget) => Ok(received),
-            interruption = self.interrupted(turn, true) => Err(interruption),
+            interruption = self.interrupted(turn, has_body) => Err(interruption),
         };
-        let verified = match received.inspect_err(|_| stop_upload.cancel())? {
-            Ok(()) => writer.finish().await,
-            Err(failure) => Err(failure),
+        let verified = match received {
+            Ok(Ok(())) => writer.finish().await,
+            Ok(Err(failure)) => Err(failure),
+            Err(interruption) => {
+                stop_upload.cancel();
+                return Err(interruption);
+            }
         };
 
         // Publishes the result to all readers of the download. The upload to the object store is one of them, so a
         // failure also ends the upload.
-        download.enter(match &verified {
+        let state = match &verified {
             Ok(()) => DownloadState::Verified { size: writer.received_bytes() },
             Err(failure) => DownloadState::Failed(failure.clone()),
-        });
+        };
+        download.enter(state);
         verified.map_err(Interruption::Failed)
     }
 
@@ -256,7 +266,8 @@ impl Leader {
         // If the temporary file cannot be created, a client's download continues without it, but a prefetch fails here.
         // The only purpose of a prefetch is to store the blob.
         let temp_file = self.create_temp_file(download, destination.object().as_ref(), body.size).await;
-        writer.open(body.size, temp_file.map_err(|_| FetchError::Spool(SpoolError::Unread))?);
+        let temp_file = temp_file.map_err(|_| FetchError::Spool(SpoolError::Unread))?;
+        writer.open(body.size, temp_file);
         Ok(UpstreamAnswer::Here(body))
     }
 
@@ -336,8 +347,12 @@ impl Leader {
     async fn record(&self, download: &Download, coordination: Coordination, object: ObjectKey, size: u64) {
         let target = &download.target;
         let copied = download.copied();
+        let media_type = match copied {
+            Some(access) => access.media_type.clone(),
+            None => MediaType::octet_stream(),
+        };
         let content = FetchedContent {
-            media_type: copied.map_or_else(MediaType::octet_stream, |access| access.media_type.clone()),
+            media_type,
             unreadable: download.replaces(),
             copied: copied.is_some(),
             is_prefetched: download.priority.is_prefetch(),

@@ -138,21 +138,24 @@ impl LeaseAcquirer {
             return None;
         }
 
-        match lost.filter(|lost| lost.token == holder.token).map(|lost| lost.at) {
+        let lost_at = lost.filter(|lost| lost.token == holder.token).map(|lost| lost.at);
+        if let Some(lost_at) = lost_at {
             // Another gateway holds the download lease and still renews it, but cannot be reached from here. The
             // network between the two is partitioned, so this gateway downloads the blob too.
-            Some(lost_at) if lost_at.elapsed() >= PEER_UNREACHABLE_MAX => {
+            if lost_at.elapsed() >= PEER_UNREACHABLE_MAX {
                 warn!(digest = %download.digest(), address = holder.address, "the gateway that leads a download cannot be reached: downloading beside it");
-                Some(CoordinatorState::Lead(Coordination::Uncoordinated))
+                return Some(CoordinatorState::Lead(Coordination::Uncoordinated));
             }
+
             // The other gateway may have stopped responding because it has just given up the download. If its lease
             // ends within the timeout, this gateway requests the lease again.
-            Some(_) if self.session.ended(&key, &holder, HOLDER_TIMEOUT).await => None,
-            lost_at => {
-                download.began_at(Revision(holder.token.0));
-                Some(CoordinatorState::Follow { holder, lost_at })
+            if self.session.ended(&key, &holder, HOLDER_TIMEOUT).await {
+                return None;
             }
         }
+
+        download.began_at(Revision(holder.token.0));
+        Some(CoordinatorState::Follow { holder, lost_at })
     }
 
     /// Returns the next state of a download if the metadata store says that the blob is already stored. Returns `None`

@@ -76,11 +76,8 @@ impl Coordinator {
                     if slot.is_none() {
                         slot = Some(self.limits.lead(&download.requesters, source).await);
                     }
-                    download.set_followable(if coordination.lease().is_some() {
-                        Followable::Yes
-                    } else {
-                        Followable::No
-                    });
+                    let followable = if coordination.lease().is_some() { Followable::Yes } else { Followable::No };
+                    download.set_followable(followable);
                     self.leader.lead(download, coordination, &mut changes, &mut writer).await
                 }
                 CoordinatorState::Follow { holder, lost_at } => {

@@ -30,8 +30,12 @@ pub(super) async fn stalled(download: &Download, client: &UpstreamClient, limit:
         let is_waiting = download.spool.is_unbacked()
             || client.is_rate_limited(&download.target.view)
             || download.is_being_prepared.load(Ordering::Relaxed);
-        checks = if last.replace(progress) == Some(progress) && !is_waiting { checks + 1 } else { 0 };
-        if checks >= STALL_CHECKS && changes.allows_another(progress.0) {
+        let is_stuck = last == Some(progress) && !is_waiting;
+        checks = if is_stuck { checks + 1 } else { 0 };
+        last = Some(progress);
+
+        let (received, ..) = progress;
+        if checks >= STALL_CHECKS && changes.allows_another(received) {
             return;
         }
 

@@ -377,7 +377,7 @@ impl Download {
                 }
 
                 match current.state {
-                    _ if may_end => return Ok(None),
+                    DownloadState::Verified { .. } => return Ok(None),
                     DownloadState::Failed(failure) => return Err(failure),
                     DownloadState::NotHere(_) | DownloadState::AlreadyStored(_) => {
                         return Err(FetchError::Abandoned);
@@ -417,8 +417,11 @@ impl Download {
     /// Describes the mismatch if the download failed because the upstream sent bytes that do not match the digest. This
     /// includes bytes that another gateway has relayed.
     pub(super) fn damage(&self) -> Option<String> {
+        if self.copied().is_some() {
+            return None;
+        }
+
         match &self.progress.borrow().state {
-            _ if self.copied().is_some() => None,
             DownloadState::Failed(FetchError::Corrupt(mismatch)) => Some(mismatch.to_string()),
             DownloadState::Failed(FetchError::Upstream { fault: UpstreamFault::Damaged(cause), .. }) => {
                 Some(cause.clone())

@@ -61,7 +61,8 @@ impl RetryBudget {
         let (first, longest) = self.pauses;
         let pause = first.saturating_mul(1 << self.without_progress.min(16)).min(longest);
         // The upstream's `Retry-After` is capped, because clients are waiting for the body and would time out.
-        Some(pause.max(retry_after.unwrap_or_default().min(MID_BODY_WAIT_MAX)))
+        let requested = retry_after.unwrap_or_default().min(MID_BODY_WAIT_MAX);
+        Some(pause.max(requested))
     }
 }
 

@@ -56,14 +56,16 @@ impl UpstreamDownload<'_> {
         let answer = answer.map_err(|fault| self.upstream_failed(fault))?;
 
         if let UpstreamAnswer::Here(body) = &answer
-            && body.size.is_some_and(|size| size > limits::BLOB_MAX_BYTES)
+            && let Some(size) = body.size
         {
-            return Err(FetchError::TooLarge(limits::BLOB_MAX_BYTES));
-        }
-        if let (UpstreamAnswer::Here(body), Some(before)) = (&answer, self.download.priority.required_size())
-            && let Some(now) = body.size.filter(|now| *now != before)
-        {
-            return Err(FetchError::SizeChanged { before, now });
+            if size > limits::BLOB_MAX_BYTES {
+                return Err(FetchError::TooLarge(limits::BLOB_MAX_BYTES));
+            }
+            if let Some(required) = self.download.priority.required_size()
+                && size != required
+            {
+                return Err(FetchError::SizeChanged { before: required, now: size });
+            }
         }
 
         Ok(answer)
@@ -182,8 +184,11 @@ impl UpstreamDownload<'_> {
             writer.write(piece).await?;
         }
 
-        let is_short = size.is_some_and(|size| writer.received_bytes() != size);
-        Ok(is_short.then(|| UpstreamFault::Connection("the body ended before its length".to_owned())))
+        if size.is_some_and(|size| writer.received_bytes() != size) {
+            return Ok(Some(UpstreamFault::Connection("the body ended before its length".to_owned())));
+        }
+
+        Ok(None)
     }
 
     /// Requests the rest of the body after a pause. Each request gets a fresh token and a fresh redirect.
@@ -209,7 +214,12 @@ impl UpstreamDownload<'_> {
                 Ok(body) => return Ok(body),
                 Err(again) => fault = again,
             }
-            refusals = if from == offset { refusals + u32::from(may_refuse_range(&fault)) } else { 0 };
+
+            if from != offset {
+                refusals = 0;
+            } else if may_refuse_range(&fault) {
+                refusals += 1;
+            }
         }
     }
 

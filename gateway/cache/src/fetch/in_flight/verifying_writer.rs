@@ -348,15 +348,18 @@ impl HashWorker {
     fn write_here(&mut self, spool: &Spool, pieces: &[Bytes]) -> Result<Arc<dyn SpoolFile>, SpoolError> {
         match &mut self.target {
             SpoolTarget::Store(temp_file) => {
-                let written = pieces.iter().try_for_each(|piece| temp_file.write(piece));
-                written.map_err(failed("writing the store's file")).map(|()| temp_file.file() as _)
+                for piece in pieces {
+                    temp_file.write(piece).map_err(failed("writing the store's file"))?;
+                }
+                Ok(temp_file.file() as _)
             }
             SpoolTarget::Unnamed(file) => {
                 let file = match file {
                     Some(file) => file,
                     None => file.insert(spool.unnamed_file()?),
                 };
-                spool.write(file, pieces, self.written).map(|()| Arc::clone(file) as _)
+                spool.write(file, pieces, self.written)?;
+                Ok(Arc::clone(file) as _)
             }
             SpoolTarget::Nowhere => Err(SpoolError::Unread),
         }

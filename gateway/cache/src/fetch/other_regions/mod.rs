@@ -159,7 +159,11 @@ impl Regions {
 
     fn readable(&self, region: &RegionId, location: &BlobLocation, now: Instant) -> Option<&Arc<OtherRegion>> {
         let other = self.others.get(region)?;
-        (!other.is_unavailable(now) && !self.unreadable.contains_key(&location.key)).then_some(other)
+        if other.is_unavailable(now) || self.unreadable.contains_key(&location.key) {
+            return None;
+        }
+
+        Some(other)
     }
 
     /// Opens the first readable copy at `offset` and waits for its first bytes. `None` if no copy opens in time. The
@@ -189,7 +193,8 @@ impl Regions {
     /// `UPSTREAM_STALE_DEADLINE`.
     pub(super) async fn read(self: &Arc<Self>, copies: &[(RegionId, BlobLocation)]) -> Option<Bytes> {
         let read = async {
-            let pieces: Vec<Bytes> = self.open(copies, 0).await?.bytes.try_collect().await.ok()?;
+            let copy = self.open(copies, 0).await?;
+            let pieces: Vec<Bytes> = copy.bytes.try_collect().await.ok()?;
             Some(Bytes::from(pieces.concat()))
         };
         tokio::time::timeout(limits::UPSTREAM_STALE_DEADLINE, read).await.ok().flatten()

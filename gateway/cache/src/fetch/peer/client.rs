@@ -71,7 +71,8 @@ impl PeerFollower {
         span.text("server.address", &address);
         let request = traced_request(request, span.context());
         let answered = tokio::time::timeout(PEER_ANSWER_TIMEOUT, peer.follow(request)).await;
-        span.end((!matches!(answered, Ok(Ok(_)))).then_some("unreachable"));
+        let failure = if matches!(answered, Ok(Ok(_))) { None } else { Some("unreachable") };
+        span.end(failure);
 
         match answered {
             Ok(Ok(response)) => Ok(Self { events: response.into_inner(), address }),

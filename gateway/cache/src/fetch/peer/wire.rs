@@ -41,8 +41,10 @@ fn not_here_from(message: &pb::NotHere) -> Result<FollowEvent, DecodeError> {
 /// the upstream: the other gateways then try the download themselves.
 pub(crate) fn failure_to(failure: &FetchError) -> Option<pb::Failed> {
     match failure {
-        FetchError::Upstream { fault, .. } => (!fault.is_own()).then(|| fault_to(fault)),
-        failure => failure.is_damage().then(|| fault_to(&UpstreamFault::Damaged(failure.to_string()))),
+        FetchError::Upstream { fault, .. } if fault.is_own() => None,
+        FetchError::Upstream { fault, .. } => Some(fault_to(fault)),
+        _ if failure.is_damage() => Some(fault_to(&UpstreamFault::Damaged(failure.to_string()))),
+        _ => None,
     }
 }
 

@@ -77,19 +77,25 @@ pub(super) fn plan(manifest: &[u8]) -> Vec<PlannedBlob> {
         return Vec::new();
     }
 
+    let image_layers = layers.iter().filter(|layer| layer.is_layer());
+    let remote_blobs = std::iter::once(&config).chain(image_layers).filter(|child| child.is_remote());
+
+    let mut planned = Vec::new();
     let mut seen = HashSet::new();
     let mut bytes = 0u64;
-    std::iter::once(&config)
-        .chain(layers.iter().filter(|layer| layer.is_layer()))
-        .filter(|child| child.is_remote())
-        .filter_map(|child| Some(PlannedBlob { digest: child.digest.parse().ok()?, size: child.size }))
-        .filter(|planned| seen.insert(planned.digest))
-        .take(PREFETCH_BLOBS_PER_MANIFEST_MAX)
-        .take_while(|planned| {
-            bytes = bytes.saturating_add(planned.size);
-            bytes <= PREFETCH_BYTES_PER_MANIFEST_MAX
-        })
-        .collect()
+    for child in remote_blobs {
+        let Ok(digest) = child.digest.parse::<Digest>() else { continue };
+        if !seen.insert(digest) {
+            continue;
+        }
+
+        bytes = bytes.saturating_add(child.size);
+        if planned.len() == PREFETCH_BLOBS_PER_MANIFEST_MAX || bytes > PREFETCH_BYTES_PER_MANIFEST_MAX {
+            break;
+        }
+        planned.push(PlannedBlob { digest, size: child.size });
+    }
+    planned
 }
 
 #[cfg(test)]

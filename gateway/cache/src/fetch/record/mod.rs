@@ -155,7 +155,12 @@ impl Recorder {
     /// Uploads a body to object storage. Returns whether it was stored. A failure is only logged, because clients get
     /// their bytes anyway.
     pub(super) async fn upload(&self, object: &ObjectKey, body: PutBody) -> bool {
-        !self.objects.is_closed() && self.is_stored(object, self.store.put(object, body).await)
+        if self.objects.is_closed() {
+            return false;
+        }
+
+        let result = self.store.put(object, body).await;
+        self.is_stored(object, result)
     }
 
     fn is_stored<T>(&self, object: &ObjectKey, result: Result<T, StorageError>) -> bool {
@@ -180,7 +185,12 @@ impl Recorder {
     /// Turns a complete temporary file into the stored object of its blob. Returns whether that succeeded.
     pub(super) async fn commit(&self, temp_file: TempFile) -> bool {
         let object = *temp_file.key();
-        !self.objects.is_closed() && self.is_stored(&object, self.store.commit(temp_file).await)
+        if self.objects.is_closed() {
+            return false;
+        }
+
+        let result = self.store.commit(temp_file).await;
+        self.is_stored(&object, result)
     }
 
     /// Records in the metadata that `content` is stored. If the content was requested by tag, `tag` holds the
@@ -270,11 +280,11 @@ impl Recorder {
             let body = whole(bytes.clone());
             let upload = async { storing.is_some() && recorder.upload(&object, body).await }.shared();
             let wait = if supersedes { MOVED_TAG_WAIT } else { Duration::MAX };
-            if (supersedes || !is_full)
-                && tokio::time::timeout(wait, upload.clone()).await != Ok(true)
-                && let Some((verdict, _)) = tag.take()
-            {
-                recorder.confirm_tag(lease.take(), target.clone(), verdict);
+            if supersedes || !is_full {
+                let is_uploaded_in_time = tokio::time::timeout(wait, upload.clone()).await == Ok(true);
+                if !is_uploaded_in_time && let Some((verdict, _)) = tag.take() {
+                    recorder.confirm_tag(lease.take(), target.clone(), verdict);
+                }
             }
 
             if !upload.await {

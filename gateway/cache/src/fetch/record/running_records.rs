@@ -13,12 +13,15 @@ const WAIT_MAX: Duration = Duration::from_secs(2);
 pub struct RunningRecords(watch::Sender<Vec<EntryRef>>);
 
 /// Dropped when the record is written, or has failed.
-pub(super) struct RunningRecord(watch::Sender<Vec<EntryRef>>, EntryRef);
+pub(super) struct RunningRecord {
+    entries: watch::Sender<Vec<EntryRef>>,
+    entry: EntryRef,
+}
 
 impl RunningRecords {
     pub(super) fn begin(&self, entry: &EntryRef) -> RunningRecord {
         self.0.send_modify(|entries| entries.push(entry.clone()));
-        RunningRecord(self.0.clone(), entry.clone())
+        RunningRecord { entries: self.0.clone(), entry: entry.clone() }
     }
 
     pub fn contains(&self, entry: &EntryRef) -> bool {
@@ -26,12 +29,18 @@ impl RunningRecords {
     }
 
     pub async fn until_written(&self, entry: &EntryRef) {
-        drop(tokio::time::timeout(WAIT_MAX, self.0.subscribe().wait_for(|entries| !entries.contains(entry))).await);
+        let mut changes = self.0.subscribe();
+        let written = changes.wait_for(|entries| !entries.contains(entry));
+        drop(tokio::time::timeout(WAIT_MAX, written).await);
     }
 }
 
 impl Drop for RunningRecord {
     fn drop(&mut self) {
-        self.0.send_modify(|entries| drop(entries.extract_if(.., |entry| *entry == self.1).next()));
+        self.entries.send_modify(|entries| {
+            if let Some(index) = entries.iter().position(|entry| *entry == self.entry) {
+                entries.remove(index);
+            }
+        });
     }
 }

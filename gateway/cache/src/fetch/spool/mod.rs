@@ -175,7 +175,11 @@ impl Spool {
     /// All bytes, if they fit in memory.
     pub fn in_memory(&self) -> Option<Vec<Bytes>> {
         let state = self.state.lock();
-        (state.recent_from() == 0).then(|| state.recent.iter().map(|(_, piece)| piece.clone()).collect())
+        if state.recent_from() != 0 {
+            return None;
+        }
+
+        Some(state.recent.iter().map(|(_, piece)| piece.clone()).collect())
     }
 
     /// Creates an unnamed file to buffer this download. Blocks.
@@ -334,7 +338,10 @@ impl SpoolReader {
             }
             // Slow clients already hold too much memory, so only a small chunk is read. It is copied, because a `Bytes`
             // slice would keep its whole underlying buffer alive while the client stalls.
-            Err(_) => Ok(Bytes::copy_from_slice(&self.read_at_most(SMALL_READ_BYTES, offset, end).await?)),
+            Err(_) => {
+                let bytes = self.read_at_most(SMALL_READ_BYTES, offset, end).await?;
+                Ok(Bytes::copy_from_slice(&bytes))
+            }
         }
     }
 

@@ -125,7 +125,8 @@ impl SpoolState {
         let in_file = self.in_file;
 
         for reader in self.readers.values_mut().filter(|reader| len.saturating_sub(reader.position) >= window) {
-            if !(reader.is_upload && in_file > 0 && reader.position >= in_file) {
+            let is_exempt = reader.is_upload && in_file > 0 && reader.position >= in_file;
+            if !is_exempt {
                 reader.cost += waited;
             }
         }
@@ -141,7 +142,9 @@ impl SpoolState {
 
         self.readers.retain(|_, reader| {
             let is_behind = len.saturating_sub(reader.position) >= window;
-            !(is_behind && (stood_still || others_keep_up && reader.cost >= timeout))
+            let delays_others = others_keep_up && reader.cost >= timeout;
+            let is_detached = is_behind && (stood_still || delays_others);
+            !is_detached
         });
     }
 

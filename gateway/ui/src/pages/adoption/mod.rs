@@ -124,8 +124,10 @@ impl AdoptionPage<'_> {
     /// Describes the rules that apply to an image, such as "refused for 2 teams". `None` if no rule applies.
     fn rules_of(&self, image: &ReplaceableImage) -> Option<String> {
         let mut teams = BTreeMap::<String, BTreeSet<&str>>::new();
-        for (rule, team) in image.principals.iter().filter_map(|pulls| Some((pulls.rule.as_ref()?, &pulls.team))) {
-            teams.entry(rule_text(self.visit, rule)).or_default().insert(team);
+        for pulls in &image.principals {
+            if let Some(rule) = &pulls.rule {
+                teams.entry(rule_text(self.visit, rule)).or_default().insert(&pulls.team);
+            }
         }
 
         let parts = teams.iter().map(|(rule, teams)| format!("{rule} for {}", counted(teams.len() as u64, "team")));
@@ -151,7 +153,10 @@ fn shares(counts: &AdoptionCounts) -> Bar {
 
 /// The full name with the tag, or without one for a pull by digest.
 fn tagged(image: &ReplaceableImage) -> String {
-    image.tag.as_ref().map_or_else(|| image.name.clone(), |tag| format!("{}:{tag}", image.name))
+    match &image.tag {
+        Some(tag) => format!("{}:{tag}", image.name),
+        None => image.name.clone(),
+    }
 }
 
 /// The name of the original image, as a link to its page in the registry that clients requested it from.
@@ -175,7 +180,10 @@ fn rule_text(visit: &Visit, rule: &AppliedRule) -> String {
         Effect::Replace => "replaced",
         _ => "warned of",
     };
-    rule.from.as_ref().map_or_else(|| what.to_owned(), |from| format!("{what} from {}", visit.clock.text(from)))
+    match &rule.from {
+        Some(from) => format!("{what} from {}", visit.clock.text(from)),
+        None => what.to_owned(),
+    }
 }
 
 fn headline(adoption: &Adoption, weeks: u64) -> (String, String) {

@@ -95,9 +95,10 @@ pub async fn show(visit: Visit) -> Result {
     let first_date = dates.min_by_key(|at| timestamp(at)).map(|at| visit.clock.text(at));
 
     let team = adoption.teams.iter().find(|team| team.group_id == group && team.name == name);
-    let subject = name
-        .strip_prefix("token:")
-        .map_or_else(|| format!("“{}”", format::account(name)), |token| format!("The token “{token}”"));
+    let subject = match name.strip_prefix("token:") {
+        Some(token) => format!("The token “{token}”"),
+        None => format!("“{}”", format::account(name)),
+    };
 
     let registries = visit.registries().await?;
     let mut links = registries
@@ -107,7 +108,8 @@ pub async fn show(visit: Visit) -> Result {
     let has_hardened =
         links.any(|link| adoption.hardened_upstreams.iter().any(|upstream| upstream.id == link.upstream_id));
 
-    let headline = match (team, replacements.iter().filter(|row| !row.is_done()).count() as u64) {
+    let to_replace = replacements.iter().filter(|row| !row.is_done()).count() as u64;
+    let headline = match (team, to_replace) {
         (None, _) => format!("No pull of this team was counted in the last {}.", period(weeks)),
         (_, 0) if !has_hardened => format!("{subject} has no hardened upstream in its group."),
         (_, 0) => format!("{subject} has no image to replace."),
@@ -117,13 +119,13 @@ pub async fn show(visit: Visit) -> Result {
         }
         (_, images) => format!("{subject} has {} to replace.", counted(images, "image")),
     };
-    let detail = team.map_or_else(
-        || "A new pull is counted within a minute.".to_owned(),
-        |team| {
+    let detail = match team {
+        Some(team) => {
             let share = percent(team.total.hardened_pulls, team.total.pulls);
             format!("{share} of its pulls in the last {} used hardened images.", period(weeks))
-        },
-    );
+        }
+        None => "A new pull is counted within a minute.".to_owned(),
+    };
 
     let page = TeamPage {
         visit: &visit,

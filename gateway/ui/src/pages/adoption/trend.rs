@@ -45,7 +45,10 @@ pub fn chart(adoption: &Adoption) -> Option<Chart> {
 
 /// Formats a date of the adoption report. These dates are in UTC, and are not converted to the browser's time zone.
 fn day(date: &str, pattern: &str) -> String {
-    date.parse::<NaiveDate>().map_or_else(|_| date.to_owned(), |date| date.format(pattern).to_string())
+    match date.parse::<NaiveDate>() {
+        Ok(parsed) => parsed.format(pattern).to_string(),
+        Err(_) => date.to_owned(),
+    }
 }
 
 #[cfg(test)]

@@ -52,10 +52,13 @@ pub async fn read(visit: &Visit, cluster: Option<&Cluster>) -> Result<Vec<Certif
     let mut rows: Vec<Certificate> =
         certificates.map(|expiry| row(purpose(&expiry.name, visit.host()), &expiry.expires_at)).collect();
 
-    let others =
-        cluster.into_iter().flat_map(|cluster| cluster.gateways.iter().filter(|other| other.name != cluster.gateway));
-    let ends = others.filter_map(|other| Some((&other.name, other.certificate_expires_at.as_ref()?)));
-    rows.extend(ends.map(|(name, end)| row(format!("the gateway “{name}”"), end)));
+    if let Some(cluster) = cluster {
+        for other in cluster.gateways.iter().filter(|other| other.name != cluster.gateway) {
+            if let Some(end) = &other.certificate_expires_at {
+                rows.push(row(format!("the gateway “{}”", other.name), end));
+            }
+        }
+    }
 
     rows.sort_by_key(|row| row.days_left);
     rows.truncate(ROWS_MAX);

@@ -102,10 +102,11 @@ fn voting(cluster: &Cluster) -> String {
 }
 
 fn redundancy(cluster: &Cluster) -> String {
+    if cluster.nodes.is_empty() {
+        return "One process is both gateway and metadata node. Pulls fail while it is stopped.".to_owned();
+    }
+
     match region_without_spare(cluster) {
-        _ if cluster.nodes.is_empty() => {
-            "One process is both gateway and metadata node. Pulls fail while it is stopped.".to_owned()
-        }
         Some(region) => format!("The region “{}” has no second gateway to take over.", region.name),
         None => "If a gateway fails, another one of its region can take over.".to_owned(),
     }

@@ -49,8 +49,10 @@ async fn usage(visit: &Visit) -> Result<Usage> {
     let largest = storage.uses.first().map_or(0, |largest| largest.bytes);
     let rows = storage.uses.iter().take(ROWS_MAX).filter_map(|used| {
         let id = used.upstream_id?;
-        let upstream = upstreams.iter().find(|upstream| upstream.common.id == id);
-        let name = upstream.map_or_else(|| format!("upstream {id}"), |upstream| upstream.common.name.clone());
+        let name = match upstreams.iter().find(|upstream| upstream.common.id == id) {
+            Some(upstream) => upstream.common.name.clone(),
+            None => format!("upstream {id}"),
+        };
         Some(Row { upstream: id, name, bytes: used.bytes, bar: Bar::compared(used.bytes, largest) })
     });
 

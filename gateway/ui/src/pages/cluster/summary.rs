@@ -100,22 +100,27 @@ fn of_nodes(cluster: &Cluster) -> Vec<ClusterProblem> {
 }
 
 fn of_stores(cluster: &Cluster) -> Vec<ClusterProblem> {
-    let problems = cluster.regions.iter().filter_map(|region| {
-        let (state, advice) = match (region.is_failing, region.is_full) {
-            _ if region.has_other_owner => (
+    let mut problems = Vec::new();
+    for region in &cluster.regions {
+        let (state, advice) = if region.has_other_owner {
+            (
                 "belongs to another cluster",
                 "Restore the backup of that cluster, or take the store over with “roadstead cache take-over” if it is gone for good.",
-            ),
-            (true, _) => ("refuses writes", "The log of the gateway has the cause."),
-            (_, true) => ("is full", "If that lasts, raise its limit or free space on its disk."),
-            _ => return None,
+            )
+        } else if region.is_failing {
+            ("refuses writes", "The log of the gateway has the cause.")
+        } else if region.is_full {
+            ("is full", "If that lasts, raise its limit or free space on its disk.")
+        } else {
+            continue;
         };
-        Some(ClusterProblem::warning(
+
+        problems.push(ClusterProblem::warning(
             format!("The store of the region “{}” {state}.", region.name),
             format!("Pulls work, but new layers are not cached. {advice}"),
-        ))
-    });
-    problems.collect()
+        ));
+    }
+    problems
 }
 
 fn of_backups(cluster: &Cluster) -> Vec<ClusterProblem> {
@@ -135,15 +140,16 @@ fn of_versions(cluster: &Cluster) -> Vec<ClusterProblem> {
     let gateways = cluster.gateways.iter().filter(|gateway| gateway.version != newest).count();
     let nodes = cluster.nodes.iter().filter(|node| node.version.as_deref().is_some_and(|own| own != newest)).count();
 
-    let problems = [(nodes, "node"), (gateways, "gateway")].into_iter().filter_map(|(older, noun)| {
+    let mut problems = Vec::new();
+    for (older, noun) in [(nodes, "node"), (gateways, "gateway")] {
         let fact = match older {
-            0 => return None,
+            0 => continue,
             1 => format!("One {noun} runs an older version."),
             _ => format!("{older} {noun}s run an older version."),
         };
-        Some(ClusterProblem::warning(fact, format!("Finish the upgrade to {newest}.")))
-    });
-    problems.collect()
+        problems.push(ClusterProblem::warning(fact, format!("Finish the upgrade to {newest}.")));
+    }
+    problems
 }
 
 pub fn newest_version(cluster: &Cluster) -> &str {

@@ -64,8 +64,11 @@ pub async fn change_chosen(visit: Visit) -> Result {
     let address = |name: &str| visit.form.has(name).then(|| local_target(visit.form.text(name)));
     let next = address("next").unwrap_or("/ui/images");
     let chosen = chosen(&visit).await?;
+    if chosen.is_empty() {
+        return visit.done(next, "Nothing was changed: no cached image was chosen.");
+    }
+
     match visit.form.text("change") {
-        _ if chosen.is_empty() => visit.done(next, "Nothing was changed: no cached image was chosen."),
         "download" => download_again(&visit, &chosen, next).await,
         "purge" => match visit.ask(question(&chosen, address("back").unwrap_or(next)))? {
             Some(page) => Ok(page),
@@ -84,7 +87,9 @@ async fn chosen(visit: &Visit) -> Result<Vec<SelectedImage<'_>>> {
         let (repository, reference) = split_reference(name);
         let found = super::named(visit, repository, 100).await?;
         let is_chosen = |image: &Image| image.image == repository && upstream.parse() == Ok(image.upstream_id);
-        chosen.extend(found.images.into_iter().find(is_chosen).map(|stored| SelectedImage { stored, reference }));
+        if let Some(stored) = found.images.into_iter().find(is_chosen) {
+            chosen.push(SelectedImage { stored, reference });
+        }
     }
     Ok(chosen)
 }
@@ -178,8 +183,11 @@ async fn download(visit: &Visit, by_registry: BTreeMap<u64, Vec<String>>, next: 
     let results = ended.map_err(PageError::internal)??;
 
     let failed: Vec<_> = results.iter().filter(|(_, line)| !line.is_complete).collect();
+    if !failed.is_empty() {
+        return visit.page("Download failed", &FailedPage { failed, all: results.len(), next });
+    }
+
     match &results[..] {
-        _ if !failed.is_empty() => visit.page("Download failed", &FailedPage { failed, all: results.len(), next }),
         [] => visit.done(next, "Nothing was downloaded: no registry uses the upstream of these images."),
         [(name, line)] => visit.done(next, format!("{name} is checked and stored, {}.", bytes(line.bytes))),
         _ => visit.done(next, format!("{} tags are checked and stored.", results.len())),

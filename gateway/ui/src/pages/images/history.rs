@@ -59,18 +59,29 @@ impl<'a> History<'a> {
     /// The button next to a digest in the tag's history, such as "Pin": its label, and the URL of the form that it
     /// opens.
     fn action(&self, seen: &TagDigest) -> Option<(&'static str, String)> {
-        let Explanation { name, reference, .. } = self.explained;
-        let label = match seen.held_until.is_some() || seen.missing_check.is_some() {
-            _ if seen.is_blocked() => return None,
-            true => return self.may_change.then(|| ("Release", self.who(seen) + "&release=yes")),
-            false if self.is_served(seen) && self.explained.pin().is_some() => return None,
-            false if self.is_served(seen) => "Pin",
-            false if seen == &self.explained.by_rules.history[0] => return None,
-            false => "Roll back",
+        if !self.may_change || seen.is_blocked() {
+            return None;
+        }
+
+        let is_held = seen.held_until.is_some() || seen.missing_check.is_some();
+        if is_held {
+            return Some(("Release", self.who(seen) + "&release=yes"));
+        }
+
+        let is_served = self.is_served(seen);
+        let is_pinned = self.explained.pin().is_some();
+        let is_newest = seen == &self.explained.by_rules.history[0];
+        let label = if is_served && !is_pinned {
+            "Pin"
+        } else if !is_served && !is_newest {
+            "Roll back"
+        } else {
+            return None;
         };
 
+        let Explanation { name, reference, .. } = self.explained;
         let values =
             Fields::of("effect", "pin").with("image", format!("{name}:{reference}")).with("digest", &seen.digest);
-        self.may_change.then(|| (label, rule_form::address(self.registry, &values.with("page", self.page))))
+        Some((label, rule_form::address(self.registry, &values.with("page", self.page))))
     }
 }

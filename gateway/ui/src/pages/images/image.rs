@@ -109,9 +109,11 @@ pub async fn show(visit: Visit, Path(name): Path<String>) -> Result {
     }
 
     let name = explained.requested();
-    let measured = details.tags.iter().take(if visit.query.has("tags") { 0 } else { TAGS_SHOWN });
-    let served = measured.map(|tag| served_digest(&explained, tag));
-    let contents = join_all(served.map(|digest| content(&visit, id, split_reference(&name).0, digest))).await;
+    let measured_count = if visit.query.has("tags") { 0 } else { TAGS_SHOWN };
+    let served = details.tags.iter().take(measured_count).map(|tag| served_digest(&explained, tag));
+    let (requested_repository, _) = split_reference(&name);
+    let contents = join_all(served.map(|digest| content(&visit, id, requested_repository, digest))).await;
+    let rules = rule_form::rules_in(&visit, registry).await?;
 
     let of_group = registries.iter().filter(|other| other.common.group_id == registry.common.group_id);
     let page = ImagePage {
@@ -120,7 +122,7 @@ pub async fn show(visit: Visit, Path(name): Path<String>) -> Result {
         registry,
         registries: of_group.collect(),
         explained: &explained,
-        rules: rule_form::rules_in(&visit, registry).await?,
+        rules,
         headline: roadstead_api::forecast::headline(&explained, &|at| forecast::near_time(&visit.clock, at)),
         reasons: forecast::reasons(&explained, &visit.clock),
         history: History::of(&visit, registry, &name, &explained),
@@ -193,7 +195,10 @@ impl ImagePage<'_> {
 
     fn who(&self, digest: Option<&str>) -> String {
         let name = &self.explained.name;
-        let image = digest.map_or_else(|| name.clone(), |digest| with_reference(name, digest));
+        let image = match digest {
+            Some(digest) => with_reference(name, digest),
+            None => name.clone(),
+        };
         super::pullers::address(self.registry.common.group_id, &image)
     }
 
@@ -219,8 +224,9 @@ impl ImagePage<'_> {
     /// The name as a client can write it after the registry's prefix, where a port is not valid. The gateway finds the
     /// port of a host, unless the registry has that host with several ports. The host is left out in that case.
     fn name_after_prefix(&self) -> String {
-        let with_port = split_host(self.name).and_then(|(host, path)| Some((host.split_once(':')?.0, path)));
-        let Some((host, path)) = with_port else { return self.name.to_owned() };
+        let Some((authority, path)) = split_host(self.name) else { return self.name.to_owned() };
+        let Some((host, _port)) = authority.split_once(':') else { return self.name.to_owned() };
+
         let ports = self.registry.mirrors.iter().filter(|other| other.split(':').next() == Some(host)).count();
         if ports <= 1 && host.contains('.') { format!("{host}/{path}") } else { path.to_owned() }
     }
@@ -247,9 +253,12 @@ impl ImagePage<'_> {
     /// The rules that refuse or replace this image for some teams. They are listed separately, because the page's
     /// headline describes only what the visitor's own pull would get.
     fn team_rules(&self) -> Vec<String> {
-        let name =
-            self.explained.by_rules.replaces.as_deref().map_or(&*self.explained.name, |name| split_reference(name).0);
-        let tag = split_reference(self.name).1.and_then(|text| text.parse::<Tag>().ok());
+        let name = match self.explained.by_rules.replaces.as_deref() {
+            Some(replaced) => split_reference(replaced).0,
+            None => &*self.explained.name,
+        };
+        let (_, reference) = split_reference(self.name);
+        let tag = reference.and_then(|text| text.parse::<Tag>().ok());
 
         let text_if_matching = |rule: &Rule| {
             let of_teams = rule.to_domain().ok().filter(|rule| !rule.teams.is_empty())?;

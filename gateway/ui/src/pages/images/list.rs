@@ -46,13 +46,16 @@ pub async fn show(visit: Visit) -> Result {
     let found = visit.api.call(v1::LIST_IMAGES.fields(&query).page(number, Pager::ROWS)).await?;
     let shared = SharedImages::read(&visit, text).await?;
 
-    let headline = match headline(&found, text) {
-        _ if shared.has_upstreams && found.matching.all == 0 => headline_of_shared(&shared, text),
-        (answer, detail) if !shared.rows.is_empty() => {
-            (answer, detail + " Images from shared upstreams are not counted, and follow below.")
+    let headline = if shared.has_upstreams && found.matching.all == 0 {
+        headline_of_shared(&shared, text)
+    } else {
+        let (answer, mut detail) = headline(&found, text);
+        if !shared.rows.is_empty() {
+            detail += " Images from shared upstreams are not counted, and follow below.";
         }
-        own => own,
+        (answer, detail)
     };
+
     let page = ListPage {
         visit: &visit,
         text,
@@ -122,14 +125,18 @@ fn filters(query: &Fields, counts: &ImageCounts, current: Option<ImageKind>) -> 
         ("Failing", Some(ImageKind::Failing)),
     ];
 
-    let filter = |(label, kind): (&str, Option<ImageKind>)| {
+    let mut filters = Vec::new();
+    for (label, kind) in all {
+        let is_current = kind == current;
+        let label = match number_of(counts, kind) {
+            0 if is_current => label.to_owned(),
+            0 => continue,
+            number => format!("{label} {}", count(number)),
+        };
         let link = query.clone().with("only", kind.map_or("", ImageKind::name)).with("page", "").link(PATH);
-        match number_of(counts, kind) {
-            0 => (kind == current).then(|| (label.to_owned(), link, true)),
-            number => Some((format!("{label} {}", count(number)), link, kind == current)),
-        }
-    };
-    all.into_iter().filter_map(filter).collect()
+        filters.push((label, link, is_current));
+    }
+    filters
 }
 
 impl ListPage<'_> {

@@ -32,5 +32,8 @@ pub async fn named(visit: &Visit, repository: &str, most: usize) -> Result<Image
 
 /// Separates a repository from its tag or digest.
 fn split_reference(name: &str) -> (&str, Option<&str>) {
-    name.split_once('@').map_or_else(|| split_tag(name), |(repository, digest)| (repository, Some(digest)))
+    match name.split_once('@') {
+        Some((repository, digest)) => (repository, Some(digest)),
+        None => split_tag(name),
+    }
 }

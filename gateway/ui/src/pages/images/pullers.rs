@@ -35,12 +35,9 @@ fn group(visit: &Visit) -> GroupName {
 }
 
 fn digest(visit: &Visit) -> Option<&str> {
-    visit
-        .query
-        .text("image")
-        .rsplit('@')
-        .next()
-        .filter(|text| text.starts_with("sha256:") || text.starts_with("sha512:"))
+    let last_part = visit.query.text("image").rsplit('@').next()?;
+    let is_digest = last_part.starts_with("sha256:") || last_part.starts_with("sha512:");
+    is_digest.then_some(last_part)
 }
 
 pub async fn show(visit: Visit) -> Result {
@@ -51,9 +48,8 @@ async fn page(visit: &Visit, form: Form, effects: Option<VerdictEffects>) -> Res
     let image = visit.query.text("image");
     let query = PullersQuery { image: Some(image.to_owned()), group_id: Some(group(visit)), ..PullersQuery::default() };
     if visit.query.has("csv") {
-        return visit
-            .download(v1::SHOW_PULLERS.fields(&PullersQuery { format: Some(UsageFormat::Csv), ..query }), "pulls.csv")
-            .await;
+        let query = PullersQuery { format: Some(UsageFormat::Csv), ..query };
+        return visit.download(v1::SHOW_PULLERS.fields(&query), "pulls.csv").await;
     }
 
     let answer = visit.api.call(v1::SHOW_PULLERS.fields(&query)).await?;

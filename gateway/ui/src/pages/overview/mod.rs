@@ -44,7 +44,8 @@ struct Overview<'a> {
 }
 
 async fn show(visit: Visit) -> Result {
-    let mut upstreams = UpstreamHealth::of(&visit, visit.upstreams().await?).await;
+    let upstreams = visit.upstreams().await?;
+    let mut upstreams = UpstreamHealth::of(&visit, upstreams).await;
     upstreams.sort_by_key(|health| health.state.sign.min(Sign::Well));
     let registries = visit.registries().await?;
     let mut problems = problems::find(&visit, &upstreams).await;
@@ -86,13 +87,11 @@ async fn show(visit: Visit) -> Result {
         (None, Err(_), _) => {
             ("The statistics cannot be read now.".to_owned(), "Cached images are served as usual.".to_owned())
         }
-        (None, Ok(None), Some(registry)) if !registry.registry_upstreams.is_empty() => (
-            format!(
-                "Ready. The first pull takes {}.",
-                if registry.needs_token { "two commands" } else { "one command" }
-            ),
-            visit.plain_http_advice().unwrap_or("The commands work with docker and podman.").to_owned(),
-        ),
+        (None, Ok(None), Some(registry)) if !registry.registry_upstreams.is_empty() => {
+            let commands = if registry.needs_token { "two commands" } else { "one command" };
+            let advice = visit.plain_http_advice().unwrap_or("The commands work with docker and podman.");
+            (format!("Ready. The first pull takes {commands}."), advice.to_owned())
+        }
         (None, Ok(None), _) => (
             "Nothing can be pulled yet.".to_owned(),
             "A registry gives clients one address, and asks its upstreams for images.".to_owned(),

@@ -57,7 +57,9 @@ fn of_upstream(visit: &Visit, upstream: &FullUpstream, failure: &UpstreamFailure
     let failed = why.and_then(|why| why.last_hour.iter().find(|count| causes.contains(&count.cause)));
 
     let mut actions = Vec::new();
-    actions.extend(failed.map(|count| ("See one of them", format!("/ui/why?cause={}", count.cause))));
+    if let Some(count) = failed {
+        actions.push(("See one of them", format!("/ui/why?cause={}", count.cause)));
+    }
     let label = match (visit.may_change(upstream.common.group_id), failure.refuses_credentials) {
         (true, true) => "Replace the password",
         (true, false) => "Test the connection",
@@ -87,12 +89,10 @@ fn of_upstream(visit: &Visit, upstream: &FullUpstream, failure: &UpstreamFailure
         _ => " The upstream belongs to another group: tell an admin.",
     };
 
+    let fail = if failure.is_of_renewal() && failed.is_none() { "will fail" } else { "fail" };
     Problem {
         sign: Sign::Bad,
-        headline: format!(
-            "Some pulls {}fail: the upstream “{name}” {verb}.",
-            if failure.is_of_renewal() && failed.is_none() { "will " } else { "" }
-        ),
+        headline: format!("Some pulls {fail}: the upstream “{name}” {verb}."),
         fact,
         consequence: format!("{cause} Cached images are still served.{helper}"),
         actions,

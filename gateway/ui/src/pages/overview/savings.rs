@@ -35,9 +35,10 @@ html_safe!(SavingsSection);
 impl SavingsSection {
     /// `None` if nothing was pulled in 30 days.
     pub async fn read(visit: &Visit) -> Result<Option<Self>> {
-        let price = visit.cookie(PRICE).map(|text| Fields::parse(text.as_bytes()));
-        let default = || Fields::of("price", DEFAULT_PRICE_PER_GB).with("currency", "$");
-        let price = price.filter(|price| price_of(price).is_some()).unwrap_or_else(default);
+        let price = match visit.cookie(PRICE).map(|text| Fields::parse(text.as_bytes())) {
+            Some(stored) if price_of(&stored).is_some() => stored,
+            _ => Fields::of("price", DEFAULT_PRICE_PER_GB).with("currency", "$"),
+        };
 
         let saved_since = async |from: Time| {
             let query =
@@ -53,8 +54,12 @@ impl SavingsSection {
             visit.api.call(v1::SHOW_TRAFFIC.fields(&by_hour)),
         )?;
 
+        if month.pulls == 0 {
+            return Ok(None);
+        }
+
         let chart = chart(&traffic.periods, visit.clock);
-        Ok((month.pulls > 0).then(|| Self { chart, today, month, price: Form::new(price) }))
+        Ok(Some(Self { chart, today, month, price: Form::new(price) }))
     }
 
     pub fn headline(&self) -> String {
@@ -82,7 +87,10 @@ fn saved_bytes(saved: &Saved) -> u64 {
 }
 
 fn price_of(fields: &Fields) -> Option<f64> {
-    fields.parsed("price").filter(|price| (0.0..=1e6).contains(price) && fields.text("currency").chars().count() <= 3)
+    if fields.text("currency").chars().count() > 3 {
+        return None;
+    }
+    fields.parsed("price").filter(|price| (0.0..=1e6).contains(price))
 }
 
 pub async fn set_price(visit: Visit) -> Result {

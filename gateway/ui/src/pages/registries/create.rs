@@ -63,9 +63,10 @@ pub async fn create(visit: Visit) -> Result {
 
 async fn create_registry(visit: &Visit, group: u64, existing: &[FullUpstream]) -> Result<Registry> {
     let form = &visit.form;
-    if public_upstreams().any(|public| public.hardened && form.has(public.name) && among(public, existing).is_none())
-        && !(form.has("username") && form.has("password"))
-    {
+    let needs_account =
+        public_upstreams().any(|public| public.hardened && form.has(public.name) && among(public, existing).is_none());
+    let has_account = form.has("username") && form.has("password");
+    if needs_account && !has_account {
         return Err(PageError::field(
             "password",
             "dhi.io answers only with the user name and token of a Docker account",

@@ -63,11 +63,11 @@ async fn change(visit: &Visit, registry: &FullRegistry) -> Result<()> {
         let now = form.has(name);
         (now != before).then_some(now)
     };
+    let changes_prefix = visit.is_admin() && form.optional("prefix") != registry.prefix;
     let fields = FullRegistryFields {
         anonymous_pull: changed("anonymous_pull", registry.anonymous_pull),
         official_images: changed("official_images", registry.official_images),
-        prefix: (visit.is_admin() && form.optional("prefix") != registry.prefix)
-            .then(|| form.text("prefix").to_owned()),
+        prefix: changes_prefix.then(|| form.text("prefix").to_owned()),
         open_shared_upstreams: form.parsed("open_shared_upstreams"),
     };
 

@@ -118,7 +118,12 @@ async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
     if pulls > 0 {
         remark.push(format!("{} in 30 days.", counted(pulls, "pull")));
     }
-    remark.push(if registry.needs_token { "Pulls need a token." } else { "Pulls need no token." }.to_owned());
+    let access = if registry.needs_token { "Pulls need a token." } else { "Pulls need no token." };
+    remark.push(access.to_owned());
+
+    let group_rules = rule_form::rules_in(&visit, registry).await?;
+    let rules = rule_rows(&visit, registry, group_rules, &order).await;
+    let warm_up = warm_up::scheduled(&visit, id).await?;
 
     let page = RegistryPage {
         visit: &visit,
@@ -127,9 +132,9 @@ async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
         may_change: visit.may_change(registry.common.group_id),
         headline: headline(registry, &order),
         remark: remark.join(" "),
-        rules: rule_rows(&visit, registry, rule_form::rules_in(&visit, registry).await?, &order).await,
+        rules,
         order,
-        warm_up: warm_up::scheduled(&visit, id).await?,
+        warm_up,
         clients: Clients::of(&visit, registry),
     };
     visit.page(&registry.common.name, &page)
@@ -140,24 +145,27 @@ async fn places(visit: &Visit, registry: &FullRegistry) -> Result<Vec<RankedUpst
     let mut upstreams = visit.list(v1::LIST_UPSTREAMS.fields(&of_its_group)).await?;
     upstreams.retain(|upstream| registry.link_to(upstream.common.id).is_some());
 
-    let place = |health: UpstreamHealth| {
-        let link = registry.link_to(health.upstream.common.id)?.clone();
+    let mut order = Vec::new();
+    for health in UpstreamHealth::of(visit, upstreams).await {
+        let Some(link) = registry.link_to(health.upstream.common.id).cloned() else { continue };
         let was_moved = visit.query.parsed("moved") == Some(link.id);
         let moved_from = if was_moved { visit.query.parsed("from") } else { None };
-        Some(RankedUpstream { link, health, moved_from })
-    };
-    let mut order: Vec<RankedUpstream> =
-        UpstreamHealth::of(visit, upstreams).await.into_iter().filter_map(place).collect();
+        order.push(RankedUpstream { link, health, moved_from });
+    }
+
     order.sort_by_key(|place| place.link.position);
     Ok(order)
 }
 
 fn headline(registry: &FullRegistry, order: &[RankedUpstream]) -> String {
     let name = &registry.common.name;
+    if order.is_empty() {
+        return format!("“{name}” has no upstream yet.");
+    }
+
     let failing: Vec<_> = order.iter().filter(|place| place.health.state.sign == Sign::Bad).collect();
     let asks = format!("“{name}” asks {}.", counted(order.len() as u64, "upstream"));
     match failing[..] {
-        _ if order.is_empty() => format!("“{name}” has no upstream yet."),
         [] if registry.warm_up_failures > 0 => {
             format!("{asks} Its warm-up failed for {}.", counted(registry.warm_up_failures, "image"))
         }

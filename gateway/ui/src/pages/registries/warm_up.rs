@@ -93,7 +93,8 @@ async fn carry_out(visit: &Visit, id: u64) -> Result {
                 // While an image is still downloading, only a line break is sent to the browser. It keeps proxies from
                 // closing the connection as idle.
                 let has_ended = image.is_complete || image.error.is_some();
-                Some((if has_ended { Finished(image).to_string() } else { "\n".to_owned() }, lines))
+                let html = if has_ended { Finished(image).to_string() } else { "\n".to_owned() };
+                Some((html, lines))
             });
 
             let page = visit.page("Warm-up", &Downloads { registry: id, images: warm_up.images.len() as u64 })?;

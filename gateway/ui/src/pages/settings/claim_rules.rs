@@ -48,11 +48,8 @@ async fn page(visit: &Visit, provider_id: u64, id: Option<u64>, form: &Form) -> 
     let headline = Headline::new(format!("Which tokens of “{}” does this rule accept?", provider.name), advice);
 
     let groups = Groups::read(visit).await?;
-    PROVIDERS.form_page(
-        visit,
-        form,
-        &ClaimRulePage { headline, id, back: providers::address(provider_id), example, groups, form },
-    )
+    let page = ClaimRulePage { headline, id, back: providers::address(provider_id), example, groups, form };
+    PROVIDERS.form_page(visit, form, &page)
 }
 
 async fn read(visit: &Visit, id: u64) -> Result<ClaimRuleSpec> {
@@ -96,7 +93,8 @@ pub async fn create(visit: Visit, Path(provider_id): Path<u64>) -> Result {
 }
 
 pub async fn change(visit: Visit, Path(id): Path<u64>) -> Result {
-    save(&visit, read(&visit, id).await?.provider_id, Some(id)).await
+    let provider_id = read(&visit, id).await?.provider_id;
+    save(&visit, provider_id, Some(id)).await
 }
 
 async fn save(visit: &Visit, provider_id: u64, id: Option<u64>) -> Result {

@@ -70,8 +70,10 @@ fn headline(group: &str, policy: Option<&CleanupPolicy>, clock: &LocalClock) -> 
         "A cleanup deletes cached images that were not pulled for some time. The next pull downloads them again.";
     let Some(policy) = policy else { return Headline::new(format!("“{group}” has no cleanup policy."), purpose) };
 
-    let next = policy.next_run_at.as_ref().map(|at| clock.format(format::timestamp(at), "%-d %B at %H:%M"));
-    let next = next.map(|at| format!("The next run is on {at}.")).unwrap_or_default();
+    let next = match &policy.next_run_at {
+        Some(at) => format!("The next run is on {}.", clock.format(format::timestamp(at), "%-d %B at %H:%M")),
+        None => String::new(),
+    };
     let days = counted(u64::from(policy.keep_n_days_after_download), "day");
     if policy.enabled {
         Headline::new(format!("“{group}” deletes images that were not pulled for {days}."), next)

@@ -139,23 +139,15 @@ pub async fn delete_rule(visit: Visit) -> Result {
 
 pub async fn delete(visit: Visit) -> Result {
     let GitLabSpec { url, rules } = read(&visit).await?.settings;
-    let question = Question {
-        typed: (!rules.is_empty()).then(|| "GitLab".to_owned()),
-        ..Question::new(
-            "Stop accepting job tokens?",
-            match rules.len() as u64 {
-                0 => format!("{url} has no rule, so no pull depends on it."),
-                count => {
-                    format!(
-                        "Pulls with job tokens of {url} then fail. This also deletes its {}.",
-                        counted(count, "rule")
-                    )
-                }
-            },
-            GITLAB.path,
-        )
-        .cancel_label("Keep accepting them")
+    let consequence = match rules.len() as u64 {
+        0 => format!("{url} has no rule, so no pull depends on it."),
+        count => format!("Pulls with job tokens of {url} then fail. This also deletes its {}.", counted(count, "rule")),
     };
+    let mut question =
+        Question::new("Stop accepting job tokens?", consequence, GITLAB.path).cancel_label("Keep accepting them");
+    if !rules.is_empty() {
+        question = question.must_type("GitLab");
+    }
 
     let notice = format!("Job tokens of {url} are no longer accepted.");
     visit.ask_and_call(question, v1::DELETE_GITLAB, GITLAB.path, &notice).await

@@ -35,7 +35,10 @@ impl Groups {
     }
 
     pub fn path(&self, id: &u64) -> String {
-        self.0.iter().find(|group| group.id == *id).map_or_else(|| id.to_string(), |group| group.path.clone())
+        match self.0.iter().find(|group| group.id == *id) {
+            Some(group) => group.path.clone(),
+            None => id.to_string(),
+        }
     }
 
     pub fn path_of(&self, name: &GroupName) -> String {

@@ -109,11 +109,13 @@ pub async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
         return Ok(page);
     }
 
-    visit.api.call(v1::DELETE_GROUP.id(GroupName::Id(id))).await.map_err(|error| match error.field.as_deref() {
-        Some("group") => PageError::new(error.status, format!("the group “{}” {}", group.path, error.message)),
-        _ => error,
-    })?;
-    visit.done(GROUPS.path, format!("The group “{}” is deleted.", group.path))
+    match visit.api.call(v1::DELETE_GROUP.id(GroupName::Id(id))).await {
+        Ok(_) => visit.done(GROUPS.path, format!("The group “{}” is deleted.", group.path)),
+        Err(error) if error.field.as_deref() == Some("group") => {
+            Err(PageError::new(error.status, format!("the group “{}” {}", group.path, error.message)))
+        }
+        Err(error) => Err(error),
+    }
 }
 
 #[cfg(test)]

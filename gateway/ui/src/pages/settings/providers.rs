@@ -105,10 +105,10 @@ pub async fn show_one(visit: Visit, Path(id): Path<u64>) -> Result {
     let IdentityProviderSpec { name, kind, issuer, audience, jwks_url } = &provider.settings;
     let values = Fields::of("name", name).with("kind", kind).with("issuer", issuer);
     let values = values.with("audience", audience).with("jwks_url", jwks_url.as_deref().unwrap_or_default());
-    one(&visit, &provider, &Form::new(values)).await
+    provider_page(&visit, &provider, &Form::new(values)).await
 }
 
-async fn one(visit: &Visit, provider: &IdentityProvider, form: &Form) -> Result {
+async fn provider_page(visit: &Visit, provider: &IdentityProvider, form: &Form) -> Result {
     let IdentityProvider { id, settings, .. } = provider;
     let mut rules = read_rules(visit).await?;
     rules.retain(|rule| rule.settings.provider_id == *id);
@@ -121,11 +121,8 @@ async fn one(visit: &Visit, provider: &IdentityProvider, form: &Form) -> Result 
 
     let groups = Groups::read(visit).await?;
     let rows = Pager::page(&address(*id), &visit.query, "rules", rules.len());
-    PROVIDERS.form_page(
-        visit,
-        form,
-        &ProviderPage { headline: Headline::new(text, detail), id: *id, rules, rows, groups, form },
-    )
+    let page = ProviderPage { headline: Headline::new(text, detail), id: *id, rules, rows, groups, form };
+    PROVIDERS.form_page(visit, form, &page)
 }
 
 async fn send(
@@ -155,7 +152,8 @@ pub async fn change(visit: Visit, Path(id): Path<u64>) -> Result {
         Ok(provider) => visit.done(&address(id), format!("“{}” is saved.", provider.settings.name)),
         Err(error) => {
             let form = Form::refused(&visit.form, error)?;
-            one(&visit, &read(&visit, id).await?, &form).await
+            let provider = read(&visit, id).await?;
+            provider_page(&visit, &provider, &form).await
         }
     }
 }
@@ -164,19 +162,14 @@ pub async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
     let name = read(&visit, id).await?.settings.name;
     let rules = count_rules(&read_rules(&visit).await?, id);
 
-    let question = Question {
-        typed: (rules > 0).then(|| name.clone()),
-        ..Question::new(
-            format!("Delete “{name}”?"),
-            match rules {
-                0 => "It has no claim rule, so no pull depends on it.".to_owned(),
-                _ => format!(
-                    "This also deletes its {}. Its tokens are then refused, and pulls with them fail.",
-                    counted(rules, "claim rule")
-                ),
-            },
-            address(id),
-        )
+    let question = if rules == 0 {
+        Question::new(format!("Delete “{name}”?"), "It has no claim rule, so no pull depends on it.", address(id))
+    } else {
+        let consequence = format!(
+            "This also deletes its {}. Its tokens are then refused, and pulls with them fail.",
+            counted(rules, "claim rule")
+        );
+        Question::new(format!("Delete “{name}”?"), consequence, address(id)).must_type(&name)
     };
 
     let notice = format!("“{name}” is deleted.");

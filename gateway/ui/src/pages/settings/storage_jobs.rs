@@ -117,23 +117,26 @@ fn scrub_report(scrub: &Scrub) -> Report {
     let left = scrub.damaged_objects.saturating_sub(scrub.repaired_objects);
     let damaged = counted(scrub.damaged_objects, "missing or damaged object");
 
-    match &scrub.error {
-        Some(error) => Report::interrupted(error),
-        None if !scrub.is_complete => Report {
-            progress: Some(Bar::of_total(scrub.total_bytes, &[(scrub.verified_bytes, "f-accent")])),
-            ..Report::running(format!(
-                "Verified {} of {} so far.",
-                bytes(scrub.verified_bytes),
-                bytes(scrub.total_bytes)
-            ))
-        },
-        None if left > 0 => Report::ended(
+    if let Some(error) = &scrub.error {
+        return Report::interrupted(error);
+    }
+    if !scrub.is_complete {
+        let text = format!("Verified {} of {} so far.", bytes(scrub.verified_bytes), bytes(scrub.total_bytes));
+        let progress = Bar::of_total(scrub.total_bytes, &[(scrub.verified_bytes, "f-accent")]);
+        return Report { progress: Some(progress), ..Report::running(text) };
+    }
+
+    if left > 0 {
+        Report::ended(
             format!("Found {damaged}, and could not repair {}.", format::count(left)),
             format!("{verified} The next pull downloads what was not repaired."),
-        ),
-        None if scrub.damaged_objects > 0 => Report::ended(format!("Found and repaired {damaged}."), verified),
-        None if scrub.verified_objects == 0 => Report::ended("The store is empty.", "There is nothing to verify."),
-        None => Report::ended("No stored object is damaged.", verified),
+        )
+    } else if scrub.damaged_objects > 0 {
+        Report::ended(format!("Found and repaired {damaged}."), verified)
+    } else if scrub.verified_objects == 0 {
+        Report::ended("The store is empty.", "There is nothing to verify.")
+    } else {
+        Report::ended("No stored object is damaged.", verified)
     }
 }
 

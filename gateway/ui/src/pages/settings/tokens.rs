@@ -40,11 +40,12 @@ impl TokensPage<'_> {
     fn expiry(&self, token: &Token) -> State {
         let Some(end) = &token.expires_at else { return State::new(Sign::Well, "never") };
         let clock = &self.visit.clock;
-        match timestamp(end) {
-            at if at <= clock.now => State::new(Sign::No, "expired"),
-            _ if expires_soon(token, clock.now) => State::new(Sign::Warn, clock.text(end)),
-            _ => State::new(Sign::Well, clock.text(end)),
+        if timestamp(end) <= clock.now {
+            return State::new(Sign::No, "expired");
         }
+
+        let sign = if expires_soon(token, clock.now) { Sign::Warn } else { Sign::Well };
+        State::new(sign, clock.text(end))
     }
 
     fn is_own(&self, token: &Token) -> bool {
@@ -136,9 +137,10 @@ pub async fn create(visit: Visit) -> Result {
         Err(error) => return list(&visit, &Form::refused(&visit.form, error)?).await,
     };
 
-    let end = token.expires_at.map_or("never expires".to_owned(), |end| {
-        format!("expires on {}", visit.clock.format(timestamp(&end), "%-d %B %Y"))
-    });
+    let end = match &token.expires_at {
+        Some(end) => format!("expires on {}", visit.clock.format(timestamp(end), "%-d %B %Y")),
+        None => "never expires".to_owned(),
+    };
     let detail = format!("It has the role {}, and {end}. Its value is not shown again.", token.role);
     value_page(&visit, Headline::new(format!("The token “{}” is ready. Copy it now.", token.name), detail), &value)
 }

@@ -28,8 +28,12 @@ struct AddUpstream<'a> {
 }
 
 pub async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
-    let values = KnownRegistry::find(visit.query.text("kind")).map_or_else(settings::defaults, settings::defaults_of);
-    render(&visit, &visit.registry(id).await?, Form::new(values), TestResult::default()).await
+    let values = match KnownRegistry::find(visit.query.text("kind")) {
+        Some(known) => settings::defaults_of(known),
+        None => settings::defaults(),
+    };
+    let registry = visit.registry(id).await?;
+    render(&visit, &registry, Form::new(values), TestResult::default()).await
 }
 
 async fn render(visit: &Visit, registry: &FullRegistry, form: Form, test: TestResult) -> Result {
@@ -48,17 +52,11 @@ async fn render(visit: &Visit, registry: &FullRegistry, form: Form, test: TestRe
         (upstream.common.id, format!("{} ({}{})", upstream.common.name, upstream.common.url, owner.unwrap_or_default()))
     });
 
-    let page = AddUpstream {
-        registry,
-        headline: test
-            .headline(form.values.text("name"))
-            .unwrap_or_else(|| "Where do the images come from?".to_owned()),
-        existing: existing.collect(),
-        opens_shared: registry.anonymous_pull
-            && upstreams.iter().any(|upstream| other_group(upstream.common.group_id).is_some()),
-        form,
-        test,
-    };
+    let headline =
+        test.headline(form.values.text("name")).unwrap_or_else(|| "Where do the images come from?".to_owned());
+    let opens_shared =
+        registry.anonymous_pull && upstreams.iter().any(|upstream| other_group(upstream.common.group_id).is_some());
+    let page = AddUpstream { registry, headline, existing: existing.collect(), opens_shared, form, test };
     visit.page("New upstream", &page)
 }
 
@@ -133,8 +131,9 @@ async fn create(visit: &Visit, registry: &FullRegistry) -> Result<String> {
 
 pub async fn share(visit: Visit, Path(registry_id): Path<u64>) -> Result {
     let upstream_id = visit.form.parsed("upstream_id").ok_or_else(PageError::not_found)?;
-    let (new, registry, all) =
-        (visit.upstream(upstream_id).await?, visit.registry(registry_id).await?, visit.upstreams().await?);
+    let new = visit.upstream(upstream_id).await?;
+    let registry = visit.registry(registry_id).await?;
+    let all = visit.upstreams().await?;
 
     let change = new.naming().and_then(|new| pulls_changed_by(&new, &registry, &all)).map(|change| sentence(&change));
     let consequences = Vec::from_iter(change.into_iter().chain(registry.published_by_linking(&new)));

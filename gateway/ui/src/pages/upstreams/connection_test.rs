@@ -94,19 +94,17 @@ impl TestResult {
 
     /// The form as it was tested, with the field that is at fault.
     pub fn form(&self, values: &Fields) -> Form {
-        let refused = match self.passed {
-            _ if self.error.contains(TOKEN_HOST) => {
-                Some(PageError::field("token_host", "the upstream signs in at another host"))
-            }
-            Some(SIGN_IN) if !self.error.contains(NOT_RENEWED) => {
-                let reason = if values.has("username") {
-                    "refuses this user name or password"
-                } else {
-                    "asks for a user name and a password"
-                };
-                Some(PageError::field("password", format!("the upstream {reason}")))
-            }
-            _ => None,
+        let refused = if self.error.contains(TOKEN_HOST) {
+            Some(PageError::field("token_host", "the upstream signs in at another host"))
+        } else if self.passed == Some(SIGN_IN) && !self.error.contains(NOT_RENEWED) {
+            let reason = if values.has("username") {
+                "refuses this user name or password"
+            } else {
+                "asks for a user name and a password"
+            };
+            Some(PageError::field("password", format!("the upstream {reason}")))
+        } else {
+            None
         };
         Form { values: values.clone(), error: self.refusal.clone().or(refused) }
     }
@@ -175,8 +173,12 @@ fn facts(visit: &Visit, details: &ConnectionDetails) -> [String; 5] {
 /// The number of steps that passed before `error`. The API reports an HTTP error of the upstream in the form
 /// `401 - Unauthorized`.
 fn steps_before(error: &str) -> usize {
-    match error.split_once(" - ").and_then(|(status, _)| status.parse::<u16>().ok()) {
-        _ if error.starts_with(LAYERS_BLOCKED) => LAYERS,
+    if error.starts_with(LAYERS_BLOCKED) {
+        return LAYERS;
+    }
+
+    let status = error.split_once(" - ").and_then(|(status, _)| status.parse::<u16>().ok());
+    match status {
         Some(401 | 403) => SIGN_IN,
         Some(_) => REGISTRY,
         None if error.contains("certificate is not accepted") => CERTIFICATE,

@@ -116,15 +116,17 @@ async fn render(visit: &Visit, upstream: &FullUpstream, form: Form, test: TestRe
         }
     };
 
-    let used_by = |registry: FullRegistry| {
-        let may_change = visit.may_change(registry.common.group_id);
-        let is_used = registry.link_to(upstream.common.id).is_some();
-        is_used.then_some((registry, may_change))
-    };
-    let registries = visit.registries().await?.into_iter().filter_map(used_by).collect();
+    let mut registries = Vec::new();
+    for registry in visit.registries().await? {
+        if registry.link_to(upstream.common.id).is_some() {
+            let may_change_registry = visit.may_change(registry.common.group_id);
+            registries.push((registry, may_change_registry));
+        }
+    }
+
     let pull_limit = PullLimitSection::read(visit, upstream).await;
-    visit
-        .page(name, &UpstreamPage { visit, upstream, registries, may_change, headline, remark, form, test, pull_limit })
+    let page = UpstreamPage { visit, upstream, registries, may_change, headline, remark, form, test, pull_limit };
+    visit.page(name, &page)
 }
 
 /// Handles the form of an upstream, which either tests the connection or saves the settings. A new URL or new
@@ -145,24 +147,31 @@ async fn submit(visit: Visit, Path(id): Path<u64>) -> Result {
         }
     }
 
-    let save = async {
-        let fields = settings::fields(form, Some(&upstream))?;
-        settings::check_publication(form, upstream.published_by_update(&fields, &visit.registries().await?))?;
-        if fields.changes_source(&upstream) && !form.has("empties_cache") {
-            let entries = visit.api.list(v4::LIST_CACHE_ENTRIES.id(id).unfiltered(), 1).await?.entries;
-            if !entries.is_empty() {
-                return Err(PageError::field("empties_cache", cache_is_lost(&upstream.common.name) + " Confirm that"));
-            }
-        }
-        visit.api.call(v1::UPDATE_UPSTREAM.id(id).fields(&fields)).await
-    };
-    let saved = save.await;
+    let saved = save(&visit, &upstream).await;
     if saved.is_ok() && action == "force" {
         test_saved(&visit, id).await;
     }
 
     match saved {
-        Ok(_) => visit.done(&address(id), format!("“{}” was saved.", form.text("name"))),
+        Ok(()) => visit.done(&address(id), format!("“{}” was saved.", form.text("name"))),
         Err(error) => render(&visit, &upstream, Form::refused(form, error)?, TestResult::default()).await,
     }
+}
+
+/// Saves the submitted settings. Fails if the change needs a confirmation that the form does not have.
+async fn save(visit: &Visit, upstream: &FullUpstream) -> Result<()> {
+    let form = &visit.form;
+    let id = upstream.common.id;
+    let fields = settings::fields(form, Some(upstream))?;
+    let registries = visit.registries().await?;
+    settings::check_publication(form, upstream.published_by_update(&fields, &registries))?;
+
+    if fields.changes_source(upstream) && !form.has("empties_cache") {
+        let entries = visit.api.list(v4::LIST_CACHE_ENTRIES.id(id).unfiltered(), 1).await?.entries;
+        if !entries.is_empty() {
+            return Err(PageError::field("empties_cache", cache_is_lost(&upstream.common.name) + " Confirm that"));
+        }
+    }
+
+    visit.api.call(v1::UPDATE_UPSTREAM.id(id).fields(&fields)).await.map(drop)
 }

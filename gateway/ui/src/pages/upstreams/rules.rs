@@ -24,16 +24,15 @@ impl RuleText {
     pub fn of(rule: &Rule) -> Self {
         let tag = rule.tag.as_ref().map(|tag| format!(":{tag}")).unwrap_or_default();
         let instead = if rule.effect == Effect::Replace { None } else { rule.instead.as_ref() };
-        let message = [rule.reason.as_deref().map(sentence), instead.map(|image| format!("Use {image}."))];
+        let sentences = [rule.reason.as_deref().map(sentence), instead.map(|image| format!("Use {image}."))];
+        let sentences: Vec<String> = sentences.into_iter().flatten().collect();
+        let message = if sentences.is_empty() { "–".to_owned() } else { sentences.join(" ") };
+
         Self {
             effect: sentence(&rule.effect.to_string()).trim_end_matches('.').to_owned(),
             image: ImageName::new(format!("{}{tag}", rule.image)),
             rest: rule_form::short(rule.to_string().splitn(3, ' ').nth(2).unwrap_or_default()),
-            message: message
-                .into_iter()
-                .flatten()
-                .reduce(|first, second| format!("{first} {second}"))
-                .unwrap_or_else(|| "–".to_owned()),
+            message,
         }
     }
 }
@@ -56,9 +55,9 @@ pub async fn add(visit: Visit, Path(id): Path<u64>) -> Result {
         ..Rule::from(&parsed)
     };
 
+    let consequence = consequence(&visit, &upstream, &rule).await;
     let question =
-        Question::new(format!("Add the rule “{rule}”?"), consequence(&visit, &upstream, &rule).await, address(id))
-            .cancel_label("Add no rule");
+        Question::new(format!("Add the rule “{rule}”?"), consequence, address(id)).cancel_label("Add no rule");
     if let Some(page) = visit.ask(question)? {
         return Ok(page);
     }

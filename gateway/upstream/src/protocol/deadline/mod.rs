@@ -129,7 +129,8 @@ impl Deadline {
     /// The remaining time; zero after the deadline.
     pub fn remaining(&self) -> Duration {
         let now = Instant::now();
-        (self.until + self.queued.lock().delay(now).saturating_sub(self.delay_before)).saturating_duration_since(now)
+        let delay = self.queued.lock().delay(now).saturating_sub(self.delay_before);
+        (self.until + delay).saturating_duration_since(now)
     }
 
     /// Remembers the host of `url` as the one being waited for, so that a timeout error can name it.

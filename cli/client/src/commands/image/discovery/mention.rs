@@ -16,28 +16,35 @@ pub(super) enum Mention {
 /// Replaces `$NAME`, `${NAME}`, `${NAME:-default}` and `${NAME:?error}`. If any variable has no value, returns the text
 /// unchanged.
 pub(super) fn expand(text: &str, variables: &Variables) -> String {
-    // Variables are expanded from right to left, so that in `${A:-$B}` the inner `$B` is expanded first.
-    let expand_last = |text: &str| {
-        let (before, rest) = text.rsplit_once('$')?;
-        let end_of_name =
-            |text: &str| text.find(|char: char| !char.is_ascii_alphanumeric() && char != '_').unwrap_or(text.len());
-        let (inner, after) =
-            rest.strip_prefix('{').map_or(Some(rest.split_at(end_of_name(rest))), |rest| rest.split_once('}'))?;
-        let (name, modifier) = inner.split_at(end_of_name(inner));
-
-        let value =
-            variables.get(name).map(String::as_str).filter(|value| !value.is_empty() || !modifier.starts_with(':'));
-        let value = match modifier.strip_prefix(':').unwrap_or(modifier).split_at_checked(1) {
-            Some(("-", default)) => value.unwrap_or(default),
-            Some(("+", other)) => value.map_or("", |_| other),
-            None | Some(("?", _)) => value?,
-            Some(_) => return None,
-        };
-        Some(format!("{before}{value}{after}"))
-    };
-
-    let mut steps = std::iter::successors(Some(text.to_owned()), |text| expand_last(text)).take(EXPANSIONS_MAX);
+    let mut steps =
+        std::iter::successors(Some(text.to_owned()), |text| expand_last(text, variables)).take(EXPANSIONS_MAX);
     steps.find(|text| !text.contains('$')).unwrap_or_else(|| text.to_owned())
+}
+
+/// Expands the last variable of the text. Going from right to left expands the inner `$B` of `${A:-$B}` first.
+fn expand_last(text: &str, variables: &Variables) -> Option<String> {
+    let (before, rest) = text.rsplit_once('$')?;
+    let (inner, after) = match rest.strip_prefix('{') {
+        Some(braced) => braced.split_once('}')?,
+        None => split_after_name(rest),
+    };
+    let (name, modifier) = split_after_name(inner);
+
+    let is_empty_unset = modifier.starts_with(':');
+    let value = variables.get(name).map(String::as_str).filter(|value| !value.is_empty() || !is_empty_unset);
+    let value = match modifier.strip_prefix(':').unwrap_or(modifier).split_at_checked(1) {
+        Some(("-", default)) => value.unwrap_or(default),
+        Some(("+", other)) => value.map_or("", |_| other),
+        None | Some(("?", _)) => value?,
+        Some(_) => return None,
+    };
+    Some(format!("{before}{value}{after}"))
+}
+
+/// Splits a text into the variable name at its start, and the rest.
+fn split_after_name(text: &str) -> (&str, &str) {
+    let end = text.find(|char: char| !char.is_ascii_alphanumeric() && char != '_').unwrap_or(text.len());
+    text.split_at(end)
 }
 
 /// Parses `NAME=value`, as in `ARG` and in the `.env` of compose.

@@ -43,8 +43,10 @@ pub(crate) fn without_pull_command(arguments: &[String]) -> &[String] {
         return &arguments[source..=source];
     }
 
-    let pull = arguments.iter().position(|word| word == "pull").filter(|pull| pull + 1 < arguments.len());
-    pull.map_or(arguments, |pull| &arguments[pull + 1..])
+    match arguments.iter().position(|word| word == "pull") {
+        Some(pull) if pull + 1 < arguments.len() => &arguments[pull + 1..],
+        _ => arguments,
+    }
 }
 
 impl ImageList {
@@ -141,10 +143,11 @@ impl ImageList {
             line.starts_with("---") || line.ends_with(':') || line.contains(": ") || line.starts_with(['{', '['])
         };
 
+        let starts_as_dockerfile =
+            lines().next().is_some_and(|line| line.starts_with("FROM ") || line.starts_with("ARG "));
+
         let mut mentions = Vec::new();
-        if is_dockerfile(path)
-            || lines().next().is_some_and(|line| line.starts_with("FROM ") || line.starts_with("ARG "))
-        {
+        if is_dockerfile(path) || starts_as_dockerfile {
             mentions = dockerfile::mentions(text);
         } else if has_ending(path, &["yaml", "yml"]) || lines().any(is_of_yaml) {
             for (number, (document, root)) in (1..).zip(yaml_tree::documents(text)) {

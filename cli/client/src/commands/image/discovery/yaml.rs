@@ -38,11 +38,16 @@ struct Search {
 }
 
 pub(super) fn mentions(root: &Node, path: &Path) -> Vec<Mention> {
-    let format = match root.get("services") {
-        _ if root.get("kind").is_some_and(|kind| !kind.text.is_empty()) => Format::Kubernetes,
-        _ if root.get("jobs").and(root.get("on")).is_some() => Format::GitHub,
-        Some(services) if services.entries.iter().any(|(name, _)| !name.is_empty()) => Format::Compose,
-        _ => Format::GitLab,
+    let format = if !root.text_of("kind").is_empty() {
+        Format::Kubernetes
+    } else if root.get("jobs").is_some() && root.get("on").is_some() {
+        Format::GitHub
+    } else if let Some(services) = root.get("services")
+        && services.entries.iter().any(|(name, _)| !name.is_empty())
+    {
+        Format::Compose
+    } else {
+        Format::GitLab
     };
     let is_unknown = format == Format::GitLab && !path.to_string_lossy().contains("gitlab-ci");
     let mut search = Search { format, is_unknown, ..Search::default() };
@@ -56,10 +61,9 @@ pub(super) fn mentions(root: &Node, path: &Path) -> Vec<Mention> {
     }
 
     for template in std::mem::take(&mut search.templates) {
-        if template
-            .split(['$', '{', '}', '-', '/', ':', '.'])
-            .any(|word| search.set_by_jobs.iter().any(|name| name == word))
-        {
+        let mut words = template.split(['$', '{', '}', '-', '/', ':', '.']);
+        let depends_on_jobs = words.any(|word| search.set_by_jobs.iter().any(|name| name == word));
+        if depends_on_jobs {
             search.skip(
                 &format!("{template} with the variables of other jobs"),
                 "`extends`, `default` and matrices are not evaluated",
@@ -106,15 +110,14 @@ impl Search {
             of_file.trim_start_matches('\u{feff}').lines().filter_map(assignment).chain(of_process).collect();
 
         for (name, service) in &services.entries {
-            match service.get("image") {
-                _ if service.get("build").is_some_and(|build| !build.is_empty()) => {
-                    self.skip(&format!("the service {name}"), "it is built; pass its Dockerfile")
-                }
-                Some(image) => self.image(&image.text, &variables),
-                None if service.get("extends").and_then(|base| base.get("file")).is_some() => {
-                    self.skip(&format!("the service {name}"), "pass the file that it extends too");
-                }
-                None => {}
+            let is_built = service.get("build").is_some_and(|build| !build.is_empty());
+            let extends_file = service.get("extends").and_then(|base| base.get("file")).is_some();
+            if is_built {
+                self.skip(&format!("the service {name}"), "it is built; pass its Dockerfile");
+            } else if let Some(image) = service.get("image") {
+                self.image(&image.text, &variables);
+            } else if extends_file {
+                self.skip(&format!("the service {name}"), "pass the file that it extends too");
             }
 
             for (_, volume) in service.get("volumes").into_iter().flat_map(|volumes| &volumes.entries) {
@@ -202,7 +205,8 @@ impl Search {
                 _ => {}
             }
 
-            self.below(value, if key.is_empty() { parent } else { key }, variables);
+            let nearest_key = if key.is_empty() { parent } else { key.as_str() };
+            self.below(value, nearest_key, variables);
         }
     }
 }

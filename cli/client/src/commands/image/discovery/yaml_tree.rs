@@ -44,7 +44,8 @@ impl Node {
     }
 
     fn scalar(text: &str) -> Self {
-        Self { text: if matches!(text, "~" | "null") { "" } else { text.trim() }.to_owned(), ..Self::default() }
+        let text = if matches!(text, "~" | "null") { "" } else { text.trim() };
+        Self { text: text.to_owned(), ..Self::default() }
     }
 
     fn collection(entries: Vec<(String, Rc<Self>)>) -> Self {
@@ -138,7 +139,9 @@ impl Reader {
             }
 
             let node = if matches!(tag.as_deref(), Some("!reset" | "!reference")) { Rc::default() } else { node };
-            self.anchors.extend(anchor.map(|anchor| (anchor, Rc::clone(&node))));
+            if let Some(anchor) = anchor {
+                self.anchors.insert(anchor, Rc::clone(&node));
+            }
             match open.last_mut() {
                 Some((.., children)) => children.push(node),
                 None => root = node,
@@ -166,7 +169,8 @@ impl Reader {
         entries.reverse();
 
         for entry in merged.iter().flat_map(|(_, value)| &value.entries) {
-            let copied = if entry.0.is_empty() { &entry.1.entries[..] } else { std::slice::from_ref(entry) };
+            let (key, item) = entry;
+            let copied = if key.is_empty() { &item.entries[..] } else { std::slice::from_ref(entry) };
             self.merged += copied.len().max(1);
             if self.merged > MERGED_MAX {
                 return Err("its merge keys copy too many entries".to_owned());

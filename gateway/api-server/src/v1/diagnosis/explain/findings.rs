@@ -92,9 +92,10 @@ impl Findings<'_> {
         let access = self.access();
         let stored_at = if is_in_a_region(&self.content) { access.map(|(upstream, _)| upstream) } else { None };
         let first = self.allowed().first().map(|view| view.upstream.id);
+        let is_by_digest = self.reference.tag().is_none() || self.by_rules.is_pinned;
         let (freshness, answered_by, asked_first) = match &self.foreseen.copy {
             // The content of a digest never changes, so a stored copy is always fresh.
-            _ if self.reference.tag().is_none() || self.by_rules.is_pinned => match stored_at {
+            _ if is_by_digest => match stored_at {
                 Some(_) => (api::Freshness::Fresh, stored_at, None),
                 None => (api::Freshness::Absent, None, first),
             },
@@ -103,13 +104,16 @@ impl Findings<'_> {
             None => (api::Freshness::Absent, None, self.foreseen.asks),
         };
         let entry = if self.by_rules.is_pinned { None } else { self.foreseen.copy.as_ref().map(|(_, _, entry)| entry) };
+        let name = match self.source.and_then(|id| self.registry.upstream(id)) {
+            Some(view) => view.full_name(self.repository),
+            None => self.repository.to_string(),
+        };
 
         Explanation {
             registry_id: self.registry.registry.id.0,
             image: String::new(),
             repository: self.repository.to_string(),
-            name: (self.source.and_then(|id| self.registry.upstream(id)))
-                .map_or_else(|| self.repository.to_string(), |view| view.full_name(self.repository)),
+            name,
             reference: self.reference.to_string(),
             steps: self.steps(steps, freshness, asked_first),
             by_rules: self.by_rules.outcome.clone(),
@@ -175,7 +179,12 @@ impl Findings<'_> {
 
         // A cached tag is normally fresh until its validity period ends. If the upstream has deleted the tag, the copy
         // stopped being fresh when the gateway noticed the deletion (`gone_since`).
-        let until = entry.gone_since.or_else(|| (!validity.is_zero()).then(|| entry.checked_at.after(validity)))?;
+        let until = match entry.gone_since {
+            Some(gone_since) => gone_since,
+            None if validity.is_zero() => return None,
+            None => entry.checked_at.after(validity),
+        };
+
         // A copy can become stale before `until`, for example because the upstream's password has changed. A stale copy
         // must not be shown as fresh until a future time, so no time is returned then.
         (freshness == api::Freshness::Fresh || until <= call.now()).then(|| until.into())

@@ -129,15 +129,14 @@ async fn explain_name(
         let mut findings = find(call, named, permit.repository(), reference, Ok((&candidates, &candidate))).await?;
         if !is_previous && let Some(previous) = findings.previous.clone() {
             steps.push(steps::taken_over(&previous.full_name()));
-            (candidate, is_previous) = (previous, true);
+            candidate = previous;
+            is_previous = true;
             continue;
         }
 
         if let Some(source) = findings.source.and_then(|id| named.upstream(id)) {
-            findings
-                .by_rules
-                .add_checks(call, permit.group(), &source.full_name(permit.repository()), findings.digest)
-                .await?;
+            let name = source.full_name(permit.repository());
+            findings.by_rules.add_checks(call, permit.group(), &name, findings.digest).await?;
         }
 
         let mut explained = findings.explained(call, steps);

@@ -66,6 +66,8 @@ impl RuleEffects {
         });
         let unconfirmed =
             choice.filter(|choice| choice.is_unconfirmed).map(|choice| steps::held_is_unconfirmed(choice.digest));
+        let chosen_step = choice.map(|choice| steps::chosen(choice.reason(), choice.digest));
+        let denial = if history.is_empty() { None } else { candidate.denial_at(upstream) };
 
         Self {
             outcome: RuleOutcome {
@@ -78,14 +80,8 @@ impl RuleEffects {
             },
             digest,
             is_pinned: rule.is_some_and(|deciding| deciding.rule.effect == Effect::Pin),
-            denial: (if history.is_empty() { None } else { candidate.denial_at(upstream) })
-                .or(chosen.err().map(|why| Denial::of_choice(why, upstream))),
-            steps: choice
-                .map(|choice| steps::chosen(choice.reason(), choice.digest))
-                .into_iter()
-                .chain(unconfirmed)
-                .chain(held.take(2))
-                .collect(),
+            denial: denial.or(chosen.err().map(|why| Denial::of_choice(why, upstream))),
+            steps: chosen_step.into_iter().chain(unconfirmed).chain(held.take(2)).collect(),
         }
     }
 
