@@ -41,6 +41,7 @@ pub mod metadata;
 pub mod offload;
 #[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated code")]
 pub mod pb;
+pub mod policy;
 pub mod records;
 pub mod text;
 pub mod time;

@@ -11,7 +11,7 @@ use roadstead_proto::configuration::prefix::Prefix;
 use roadstead_proto::configuration::registry::{
     ClaimRuleId, Group, GroupId, Registry, RegistryId, TokenId, UpstreamId,
 };
-use roadstead_proto::configuration::rule::{ClientRules, GroupRules, UpstreamPolicy};
+use roadstead_proto::configuration::rule::{GroupRules, UpstreamPolicy};
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::team::Teams;
 use roadstead_proto::configuration::token::{Token, TokenHash};
@@ -20,6 +20,7 @@ use roadstead_proto::configuration::verdict::{Verdict, VerdictKind, Verdicts};
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::image::namespace::{HUB, Namespace};
+use roadstead_proto::policy::ClientRules;
 use roadstead_proto::time::Timestamp;
 use tracing::warn;
 

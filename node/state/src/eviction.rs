@@ -10,11 +10,11 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use roadstead_proto::cache::entry::EntryRef;
 use roadstead_proto::cache::object::{EvictObjects, Evicted, EvictionPosition, ProtectedImages, StoredObject};
 use roadstead_proto::configuration::registry::{Group, GroupId, Link, RegionId, UpstreamId};
-use roadstead_proto::configuration::rule::ImageRules;
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_proto::metadata::outcome::{Changed, Outcome};
+use roadstead_proto::policy::ImageRules;
 use roadstead_proto::time::Timestamp;
 
 use crate::cache::images::{self, KeepingRules, RepositoryImages};

@@ -57,10 +57,10 @@ struct Index {
 
 /// The verdicts that hold under one full name.
 #[derive(Debug, Clone, Default)]
-pub(super) struct NamedVerdicts {
+pub(crate) struct NamedVerdicts {
     /// Releases and withdrawals.
-    pub(super) decisions: HashMap<Digest, Verdict>,
-    pub(super) passes: HashMap<Digest, Vec<CheckName>>,
+    pub(crate) decisions: HashMap<Digest, Verdict>,
+    pub(crate) passes: HashMap<Digest, Vec<CheckName>>,
 }
 
 impl VerdictKind {
@@ -172,7 +172,7 @@ impl Verdicts {
     }
 
     /// Whether any verdict holds only under one name.
-    pub(super) fn has_names(&self) -> bool {
+    pub(crate) fn has_names(&self) -> bool {
         self.0.as_ref().is_some_and(|index| !index.by_name.is_empty())
     }
 
@@ -181,7 +181,7 @@ impl Verdicts {
         index.recalls.get(digest).or_else(|| index.of_all_groups.recall(digest))
     }
 
-    pub(super) fn of_name(&self, name: &str) -> Option<Arc<NamedVerdicts>> {
+    pub(crate) fn of_name(&self, name: &str) -> Option<Arc<NamedVerdicts>> {
         self.0.as_ref()?.by_name.get(name).cloned()
     }
 }

@@ -6,11 +6,12 @@ use roadstead_base::limits::concurrency::{ClientKey, RequestSlots};
 use roadstead_base::telemetry::steps;
 use roadstead_metadata::snapshot::RegistryView;
 use roadstead_proto::configuration::registry::UpstreamId;
-use roadstead_proto::configuration::rule::{ImageRules, Notice, Pin, Refused};
+use roadstead_proto::configuration::rule::Notice;
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_proto::image::namespace::Namespace;
+use roadstead_proto::policy::{ImageRules, Pin, Refused};
 use roadstead_proto::records::story::Step;
 use roadstead_proto::time::Timestamp;
 

@@ -5,9 +5,10 @@ use std::fmt;
 use roadstead_api::REFUSED_BY_GROUP;
 use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::configuration::registry::UpstreamId;
-use roadstead_proto::configuration::rule::{CheckName, Effect, GroupRule, Held, Refused, Rule, time_text};
+use roadstead_proto::configuration::rule::{CheckName, Effect, GroupRule, Rule, time_text};
 use roadstead_proto::configuration::verdict::Verdict;
 use roadstead_proto::image::digest::Digest;
+use roadstead_proto::policy::{Held, Refused};
 use roadstead_proto::time::Timestamp;
 
 /// The maximum length of a rule's text in the statistics of refused pulls, in characters.

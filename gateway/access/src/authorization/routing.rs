@@ -22,10 +22,11 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use roadstead_metadata::snapshot::{RegistryView, UpstreamView};
-use roadstead_proto::configuration::rule::{ClientRules, GroupRule, ImageRules};
+use roadstead_proto::configuration::rule::GroupRule;
 use roadstead_proto::image::name::{Reference, RepositoryName};
 use roadstead_proto::image::namespace::{HUB, Namespace};
 use roadstead_proto::limits;
+use roadstead_proto::policy::{ClientRules, ImageRules};
 use roadstead_proto::time::Timestamp;
 
 use super::candidate::{Candidate, Candidates, ImageRequest, Replaced};

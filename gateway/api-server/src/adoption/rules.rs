@@ -4,8 +4,9 @@
 use roadstead_api::{Adoption, AppliedRule};
 use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
-use roadstead_proto::configuration::rule::{Effect, ImageRules};
+use roadstead_proto::configuration::rule::Effect;
 use roadstead_proto::image::name::Tag;
+use roadstead_proto::policy::ImageRules;
 use roadstead_proto::time::Timestamp;
 
 use super::work_limit::WorkLimit;

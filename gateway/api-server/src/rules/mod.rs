@@ -1,4 +1,5 @@
 //! Checks a rule of a group before it is added.
 
 pub(crate) mod completion;
+mod lint;
 pub(crate) mod trial;

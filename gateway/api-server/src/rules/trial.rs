@@ -7,9 +7,10 @@ use std::collections::{BTreeMap, HashSet};
 use roadstead_api::{DeniedImage, RuleTrial};
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::{Group, UpstreamId};
-use roadstead_proto::configuration::rule::{ClientRules, Effect, GroupRules, Rule, Rules, RulesError, UpstreamPolicy};
+use roadstead_proto::configuration::rule::{Effect, GroupRules, Rule, Rules, RulesError, UpstreamPolicy};
 use roadstead_proto::configuration::team::TeamPattern;
 use roadstead_proto::configuration::upstream::Upstream;
+use roadstead_proto::policy::ClientRules;
 use roadstead_proto::records::statistics::Counts;
 use roadstead_proto::time::Timestamp;
 

@@ -16,6 +16,7 @@ use crate::router::Route;
 pub(super) fn routes() -> Vec<Route> {
     [
         access::routes(),
+        policy::trials::routes(),
         reports::adoption::routes(),
         reports::audit::routes(),
         reports::usage::routes(),

@@ -17,10 +17,11 @@ use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_base::oci::manifest;
 use roadstead_base::telemetry::steps;
 use roadstead_proto::cache::entry::EntryRef;
-use roadstead_proto::configuration::rule::{Choice, DigestChoice, ImageRules, Notice, Refused};
+use roadstead_proto::configuration::rule::Notice;
 use roadstead_proto::image::name::{Reference, Tag};
 use roadstead_proto::image::tag_history::{DigestTags, SeenDigest};
 use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::policy::{Choice, DigestChoice, ImageRules, Refused};
 use roadstead_proto::trace;
 
 use self::checks::CheckRequests;

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use roadstead_proto::cache::entry::TagEntry;
-use roadstead_proto::configuration::rule::{Effect, ImageRules, time_text};
+use roadstead_proto::configuration::rule::{Effect, time_text};
 use roadstead_proto::configuration::verdict::VerdictKind;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::Tag;
+use roadstead_proto::policy::ImageRules;
 use roadstead_proto::records::checks::CheckRun;
 use roadstead_proto::text::{list, short_id};
 use roadstead_proto::time::{DAY, Timestamp};

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use roadstead_proto::cache::entry::TagEntry;
 use roadstead_proto::configuration::registry::{GroupId, Link, UpstreamId};
-use roadstead_proto::configuration::rule::{ClientRules, ImageRules};
 use roadstead_proto::configuration::verdict::Verdicts;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_proto::image::tag_history::TagHistory;
 use roadstead_proto::metadata::row::Children;
+use roadstead_proto::policy::{ClientRules, ImageRules};
 use roadstead_proto::wire::Record;
 
 use crate::rows::{InvalidKey, load_all, pages};

@@ -7,11 +7,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use roadstead_proto::configuration::registry::{Group, GroupId};
-use roadstead_proto::configuration::rule::{CheckName, ClientRules};
+use roadstead_proto::configuration::rule::CheckName;
 use roadstead_proto::configuration::verdict::{Verdict, VerdictKind};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
+use roadstead_proto::policy::ClientRules;
 use roadstead_proto::records::checks::{
     CHECKS_KEPT, CLAIM, CheckReport, CheckRun, ChecksPage, ChecksQuery, Findings, IN_USE,
 };

@@ -114,7 +114,7 @@ impl Effect {
 
     /// Whether a rule with this effect can override a rule with the effect `other`, or be overridden by it. `allow`,
     /// `deny` and `replace` rules can override each other. Any other rule can only override rules with the same effect.
-    pub(super) fn competes_with(self, other: Self) -> bool {
+    pub(crate) fn competes_with(self, other: Self) -> bool {
         let is_about_name = |effect| matches!(effect, Self::Allow | Self::Deny | Self::Replace);
         self == other || (is_about_name(self) && is_about_name(other))
     }
@@ -278,7 +278,7 @@ impl Rule {
     }
 
     /// Whether the rule applies to a tag. `tag` is `None` for a request by digest, or for the repository as a whole.
-    pub(super) fn matches_tag(&self, tag: Option<&PatternInput<'_>>) -> bool {
+    pub(crate) fn matches_tag(&self, tag: Option<&PatternInput<'_>>) -> bool {
         match (&self.tag, tag) {
             (_, None) if self.effect == Effect::Replace => false,
             (None, _) => true,

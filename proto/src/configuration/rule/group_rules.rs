@@ -40,7 +40,7 @@ pub struct GroupRule {
     /// age of images, it is sent only if a younger image has to be served.
     pub notice: Notice,
     /// The warning that clients get before the rule's start date, to announce the rule.
-    pub(super) announcement: Notice,
+    pub(crate) announcement: Notice,
 }
 
 /// A `Warning` header that tells a client how a rule affects its successful pull.
@@ -186,11 +186,11 @@ impl GroupRules {
     }
 
     /// The rules without the pins, the most specific first.
-    pub(super) fn by_precedence(&self) -> &[GroupRule] {
+    pub(crate) fn by_precedence(&self) -> &[GroupRule] {
         self.0.as_ref().map_or(&[], |prepared| &prepared.rules)
     }
 
-    pub(super) fn pins_of(&self, name: &str) -> Option<Arc<[GroupRule]>> {
+    pub(crate) fn pins_of(&self, name: &str) -> Option<Arc<[GroupRule]>> {
         self.0.as_ref()?.pins.get(name).cloned()
     }
 }

@@ -1,7 +1,7 @@
 //! Rules: which images may be pulled, and which image a name stands for.
 //!
 //! The rules of an upstream select the upstreams that are asked ([`UpstreamPolicy`]). The rules of a group decide
-//! what a client gets ([`ImageRules`]). They are matched against full names, such as `docker.io/library/python`.
+//! what a client gets ([`ImageRules`](crate::policy::ImageRules)). They are matched against full names, such as `docker.io/library/python`.
 //!
 //! # Which rule decides
 //!
@@ -24,21 +24,17 @@
 //! `deny` rule with a tag pattern does not apply, because an allowed tag may have the same content.
 //! A `replace` rule never applies to a request by digest.
 
-mod admission;
 mod definition;
 mod group_rules;
-mod matching_rules;
 mod patterns;
 mod precedence;
-mod required_checks;
 mod text;
 mod upstream_policy;
 
 pub use super::check_name::CheckName;
-pub use admission::{Choice, DigestChoice, Held, Pin, Refused};
 pub use definition::{Effect, Rule, RuleFields, RulesError};
 pub use group_rules::{GroupRule, GroupRules, Notice, at_hub};
-pub use matching_rules::{ClientRules, ImageRules};
 pub use patterns::{ImagePattern, OwnedImages, OwnedImagesError, TagPattern};
+pub(crate) use precedence::precedence;
 pub use text::{RuleTextError, duration_text, time_text};
 pub use upstream_policy::{FilterDecision, Rules, UpstreamPolicy};

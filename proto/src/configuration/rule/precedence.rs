@@ -5,17 +5,17 @@ use crate::image::pattern::Specificity;
 use crate::time::Timestamp;
 
 /// A sort key for how specific a rule is. Among matching rules, the one with the greatest key decides.
-pub(super) type Precedence = (Specificity, TagSpecificity, bool, bool, bool, Option<Timestamp>, bool, bool);
+pub(crate) type Precedence = (Specificity, TagSpecificity, bool, bool, bool, Option<Timestamp>, bool, bool);
 
 /// A single tag is narrower than a tag pattern, which is narrower than all tags.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum TagSpecificity {
+pub(crate) enum TagSpecificity {
     All,
     Some(Specificity),
     One,
 }
 
-pub(super) fn precedence(rule: &Rule) -> Precedence {
+pub(crate) fn precedence(rule: &Rule) -> Precedence {
     let tag = match &rule.tag {
         None => TagSpecificity::All,
         Some(pattern) if pattern.0.is_exact() => TagSpecificity::One,

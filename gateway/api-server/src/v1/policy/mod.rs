@@ -2,4 +2,5 @@
 
 pub(crate) mod checks;
 pub(crate) mod rules;
+pub(crate) mod trials;
 pub(crate) mod verdicts;

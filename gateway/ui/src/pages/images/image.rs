@@ -7,9 +7,10 @@ use roadstead_api::{
     CheckResult, CheckState, Explanation, ExplanationQuery, FullRegistry, ImageDetails, ImageDetailsQuery, ImageTag,
     Rule, TeamPulls, Time, Usage, v1,
 };
-use roadstead_proto::configuration::rule::{ClientRules, GroupRules};
+use roadstead_proto::configuration::rule::GroupRules;
 use roadstead_proto::image::name::{Tag, split_host};
 use roadstead_proto::image_reference::{ImageReference, with_reference};
+use roadstead_proto::policy::ClientRules;
 
 use super::forecast::{self, Reason};
 use super::history::History;

@@ -6,6 +6,7 @@ mod history;
 mod image;
 mod list;
 mod pullers;
+mod recall;
 mod shared;
 
 use axum::Router;
@@ -20,7 +21,7 @@ use crate::visit::Visit;
 pub fn routes() -> Router {
     Router::new()
         .route("/ui/images", get(list::show).post(actions::change_chosen))
-        .route(pullers::PATH, get(pullers::show).post(pullers::change))
+        .route(pullers::PATH, get(pullers::show).post(recall::change))
         .route("/ui/images/{*name}", get(image::show).post(actions::download_one))
 }
 

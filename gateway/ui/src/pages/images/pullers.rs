@@ -1,7 +1,7 @@
 //! The page that shows who has got an image or a digest. For a digest, it has the forms that recall and release it.
 
 use askama::Template;
-use roadstead_api::{GroupName, Pullers, PullersQuery, UsageFormat, VerdictChange, VerdictEffects, VerdictKind, v1};
+use roadstead_api::{GroupName, Pullers, PullersQuery, UsageFormat, VerdictEffects, VerdictKind, v1};
 
 use crate::components::{Form, ImageName, Pager, Sign, State};
 use crate::error::Result;
@@ -30,11 +30,11 @@ pub(super) fn address(group: u64, image: &str) -> String {
     Fields::of("group", group).with("image", image).link(PATH)
 }
 
-fn group(visit: &Visit) -> GroupName {
+pub(super) fn group(visit: &Visit) -> GroupName {
     GroupName::Id(visit.query.parsed("group").unwrap_or(visit.caller.group_id))
 }
 
-fn digest(visit: &Visit) -> Option<&str> {
+pub(super) fn digest(visit: &Visit) -> Option<&str> {
     let last_part = visit.query.text("image").rsplit('@').next()?;
     let is_digest = last_part.starts_with("sha256:") || last_part.starts_with("sha512:");
     is_digest.then_some(last_part)
@@ -44,7 +44,7 @@ pub async fn show(visit: Visit) -> Result {
     page(&visit, Form::default(), None).await
 }
 
-async fn page(visit: &Visit, form: Form, effects: Option<VerdictEffects>) -> Result {
+pub(super) async fn page(visit: &Visit, form: Form, effects: Option<VerdictEffects>) -> Result {
     let image = visit.query.text("image");
     let query = PullersQuery { image: Some(image.to_owned()), group_id: Some(group(visit)), ..PullersQuery::default() };
     if visit.query.has("csv") {
@@ -57,25 +57,6 @@ async fn page(visit: &Visit, form: Form, effects: Option<VerdictEffects>) -> Res
     let subject = if digest == Some(image) { short_id(image) } else { image.to_owned() };
     let rows = Pager::page(PATH, &visit.query, "clients", answer.pullers.len());
     visit.page(&subject.clone(), &WhoPage { visit, subject, digest, answer, rows, form, effects })
-}
-
-pub async fn change(visit: Visit) -> Result {
-    let digests = Vec::from_iter(digest(&visit).map(str::to_owned));
-    let mut change = VerdictChange {
-        reason: visit.form.optional("reason"),
-        all_groups: visit.form.has("all"),
-        ..VerdictChange::default()
-    };
-    match visit.form.text("change") {
-        "undo" => change.undo = digests,
-        "release" => change.release = vec![visit.query.text("image").to_owned()],
-        _ => change.recall = digests,
-    }
-
-    match visit.api.call(v1::CHANGE_VERDICTS.id(group(&visit)).fields(&change)).await {
-        Ok(effects) => page(&visit, Form::default(), Some(effects)).await,
-        Err(error) => page(&visit, Form::refused(&visit.form, error)?, None).await,
-    }
 }
 
 impl WhoPage<'_> {

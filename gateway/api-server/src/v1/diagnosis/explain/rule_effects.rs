@@ -7,11 +7,12 @@ use roadstead_access::authorization::{Candidate, Denial};
 use roadstead_api::{CheckResult, DecidingRule, Rule, RuleOutcome, TagDigest};
 use roadstead_base::telemetry::steps;
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
-use roadstead_proto::configuration::rule::{DigestChoice, Effect, time_text};
+use roadstead_proto::configuration::rule::{Effect, time_text};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::Tag;
 use roadstead_proto::image::tag_history::{DigestTags, SeenDigest};
 use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::policy::DigestChoice;
 use roadstead_proto::records::checks::{CheckRun, ChecksQuery};
 use roadstead_proto::records::story::Step;
 

@@ -7,10 +7,8 @@
 
 use std::time::Duration;
 
-use super::definition::Effect;
-use super::group_rules::{GroupRule, Notice};
 use super::matching_rules::{ImageRules, input};
-use crate::configuration::check_name::CheckName;
+use crate::configuration::rule::{CheckName, Effect, GroupRule, Notice};
 use crate::configuration::verdict::Verdict;
 use crate::image::digest::Digest;
 use crate::image::name::Tag;

@@ -3,10 +3,7 @@
 use std::iter::repeat_with;
 use std::sync::Arc;
 
-use super::definition::Effect;
-use super::group_rules::{GroupRule, GroupRules, Notice};
-use super::precedence::precedence;
-use crate::configuration::check_name::CheckName;
+use crate::configuration::rule::{CheckName, Effect, GroupRule, GroupRules, Notice, precedence};
 use crate::configuration::team::Teams;
 use crate::configuration::verdict::{NamedVerdicts, Verdict, VerdictKind, Verdicts};
 use crate::image::digest::Digest;

@@ -1,10 +1,11 @@
 use super::*;
 use crate::configuration::registry::GroupId;
-use crate::configuration::rule::{ClientRules, GroupRules};
+use crate::configuration::rule::GroupRules;
 use crate::configuration::team::Teams;
 use crate::configuration::verdict::{VerdictKind, Verdicts};
 use crate::day::Day;
 use crate::image::tag_history::DigestTag;
+use crate::policy::ClientRules;
 
 const TODAY: Day = Day(20_818);
 const SHOP: &str = "job:shop/web/cart";

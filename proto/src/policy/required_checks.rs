@@ -1,10 +1,8 @@
 //! Decides which checks a digest must have passed. All matching `require` rules apply, unless a more specific one says
 //! `passes nothing`. A released digest needs no check.
 
-use super::definition::Effect;
-use super::group_rules::GroupRule;
 use super::matching_rules::{ImageRules, input};
-use crate::configuration::check_name::CheckName;
+use crate::configuration::rule::{CheckName, Effect, GroupRule};
 use crate::image::digest::Digest;
 use crate::image::name::Tag;
 use crate::time::Timestamp;

@@ -1,0 +1,114 @@
+//! Looks for signs of a mistake in a new rule.
+
+use std::collections::BTreeSet;
+
+use futures::future::join_all;
+use roadstead_access::authentication::Principal;
+use roadstead_access::authorization::{self, ImageRequest, NoCandidate};
+use roadstead_api::DeniedImage;
+use roadstead_metadata::snapshot::RegistryView;
+use roadstead_proto::configuration::rule::{Effect, ImagePattern, Rule};
+use roadstead_proto::image::name::{Reference, Tag, split_tag};
+use roadstead_proto::limits;
+use roadstead_upstream::error::UpstreamAnswer;
+use roadstead_upstream::protocol::deadline::Deadline;
+use roadstead_upstream::requests::{list_requests, manifest_requests};
+
+use super::completion::RuleCheck;
+
+/// A replacement is looked up for this many of the images that were pulled most.
+const TRIED_MAX: usize = 10;
+
+impl RuleCheck<'_> {
+    /// Questions a host without an upstream, and a replacement or a pinned digest that cannot be pulled. A replacement
+    /// is tried for the first images of `pulled`, those that the rule would have applied to.
+    pub(crate) async fn doubts(&self, rule: &Rule, pulled: &[DeniedImage]) -> Vec<String> {
+        let serves = |registry: &RegistryView, name: &ImagePattern| {
+            registry.upstreams.iter().any(|view| name.may_be_at(&view.host))
+        };
+
+        let affected: Vec<_> = self.registries.iter().filter(|registry| serves(registry, &rule.image)).collect();
+        if affected.is_empty() {
+            return vec![format!(
+                "No upstream stands for the host of {}, so the rule matches no pull.",
+                rule.image.as_str()
+            )];
+        }
+
+        if let Some(digest) = rule.digest
+            && rule.effect == Effect::Pin
+        {
+            let reason = self.why_missing(affected[0], rule.image.as_str(), Some(Reference::Digest(digest))).await;
+            return Vec::from_iter(reason.map(|reason| format!("The digest {digest} {reason}.")));
+        }
+
+        let Some(target) = rule.replacement_name() else { return Vec::new() };
+        if let Some(lacking) =
+            affected.iter().find(|registry| target.parse().is_ok_and(|target| !serves(registry, &target)))
+        {
+            let name = &lacking.registry.name;
+            return vec![format!(
+                "Registry `{name}` has no upstream for {target}, so it would refuse these pulls. Add the upstream there, or narrow \
+                 the rule to another registry."
+            )];
+        }
+
+        let new_tag = rule.instead.as_ref().and_then(|instead| split_tag(instead.as_str()).1);
+        let of_pulled = |denied: &DeniedImage| {
+            Some((rule.replacement_of(&denied.image)?, new_tag.or(denied.tag.as_deref())?.parse().ok()))
+        };
+        let mut seen = BTreeSet::new();
+        let mut targets: Vec<(String, Option<Tag>)> = pulled
+            .iter()
+            .filter_map(of_pulled)
+            .filter(|replacement| seen.insert(replacement.clone()))
+            .take(TRIED_MAX)
+            .collect();
+        if targets.is_empty() {
+            let tag = new_tag.or(rule.tag.as_ref().map(|tag| tag.as_str()));
+            targets.push((target.to_owned(), tag.and_then(|tag| tag.parse().ok())));
+        }
+
+        let registry = affected[0];
+        let doubts = targets.into_iter().map(|(target, tag)| async move {
+            let reason = self.why_missing(registry, &target, tag.clone().map(Reference::Tag)).await?;
+            let tag = tag.as_ref().map(|tag| format!(":{tag}")).unwrap_or_default();
+            Some(format!("The replacement {target}{tag} {reason}."))
+        });
+        join_all(doubts).await.into_iter().flatten().collect()
+    }
+
+    /// Asks the upstreams for a manifest of an image, or for its list of tags. `None` if it exists or has a wildcard.
+    async fn why_missing(&self, registry: &RegistryView, name: &str, reference: Option<Reference>) -> Option<String> {
+        let caller = Principal::Authenticated(self.call.caller.clone());
+        let access = authorization::registry_access(self.snapshot, &caller, registry.registry.id, false).ok()?;
+        let (_, request) = authorization::request_for(self.snapshot, registry, name.parse().ok()?);
+        let request = ImageRequest { reference, ..request };
+        let candidates = match authorization::candidates(&access, request, self.call.now()) {
+            Ok(candidates) => candidates,
+            Err(NoCandidate::Denied(denial)) => return Some(format!("is denied: {denial}")),
+            Err(NoCandidate::UnknownHost(_)) => return None,
+        };
+
+        let candidate = &candidates.all()[0];
+        let client = &self.call.services.client;
+        let repository = candidate.permit.repository();
+        let deadline = Deadline::of_one(candidate.permit.requester(), limits::LIST_TIMEOUT);
+
+        let mut reason = "does not exist".to_owned();
+        for view in &candidate.permit.registry().upstreams {
+            let answer = match &candidate.reference {
+                Some(reference) => manifest_requests::head(client, view, repository, reference, &deadline)
+                    .await
+                    .map(|found| found.map(drop)),
+                None => list_requests::tags(client, view, repository, &deadline).await.map(|found| found.map(drop)),
+            };
+            match answer {
+                Ok(UpstreamAnswer::Here(())) => return None,
+                Ok(UpstreamAnswer::NotHere(_)) => {}
+                Err(fault) => reason = format!("could not be looked up: {fault}"),
+            }
+        }
+        Some(reason)
+    }
+}
