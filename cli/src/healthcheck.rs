@@ -49,7 +49,7 @@ pub(crate) fn plan(variable: impl Fn(&str) -> Option<OsString>) -> Result<Plan> 
 pub(crate) async fn run(plan: Plan) -> Result<(), HealthError> {
     let mut result = Ok(());
     for address in plan.0 {
-        result = check(address).await;
+        result = probe_readiness(address).await;
         if !matches!(result, Err(HealthError::NoAnswer { .. })) {
             break;
         }
@@ -57,7 +57,7 @@ pub(crate) async fn run(plan: Plan) -> Result<(), HealthError> {
     result
 }
 
-async fn check(address: SocketAddr) -> Result<(), HealthError> {
+async fn probe_readiness(address: SocketAddr) -> Result<(), HealthError> {
     let no_answer = |error: &reqwest::Error| HealthError::NoAnswer { address, reason: sentence(error) };
 
     // The only possible error is that a crypto provider is already installed, and this program installs no other than

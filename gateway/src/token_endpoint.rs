@@ -93,21 +93,7 @@ impl TokenEndpoint {
             Err(reason) => reason,
         };
 
-        let first_scope = request.scopes.iter().next();
-        let address = first_scope.map(|address| by_prefix(&self.snapshots.current(), address, self.mirror_registry));
-        let address = address.as_ref();
-        let story_request = StoryRequest {
-            id: id.clone(),
-            client,
-            operation: "token",
-            registry: address.and_then(|address| address.registry.or(self.mirror_registry)),
-            image: address.map(|address| ImageRequest {
-                host: None,
-                is_to_mirror: address.registry.is_none(),
-                repository: address.repository.clone(),
-                reference: None,
-            }),
-        };
+        let story_request = self.story_request(&request.scopes, client, &id);
         let trace = Trace::unsampled(began, || trace_parent(&head));
         let mut story = RunningStory::new(&self.stories, trace, story_request, &head);
         self.explain(&reason, &request, &mut story);
@@ -131,6 +117,26 @@ impl TokenEndpoint {
                 parse_form(head, body, buffer).await
             }
             _ => Err(TokenRefusal::Method),
+        }
+    }
+
+    /// Describes a token request for its diagnostic record, by the first image that it names.
+    fn story_request(&self, scopes: &Scopes, client: IpAddr, id: &HeaderValue) -> StoryRequest {
+        let first_scope = scopes.iter().next();
+        let address = first_scope.map(|address| by_prefix(&self.snapshots.current(), address, self.mirror_registry));
+        let address = address.as_ref();
+
+        StoryRequest {
+            id: id.clone(),
+            client,
+            operation: "token",
+            registry: address.and_then(|address| address.registry.or(self.mirror_registry)),
+            image: address.map(|address| ImageRequest {
+                host: None,
+                is_to_mirror: address.registry.is_none(),
+                repository: address.repository.clone(),
+                reference: None,
+            }),
         }
     }
 
@@ -214,16 +220,7 @@ impl TokenEndpoint {
             }
         };
 
-        // In an image name such as `team/app`, `team` may be a virtual registry's path prefix or part of the repository
-        // name. Only the pull decides which it is, so the token gets a scope for both.
-        let addresses = request.scopes.iter().flat_map(|address| {
-            let prefixed = by_prefix(&snapshot, address, None);
-            let other = if prefixed == *address { None } else { Some(prefixed) };
-            std::iter::once(address.clone()).chain(other)
-        });
-        let scopes =
-            addresses.filter(|address| self.may_pull(&snapshot, &principal, address, anonymous_pull)).collect();
-
+        let scopes = self.granted_scopes(&snapshot, &principal, &request.scopes, anonymous_pull);
         let grant = JwtGrant { subject, admission, name: name.to_owned(), scopes: Some(scopes) };
         let lifetime = jwt::lifetime(limits::JWT_LIFETIME, ends_at, now);
         let token = jwt::issue(&snapshot.signing, &grant, lifetime, now);
@@ -237,6 +234,24 @@ impl TokenEndpoint {
             issued_at: iso8601::format(now),
         };
         Ok(json(StatusCode::OK, &response))
+    }
+
+    /// The requested scopes that the principal may pull from.
+    fn granted_scopes(
+        &self,
+        snapshot: &Snapshot,
+        principal: &Principal,
+        requested: &Scopes,
+        anonymous_pull: bool,
+    ) -> Scopes {
+        // In an image name such as `team/app`, `team` may be a virtual registry's path prefix or part of the repository
+        // name. Only the pull decides which it is, so the token gets a scope for both.
+        let addresses = requested.iter().flat_map(|address| {
+            let prefixed = by_prefix(snapshot, address, None);
+            let other = if prefixed == *address { None } else { Some(prefixed) };
+            std::iter::once(address.clone()).chain(other)
+        });
+        addresses.filter(|address| self.may_pull(snapshot, principal, address, anonymous_pull)).collect()
     }
 
     /// Whether the request names images, and anonymous clients may pull all of them.

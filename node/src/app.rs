@@ -205,13 +205,13 @@ impl Node {
     fn start_jobs(&self) {
         let timing = &self.membership.timing;
 
-        self.every(timing.session_check, &self.meta, |meta| async move {
+        self.spawn_periodic(timing.session_check, &self.meta, |meta| async move {
             if let Err(error) = meta.end_expired_sessions().await {
                 debug!(%error, "failed to end expired sessions; the next check tries again");
             }
         });
 
-        self.every(timing.heartbeat, &self.membership, |membership| {
+        self.spawn_periodic(timing.heartbeat, &self.membership, |membership| {
             membership.group.runtime_config().elect(membership.may_elect());
             async move { membership.leadership.lead().await }
         });
@@ -219,16 +219,16 @@ impl Node {
         // Gateways subscribe to this member's stream of metadata changes. A heartbeat on that stream tells them that
         // they are up to date. So heartbeats are sent only while this member itself receives new commits.
         let feed = Arc::clone(&self.meta.feed);
-        self.every(WATCH_HEARTBEAT, &self.membership, move |membership| {
+        self.spawn_periodic(WATCH_HEARTBEAT, &self.membership, move |membership| {
             if membership.leadership.is_current() {
                 feed.send_heartbeat();
             }
             std::future::ready(())
         });
 
-        self.every(timing.greet_interval, &self.greeter, |greeter| async move { greeter.greet().await });
+        self.spawn_periodic(timing.greet_interval, &self.greeter, |greeter| async move { greeter.greet().await });
 
-        self.every(timing.checkpoint, &self.meta.state, |state| async move {
+        self.spawn_periodic(timing.checkpoint, &self.meta.state, |state| async move {
             // It is enough to log a failed sync of the state file. Applying the next log entry then fails too,
             // which stops raft.
             if let Err(error) = blocking(move || state.checkpoint()).await {
@@ -237,7 +237,7 @@ impl Node {
         });
     }
 
-    fn every<T: Send + Sync + 'static, F: Future<Output = ()> + Send>(
+    fn spawn_periodic<T: Send + Sync + 'static, F: Future<Output = ()> + Send>(
         &self,
         period: Duration,
         subject: &Arc<T>,

@@ -99,7 +99,7 @@ pub fn check_format(path: &Path) -> Result<(), StartError> {
 /// Creates the directory with access for this user only: the metadata holds names, addresses and token hashes.
 pub(crate) fn create_private(path: &Path) -> io::Result<()> {
     if path.exists() {
-        return close_files(path);
+        return restrict_file_permissions(path);
     }
 
     let mut builder = std::fs::DirBuilder::new();
@@ -115,7 +115,7 @@ pub(crate) fn create_private(path: &Path) -> io::Result<()> {
 }
 
 /// Makes the files of an existing data directory accessible to this user only.
-fn close_files(path: &Path) -> io::Result<()> {
+fn restrict_file_permissions(path: &Path) -> io::Result<()> {
     #[cfg(unix)]
     for file in [LOG_FILE, STATE_FILE, SNAPSHOT_FILE] {
         use std::os::unix::fs::PermissionsExt as _;

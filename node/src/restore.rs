@@ -108,7 +108,7 @@ fn create_log_and_marker(directory: &Path, applied: LogId, node_id: u64) -> io::
 }
 
 fn remove_leftovers(directory: &Path) -> io::Result<()> {
-    for name in names(directory)? {
+    for name in file_names(directory)? {
         if is_leftover(&name) {
             std::fs::remove_file(directory.join(name))?;
         }
@@ -122,7 +122,7 @@ fn remove_leftovers(directory: &Path) -> io::Result<()> {
 /// # Errors
 /// If it cannot be read.
 pub fn is_unused(directory: &Path) -> io::Result<bool> {
-    Ok(names(directory)?.iter().all(|name| name == "lost+found" || is_leftover(name)))
+    Ok(file_names(directory)?.iter().all(|name| name == "lost+found" || is_leftover(name)))
 }
 
 /// Whether an interrupted restore may have left a file of this name. Returns `false` for the marker file and the state
@@ -132,7 +132,7 @@ fn is_leftover(name: &str) -> bool {
     [SNAPSHOT_FILE, LOG_FILE].contains(&name) || [SNAPSHOT_FILE, LOG_FILE, MARKER_FILE].into_iter().any(is_part)
 }
 
-fn names(directory: &Path) -> io::Result<Vec<String>> {
+fn file_names(directory: &Path) -> io::Result<Vec<String>> {
     if !directory.exists() {
         return Ok(Vec::new());
     }

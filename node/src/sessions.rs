@@ -57,14 +57,14 @@ impl Sessions {
     /// this member is the leader.
     pub(crate) fn record_keep_alive(&self, term: u64, session: SessionId, report: &Report, now: Monotonic) {
         let heartbeat = Heartbeat { at: now, report: Some(report.clone()) };
-        current(&mut self.0.lock(), term, now).heartbeats.insert(session, heartbeat);
+        state_for_term(&mut self.0.lock(), term, now).heartbeats.insert(session, heartbeat);
     }
 
     /// Builds the status of all connected gateways from their last keep-alives. `open` lists their sessions. The caller
     /// must be the raft leader of `term`.
     pub(crate) fn fleet(&self, term: u64, open: Vec<(SessionId, Session)>, now: Monotonic) -> Fleet {
         let mut leader_term = self.0.lock();
-        let leader_term = current(&mut leader_term, term, now);
+        let leader_term = state_for_term(&mut leader_term, term, now);
 
         let mut merged = MergedSources::default();
         for Heartbeat { at, report } in leader_term.heartbeats.values() {
@@ -84,7 +84,7 @@ impl Sessions {
     /// Returns the sessions in `open` whose gateway has sent no keep-alive for [`SESSION_TTL`].
     pub(crate) fn expired(&self, term: u64, now: Monotonic, open: &[SessionId]) -> Vec<SessionId> {
         let mut leader_term = self.0.lock();
-        let leader_term = current(&mut leader_term, term, now);
+        let leader_term = state_for_term(&mut leader_term, term, now);
 
         if now.since(leader_term.checked_at) >= SESSION_TTL {
             leader_term.counting_since = now;
@@ -105,7 +105,7 @@ impl Sessions {
 
 /// Returns the keep-alives that were received in raft term `term`. If the stored ones are from another term, they are
 /// discarded, and the timeouts of all gateways restart at `now`.
-fn current(leader_term: &mut Option<LeaderTerm>, term: u64, now: Monotonic) -> &mut LeaderTerm {
+fn state_for_term(leader_term: &mut Option<LeaderTerm>, term: u64, now: Monotonic) -> &mut LeaderTerm {
     if leader_term.as_ref().is_none_or(|current| current.term != term) {
         *leader_term = None;
     }

@@ -79,12 +79,12 @@ pub fn without_command(text: &str) -> &str {
 /// Removes a surrounding pull command, the host, and the path of a virtual registry from an image name. The text may
 /// contain wildcards.
 pub fn without_registry(text: &str) -> &str {
-    split(without_command(text)).map_or(text, |(_, _, name)| name)
+    split_registry(without_command(text)).map_or(text, |(_, _, name)| name)
 }
 
 /// Splits an image name into (virtual registry id, host, remaining name). `virtual_registries/container/1/alpine` has
 /// an id, and `quay.io/app` has a host; no name yields both. Returns `None` if the id is malformed.
-fn split(image: &str) -> Option<(Option<RegistryId>, Option<Namespace>, &str)> {
+fn split_registry(image: &str) -> Option<(Option<RegistryId>, Option<Namespace>, &str)> {
     if let Some((_, path)) = image.split_once(BY_NUMBER) {
         let (registry, name) = path.split_once('/')?;
         return Some((Some(RegistryId(registry.parse().ok()?)), None, name));
@@ -108,7 +108,7 @@ impl FromStr for ImageReference {
             text.parse().map_err(|_| ImageReferenceError)
         }
 
-        let (registry, namespace, name) = split(without_command(text)).ok_or(ImageReferenceError)?;
+        let (registry, namespace, name) = split_registry(without_command(text)).ok_or(ImageReferenceError)?;
         let (name, digest) = match name.split_once('@') {
             Some((name, digest)) => (name, Some(Reference::Digest(part(digest)?))),
             None => (name, None),

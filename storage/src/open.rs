@@ -184,7 +184,7 @@ async fn open_bucket(
         "the bucket is unavailable: starting without it; pulls are served from the upstreams, and nothing is stored until it answers"
     );
     check.client.breaker.set_unchecked(Some(cause));
-    tokio::spawn(check.repeat(objects.clone()));
+    tokio::spawn(check.repeat_until_passed(objects.clone()));
     Ok((objects, None))
 }
 
@@ -211,7 +211,7 @@ impl BucketCheck {
     }
 
     /// Repeats the checks until they pass, and then lets `objects` use the bucket.
-    async fn repeat(self, objects: ObjectTier) {
+    async fn repeat_until_passed(self, objects: ObjectTier) {
         let direct = self.client.bypassing_breaker();
         let mut logged_at = Instant::now();
         let capabilities = loop {

@@ -34,11 +34,11 @@ impl Directory {
         }
 
         roadstead_node::check_format(&path.join(NODE))?;
-        prepare(path).map_err(failed(path))?;
+        prepare(path).map_err(access_error(path))?;
 
         // Messages show the absolute path, because operators may not know the working directory of a service.
-        let path = path.canonicalize().map_err(failed(path))?;
-        let Some(lock) = lock(&path.join(LOCK)).map_err(failed(&path.join(LOCK)))? else {
+        let path = path.canonicalize().map_err(access_error(path))?;
+        let Some(lock) = lock(&path.join(LOCK)).map_err(access_error(&path.join(LOCK)))? else {
             bail!(
                 "the data directory {} is in use by another roadstead process; stop that process, or set another --data-dir",
                 path.display()
@@ -49,7 +49,7 @@ impl Directory {
         // If the folder of the embedded raft node exists, it is made private to this user. A missing folder is not
         // created here, because the node creates it itself.
         if directory.node().is_dir() {
-            close(&directory.node()).map_err(failed(&directory.node()))?;
+            close(&directory.node()).map_err(access_error(&directory.node()))?;
         }
         directory.with_folder(Self::spool)?.with_folder(Self::audit)
     }
@@ -61,7 +61,7 @@ impl Directory {
 
     fn with_folder(self, folder: impl FnOnce(&Self) -> PathBuf) -> Result<Self> {
         let path = folder(&self);
-        create_private(&path).and_then(|()| close(&path)).map_err(failed(&path))?;
+        create_private(&path).and_then(|()| close(&path)).map_err(access_error(&path))?;
         Ok(self)
     }
 
@@ -106,7 +106,7 @@ impl Directory {
     /// kept in the data directory.
     pub(crate) fn gateway_id(&self) -> Result<GatewayId> {
         let path = self.path.join("gateway-id");
-        if let Some(file) = private_file::read(&path).map_err(failed(&path))? {
+        if let Some(file) = private_file::read(&path).map_err(access_error(&path))? {
             let name = file.content.expose();
             if !is_plain_name(name) {
                 bail!(
@@ -117,13 +117,13 @@ impl Directory {
             return Ok(GatewayId(name.to_owned()));
         }
 
-        let name = format!("gw-{}", random::hex(8).map_err(failed(&path))?);
-        private_file::create(&path, &Secret::new(name.as_str())).map_err(failed(&path))?;
+        let name = format!("gw-{}", random::hex(8).map_err(access_error(&path))?);
+        private_file::create(&path, &Secret::new(name.as_str())).map_err(access_error(&path))?;
         Ok(GatewayId(name))
     }
 }
 
-fn failed(path: &Path) -> impl Fn(io::Error) -> Error {
+fn access_error(path: &Path) -> impl Fn(io::Error) -> Error {
     move |source| {
         anyhow!(
             "cannot access {} in the data directory: {source}; check that this user has write permission",

@@ -43,7 +43,7 @@ pub(crate) async fn join(
 ) -> Result<Option<Configured>> {
     let mut last_warning: Option<Instant> = None;
     loop {
-        let Some(attempt) = stop.run_until_cancelled(attempt(meta, credentials)).await else { return Ok(None) };
+        let Some(attempt) = stop.run_until_cancelled(try_join(meta, credentials)).await else { return Ok(None) };
         let error = match attempt.as_ref().err().and_then(|error| error.downcast_ref::<ConfigureError>()) {
             Some(ConfigureError::Metadata(error @ (MetaError::Unavailable(_) | MetaError::NotLeader { .. }))) => error,
             _ => return attempt.map(Some),
@@ -59,14 +59,14 @@ pub(crate) async fn join(
     }
 }
 
-async fn attempt(meta: &dyn MetaStore, credentials: &JoinCredentials<'_>) -> Result<Configured> {
+async fn try_join(meta: &dyn MetaStore, credentials: &JoinCredentials<'_>) -> Result<Configured> {
     match meta.configuration(Consistency::Linearizable).await {
-        Ok(stored) => with_quorum(meta, credentials, stored).await,
-        Err(error) => without_quorum(meta, credentials, error).await,
+        Ok(stored) => join_with_quorum(meta, credentials, stored).await,
+        Err(error) => join_without_quorum(meta, credentials, error).await,
     }
 }
 
-async fn with_quorum(
+async fn join_with_quorum(
     meta: &dyn MetaStore,
     credentials: &JoinCredentials<'_>,
     stored: Configuration,
@@ -95,7 +95,7 @@ async fn with_quorum(
 
 /// Reads the configuration from a single raft node, whose copy may be stale. That is enough to serve pulls, so a
 /// gateway can restart even while the nodes have no quorum.
-async fn without_quorum(
+async fn join_without_quorum(
     meta: &dyn MetaStore,
     credentials: &JoinCredentials<'_>,
     error: MetaError,

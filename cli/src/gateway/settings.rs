@@ -67,7 +67,7 @@ pub(crate) fn resolve(options: GatewayOptions, variable: Variable<'_>) -> Result
         options: options.clone(),
     };
     let mut settings = settings::resolve(pulls, DEFAULTS, variable)?;
-    check(&settings, &cluster)?;
+    validate_cluster_settings(&settings, &cluster)?;
 
     // The cluster options are added to `settings` only after `settings::resolve`, because `roadstead serve` uses that
     // function too, and it rejects cluster options. `settings` needs them because `--check-config` prints them, and
@@ -89,7 +89,7 @@ fn region(name: &str) -> Result<RegionId> {
     name.parse().map_err(|error| anyhow!("the region `{name}` cannot be used: {error}"))
 }
 
-fn check(settings: &Settings, cluster: &ClusterSettings) -> Result<()> {
+fn validate_cluster_settings(settings: &Settings, cluster: &ClusterSettings) -> Result<()> {
     let ClusterOptions { nodes, peer_listen, peer_address, shared_directory, insecure, .. } = &cluster.options;
     let is_loopback = |address: &SocketAddr| address.ip().to_canonical().is_loopback();
 

@@ -23,8 +23,8 @@ pub(super) async fn run(flags: &Mirror) -> Result<()> {
     let shutdown = CancellationToken::new();
     signals::watch(shutdown.clone()).context("cannot watch for signals")?;
 
-    let url = for_machines(flags.url.clone())?;
-    write(&flags.directory, &flags.registries, &url)?;
+    let url = resolve_service_name(flags.url.clone())?;
+    write_hosts_files(&flags.directory, &flags.registries, &url)?;
     progress(format_args!("containerd pulls from {} through {url}", flags.registries.join(", ")));
 
     shutdown.cancelled().await;
@@ -33,7 +33,7 @@ pub(super) async fn run(flags: &Mirror) -> Result<()> {
 
 /// Replaces the DNS name of a Kubernetes Service by its IP address, because containerd does not use the cluster's DNS.
 /// The address stays the same for as long as the Service exists.
-fn for_machines(mut url: Url) -> Result<Url> {
+fn resolve_service_name(mut url: Url) -> Result<Url> {
     if url.domain().is_some_and(|domain| domain.split('.').nth(2) == Some("svc")) {
         let addresses = url.socket_addrs(|| None).context(format!("cannot resolve {url}"))?;
         if let Some(address) = addresses.first() {
@@ -44,7 +44,7 @@ fn for_machines(mut url: Url) -> Result<Url> {
     Ok(url)
 }
 
-fn write(directory: &Path, registries: &[String], url: &Url) -> Result<()> {
+fn write_hosts_files(directory: &Path, registries: &[String], url: &Url) -> Result<()> {
     let path = |registry: &String| directory.join(registry).join(FILE);
     if let Some(registry) = registries.iter().find(|registry| path(registry).exists() && !is_own(&path(registry))) {
         bail!(
@@ -105,7 +105,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let directory = directory.path();
         let url = "http://10.96.0.7/all".parse().unwrap();
-        let mirror = |registry: &str| write(directory, &[registry.to_owned()], &url);
+        let mirror = |registry: &str| write_hosts_files(directory, &[registry.to_owned()], &url);
         replace(&directory.join("quay.io"), "server = 'https://other.example'").unwrap();
 
         mirror("docker.io").unwrap();

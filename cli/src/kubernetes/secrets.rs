@@ -43,9 +43,9 @@ pub(super) async fn create_missing(api: &ApiServer, flags: &Setup) -> Result<()>
         }
 
         let authority = authority(api, authority_name).await?;
-        let ca = text(&authority, "tls.crt")?;
+        let ca = secret_value(&authority, "tls.crt")?;
         if let Some(secret) = api.get(Resource::Secret, other).await?
-            && text(&secret, "ca.crt")? != ca
+            && secret_value(&secret, "ca.crt")? != ca
         {
             bail!(
                 "the Secret {name} is missing, and {other} is from another authority than that in {authority_name}; delete {other} too, \
@@ -54,7 +54,7 @@ pub(super) async fn create_missing(api: &ApiServer, flags: &Setup) -> Result<()>
         }
 
         let subject = Subject { roles, name: name.clone(), validity: Validity::from_now(VALID) };
-        let issued = Authority::from_key(&Secret::new(text(&authority, "tls.key")?))?.issue(&subject)?;
+        let issued = Authority::from_key(&Secret::new(secret_value(&authority, "tls.key")?))?.issue(&subject)?;
         create(api, name, TLS, &json!({"ca.crt": ca, "tls.crt": issued.certificate, "tls.key": issued.key.expose()}))
             .await?;
     }
@@ -65,9 +65,9 @@ pub(super) async fn create_missing(api: &ApiServer, flags: &Setup) -> Result<()>
 pub(super) async fn identity(api: &ApiServer, name: &str) -> Result<Identity> {
     let secret = api.get(Resource::Secret, name).await?.context(format!("the Secret {name} does not exist"))?;
     Identity::new(&IdentityPem {
-        authority: text(&secret, "ca.crt")?,
-        certificate: text(&secret, "tls.crt")?,
-        key: Secret::new(text(&secret, "tls.key")?),
+        authority: secret_value(&secret, "ca.crt")?,
+        certificate: secret_value(&secret, "tls.crt")?,
+        key: Secret::new(secret_value(&secret, "tls.key")?),
     })
     .context("the certificate of the nodes cannot be used")
 }
@@ -92,7 +92,7 @@ async fn create(api: &ApiServer, name: &str, kind: &str, files: &Value) -> Resul
     Ok(secret)
 }
 
-fn text(secret: &Value, key: &str) -> Result<String> {
+fn secret_value(secret: &Value, key: &str) -> Result<String> {
     let bytes = secret["data"][key].as_str().and_then(|encoded| BASE64_STANDARD.decode(encoded).ok());
     let name = secret["metadata"]["name"].as_str().unwrap_or_default();
     bytes.and_then(|bytes| String::from_utf8(bytes).ok()).context(format!("the Secret {name} has no key {key}"))

@@ -70,7 +70,7 @@ fn read_one(host: ConnectionHost, table: &ConnectionTable) -> Result<OriginConne
     let authorities = match ca {
         None => None,
         Some(path) => {
-            let pem = content(&host, "ca", path)?;
+            let pem = read_file(&host, "ca", path)?;
             Some(Certificates::from_pem(&pem).map_err(|error| unusable(&host, "ca", path, error))?)
         }
     };
@@ -97,8 +97,8 @@ fn read_one(host: ConnectionHost, table: &ConnectionTable) -> Result<OriginConne
 }
 
 fn read_identity(host: &ConnectionHost, certificate: &Path, key: &Path) -> Result<ClientIdentity> {
-    let chain = content(host, "client_certificate", certificate)?;
-    let secret = content(host, "client_key", key)?;
+    let chain = read_file(host, "client_certificate", certificate)?;
+    let secret = read_file(host, "client_key", key)?;
     ClientIdentity::from_pem(&chain, &secret).map_err(|error| match error {
         PemError::NoCertificate | PemError::BadCertificate(_) => {
             unusable(host, "client_certificate", certificate, error)
@@ -107,7 +107,7 @@ fn read_identity(host: &ConnectionHost, certificate: &Path, key: &Path) -> Resul
     })
 }
 
-fn content(host: &ConnectionHost, key: &'static str, path: &Path) -> Result<Vec<u8>> {
+fn read_file(host: &ConnectionHost, key: &'static str, path: &Path) -> Result<Vec<u8>> {
     std::fs::read(path)
         .with_context(|| format!("cannot read {key} of [[upstream_connection]] `{host}` from {}", path.display()))
 }

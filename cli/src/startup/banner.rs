@@ -127,7 +127,20 @@ pub(crate) fn reachable(address: SocketAddr) -> SocketAddr {
 impl fmt::Display for Banner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "Roadstead {} is ready.\n", env!("CARGO_PKG_VERSION"))?;
+        self.write_summary(f)?;
 
+        for warning in &self.warnings {
+            writeln!(f, "\nWarning: {warning}.")?;
+        }
+
+        self.write_sign_in_link(f)?;
+        self.write_first_steps(f)
+    }
+}
+
+impl Banner {
+    /// Writes the table of addresses, upstreams and files.
+    fn write_summary(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.prefix() {
             Some(prefix) if self.public_url.is_some() => {
                 write!(f, "  Pull prefix  {prefix}\n  Listens at   {}", reachable(self.listen))?;
@@ -160,20 +173,21 @@ impl fmt::Display for Banner {
             writeln!(f, "  {label:<11}  {value}")?;
         }
         writeln!(f, "  Metrics      {}://{}/metrics", self.scheme(), reachable(self.admin))?;
-        writeln!(f, "  Data         {}", self.data_dir.display())?;
+        writeln!(f, "  Data         {}", self.data_dir.display())
+    }
 
-        for warning in &self.warnings {
-            writeln!(f, "\nWarning: {warning}.")?;
-        }
+    fn write_sign_in_link(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Some(link) = &self.sign_in_link else {
+            return writeln!(f, "\n`roadstead ui` prints a link that signs in to the web interface.");
+        };
 
-        if let Some(link) = &self.sign_in_link {
-            let minutes = SIGN_IN_LINK_LIFETIME.as_secs() / 60;
-            writeln!(f, "\nOpen the web interface as admin. This link works once, for {minutes} minutes:\n")?;
-            writeln!(f, "  {}{}", self.url(), link.expose())?;
-        } else {
-            writeln!(f, "\n`roadstead ui` prints a link that signs in to the web interface.")?;
-        }
+        let minutes = SIGN_IN_LINK_LIFETIME.as_secs() / 60;
+        writeln!(f, "\nOpen the web interface as admin. This link works once, for {minutes} minutes:\n")?;
+        writeln!(f, "  {}{}", self.url(), link.expose())
+    }
 
+    /// Writes the steps that lead to the first pull.
+    fn write_first_steps(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(host) = self.docker_desktop_host() {
             writeln!(f, "\nDocker Desktop runs in a virtual machine, and reaches this server at {host}.")?;
             writeln!(f, "Add this under Settings > Docker Engine, and restart Docker Desktop:\n")?;

@@ -40,9 +40,9 @@ pub(crate) fn observe(meter: &Meter, role: &'static str) {
         "Memory of the machine, or the limit of the container",
         default_blob_memory::total_bytes,
     );
-    gauge("process_resident_memory_bytes", "Resident memory", || status("VmRSS:").map(|kib| kib * 1024));
-    gauge("process_virtual_memory_bytes", "Virtual memory", || status("VmSize:").map(|kib| kib * 1024));
-    gauge("process_threads", "Threads of the operating system", || status("Threads:"));
+    gauge("process_resident_memory_bytes", "Resident memory", || read_proc_status("VmRSS:").map(|kib| kib * 1024));
+    gauge("process_virtual_memory_bytes", "Virtual memory", || read_proc_status("VmSize:").map(|kib| kib * 1024));
+    gauge("process_threads", "Threads of the operating system", || read_proc_status("Threads:"));
     gauge("process_open_fds", "Open file descriptors", open_files);
     gauge("process_max_fds", "Limit of open file descriptors", || getrlimit(Resource::Nofile).current);
 
@@ -61,7 +61,7 @@ fn processors() -> Option<u64> {
     Some(std::thread::available_parallelism().ok()?.get() as u64)
 }
 
-fn status(key: &str) -> Option<u64> {
+fn read_proc_status(key: &str) -> Option<u64> {
     let status = fs::read_to_string("/proc/self/status").ok()?;
     status.lines().find_map(|line| line.strip_prefix(key))?.split_whitespace().next()?.parse().ok()
 }

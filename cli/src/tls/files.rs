@@ -46,7 +46,7 @@ impl Files {
     /// Fails if a certificate or a key of this name exists.
     pub(crate) fn ensure_missing(&self, name: &str) -> Result<()> {
         match [self.key(name), self.certificate(name)].into_iter().find(|path| path.exists()) {
-            Some(path) => Err(exists(name, path)),
+            Some(path) => Err(already_exists_error(name, path)),
             None => Ok(()),
         }
     }
@@ -61,7 +61,7 @@ impl Files {
     /// looks usable but has no key.
     pub(crate) fn write(&self, name: &str, certificate: &str, key: &Secret) -> Result<()> {
         let failed = |path: PathBuf, source: io::Error| match source.kind() {
-            io::ErrorKind::AlreadyExists => exists(name, path),
+            io::ErrorKind::AlreadyExists => already_exists_error(name, path),
             _ => unusable(&path, source),
         };
 
@@ -87,7 +87,7 @@ impl Files {
     }
 }
 
-fn exists(name: &str, path: PathBuf) -> Error {
+fn already_exists_error(name: &str, path: PathBuf) -> Error {
     if name == AUTHORITY {
         anyhow!(
             "{} already exists and is not overwritten, because its certificates would become invalid; use it, or set another --dir",

@@ -59,7 +59,7 @@ async fn serve() -> Result<()> {
             env::temp_dir().display()
         )
     })?;
-    let (certificate, tls) = tls()?;
+    let (certificate, tls) = self_signed_tls()?;
     let stopped = CancellationToken::new();
     let router = router(&Arc::new(Provider::default()), stopped.clone());
 
@@ -70,7 +70,7 @@ async fn serve() -> Result<()> {
         tokio::select! {
             accepted = listener.accept() => {
                 let (stream, _) = accepted.context(START_FAILED)?;
-                tokio::spawn(connection(stream, tls.clone(), router.clone()));
+                tokio::spawn(serve_connection(stream, tls.clone(), router.clone()));
             }
             () = stopped.cancelled() => return Ok(()),
             // If Terraform is killed, it sends no shutdown request. The provider notices that its parent process has
@@ -86,7 +86,7 @@ fn listen() -> std::io::Result<(tempfile::TempDir, UnixListener)> {
     Ok((directory, listener))
 }
 
-fn tls() -> Result<(CertificateDer<'static>, TlsAcceptor)> {
+fn self_signed_tls() -> Result<(CertificateDer<'static>, TlsAcceptor)> {
     let generated =
         rcgen::generate_simple_self_signed(["localhost".to_owned()]).context("cannot create a certificate")?;
     let certificate = generated.cert.der().clone();
@@ -101,7 +101,7 @@ fn tls() -> Result<(CertificateDer<'static>, TlsAcceptor)> {
 }
 
 /// Serves one connection. Errors are ignored, because Terraform reports a failed connection itself.
-async fn connection(stream: UnixStream, tls: TlsAcceptor, router: Router) {
+async fn serve_connection(stream: UnixStream, tls: TlsAcceptor, router: Router) {
     let Ok(stream) = tls.accept(stream).await else { return };
     let service = TowerToHyperService::new(router);
     let _ = Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service).await;

@@ -51,7 +51,9 @@ pub(super) fn plan(schema: &Schema, prior: Option<&Object>, config: &Values) -> 
             // The configuration may have the same value as the prior state in another spelling, such as `2030-01-01`
             // for `2030-01-01T00:00:00Z`. The plan then keeps the prior value, so that no change shows. Terraform
             // allows this only for an attribute that is set in the configuration.
-            (_, Some(prior)) if config.has(name) && keeps(attribute, prior, &config.known) => field(prior, name),
+            (_, Some(prior)) if config.has(name) && is_same_as_prior(attribute, prior, &config.known) => {
+                field(prior, name)
+            }
             _ => configured(attribute, &config.known),
         };
         values.known.insert(name.to_owned(), known.clone());
@@ -67,7 +69,7 @@ fn inputs_are_unchanged(attribute: &Attribute, prior: &Object, planned: &Object)
     attribute.follows.iter().all(|input| planned.get(*input) == Some(field(prior, input)))
 }
 
-fn keeps(attribute: &Attribute, prior: &Object, config: &Object) -> bool {
+fn is_same_as_prior(attribute: &Attribute, prior: &Object, config: &Object) -> bool {
     let prior = field(prior, attribute.name);
     !prior.is_null() && attribute.is_same(prior, field(config, attribute.name))
 }

@@ -73,7 +73,7 @@ impl PageParams {
 
         let others = [(next, "next"), (previous, "prev"), (Some(1), "first"), (pages, "last")];
         let links = others.into_iter().filter_map(|(page, relation)| {
-            Some(format!("<{base}{}>; rel=\"{relation}\"", of_page(uri, page?, per_page)))
+            Some(format!("<{base}{}>; rel=\"{relation}\"", page_url(uri, page?, per_page)))
         });
         put("link", links.collect::<Vec<_>>().join(", "));
         headers
@@ -81,7 +81,7 @@ impl PageParams {
 }
 
 /// The URL of another page of the same call. A token in the query is left out, because links end up in logs.
-fn of_page(uri: &Uri, page: u64, per_page: u64) -> String {
+fn page_url(uri: &Uri, page: u64, per_page: u64) -> String {
     let mut query = url::form_urlencoded::Serializer::new(String::new());
     for (name, value) in url::form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()) {
         if !matches!(name.as_ref(), "page" | "per_page") && !crate::presented_token::is_credential(&name) {

@@ -32,15 +32,7 @@ pub(super) async fn read(
     let query = pairs(head.uri.query().unwrap_or_default().as_bytes());
     let body = if body.is_empty() { Map::new() } else { fields_of_body(head, body).await? };
     if unknown == UnknownKeys::Reject {
-        let is_known = |name: &str| {
-            is_credential(name)
-                || parameters
-                    .iter()
-                    .any(|parameter| parameter.name == name && parameter.location != ParameterLocation::Path)
-        };
-        if let Some(name) = query.keys().chain(body.keys()).find(|name| !is_known(name)) {
-            return Err(ApiError::unknown(name));
-        }
+        reject_unknown(parameters, &query, &body)?;
     }
 
     let mut values = Map::new();
@@ -67,13 +59,40 @@ pub(super) async fn read(
         }
     }
 
-    let changeable = parameters.iter().filter(|parameter| parameter.location == ParameterLocation::Body);
-    let names: Vec<&str> = changeable.map(|parameter| parameter.name.as_str()).collect();
-    if head.method == Method::PATCH && !names.is_empty() && !names.iter().any(|name| values.contains_key(*name)) {
-        let names = names.join(", ");
-        return Err(ApiError::Malformed(format!("{names} are missing, at least one parameter must be provided")));
+    if head.method == Method::PATCH {
+        require_a_change(parameters, &values)?;
     }
     Ok(values)
+}
+
+/// Fails if the query or the body has a name that is neither a parameter of the endpoint nor a credential.
+fn reject_unknown(
+    parameters: &[Parameter],
+    query: &Map<String, Value>,
+    body: &Map<String, Value>,
+) -> Result<(), ApiError> {
+    let is_known = |name: &str| {
+        is_credential(name)
+            || parameters
+                .iter()
+                .any(|parameter| parameter.name == name && parameter.location != ParameterLocation::Path)
+    };
+    match query.keys().chain(body.keys()).find(|name| !is_known(name)) {
+        Some(name) => Err(ApiError::unknown(name)),
+        None => Ok(()),
+    }
+}
+
+/// Fails if the endpoint has parameters in the body, and the request sets none of them.
+fn require_a_change(parameters: &[Parameter], values: &Map<String, Value>) -> Result<(), ApiError> {
+    let changeable = parameters.iter().filter(|parameter| parameter.location == ParameterLocation::Body);
+    let names: Vec<&str> = changeable.map(|parameter| parameter.name.as_str()).collect();
+    if names.is_empty() || names.iter().any(|name| values.contains_key(*name)) {
+        return Ok(());
+    }
+
+    let names = names.join(", ");
+    Err(ApiError::Malformed(format!("{names} are missing, at least one parameter must be provided")))
 }
 
 fn is_empty_number(schema: &Value, value: &Value) -> bool {

@@ -53,7 +53,7 @@ impl ProviderSignIn {
     /// The browser must keep that state until it returns to `redirect_uri`.
     pub async fn begin(&self, redirect_uri: String) -> Result<(Url, SignInAttempt), SignInError> {
         let snapshot = self.snapshots.current();
-        self.flow.begin(redirect_uri, &snapshot).await.inspect_err(log)
+        self.flow.begin(redirect_uri, &snapshot).await.inspect_err(log_failure)
     }
 
     /// Exchanges the authorisation code for a token that is valid for one web session. A refused code is written to the
@@ -70,7 +70,7 @@ impl ProviderSignIn {
             return Err(SignInError::Unavailable("too many sign-ins come from this address".to_owned()));
         };
 
-        let result = self.session_token(attempt, code).await.inspect_err(log);
+        let result = self.session_token(attempt, code).await.inspect_err(log_failure);
         if matches!(result, Err(SignInError::Refused(_) | SignInError::IdToken(_) | SignInError::NoRule { .. })) {
             self.refused_sign_ins.add(client, request).await;
         }
@@ -86,7 +86,7 @@ impl ProviderSignIn {
     }
 }
 
-fn log(error: &SignInError) {
+fn log_failure(error: &SignInError) {
     match error {
         SignInError::Unavailable(_) => warn!(%error, "sign-in by OpenID Connect failed"),
         _ => info!(%error, "sign-in by OpenID Connect refused"),

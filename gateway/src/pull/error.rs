@@ -219,7 +219,7 @@ fn describe(error: &PullError) -> ErrorResponse {
     };
 
     match error {
-        PullError::Route(error) => route(error),
+        PullError::Route(error) => describe_route_error(error),
         PullError::SignIn { reason, challenge } => ErrorResponse::plain(
             StatusCode::UNAUTHORIZED,
             OciCode::Unauthorized,
@@ -277,13 +277,14 @@ fn describe(error: &PullError) -> ErrorResponse {
                 format!("{name} may exist: {error}, but like a proxy or a registry in maintenance; try again");
             // `Retry-After` marks the 404 as doubtful. Another Roadstead that uses this one as its upstream then treats
             // it as a failure, and not as "not found".
-            ErrorResponse { message, ..fetch(*content, name, None, &FetchError::NotFound) }.retry_after(None)
+            ErrorResponse { message, ..describe_fetch_error(*content, name, None, &FetchError::NotFound) }
+                .retry_after(None)
         }
-        PullError::Fetch { content, name, hint, error } => fetch(*content, name, hint.as_deref(), error),
+        PullError::Fetch { content, name, hint, error } => describe_fetch_error(*content, name, hint.as_deref(), error),
     }
 }
 
-fn route(error: &RouteError) -> ErrorResponse {
+fn describe_route_error(error: &RouteError) -> ErrorResponse {
     match error {
         RouteError::Method => ErrorResponse::plain(
             StatusCode::METHOD_NOT_ALLOWED,
@@ -322,13 +323,48 @@ fn route(error: &RouteError) -> ErrorResponse {
     }
 }
 
-fn fetch(content: RequestedContent, name: &str, hint: Option<&str>, error: &FetchError) -> ErrorResponse {
-    let label = match content {
-        RequestedContent::Manifest => "manifest",
-        RequestedContent::Blob => "blob",
-        RequestedContent::Tags => "the tags of",
-        RequestedContent::Referrers => "the referrers of",
+impl RequestedContent {
+    /// The words that precede the image's name in a message.
+    fn label(self) -> &'static str {
+        match self {
+            Self::Manifest => "manifest",
+            Self::Blob => "blob",
+            Self::Tags => "the tags of",
+            Self::Referrers => "the referrers of",
+        }
+    }
+
+    fn not_found_code(self) -> OciCode {
+        match self {
+            Self::Manifest | Self::Referrers => OciCode::ManifestUnknown,
+            Self::Blob => OciCode::BlobUnknown,
+            Self::Tags => OciCode::NameUnknown,
+        }
+    }
+}
+
+fn describe_not_found(content: RequestedContent, name: &str, hint: Option<&str>, error: &FetchError) -> ErrorResponse {
+    let label = content.label();
+    let message = match error {
+        FetchError::Withdrawn { .. } => format!(
+            "{label} {name}: {error}; if the image has moved to another upstream, delete the cache entries of this \
+             upstream with `roadstead image delete`"
+        ),
+        _ => {
+            let hint = hint.map(|hint| format!("; {hint}")).unwrap_or_default();
+            format!("no upstream of this registry has {label} {name}{hint}")
+        }
     };
+    ErrorResponse::plain(StatusCode::NOT_FOUND, content.not_found_code(), message)
+}
+
+fn describe_fetch_error(
+    content: RequestedContent,
+    name: &str,
+    hint: Option<&str>,
+    error: &FetchError,
+) -> ErrorResponse {
+    let label = content.label();
     let failed = |status, code, reason: &str| {
         ErrorResponse::plain(status, code, format!("{label} {name}: {reason}")).retry_after(error.retry_after())
     };
@@ -355,24 +391,7 @@ fn fetch(content: RequestedContent, name: &str, hint: Option<&str>, error: &Fetc
     }
 
     match error.code() {
-        ErrorCode::NotFound => {
-            let code = match content {
-                RequestedContent::Manifest | RequestedContent::Referrers => OciCode::ManifestUnknown,
-                RequestedContent::Blob => OciCode::BlobUnknown,
-                RequestedContent::Tags => OciCode::NameUnknown,
-            };
-            let message = match error {
-                FetchError::Withdrawn { .. } => format!(
-                    "{label} {name}: {error}; if the image has moved to another upstream, delete the cache entries of this \
-                     upstream with `roadstead image delete`"
-                ),
-                _ => {
-                    let hint = hint.map(|hint| format!("; {hint}")).unwrap_or_default();
-                    format!("no upstream of this registry has {label} {name}{hint}")
-                }
-            };
-            ErrorResponse::plain(StatusCode::NOT_FOUND, code, message)
-        }
+        ErrorCode::NotFound => describe_not_found(content, name, hint, error),
         ErrorCode::ResourceExhausted => failed(
             StatusCode::TOO_MANY_REQUESTS,
             OciCode::Toomanyrequests,

@@ -75,7 +75,7 @@ impl ManifestResponder {
             let size = manifest.bytes.len() as u64;
             let part = match range::requested(headers, head.content_headers.etag()) {
                 None => None,
-                Some(ranges) => part(ranges, size)?,
+                Some(ranges) => selected_part(ranges, size)?,
             };
 
             if counts_as_use {
@@ -118,7 +118,7 @@ impl ManifestResponder {
 
 /// The part that a `Range` header selects. `None` means that the whole manifest is sent, which is also the response to
 /// a request for several ranges (RFC 9110 §14.2).
-fn part(ranges: &str, size: u64) -> Result<Option<Range<u64>>, ServeError> {
+fn selected_part(ranges: &str, size: u64) -> Result<Option<Range<u64>>, ServeError> {
     match range::select(Some(ranges), size) {
         Ok(Selection::Part(part)) => Ok(Some(part)),
         Ok(Selection::Whole | Selection::Parts(_)) => Ok(None),

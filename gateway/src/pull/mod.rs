@@ -183,7 +183,7 @@ impl PullHandler {
         {
             story.answered_from_memory(&candidates);
             let result = self.manifests.respond(&candidates, first, served, request.head);
-            return self.describe(pull, &candidates, first, result);
+            return self.with_other_image(pull, &candidates, first, result);
         }
 
         let trace = story.waits(principal, &candidates);
@@ -284,11 +284,11 @@ impl PullHandler {
         };
 
         let (candidate, result) = self.resolver.candidates.run(candidates, Recheck::WhenDue, attempt).await;
-        (candidate, self.describe(pull, candidates, candidate, result))
+        (candidate, self.with_other_image(pull, candidates, candidate, result))
     }
 
     /// Adds to a candidate's result which image it is about.
-    fn describe(
+    fn with_other_image(
         &self,
         pull: &Pull,
         candidates: &Candidates,

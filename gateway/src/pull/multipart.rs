@@ -32,16 +32,16 @@ impl Multipart {
         let media_type = format!("multipart/byteranges; boundary={boundary}");
         let mut body = Self { length: 0, media_type, boundary, size, parts };
 
-        let mut length = body.end().len() as u64;
+        let mut length = body.closing_boundary().len() as u64;
         for (index, part) in body.parts.iter().enumerate() {
-            length += body.head(index).len() as u64 + part.end - part.start;
+            length += body.part_header(index).len() as u64 + part.end - part.start;
         }
 
         body.length = length;
         body
     }
 
-    fn head(&self, index: usize) -> String {
+    fn part_header(&self, index: usize) -> String {
         let line_break = if index == 0 { "" } else { "\r\n" };
         let Self { boundary, size, .. } = self;
         let first = self.parts[index].start;
@@ -51,7 +51,7 @@ impl Multipart {
         )
     }
 
-    fn end(&self) -> String {
+    fn closing_boundary(&self) -> String {
         format!("\r\n--{}--\r\n", self.boundary)
     }
 
@@ -67,8 +67,8 @@ impl Multipart {
             }
 
             let (text, left) = match body.parts.get(next) {
-                Some(part) => (body.head(next), part.end - part.start),
-                None if next == body.parts.len() => (body.end(), 0),
+                Some(part) => (body.part_header(next), part.end - part.start),
+                None if next == body.parts.len() => (body.closing_boundary(), 0),
                 None => return Ok(None),
             };
             Ok(Some((text.into(), (body, bytes, next + 1, left))))

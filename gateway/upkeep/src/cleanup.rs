@@ -37,7 +37,7 @@ impl AgeLimits {
     pub async fn run(self) {
         self.clock_check.session.until_fleet_is_known().await;
         loop {
-            if let Err(error) = self.check().await {
+            if let Err(error) = self.run_due_cleanups().await {
                 debug!(%error, "the age limits could not be applied: this is tried again");
             }
             tokio::time::sleep(limits::CHECK_EVERY).await;
@@ -45,7 +45,7 @@ impl AgeLimits {
     }
 
     /// Runs the cleanups that are due, and continues those that this region has not finished.
-    async fn check(&self) -> Result<(), MetaError> {
+    async fn run_due_cleanups(&self) -> Result<(), MetaError> {
         let ClockCheck { clock, session, snapshots, .. } = &*self.clock_check;
         if !session.is_oldest_in_region() {
             return Ok(());

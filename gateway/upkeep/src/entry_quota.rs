@@ -55,14 +55,14 @@ impl EntryQuota {
     pub async fn run(self) {
         self.clock_check.session.until_fleet_is_known().await;
         loop {
-            if let Err(error) = self.check().await {
+            if let Err(error) = self.enforce_quotas().await {
                 debug!(%error, "the quotas of cache entries could not be checked");
             }
             sleep(limits::CHECK_EVERY).await;
         }
     }
 
-    async fn check(&self) -> Result<(), MetaError> {
+    async fn enforce_quotas(&self) -> Result<(), MetaError> {
         let mut over_quota = self.entries().await?;
         over_quota.retain(|_, entries| entries.count > self.entries_per_group);
 

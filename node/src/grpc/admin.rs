@@ -98,7 +98,7 @@ impl Service {
 
 /// The error for a backup request that fails because no raft leader is reachable. The message suggests the option
 /// `local`, which exports this node's possibly outdated copy of the metadata.
-fn only_local(reason: impl std::fmt::Display) -> Status {
+fn no_leader_for_backup(reason: impl std::fmt::Display) -> Status {
     let text = format!("{reason}; with `local`, this node exports its own state, which may be out of date");
     Status::unavailable(text)
 }
@@ -162,12 +162,12 @@ impl Admin for Service {
                         // The backup request could not be forwarded, because the leader is unreachable. That may last
                         // until a new leader is elected, so the error suggests exporting this node's own copy.
                         Err(status) if !was_sent(&status) => {
-                            Err(only_local(format_args!("the leader at {leader} cannot be reached")))
+                            Err(no_leader_for_backup(format_args!("the leader at {leader} cannot be reached")))
                         }
                         Err(status) => Err(status),
                     };
                 }
-                Err(error) => return Err(only_local(error)),
+                Err(error) => return Err(no_leader_for_backup(error)),
             }
         }
 

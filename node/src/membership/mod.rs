@@ -344,6 +344,15 @@ impl MembershipChanges {
                 .ok_or(MembershipError::NoSuccessor)?,
         };
 
+        let metrics = self.request_transfer(successor, deadline).await?;
+        match metrics.current_leader {
+            Some(leader) if to.is_none_or(|to| to == leader) => Ok(leader),
+            _ => Err(self.leadership.not_leader(&metrics)),
+        }
+    }
+
+    /// Asks `successor` to take over, and waits until any other member leads. Returns raft's metrics at that moment.
+    async fn request_transfer(&self, successor: u64, deadline: Instant) -> Result<RaftMetrics<Types>> {
         info!(to = successor, "transferring the leadership");
         let has_successor =
             |metrics: &RaftMetrics<Types>| metrics.current_leader.is_some_and(|leader| leader != self.id);
@@ -359,11 +368,7 @@ impl MembershipChanges {
             }
         };
 
-        let metrics = timeout_at(deadline, transferred).await.map_err(|_| MembershipError::NoSuccessor)??;
-        match metrics.current_leader {
-            Some(leader) if to.is_none_or(|to| to == leader) => Ok(leader),
-            _ => Err(self.leadership.not_leader(&metrics)),
-        }
+        timeout_at(deadline, transferred).await.map_err(|_| MembershipError::NoSuccessor)?
     }
 
     /// Transfers the raft leadership before this member stops, if it leads and another voter can take over. Gives up

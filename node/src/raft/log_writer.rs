@@ -225,7 +225,7 @@ fn can_be_delayed(batch: &[Job]) -> bool {
 /// whether the last transaction succeeded.
 fn commit_all(file: &LogFile, mut batch: Vec<Job>, mut jobs: Jobs) -> (Jobs, bool) {
     loop {
-        let succeeded = commit(file, batch);
+        let succeeded = commit_batch(file, batch);
         batch = std::iter::from_fn(|| jobs.try_recv().ok()).take(BATCH_MAX).collect();
         if can_be_delayed(&batch) {
             return (jobs, succeeded);
@@ -233,11 +233,11 @@ fn commit_all(file: &LogFile, mut batch: Vec<Job>, mut jobs: Jobs) -> (Jobs, boo
     }
 }
 
-fn commit(file: &LogFile, batch: Vec<Job>) -> bool {
+fn commit_batch(file: &LogFile, batch: Vec<Job>) -> bool {
     // Raft's commit index is read before the write transaction begins, so that the saved index is never ahead of the
     // entries in that transaction.
     let committed = file.tail().committed;
-    let result = write(file, &batch, committed).map_err(|error| file.first_error(error));
+    let result = write_batch(file, &batch, committed).map_err(|error| file.first_error(error));
     match &result {
         Ok(saved) => {
             let mut tail = file.tail();
@@ -273,13 +273,13 @@ impl Job {
 }
 
 /// Writes a batch in one transaction with one fsync. Returns the commit index that it saved, if any.
-fn write(file: &LogFile, batch: &[Job], committed: Option<LogId>) -> io::Result<Option<LogId>> {
+fn write_batch(file: &LogFile, batch: &[Job], committed: Option<LogId>) -> io::Result<Option<LogId>> {
     let transaction = file.database.begin_write().map_err(failed)?;
     let saved = {
         let mut entries = transaction.open_table(ENTRIES).map_err(failed)?;
         let mut facts = transaction.open_table(FACTS).map_err(failed)?;
         for job in batch {
-            execute(&job.operation, &mut entries, &mut facts, file.compactor())?;
+            apply_operation(&job.operation, &mut entries, &mut facts, file.compactor())?;
         }
 
         // The commit index is saved only if the file contains the entry at that index, because a restart applies all
@@ -298,7 +298,7 @@ fn write(file: &LogFile, batch: &[Job], committed: Option<LogId>) -> io::Result<
     Ok(saved)
 }
 
-fn execute(
+fn apply_operation(
     operation: &LogOperation,
     entries: &mut Table<'_, u64, &[u8]>,
     facts: &mut Table<'_, &str, &[u8]>,

@@ -58,7 +58,7 @@ impl Greeter {
 
         let time_limit = if has_moved { ANNOUNCE_TIMEOUT } else { NODE_CALL_TIMEOUT };
         let local_index = metrics.committed_membership_config.log_id().map_or(0, |id| id.index);
-        for (node, address) in self.others(membership) {
+        for (node, address) in self.other_members(membership) {
             let Some(response) = self.greet_one(node, &address, time_limit).await else { continue };
             let remote_index = response.membership.map_or(0, |id| id.index);
 
@@ -76,7 +76,7 @@ impl Greeter {
         }
     }
 
-    fn others(&self, membership: &raft::Membership) -> Vec<(u64, String)> {
+    fn other_members(&self, membership: &raft::Membership) -> Vec<(u64, String)> {
         let others = membership.nodes().filter(|(node, _)| **node != self.membership.id);
         others.map(|(node, member)| (*node, member.addr.clone())).collect()
     }
@@ -121,7 +121,7 @@ impl Greeter {
     /// Records the new address of this leader in the raft membership, once another member has reached it there. A
     /// leader without other members verifies the address itself.
     async fn record_own_address(&self, membership: &raft::Membership) -> Result<(), MembershipError> {
-        let others = self.others(membership);
+        let others = self.other_members(membership);
         if others.is_empty() {
             self.membership.verify_address(self.membership.id, &self.membership.address, NODE_CALL_TIMEOUT).await?;
             return self.record_address(self.membership.id, &self.membership.address).await;

@@ -29,7 +29,7 @@ impl Node {
             log_bytes: status.log_bytes,
             state_bytes: status.state_bytes,
             certificate_expires_at: self.membership().dialer.identity().map(|identity| identity.renew_before().0),
-            error: self.membership().stop_reason.reason().unwrap_or_else(|| self.problem(&status)),
+            error: self.membership().stop_reason.reason().unwrap_or_else(|| self.describe_problem(&status)),
         };
 
         pb::StatusResponse {
@@ -42,7 +42,7 @@ impl Node {
     }
 
     /// A message for the operator if this member has a full disk or slow connections to other voters. Empty otherwise.
-    fn problem(&self, status: &Status) -> String {
+    fn describe_problem(&self, status: &Status) -> String {
         if status.is_disk_full {
             return "its disk is full: free some space".to_owned();
         }

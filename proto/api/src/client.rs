@@ -62,12 +62,12 @@ pub struct Page<R> {
 impl<R> Page<R> {
     /// The number of the next page. `None` on the last page.
     pub fn next(&self) -> Option<usize> {
-        self.number("x-next-page")
+        self.numeric_header("x-next-page")
     }
 
     /// The number of entries of the whole list, if the server knows it.
     pub fn total(&self) -> Option<usize> {
-        self.number("x-total")
+        self.numeric_header("x-total")
     }
 
     /// The oldest time that a search of the audit log has reached, if the server stopped the search early. Older
@@ -76,20 +76,20 @@ impl<R> Page<R> {
         self.headers.get("x-looked-back-to")?.to_str().ok()
     }
 
-    fn number(&self, header: &str) -> Option<usize> {
+    fn numeric_header(&self, header: &str) -> Option<usize> {
         self.headers.get(header)?.to_str().ok()?.parse().ok()
     }
 }
 
 impl<T: Transport> Client<T> {
     pub async fn call<R: DeserializeOwned>(&self, request: Request<R>) -> Result<R, T::Error> {
-        let (response, _) = self.fetch(request).await?;
+        let (response, _) = self.send_and_decode(request).await?;
         Ok(response)
     }
 
     /// Reads the one page of a list that the request selects.
     pub async fn page<R: DeserializeOwned>(&self, request: Request<Vec<R>>) -> Result<Page<R>, T::Error> {
-        let (entries, headers) = self.fetch(request).await?;
+        let (entries, headers) = self.send_and_decode(request).await?;
         Ok(Page { entries, headers })
     }
 
@@ -127,21 +127,21 @@ impl<T: Transport> Client<T> {
 
     /// Sends a request, and returns the response without reading its body. A status other than 2xx is an error.
     pub async fn send(&self, request: Request<()>) -> Result<Response<T::Body>, T::Error> {
-        let request = encode(&request.operation, &request.arguments)?;
+        let request = encode_request(&request.operation, &request.arguments)?;
         let response = self.transport.send(request).await?;
         let status = response.status();
         if status.is_success() {
             return Ok(response);
         }
 
-        let body = read::<T>(response.into_body()).await.unwrap_or_default();
+        let body = read_body::<T>(response.into_body()).await.unwrap_or_default();
         Err(ResponseError::Status { status, body }.into())
     }
 
-    async fn fetch<R: DeserializeOwned>(&self, request: Request<R>) -> Result<(R, HeaderMap), T::Error> {
+    async fn send_and_decode<R: DeserializeOwned>(&self, request: Request<R>) -> Result<(R, HeaderMap), T::Error> {
         let (head, body) = self.send(request.read_as()).await?.into_parts();
-        let body = if head.status == StatusCode::NO_CONTENT { b"null".into() } else { read::<T>(body).await? };
-        let response = serde_json::from_slice(&body).map_err(|error| unexpected(&head.headers, &error))?;
+        let body = if head.status == StatusCode::NO_CONTENT { b"null".into() } else { read_body::<T>(body).await? };
+        let response = serde_json::from_slice(&body).map_err(|error| invalid_json_error(&head.headers, &error))?;
         Ok((response, head.headers))
     }
 }
@@ -168,7 +168,7 @@ impl<T: Transport, R: DeserializeOwned> LineReader<T, R> {
     }
 }
 
-async fn read<T: Transport>(mut body: T::Body) -> Result<Vec<u8>, T::Error> {
+async fn read_body<T: Transport>(mut body: T::Body) -> Result<Vec<u8>, T::Error> {
     let mut buffer = Vec::new();
     while read_more::<T>(&mut body, &mut buffer).await? {}
     Ok(buffer)
@@ -184,7 +184,7 @@ async fn read_more<T: Transport>(body: &mut T::Body, buffer: &mut Vec<u8>) -> Re
     Ok(true)
 }
 
-fn encode(operation: &Operation, arguments: &Arguments) -> Result<http::Request<Bytes>, ResponseError> {
+fn encode_request(operation: &Operation, arguments: &Arguments) -> Result<http::Request<Bytes>, ResponseError> {
     let escape = |text: &str| utf8_percent_encode(text, ESCAPED).to_string();
     let mut target = operation.path.replace("{*id}", "{id}").replace("{id}", &escape(&arguments.id));
     let mut request = http::Request::new(Bytes::new());
@@ -209,7 +209,7 @@ fn encode(operation: &Operation, arguments: &Arguments) -> Result<http::Request<
     Ok(request)
 }
 
-fn unexpected(headers: &HeaderMap, error: &serde_json::Error) -> ResponseError {
+fn invalid_json_error(headers: &HeaderMap, error: &serde_json::Error) -> ResponseError {
     if error.is_data() {
         return ResponseError::Unexpected(format!("with unexpected JSON: {error}"));
     }
@@ -224,7 +224,7 @@ mod tests {
     use crate::{AuditQuery, GroupName, RegistryFields, v1, v4};
 
     fn sent<R>(request: Request<R>) -> String {
-        let request = encode(&request.operation, &request.arguments).unwrap();
+        let request = encode_request(&request.operation, &request.arguments).unwrap();
         format!("{} {} {}", request.method(), request.uri(), String::from_utf8_lossy(request.body()))
     }
 

@@ -40,14 +40,14 @@ pub fn is_denied(explained: &Explanation) -> bool {
         return true;
     }
 
-    let Some(denying) = denying(explained) else { return false };
+    let Some(denying) = denying_upstream(explained) else { return false };
     let mut allowed = explained.upstreams.iter().filter(|upstream| upstream.verdict == Verdict::Allowed);
     has_delivered(denying) || allowed.all(|other| other.not_here)
 }
 
 /// The upstream whose rules deny the image, preferably one that has delivered the image before. `None` if a pull would
 /// be answered from the cache, or if an upstream that allows the image has delivered it.
-fn denying(explained: &Explanation) -> Option<&ExplainedUpstream> {
+fn denying_upstream(explained: &Explanation) -> Option<&ExplainedUpstream> {
     let with = |verdict| explained.upstreams.iter().filter(move |upstream| upstream.verdict == verdict);
     if explained.answered_by.is_some() || with(Verdict::Allowed).any(has_delivered) {
         return None;
@@ -99,14 +99,14 @@ pub fn headline(explained: &Explanation, time: &dyn Fn(&Time) -> String) -> (Str
 }
 
 fn availability(explained: &Explanation, time: &dyn Fn(&Time) -> String) -> (String, String) {
-    let Some(source) = upstream(explained, explained.answered_by) else { return without_copy(explained, time) };
+    let Some(source) = find_upstream(explained, explained.answered_by) else { return without_copy(explained, time) };
     let from = match size(explained) {
         Some(size) => format!("{size}, from “{}”.", source.name),
         None => format!("It comes from “{}”.", source.name),
     };
 
     let is_partial = !explained.stored_images.is_empty() && complete_images(explained).next().is_none();
-    let failing = upstream(explained, explained.asked_first).filter(|first| first.failure.is_some());
+    let failing = find_upstream(explained, explained.asked_first).filter(|first| first.failure.is_some());
     let (answer, consequence) = match (explained.freshness, failing, &explained.fresh_until) {
         (Freshness::Expired, Some(first), _) => {
             (format!("has expired, and “{}” fails.", first.name), " The copy is too old to be served.")
@@ -142,13 +142,13 @@ fn without_copy(explained: &Explanation, time: &dyn Fn(&Time) -> String) -> (Str
         return (answer, reason_of(denying).unwrap_or_default());
     }
 
-    if let Some(denying) = denying(explained) {
+    if let Some(denying) = denying_upstream(explained) {
         let reason = reason_of(denying).map(|reason| reason + " ").unwrap_or_default();
         let detail = format!("{reason}A pull fails unless another upstream has an image of this name.");
         return (format!("is denied at “{}”.", denying.name), detail);
     }
 
-    if let Some(first) = upstream(explained, explained.asked_first) {
+    if let Some(first) = find_upstream(explained, explained.asked_first) {
         if allowed().any(|upstream| upstream.cached) {
             let detail = "The first upstream that has the image decides what a pull gets.".to_owned();
             return (format!("is cached, but “{}” is asked first.", first.name), detail);
@@ -178,7 +178,7 @@ fn without_copy(explained: &Explanation, time: &dyn Fn(&Time) -> String) -> (Str
     pair("is not cached.", "A pull downloads it from the first upstream that has it, if any does.")
 }
 
-fn upstream(explained: &Explanation, id: Option<u64>) -> Option<&ExplainedUpstream> {
+fn find_upstream(explained: &Explanation, id: Option<u64>) -> Option<&ExplainedUpstream> {
     explained.upstreams.iter().find(|upstream| Some(upstream.id) == id)
 }
 

@@ -76,12 +76,12 @@ pub fn conform(schema: &Value, value: Value, unknown: UnknownKeys) -> Result<Val
     let has_type = |name| has_type(schema, name);
     let conformed = match value {
         Value::Null => has_type("null").then_some(Value::Null),
-        value if has_type("object") => return object(schema, value, unknown),
-        value if has_type("array") => return array(schema, value, unknown),
-        value if has_type("string") => text(schema, value),
-        value if has_type("integer") => integer(schema, &value),
-        value if has_type("number") => number(schema, &value),
-        value if has_type("boolean") => boolean(&value),
+        value if has_type("object") => return conform_object(schema, value, unknown),
+        value if has_type("array") => return conform_array(schema, value, unknown),
+        value if has_type("string") => conform_text(schema, value),
+        value if has_type("integer") => conform_integer(schema, &value),
+        value if has_type("number") => conform_number(schema, &value),
+        value if has_type("boolean") => conform_boolean(&value),
         _ => None,
     };
     conformed.ok_or(SchemaError::Invalid)
@@ -101,7 +101,7 @@ fn from_form(value: Value) -> Value {
     }
 }
 
-fn object(schema: &Value, value: Value, unknown: UnknownKeys) -> Result<Value, SchemaError> {
+fn conform_object(schema: &Value, value: Value, unknown: UnknownKeys) -> Result<Value, SchemaError> {
     let Value::Object(fields) = from_form(value) else { return Err(SchemaError::Invalid) };
     let mut required = schema["required"].as_array().into_iter().flatten().filter_map(Value::as_str);
     if required.any(|name| !fields.contains_key(name)) {
@@ -113,7 +113,7 @@ fn object(schema: &Value, value: Value, unknown: UnknownKeys) -> Result<Value, S
         let others = schema.get("additionalProperties").filter(|others| others.is_object());
         match schema["properties"].get(&name).or(others) {
             Some(schema) => {
-                let value = conform(schema, value, unknown).map_err(|error| error.below(&name))?;
+                let value = conform(schema, value, unknown).map_err(|error| error.nested_under(&name))?;
                 conformed.insert(name, value);
             }
             None if unknown == UnknownKeys::Reject => return Err(SchemaError::UnknownKey(name)),
@@ -124,12 +124,12 @@ fn object(schema: &Value, value: Value, unknown: UnknownKeys) -> Result<Value, S
     Ok(conformed.into())
 }
 
-fn array(schema: &Value, value: Value, unknown: UnknownKeys) -> Result<Value, SchemaError> {
+fn conform_array(schema: &Value, value: Value, unknown: UnknownKeys) -> Result<Value, SchemaError> {
     let Value::Array(items) = from_form(value) else { return Err(SchemaError::Invalid) };
     items.into_iter().map(|item| conform(&schema["items"], item, unknown)).collect()
 }
 
-fn text(schema: &Value, value: Value) -> Option<Value> {
+fn conform_text(schema: &Value, value: Value) -> Option<Value> {
     let text = match value {
         Value::String(text) => text,
         // An integer is converted to a string, but a float is refused. Parsing has lost the float's original spelling,
@@ -155,7 +155,7 @@ fn text(schema: &Value, value: Value) -> Option<Value> {
     (is_value && fits && is_time).then_some(Value::String(text))
 }
 
-fn integer(schema: &Value, value: &Value) -> Option<Value> {
+fn conform_integer(schema: &Value, value: &Value) -> Option<Value> {
     let text = match value {
         Value::String(text) => text.trim().to_owned(),
         Value::Number(number) => number.to_string(),
@@ -168,13 +168,13 @@ fn integer(schema: &Value, value: &Value) -> Option<Value> {
     }
 }
 
-fn number(schema: &Value, value: &Value) -> Option<Value> {
+fn conform_number(schema: &Value, value: &Value) -> Option<Value> {
     let number = value.as_f64().or_else(|| value.as_str()?.trim().parse().ok())?;
     let allowed = schema["minimum"].as_f64().unwrap_or(f64::MIN)..=schema["maximum"].as_f64().unwrap_or(f64::MAX);
     allowed.contains(&number).then(|| number.into())
 }
 
-fn boolean(value: &Value) -> Option<Value> {
+fn conform_boolean(value: &Value) -> Option<Value> {
     let text = match value {
         Value::String(text) => text.to_ascii_lowercase(),
         Value::Bool(_) | Value::Number(_) => value.to_string(),
@@ -189,7 +189,7 @@ fn boolean(value: &Value) -> Option<Value> {
 }
 
 impl SchemaError {
-    fn below(self, name: &str) -> Self {
+    fn nested_under(self, name: &str) -> Self {
         match self {
             Self::UnknownKey(key) => Self::UnknownKey(format!("{name}.{key}")),
             Self::Invalid => Self::Invalid,

@@ -12,7 +12,7 @@ fn main() -> Result<(), Box<dyn Error>> {
 
 fn generate(into: &Path) -> Result<(), Box<dyn Error>> {
     let mut files = Vec::new();
-    collect(Path::new(SCHEMA), &mut files)?;
+    collect_proto_files(Path::new(SCHEMA), &mut files)?;
     files.sort();
     let descriptors = protox::compile(files, [SCHEMA])?;
 
@@ -34,11 +34,11 @@ fn generate(into: &Path) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-fn collect(folder: &Path, files: &mut Vec<PathBuf>) -> std::io::Result<()> {
+fn collect_proto_files(folder: &Path, files: &mut Vec<PathBuf>) -> std::io::Result<()> {
     for entry in std::fs::read_dir(folder)? {
         let path = entry?.path();
         if path.is_dir() {
-            collect(&path, files)?;
+            collect_proto_files(&path, files)?;
         } else if path.extension().is_some_and(|extension| extension == "proto") {
             files.push(path);
         }

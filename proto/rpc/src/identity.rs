@@ -182,7 +182,7 @@ impl Identity {
         let end = async move {
             tokio::select! {
                 () = close.cancelled() => {}
-                () = identity.distrusts(peer, changes) => {}
+                () = identity.wait_until_untrusted(peer, changes) => {}
             }
         };
 
@@ -200,7 +200,7 @@ impl Identity {
         let certificate = peer.chain.first().cloned();
         let identity = self.clone();
         let end = async move {
-            identity.distrusts(peer, changes).await;
+            identity.wait_until_untrusted(peer, changes).await;
             tokio::time::sleep(limits::RPC_DRAIN_TIMEOUT).await;
         };
 
@@ -209,7 +209,7 @@ impl Identity {
 
     /// Waits until the certificates of `peer` are no longer valid. The channel `changes` cannot close meanwhile,
     /// because `self` holds its sender.
-    async fn distrusts(&self, peer: Peer, mut changes: watch::Receiver<Arc<MutualTls>>) {
+    async fn wait_until_untrusted(&self, peer: Peer, mut changes: watch::Receiver<Arc<MutualTls>>) {
         loop {
             let remaining = peer.expires_at.since(SystemClock.now());
             tokio::select! {

@@ -4,7 +4,7 @@ use roadstead_proto::trace::{ExportWhen, Span, SpanKind, TRACEPARENT, Trace, Tra
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Status};
 
-fn described(mut span: Span, method: &'static str) -> Span {
+fn with_rpc_attributes(mut span: Span, method: &'static str) -> Span {
     span.text("rpc.system.name", "grpc");
     span.text("rpc.method", method);
     span
@@ -12,7 +12,7 @@ fn described(mut span: Span, method: &'static str) -> Span {
 
 /// Begins the span of a call. `method` includes the package and the service.
 pub fn client_span(method: &'static str) -> Span {
-    described(Span::begin(SpanKind::Client, || method.to_owned()), method)
+    with_rpc_attributes(Span::begin(SpanKind::Client, || method.to_owned()), method)
 }
 
 /// A request that continues the trace of `context`.
@@ -40,7 +40,7 @@ pub async fn served<T>(
 
     // This span is exported only if the trace is sampled, even if the call has failed. The failure is not lost: the
     // caller records it in its own span, and exports that span if its request fails.
-    let span = described(trace.end(ExportWhen::Sampled, || method.to_owned()), method);
+    let span = with_rpc_attributes(trace.end(ExportWhen::Sampled, || method.to_owned()), method);
     span.end(result.as_ref().err().map(|status| status.code().description()));
     result
 }

@@ -190,9 +190,9 @@ impl<'a> PatternInput<'a> {
 
         for token in tokens {
             match token {
-                PatternToken::Byte(byte) => step(reached, self.positions(*byte, words)),
-                PatternToken::Star => fill_segments(reached, self.positions(b'/', words)),
-                PatternToken::DoubleStar => fill(reached),
+                PatternToken::Byte(byte) => match_byte(reached, self.positions(*byte, words)),
+                PatternToken::Star => match_star(reached, self.positions(b'/', words)),
+                PatternToken::DoubleStar => match_double_star(reached),
             }
             if reached.iter().all(|word| *word == 0) {
                 return false;
@@ -207,7 +207,7 @@ impl<'a> PatternInput<'a> {
 /// Matches one literal byte of a pattern. Both arguments are bitmaps of text positions: `reached` marks where the match
 /// so far can end, and `positions` marks where the byte occurs. `reached` becomes their intersection, shifted by one
 /// position.
-fn step(reached: &mut [u64], positions: &[u64]) {
+fn match_byte(reached: &mut [u64], positions: &[u64]) {
     let mut carry = 0;
     for (word, positions) in reached.iter_mut().zip(positions) {
         let matching = *word & positions;
@@ -218,7 +218,7 @@ fn step(reached: &mut [u64], positions: &[u64]) {
 
 /// Matches `**`. The bitmap `reached` marks the text positions where the match so far can end. `**` matches any
 /// characters, so all bits after the first set bit are set too.
-fn fill(reached: &mut [u64]) {
+fn match_double_star(reached: &mut [u64]) {
     let mut has_started = false;
     for word in reached {
         let filled = if has_started { u64::MAX } else { *word | word.wrapping_neg() };
@@ -232,7 +232,7 @@ fn fill(reached: &mut [u64]) {
 ///
 /// One addition does this. In `!slashes`, each path segment is a run of ones. Adding a bit inside a run flips all bits
 /// from there to the slash, and the flipped bits are the new positions.
-fn fill_segments(reached: &mut [u64], slashes: &[u64]) {
+fn match_star(reached: &mut [u64], slashes: &[u64]) {
     let mut carry = false;
     for (word, slashes) in reached.iter_mut().zip(slashes) {
         let others = !slashes;

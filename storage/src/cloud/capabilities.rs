@@ -103,7 +103,7 @@ pub(crate) async fn detect(client: &Client, http: &reqwest::Client) -> Result<Ca
     let _ = getrandom::fill(&mut nonce);
     let probes = CapabilityProbes { client, http, folder: paths::probes_folder(u64::from_be_bytes(nonce)) };
 
-    let capabilities = probes.all().await;
+    let capabilities = probes.run_all().await;
     // The test object is removed even if a test has failed. If the removal fails too, the test's error is reported.
     let removed = probes.remove().await;
     let capabilities = capabilities?;
@@ -118,11 +118,11 @@ struct CapabilityProbes<'a> {
 }
 
 impl CapabilityProbes<'_> {
-    async fn all(&self) -> Result<Capabilities, UnusableStore> {
-        self.uploads().await?;
-        self.reads().await?;
-        self.lists().await?;
-        let (signed_urls, checks_signatures) = self.signed_urls().await;
+    async fn run_all(&self) -> Result<Capabilities, UnusableStore> {
+        self.test_multipart_upload().await?;
+        self.test_range_read().await?;
+        self.test_listing().await?;
+        let (signed_urls, checks_signatures) = self.test_signed_urls().await;
         Ok(Capabilities { signed_urls, checks_signatures })
     }
 
@@ -134,7 +134,7 @@ impl CapabilityProbes<'_> {
         self.folder.clone().join("uploaded")
     }
 
-    async fn uploads(&self) -> Result<(), UnusableStore> {
+    async fn test_multipart_upload(&self) -> Result<(), UnusableStore> {
         let action = "a multipart upload";
         let upload = self.store().put_multipart(&self.uploaded()).await.map_err(failed(action, Operation::Put))?;
         let mut upload = WriteMultipart::new(upload);
@@ -142,7 +142,7 @@ impl CapabilityProbes<'_> {
         upload.finish().await.map(drop).map_err(failed(action, Operation::Put))
     }
 
-    async fn reads(&self) -> Result<(), UnusableStore> {
+    async fn test_range_read(&self) -> Result<(), UnusableStore> {
         let action = "a range read";
         let read = self.store().get_range(&self.uploaded(), 10..15).await.map_err(failed(action, Operation::Get))?;
         if read == TEXT[10..15] {
@@ -154,7 +154,7 @@ impl CapabilityProbes<'_> {
         })
     }
 
-    async fn lists(&self) -> Result<(), UnusableStore> {
+    async fn test_listing(&self) -> Result<(), UnusableStore> {
         let action = "a listing";
         let found = self.store().list(Some(&self.folder)).try_collect::<Vec<_>>().await;
         let found = found.map_err(failed(action, Operation::List))?;
@@ -164,7 +164,7 @@ impl CapabilityProbes<'_> {
         Err(UnusableStore::Wrong { action, result: "an object that was just written is missing".to_owned() })
     }
 
-    async fn signed_urls(&self) -> (CapabilityAnswer, CapabilityAnswer) {
+    async fn test_signed_urls(&self) -> (CapabilityAnswer, CapabilityAnswer) {
         let signed = self.client.signer.signed_url(Method::GET, &self.uploaded(), PROBE_URL_TTL).await;
         let Ok(url) = signed else { return (CapabilityAnswer::No, CapabilityAnswer::Unknown) };
         let Some(tampered) = tampered(&url) else {

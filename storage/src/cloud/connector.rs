@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use super::http::builder;
 use crate::local_files::ca_file::CaFile;
 
-fn trusting(pem: Option<&[u8]>, options: &ClientOptions) -> object_store::Result<HttpClient> {
+fn build_client(pem: Option<&[u8]>, options: &ClientOptions) -> object_store::Result<HttpClient> {
     let failed = |source| object_store::Error::Generic { store: "HTTP", source };
     let builder = builder(pem, options).map_err(|error| failed(error.into()))?;
     Ok(HttpClient::new(builder.build().map_err(|error| failed(error.into()))?))
@@ -23,9 +23,9 @@ pub(super) struct Connector(pub(super) Option<CaFile>);
 
 impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        let Some(file) = self.0.clone() else { return trusting(None, options) };
+        let Some(file) = self.0.clone() else { return build_client(None, options) };
         let pem = file.pem();
-        let client = trusting(Some(&pem), options)?;
+        let client = build_client(Some(&pem), options)?;
         Ok(HttpClient::new(ReloadingClient { file, options: options.clone(), current: Mutex::new((pem, client)) }))
     }
 }
@@ -48,7 +48,7 @@ impl ReloadingClient {
         // certificates. It is reliable because `current` keeps the old buffer alive, so a new buffer has another
         // address.
         if loaded_pem.as_ptr() != pem.as_ptr() {
-            *client = trusting(Some(&pem), &self.options)?;
+            *client = build_client(Some(&pem), &self.options)?;
             *loaded_pem = pem;
         }
         Ok(client.clone())

@@ -49,7 +49,7 @@ pub(super) struct Folder {
 }
 
 /// The disk space that a cached file with `bytes` of content takes, including its checksums, rounded up to 4 KiB.
-fn space(bytes: u64) -> u64 {
+fn disk_space(bytes: u64) -> u64 {
     file::length(bytes).next_multiple_of(4096)
 }
 
@@ -139,7 +139,7 @@ impl Folder {
         for (_, object, length) in found {
             match open(&self.path(&object), OFlags::RDONLY).and_then(|opened| file::written_chunks(&opened)) {
                 Ok(chunks) if !chunks.is_empty() => {
-                    let bytes = space(length.min(chunks.len() as u64 * CHUNK_BYTES));
+                    let bytes = disk_space(length.min(chunks.len() as u64 * CHUNK_BYTES));
                     self.index().add_found(object, chunks, bytes);
                 }
                 _ => self.remove(&object)?,
@@ -150,7 +150,7 @@ impl Folder {
     }
 
     pub(super) fn write_chunk(&self, ChunkKey { object, index }: ChunkKey, size: u64, chunk: &Chunk) -> io::Result<()> {
-        if !self.make_room(&object, space(chunk.len() as u64))? {
+        if !self.make_room(&object, disk_space(chunk.len() as u64))? {
             return Ok(());
         }
 
@@ -170,7 +170,7 @@ impl Folder {
             return Err(error);
         }
 
-        self.index().add(object, [index], space(chunk.len() as u64));
+        self.index().add(object, [index], disk_space(chunk.len() as u64));
         Ok(())
     }
 
@@ -178,11 +178,11 @@ impl Folder {
     pub(super) fn link(&self, object: ObjectKey, unnamed: &File, tags: BlockTags) -> io::Result<()> {
         let size = tags.end;
         self.remove(&object)?;
-        if self.make_room(&object, space(size))? {
+        if self.make_room(&object, disk_space(size))? {
             tags.write(unnamed, size)?;
             let descriptor = format!("/proc/self/fd/{}", unnamed.as_raw_fd());
             rustix::fs::linkat(CWD, descriptor, CWD, self.path(&object), AtFlags::SYMLINK_FOLLOW)?;
-            self.index().add(object, 0..size.div_ceil(CHUNK_BYTES), space(size));
+            self.index().add(object, 0..size.div_ceil(CHUNK_BYTES), disk_space(size));
         }
         Ok(())
     }

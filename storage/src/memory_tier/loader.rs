@@ -89,7 +89,7 @@ impl Loader {
 
     async fn fetch_chunk(&self, blob: LoadedObject, index: u64, read: &RangeRead) -> Result<Arc<Chunk>> {
         self.metrics.record_lookup(Lookup::Load);
-        let blocks = self.fetch(blob, blob.chunk(index), read).await?;
+        let blocks = self.fetch_blocks(blob, blob.chunk(index), read).await?;
         let chunk = Arc::new(Chunk::new(blocks));
         if let Some(disk) = &self.disk {
             disk.keep_chunk(blob.chunk_key(index), blob.size, &chunk);
@@ -114,12 +114,12 @@ impl Loader {
         let _share = self.loads.take(read).await;
         begun.store(true, Ordering::Relaxed);
 
-        let blocks = self.fetch(blob, range, &RangeRead::default()).await?;
+        let blocks = self.fetch_blocks(blob, range, &RangeRead::default()).await?;
         Ok(blocks.into_iter().next().unwrap_or_default())
     }
 
     /// Reads the blocks of `range`, which begins at a block boundary.
-    async fn fetch(&self, blob: LoadedObject, range: Range<u64>, read: &RangeRead) -> Result<Vec<Bytes>> {
+    async fn fetch_blocks(&self, blob: LoadedObject, range: Range<u64>, read: &RangeRead) -> Result<Vec<Bytes>> {
         let from_store = async {
             let mut rest = range.clone();
             let mut items = Vec::new();

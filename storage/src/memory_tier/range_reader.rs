@@ -87,7 +87,7 @@ impl RangeReader {
                 (block, index * CHUNK_BYTES + within)
             }
             None => {
-                let block = run(|begun| self.loader.clone().load_block(self.blob, self.at, begun)).await?;
+                let block = load_in_task(|begun| self.loader.clone().load_block(self.blob, self.at, begun)).await?;
                 (block, self.at - self.at % BLOCK_BYTES)
             }
         };
@@ -185,7 +185,7 @@ impl RangeReader {
             self.loader.memory.get(&key).await;
             self.chunk = choose_holder(&self.loader, self.blob, index, &chunk, None);
             if matches!(self.chunk, ChunkState::None) {
-                self.borrow(Arc::clone(&chunk), share);
+                self.hold_temporarily(Arc::clone(&chunk), share);
             } else {
                 drop(share);
             }
@@ -216,14 +216,8 @@ impl RangeReader {
         }
 
         let began = Instant::now();
-        let (chunk, held) = run(|begun| self.loader.clone().load_chunk(self.blob, index, held, begun)).await?;
-
-        // `window` is the number of chunks that are loaded at once. At 1, nothing is read ahead, so there are no
-        // measurements by which it could grow again. It is therefore reset once the reader spends most of its time
-        // waiting for loads.
-        let keeps_up = self.loaded_at.replace(Instant::now()).is_some_and(|last| began - last < began.elapsed());
-        self.window.take_if(|window| keeps_up && window.size() == 1);
-        self.window.get_or_insert_with(|| Window::new(speed(chunk.len() as u64, began)));
+        let (chunk, held) = load_in_task(|begun| self.loader.clone().load_chunk(self.blob, index, held, begun)).await?;
+        self.restart_window_if_needed(chunk.len() as u64, began);
 
         self.chunk = choose_holder(&self.loader, self.blob, index, &chunk, held);
         if matches!(self.chunk, ChunkState::None) {
@@ -233,9 +227,20 @@ impl RangeReader {
         Ok(Some(chunk))
     }
 
+    /// Updates the read-ahead window after a chunk of `bytes` was loaded on demand.
+    ///
+    /// `window` is the number of chunks that are loaded at once. At 1, nothing is read ahead, so there are no
+    /// measurements by which it could grow again. It is therefore reset once the reader spends most of its time
+    /// waiting for loads.
+    fn restart_window_if_needed(&mut self, bytes: u64, began: Instant) {
+        let keeps_up = self.loaded_at.replace(Instant::now()).is_some_and(|last| began - last < began.elapsed());
+        self.window.take_if(|window| keeps_up && window.size() == 1);
+        self.window.get_or_insert_with(|| Window::new(speed(bytes, began)));
+    }
+
     /// Keeps the current chunk in memory for a limited time, charged to the read-ahead budget. After that, the rest of
     /// the chunk is read block by block.
-    fn borrow(&mut self, chunk: Arc<Chunk>, share: ReadBudgetShare) {
+    fn hold_temporarily(&mut self, chunk: Arc<Chunk>, share: ReadBudgetShare) {
         let borrowed = Arc::new(Mutex::new(Some((chunk, share))));
         let expiring = Arc::downgrade(&borrowed);
         tokio::spawn(async move {
@@ -320,7 +325,7 @@ impl AsRef<[u8]> for HeldBytes {
 /// Runs a load in a separate task. If the reader is dropped after the load has begun, the load continues, because other
 /// readers may wait for the same bytes. If the load is still waiting for memory, it is aborted; another reader of the
 /// same chunk then starts its own.
-async fn run<T, F>(load: impl FnOnce(Arc<AtomicBool>) -> F) -> Result<T>
+async fn load_in_task<T, F>(load: impl FnOnce(Arc<AtomicBool>) -> F) -> Result<T>
 where
     T: Send + 'static,
     F: Future<Output = Result<T>> + Send + 'static,

@@ -21,8 +21,10 @@ type ObjectListing = BoxStream<'static, Result<ListedObject, StorageError>>;
 
 pub(super) fn list(inner: Arc<Inner>, scope: ListingScope) -> ObjectListing {
     let objects = match (scope, &inner.local) {
-        (ListingScope::Digest(digest), Some(local)) => of_digest_locally(Arc::clone(&inner), Arc::clone(local), digest),
-        (ListingScope::Digest(digest), None) => of_digest(&inner, digest),
+        (ListingScope::Digest(digest), Some(local)) => {
+            list_digest_in_directory(Arc::clone(&inner), Arc::clone(local), digest)
+        }
+        (ListingScope::Digest(digest), None) => list_digest_in_bucket(&inner, digest),
         // Only the blob folders, such as `sha256/`, are listed. Listing the whole store would include the audit log,
         // which may have far more files.
         (ListingScope::All, _) => {
@@ -61,7 +63,7 @@ pub(super) fn modified(meta: &ObjectMeta) -> Timestamp {
 /// Lists the objects of one digest in a bucket. `object_store` cannot filter by the beginning of a file name, but it
 /// can list a folder in sorted order from a given name. So the listing starts at the digest, and stops at the first
 /// name with another digest.
-fn of_digest(inner: &Inner, digest: Digest) -> ObjectListing {
+fn list_digest_in_bucket(inner: &Inner, digest: Digest) -> ObjectListing {
     let folder = Path::from(paths::folder(digest.algorithm()));
     let offset = folder.clone().join(digest.hex());
     let metas = inner.store.list_with_offset(Some(&folder), &offset);
@@ -80,7 +82,7 @@ fn of_digest(inner: &Inner, digest: Digest) -> ObjectListing {
     parse_all(within.boxed())
 }
 
-fn of_digest_locally(inner: Arc<Inner>, local: Arc<LocalDirectory>, digest: Digest) -> ObjectListing {
+fn list_digest_in_directory(inner: Arc<Inner>, local: Arc<LocalDirectory>, digest: Digest) -> ObjectListing {
     let objects = async move {
         let names = local.names_of(digest).await.map_err(|error| StorageError::unavailable(Operation::List, error))?;
         let mut objects = Vec::with_capacity(names.len());

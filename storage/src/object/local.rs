@@ -55,7 +55,7 @@ impl LocalDirectory {
     /// Creates the directory if missing, locks it, and removes leftovers of a killed process.
     pub(super) fn open(root: &Path, floor: FreeSpaceFloor) -> Result<(Self, LocalFileSystem), LocalError> {
         let failed = |action| move |source| LocalError { path: root.to_owned(), action, source };
-        create(root).map_err(failed("creating its folders"))?;
+        create_folders(root).map_err(failed("creating its folders"))?;
         let lock = File::options().create(true).truncate(false).write(true).open(root.join(paths::LOCK));
         let lock = lock.map_err(failed("opening its lock file"))?;
 
@@ -146,7 +146,7 @@ impl LocalDirectory {
         let this = Arc::clone(self);
         let paths = offload(move || {
             let prefix = paths::file_prefix(&digest);
-            let names = files(&this.root, digest.algorithm())?.filter(|name| name.starts_with(&prefix));
+            let names = file_names(&this.root, digest.algorithm())?.filter(|name| name.starts_with(&prefix));
             let folder = paths::folder(digest.algorithm());
             Ok(names.map(|name| format!("{folder}/{name}").into()).collect())
         });
@@ -156,7 +156,7 @@ impl LocalDirectory {
 
 /// Creates the store's folders in advance, so that a put never blocks an async thread to create one. Their parent
 /// directories are synced, because a power loss could otherwise remove a new folder with all its objects.
-fn create(root: &Path) -> io::Result<()> {
+fn create_folders(root: &Path) -> io::Result<()> {
     let missing = root.ancestors().take_while(|dir| !dir.exists()).count();
     for algorithm in paths::ALGORITHMS {
         fs::create_dir_all(root.join(paths::folder(algorithm)))?;
@@ -170,7 +170,7 @@ fn create(root: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn files(root: &Path, algorithm: Algorithm) -> io::Result<impl Iterator<Item = String>> {
+fn file_names(root: &Path, algorithm: Algorithm) -> io::Result<impl Iterator<Item = String>> {
     let entries = fs::read_dir(root.join(paths::folder(algorithm)))?;
     Ok(entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok()))
 }
@@ -187,7 +187,7 @@ fn remove_leftovers(root: &Path) -> io::Result<StartupCleanup> {
 
     for algorithm in paths::ALGORITHMS {
         let folder = root.join(paths::folder(algorithm));
-        for name in files(root, algorithm)? {
+        for name in file_names(root, algorithm)? {
             if paths::target_of_temp_file(&name).is_some_and(|target| paths::parse_file(algorithm, target).is_some()) {
                 fs::remove_file(folder.join(name))?;
                 removed.temp_files += 1;

@@ -135,7 +135,7 @@ struct UploadById {
 impl UploadById {
     /// Removes the file that records this upload. That runs in a separate task, because the commit of the object does
     /// not depend on it. If it fails, [`abort_unfinished`] removes the file later.
-    fn end(&self) {
+    fn remove_record_in_background(&self) {
         let store = Arc::clone(&self.store);
         let record = self.record.clone();
         tokio::spawn(async move {
@@ -177,13 +177,13 @@ impl MultipartUpload for UploadById {
         let parts = parts.into_iter().map(|(_, part)| part).collect();
 
         let completed = self.uploads.complete_multipart(&self.path, &self.id, parts).await?;
-        self.end();
+        self.remove_record_in_background();
         Ok(completed)
     }
 
     async fn abort(&mut self) -> Result<()> {
         abort(&*self.uploads, &self.path, &self.id).await?;
-        self.end();
+        self.remove_record_in_background();
         Ok(())
     }
 }

@@ -9,12 +9,13 @@ pub(crate) fn plain_cause(error: &object_store::Error) -> Cause {
     // The message may end with the body of an error response. A store sends XML, of which only `Code` and `Message` are
     // useful. A proxy sends HTML, which is left out.
     let (text, page) = original.split_at(original.find('<').unwrap_or(original.len()));
-    let code = field(page, "Code");
+    let code = xml_element(page, "Code");
     let (request, cause) = split_request(text).unzip();
     let cause = cause.or_else(|| without_store_name(text)).unwrap_or(text);
     let cause = plain_error(cause);
 
-    let parts = [request, Some(cause.trim_end_matches([' ', ':', '\n', '\u{feff}'])), code, field(page, "Message")];
+    let parts =
+        [request, Some(cause.trim_end_matches([' ', ':', '\n', '\u{feff}'])), code, xml_element(page, "Message")];
     let mut text = parts.into_iter().flatten().collect::<Vec<_>>().join(": ");
 
     // The text may contain the advice already, because the circuit breaker quotes an earlier error.
@@ -41,7 +42,7 @@ fn split_request(text: &str) -> Option<(&str, &str)> {
 }
 
 /// The first line of the text in the XML element `name`.
-fn field<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
+fn xml_element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
     let (_, rest) = xml.split_once(&format!("<{name}>"))?;
     let (content, _) = rest.split_once(&format!("</{name}>"))?;
     content.trim().lines().next()

@@ -56,14 +56,14 @@ fn adoption_text(adoption: &Adoption, names: &Names, limit: usize) -> String {
     }
 
     let mut text = summary(adoption);
-    let weeks = adoption.weeks.iter().map(|week| shares(cell(&week.to), week.counts));
+    let weeks = adoption.weeks.iter().map(|week| share_row(cell(&week.to), week.counts));
     let _ = write!(text, "\n{}", aligned(&["WEEK UNTIL", "PULLS", "HARDENED", "COULD BE"], weeks));
 
     let has_groups = adoption.teams.windows(2).any(|pair| pair[0].group_id != pair[1].group_id);
     let of_group = |name: String, group| if has_groups { format!("{name} ({})", names.group(group)) } else { name };
     let teams = adoption.teams.iter().map(|team| {
         let trend = team.weeks.iter().map(|week| percent(week.hardened_pulls, week.pulls).replace(" %", ""));
-        let mut line = shares(of_group(cell(&team.name), team.group_id), team.total);
+        let mut line = share_row(of_group(cell(&team.name), team.group_id), team.total);
         line.push(trend.collect::<Vec<_>>().join(" "));
         line
     });
@@ -83,7 +83,7 @@ fn adoption_text(adoption: &Adoption, names: &Names, limit: usize) -> String {
             count(entry.refused),
             time(&entry.last_pulled_at),
             teams.join(", "),
-            rules(entry),
+            rule_cell(entry),
         ]
     });
     text + &table(&["IMAGE", "COUNTERPART", "PULLS", "REFUSED", "LAST", "TEAMS", "RULE"], images, limit)
@@ -91,7 +91,7 @@ fn adoption_text(adoption: &Adoption, names: &Names, limit: usize) -> String {
 
 /// Formats the table cell that shows the effect of the group's rules on this image, such as `warn` or `deny`. Rules
 /// can differ between teams. In that case, the cell lists each effect with its number of teams.
-fn rules(image: &ReplaceableImage) -> String {
+fn rule_cell(image: &ReplaceableImage) -> String {
     let mut teams = BTreeMap::<Option<String>, BTreeSet<&str>>::new();
     for principal in &image.principals {
         let rule = principal.rule.as_ref().map(|rule| match (rule.effect, &rule.from) {
@@ -149,7 +149,7 @@ fn summary(adoption: &Adoption) -> String {
     text
 }
 
-fn shares(name: String, counts: AdoptionCounts) -> Vec<String> {
+fn share_row(name: String, counts: AdoptionCounts) -> Vec<String> {
     let AdoptionCounts { pulls, hardened_pulls, replaceable_pulls } = counts;
     vec![name, count(pulls), percent(hardened_pulls, pulls), percent(replaceable_pulls, pulls)]
 }

@@ -78,7 +78,7 @@ pub async fn run(api: &Api, flags: Flags) -> Result {
     let error = failed.then(String::new);
     let query = AuditQuery { from, to, kind, registry_id, upstream_id, image, principal, group_id, error };
 
-    let (found, unread_before) = read(api, query, limit.into()).await?;
+    let (found, unread_before) = read_newest_rows(api, query, limit.into()).await?;
     if let Some(time) = unread_before {
         progress(format_args!("These are the newest records. `--to {}` continues with older ones.", cell(time)));
     }
@@ -90,7 +90,7 @@ pub async fn run(api: &Api, flags: Flags) -> Result {
 
 /// Reads the newest `limit` rows of the audit log. If older records may exist, also returns the time to pass as `--to`
 /// in order to read them.
-async fn read(api: &Api, mut query: AuditQuery, limit: usize) -> Result<(Vec<AuditRow>, Option<String>)> {
+async fn read_newest_rows(api: &Api, mut query: AuditQuery, limit: usize) -> Result<(Vec<AuditRow>, Option<String>)> {
     // Returns the `to` time with which a query includes `record`. `to` is exclusive, so this is the record's time plus
     // 1 ms.
     let including = |record: &Record| Some(Time::from(record.time()?.after(Duration::from_millis(1))).to_string());

@@ -102,7 +102,7 @@ pub async fn run(api: &Api, command: Command) -> Result {
         let remove = vec![pin.to_string()];
         rule::change(api, group, RuleChange { remove, ..RuleChange::default() }).await?;
     } else {
-        let Some(change) = change(&command, &explained)? else { return Ok(output(explained, "")) };
+        let Some(change) = pin_change(&command, &explained)? else { return Ok(output(explained, "")) };
         digest = change.add.first().and_then(|rule| rule.digest.clone());
         rule::change(api, group, change).await?;
     }
@@ -129,7 +129,7 @@ fn name(explained: &Explanation) -> String {
 }
 
 /// The digest in the tag's history that begins with `start`.
-fn named<'a>(explained: &'a Explanation, start: &str) -> Result<&'a TagDigest> {
+fn find_by_prefix<'a>(explained: &'a Explanation, start: &str) -> Result<&'a TagDigest> {
     let mut found = explained.by_rules.history.iter().filter(|seen| {
         seen.digest.starts_with(start) || seen.digest.split_once(':').is_some_and(|(_, hex)| hex.starts_with(start))
     });
@@ -147,7 +147,7 @@ fn named<'a>(explained: &'a Explanation, start: &str) -> Result<&'a TagDigest> {
 fn held_digest<'a>(explained: &'a Explanation, start: Option<&String>) -> Result<&'a String> {
     let history = &explained.by_rules.history;
     let seen = match start {
-        Some(start) => Some(named(explained, start)?),
+        Some(start) => Some(find_by_prefix(explained, start)?),
         None => history.first(),
     };
     // A strict cooldown also holds a name without a tag, such as `alpine@sha256:…`, which has no history.
@@ -182,7 +182,7 @@ fn skipped_checks(explained: &Explanation, digest: &str) -> Option<String> {
 }
 
 /// The pin that a subcommand adds, if any.
-fn change(command: &Command, explained: &Explanation) -> Result<Option<RuleChange>> {
+fn pin_change(command: &Command, explained: &Explanation) -> Result<Option<RuleChange>> {
     let Command::Pin { digest, reason, until, .. } = command else { return Ok(None) };
     let (reason, until) = (reason.as_str(), until.as_deref().unwrap_or_default());
 
@@ -193,7 +193,7 @@ fn change(command: &Command, explained: &Explanation) -> Result<Option<RuleChang
         .skip(served + 1)
         .find(|seen| seen.held_until.is_none() && seen.missing_check.is_none() && !seen.is_blocked());
     let digest = match (digest, explained.pin().and_then(|pin| pin.digest.as_ref())) {
-        (Some(start), _) => &named(explained, start)?.digest,
+        (Some(start), _) => &find_by_prefix(explained, start)?.digest,
         // The pinned digest is kept, so that repeating the command does not roll the tag back further.
         (None, Some(pinned)) => pinned,
         (None, None) if let Some(before) = before => &before.digest,

@@ -123,7 +123,7 @@ impl Connection {
             (None, None)
                 if is_loopback(&url)
                     && found.parent().is_some_and(is_in_use)
-                    && let Some(token) = read(found)? =>
+                    && let Some(token) = read_token_file(found)? =>
             {
                 (Some(token), TokenSource::File(found.to_owned()))
             }
@@ -161,15 +161,17 @@ impl Connection {
 /// The URL of the server, from the flag or the environment.
 pub fn server_url(flag: Option<&str>, variable: &impl Fn(&str) -> Option<OsString>) -> Result<Url, ServerAccessError> {
     match (flag, variable(URL_VARIABLE).filter(|value| !value.is_empty())) {
-        (Some(text), _) => server(text).ok_or(ServerAccessError::Url { from: "--url" }),
-        (None, Some(text)) => text.to_str().and_then(server).ok_or(ServerAccessError::Url { from: URL_VARIABLE }),
-        (None, None) => Ok(server(URL).expect("the default is an address")),
+        (Some(text), _) => parse_server_url(text).ok_or(ServerAccessError::Url { from: "--url" }),
+        (None, Some(text)) => {
+            text.to_str().and_then(parse_server_url).ok_or(ServerAccessError::Url { from: URL_VARIABLE })
+        }
+        (None, None) => Ok(parse_server_url(URL).expect("the default is an address")),
     }
 }
 
 fn read_existing(path: &Path) -> Result<Secret, ServerAccessError> {
     let missing = || ServerAccessError::File { path: path.to_owned(), reason: "there is no such file".to_owned() };
-    read(path)?.ok_or_else(missing)
+    read_token_file(path)?.ok_or_else(missing)
 }
 
 fn read_authorities(path: &Path) -> Result<Certificates, ServerAccessError> {
@@ -180,7 +182,7 @@ fn read_authorities(path: &Path) -> Result<Certificates, ServerAccessError> {
 
 /// Reads a token file; `None` if it does not exist. A permission error on the default admin token file also gives
 /// `None`, because the user did not ask for that file.
-fn read(path: &Path) -> Result<Option<Secret>, ServerAccessError> {
+fn read_token_file(path: &Path) -> Result<Option<Secret>, ServerAccessError> {
     match private_file::read(path) {
         Ok(found) => Ok(found.map(|found| found.content)),
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied && path == Path::new(TOKEN_FILE) => Ok(None),
@@ -189,7 +191,7 @@ fn read(path: &Path) -> Result<Option<Secret>, ServerAccessError> {
 }
 
 /// Parses the URL of a server. A trailing `/api/v1` or `/api/v4` is accepted and removed.
-fn server(text: &str) -> Option<Url> {
+fn parse_server_url(text: &str) -> Option<Url> {
     let text = text.trim().trim_end_matches('/');
     let text = text.strip_suffix("/api/v4").or_else(|| text.strip_suffix("/api/v1")).unwrap_or(text);
     let url = Url::parse(text.trim_end_matches('/')).ok()?;

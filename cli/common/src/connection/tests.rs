@@ -86,7 +86,7 @@ fn the_address_of_the_api_is_that_of_its_server() {
         ("https://a.example/api/v1", "https://a.example/"),
         (" https://a.example/below/ ", "https://a.example/below"),
     ] {
-        assert_eq!(server(text).unwrap().as_str(), url, "{text}");
+        assert_eq!(parse_server_url(text).unwrap().as_str(), url, "{text}");
     }
 }
 

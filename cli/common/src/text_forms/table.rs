@@ -21,11 +21,11 @@ const NAME_SEPARATORS: [char; 2] = ['/', '-'];
 pub fn aligned(head: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
     let head = head.iter().map(|cell| (*cell).to_owned()).collect();
     let rows: Vec<Vec<String>> = std::iter::once(head).chain(rows).collect();
-    let widths = widths(&rows);
+    let widths = column_widths(&rows);
 
     let mut text = String::new();
     for row in &rows {
-        let cells: Vec<Vec<String>> = row.iter().zip(&widths).map(|(cell, width)| lines(cell, *width)).collect();
+        let cells: Vec<Vec<String>> = row.iter().zip(&widths).map(|(cell, width)| wrap_cell(cell, *width)).collect();
         for number in 0..cells.iter().map(Vec::len).max().unwrap_or(0) {
             let mut line = String::new();
             for (cell, width) in cells.iter().zip(&widths) {
@@ -37,7 +37,7 @@ pub fn aligned(head: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String
     text
 }
 
-fn lines(cell: &str, width: usize) -> Vec<String> {
+fn wrap_cell(cell: &str, width: usize) -> Vec<String> {
     let mut lines = Vec::new();
     for line in wrapped(cell, width) {
         let mut current = String::new();
@@ -52,7 +52,7 @@ fn lines(cell: &str, width: usize) -> Vec<String> {
     lines
 }
 
-fn widths(rows: &[Vec<String>]) -> Vec<usize> {
+fn column_widths(rows: &[Vec<String>]) -> Vec<usize> {
     let count = rows.iter().map(Vec::len).max().unwrap_or(0);
     let longest_parts = |separators: &[char]| -> Vec<usize> {
         let cells = |column: usize| rows.iter().filter_map(move |row| row.get(column));

@@ -52,11 +52,11 @@ fn distinct(ids: &Value) -> Result<Value, String> {
     }
 }
 
-fn names(settings: &Object) -> Value {
+fn name_and_description(settings: &Object) -> Value {
     json!({ "name": settings["name"], "description": settings["description"].as_str().unwrap_or_default() })
 }
 
-fn naming(settings: &Object) -> Value {
+fn image_naming_fields(settings: &Object) -> Value {
     json!({ "prefix": field(settings, "prefix").as_str().unwrap_or_default(), "official_images": settings["official_images"] })
 }
 
@@ -110,7 +110,7 @@ impl Resource for Registry {
 
     async fn create(&self, server: &Server<'_>, settings: &Object) -> Result<Object, Failure> {
         let group = GroupName::Id(id(settings, "group_id"));
-        server.send(v4::CREATE_REGISTRY.id(group).unchecked_fields(names(settings))).await
+        server.send(v4::CREATE_REGISTRY.id(group).unchecked_fields(name_and_description(settings))).await
     }
 
     /// Applies the registry settings that the create request cannot carry. Anonymous pulls are disabled before the list
@@ -119,9 +119,9 @@ impl Resource for Registry {
     async fn complete(&self, server: &Server<'_>, created: &Object, settings: &Object) -> Result<Object, Failure> {
         let id = id(created, "id");
         let mut registry = existing(self, server, id).await?;
-        if naming(&registry) != naming(settings) {
+        if image_naming_fields(&registry) != image_naming_fields(settings) {
             registry = server
-                .send(v1::UPDATE_REGISTRY.id(id).unchecked_fields(naming(settings)))
+                .send(v1::UPDATE_REGISTRY.id(id).unchecked_fields(image_naming_fields(settings)))
                 .await
                 .map(with_upstream_ids)?;
         }
@@ -150,8 +150,8 @@ impl Resource for Registry {
     }
 
     async fn update(&self, server: &Server<'_>, id: u64, prior: &Object, settings: &Object) -> Result<Object, Failure> {
-        if names(prior) != names(settings) {
-            server.send(v4::UPDATE_REGISTRY.id(id).unchecked_fields(names(settings))).await?;
+        if name_and_description(prior) != name_and_description(settings) {
+            server.send(v4::UPDATE_REGISTRY.id(id).unchecked_fields(name_and_description(settings))).await?;
         }
         self.complete(server, prior, settings).await
     }

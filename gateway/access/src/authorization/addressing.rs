@@ -25,32 +25,40 @@ pub fn split_prefix(
     if let Some(mirror_id) = mirror
         && mirror_id != id
         && let Some(mirror) = snapshot.registries.get(&mirror_id)
+        && belongs_to_mirror(name, mirror, snapshot.registries.get(&id).map(|view| &**view), (prefix, rest), ns)
     {
-        let registry = snapshot.registries.get(&id).map(|view| &view.registry);
-
-        // Any maintainer can derive a prefix by naming a registry. That must not take names that an upstream owns.
-        let chosen_prefix = registry.and_then(|registry| registry.chosen_prefix.as_ref());
-        let is_chosen = chosen_prefix.is_some_and(|chosen| chosen.as_str() == prefix);
-        if !is_chosen
-            && mirror.upstreams.iter().any(|view| view.other_group.is_none() && view.policy.owns_literally(name))
-        {
-            return None;
-        }
-
-        // With `ns`, the whole name may be a repository at that host. It cannot be if it has three segments at Docker
-        // Hub, or repeats the host. Accounts at public registries rarely look like a prefix without a hyphen.
-        if let Some(host) = ns {
-            let is_impossible =
-                rest.split_once('/').is_some_and(|(next, _)| host.is_docker_hub() || next == host.without_port());
-            let is_of_mirrors_group = registry.is_some_and(|registry| registry.group == mirror.registry.group);
-            let is_unlikely = is_of_mirrors_group && host.is_public() && !prefix.contains('-');
-            if !is_impossible && !is_unlikely {
-                return None;
-            }
-        }
+        return None;
     }
 
     Some(RepositoryAddress { registry: Some(id), repository: name.without_first_segment()? })
+}
+
+/// Whether the whole `name` goes to `mirror`, although its first segment is the `prefix` of the registry `prefixed`.
+fn belongs_to_mirror(
+    name: &RepositoryName,
+    mirror: &RegistryView,
+    prefixed: Option<&RegistryView>,
+    (prefix, rest): (&str, &str),
+    ns: Option<&Namespace>,
+) -> bool {
+    let registry = prefixed.map(|view| &view.registry);
+
+    // Any maintainer can derive a prefix by naming a registry. That must not take names that an upstream owns.
+    let chosen_prefix = registry.and_then(|registry| registry.chosen_prefix.as_ref());
+    let is_chosen = chosen_prefix.is_some_and(|chosen| chosen.as_str() == prefix);
+    if !is_chosen && mirror.upstreams.iter().any(|view| view.other_group.is_none() && view.policy.owns_literally(name))
+    {
+        return true;
+    }
+
+    // With `ns`, the whole name may be a repository at that host. It cannot be if it has three segments at Docker Hub,
+    // or repeats the host. Accounts at public registries rarely look like a prefix without a hyphen.
+    let Some(host) = ns else { return false };
+    let is_impossible =
+        rest.split_once('/').is_some_and(|(next, _)| host.is_docker_hub() || next == host.without_port());
+    let is_of_mirrors_group = registry.is_some_and(|registry| registry.group == mirror.registry.group);
+    let is_unlikely = is_of_mirrors_group && host.is_public() && !prefix.contains('-');
+    !is_impossible && !is_unlikely
 }
 
 /// Splits `quay.io/team/app` into host and path. As in Docker, the first segment is a host if it contains a dot. A name

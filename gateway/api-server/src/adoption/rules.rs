@@ -25,14 +25,14 @@ pub async fn add(adoption: &mut Adoption, snapshot: &Snapshot, now: Timestamp) {
         for puller in &mut image.principals {
             let find_rule = || {
                 let rules = view.rules_for(|| puller.principal.clone(), now);
-                puller.rule = applied(&rules.of_image(&image.name), &image.name, tag.as_ref());
+                puller.rule = applied_rule(&rules.of_image(&image.name), &image.name, tag.as_ref());
             };
             adoption.is_complete &= work.run(find_rule).await.is_some();
         }
     }
 }
 
-fn applied(rules: &ImageRules, name: &str, tag: Option<&Tag>) -> Option<AppliedRule> {
+fn applied_rule(rules: &ImageRules, name: &str, tag: Option<&Tag>) -> Option<AppliedRule> {
     let found = rules.denying_or_replacing(tag).or_else(|| Some(rules.warning(tag)?.0))?;
     let rule = &found.rule;
     if !matches!(rule.effect, Effect::Deny | Effect::Replace | Effect::Warn) {

@@ -57,7 +57,7 @@ fn test_result<T>(tested: &Result<T, TestFailure>) -> ConnectionTest {
         return ConnectionTest { success: true, result: None, details: None };
     };
 
-    let cause = described(fault);
+    let cause = describe_fault(fault);
     failed(&match at {
         FailedHost::Layers(host) => {
             format!("{LAYERS_BLOCKED} {host}, which the firewall or proxy has to allow: {cause}")
@@ -71,7 +71,7 @@ fn failed(reason: &str) -> ConnectionTest {
     ConnectionTest { success: false, result: Some(format!("Error: {reason}")), details: None }
 }
 
-fn described(fault: &UpstreamFault) -> String {
+fn describe_fault(fault: &UpstreamFault) -> String {
     match fault {
         fault if is_unresolvable_or_forbidden(fault) => NOWHERE.to_owned(),
         UpstreamFault::CredentialsSealed(why) => {
@@ -79,8 +79,8 @@ fn described(fault: &UpstreamFault) -> String {
         }
         UpstreamFault::Status { status, .. }
         | UpstreamFault::CredentialsRefused(status)
-        | UpstreamFault::RedirectTarget(status, _) => written(*status),
-        UpstreamFault::RateLimited { .. } => written(StatusCode::TOO_MANY_REQUESTS),
+        | UpstreamFault::RedirectTarget(status, _) => status_text(*status),
+        UpstreamFault::RateLimited { .. } => status_text(StatusCode::TOO_MANY_REQUESTS),
         UpstreamFault::Timeout(_) => "Connection timeout".to_owned(),
         UpstreamFault::Connection(why) => format!("Connection failed: {why}"),
         // The detail is shown only if the address is public or the caller is an admin. Otherwise `connect` replaces the
@@ -89,7 +89,7 @@ fn described(fault: &UpstreamFault) -> String {
     }
 }
 
-fn written(status: StatusCode) -> String {
+fn status_text(status: StatusCode) -> String {
     format!("{} - {}", status.as_u16(), status.canonical_reason().unwrap_or("Unknown"))
 }
 
@@ -118,7 +118,8 @@ async fn test_new(call: SettingsCall, fields: ConnectionTestFields) -> Result<Re
     settings.credentials = pair.map(|pair| pair.seal(&call.services.keyring)).transpose()?;
     check_auth(None, &settings, call.caller.role)?;
 
-    run(call, Target { group: group.id, stored: None, settings, with_details: fields.details == Some(true) }).await
+    spawn_test(call, Target { group: group.id, stored: None, settings, with_details: fields.details == Some(true) })
+        .await
 }
 
 async fn test_stored(call: SettingsCall, fields: ConnectionTestFields) -> Result<Reply, ApiError> {
@@ -149,12 +150,12 @@ async fn test_stored(call: SettingsCall, fields: ConnectionTestFields) -> Result
     }
 
     let with_details = fields.details == Some(true);
-    run(call, Target { group: upstream.group, stored: Some(upstream.id), settings, with_details }).await
+    spawn_test(call, Target { group: upstream.group, stored: Some(upstream.id), settings, with_details }).await
 }
 
 /// Refuses an IP address that the network policy forbids. A host name is not resolved here: if a name with a forbidden
 /// address gave 400 and an unknown name did not, a reader could map the names of a network that it cannot reach. The
-/// test of such a name later fails like that of an unknown name, see [`described`].
+/// test of such a name later fails like that of an unknown name, see [`describe_fault`].
 async fn permitted_address(call: &SettingsCall, url: &UpstreamUrl) -> Result<(), ApiError> {
     match url.api("").host() {
         Some(Host::Domain(_)) | None => Ok(()),
@@ -171,12 +172,12 @@ struct Target {
 }
 
 /// Runs in its own task, so that the test is recorded and counts as running even if the client disconnects.
-async fn run(call: SettingsCall, target: Target) -> Result<Reply, ApiError> {
-    let result = tokio::spawn(async move { test(&call, target).await }).await;
+async fn spawn_test(call: SettingsCall, target: Target) -> Result<Reply, ApiError> {
+    let result = tokio::spawn(async move { test_and_record(&call, target).await }).await;
     Reply::json(&result.map_err(ApiError::internal)?)
 }
 
-async fn test(call: &SettingsCall, target: Target) -> ConnectionTest {
+async fn test_and_record(call: &SettingsCall, target: Target) -> ConnectionTest {
     let Target { group, stored, settings, with_details } = target;
     let upstream = Upstream {
         id: UNSAVED_UPSTREAM,

@@ -69,7 +69,7 @@ impl CredentialParams {
             (Some(username), Some(password)) => (username, password),
             _ if has_moved => return Ok(CredentialChange::Cleared),
             (None, None) => return Ok(CredentialChange::Kept),
-            (Some(username), None) => (username, open(stored.ok_or_else(|| blank("password"))?, keyring)?),
+            (Some(username), None) => (username, decrypt_password(stored.ok_or_else(|| blank("password"))?, keyring)?),
             (None, Some(password)) => (stored.ok_or_else(|| blank("username"))?.username.clone(), password),
         };
 
@@ -83,7 +83,7 @@ fn blank(field: &'static str) -> ApiError {
 }
 
 /// Decrypts the stored password.
-fn open(stored: &Credentials, keyring: &Keyring) -> Result<Secret, ApiError> {
+fn decrypt_password(stored: &Credentials, keyring: &Keyring) -> Result<Secret, ApiError> {
     let opened = keyring.open(Purpose::UpstreamPassword, &stored.password);
     opened.map_err(|error| ApiError::Sealed(error.to_string()))
 }

@@ -15,7 +15,7 @@ use crate::router::Route;
 pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::with(v4::CREATE_LINK, create),
-        Route::with(v4::MOVE_LINK, shift),
+        Route::with(v4::MOVE_LINK, move_link),
         Route::new(v4::DELETE_LINK, delete),
         Route::with(v1::CREATE_LINK, share),
     ]
@@ -23,7 +23,7 @@ pub(super) fn routes() -> Vec<Route> {
 
 /// Returns the link (between a registry and an upstream) whose ID is in the request path. Fails unless the caller is
 /// authorised for that registry.
-fn link(call: &Call, configuration: &Configuration) -> Result<Link, ApiError> {
+fn link_in_path(call: &Call, configuration: &Configuration) -> Result<Link, ApiError> {
     let id = LinkId(call.id());
     let link = configuration.links.iter().find(|link| link.id == id).ok_or(ApiError::NotFound)?;
     call.registry(configuration, link.registry.0)?;
@@ -60,8 +60,8 @@ async fn link_upstream(
     Reply::json(&api::Link::from(Link { id: link, registry: registry.id, upstream: upstream.id, position }))
 }
 
-async fn shift(call: Call, LinkPosition { position }: LinkPosition) -> Result<Reply, ApiError> {
-    let link = link(&call, &call.configuration().await?)?;
+async fn move_link(call: Call, LinkPosition { position }: LinkPosition) -> Result<Reply, ApiError> {
+    let link = link_in_path(&call, &call.configuration().await?)?;
 
     // A position past the end means the last one. A position below 1 becomes 0, which is refused.
     let position = u32::try_from(position.max(0)).unwrap_or(u32::MAX);
@@ -71,6 +71,6 @@ async fn shift(call: Call, LinkPosition { position }: LinkPosition) -> Result<Re
 }
 
 async fn delete(call: Call) -> Result<Reply, ApiError> {
-    let link = link(&call, &call.configuration().await?)?;
+    let link = link_in_path(&call, &call.configuration().await?)?;
     call.execute(Command::Unlink(link.id)).await
 }

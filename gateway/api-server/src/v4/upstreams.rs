@@ -165,7 +165,7 @@ pub(crate) async fn update_upstream(
 
     let may_claim_names = call.is_admin() || !configuration.is_shared(&upstream);
     let settings = |upstream: &Upstream| {
-        let settings = changed(call, &fields, upstream)?;
+        let settings = changed_settings(call, &fields, upstream)?;
         // The settings `owns` and `host_only` decide which image names an upstream serves. If other groups use the
         // upstream, only an admin may change them, because the owner could otherwise take over those groups' image
         // names. A new URL can change what an unchanged `owns` pattern matches, so the resulting policies are compared.
@@ -184,7 +184,11 @@ pub(crate) async fn update_upstream(
 }
 
 /// The settings of an upstream after a change.
-fn changed(call: &SettingsCall, fields: &UpstreamSpec, upstream: &Upstream) -> Result<UpstreamSettings, ApiError> {
+fn changed_settings(
+    call: &SettingsCall,
+    fields: &UpstreamSpec,
+    upstream: &Upstream,
+) -> Result<UpstreamSettings, ApiError> {
     let keyring = &call.services.keyring;
     let mut settings = upstream.settings.clone();
     fields.apply(&mut settings, call.caller.role)?;

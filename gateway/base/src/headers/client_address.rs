@@ -47,7 +47,7 @@ impl TrustedProxies {
     /// is returned.
     fn client_behind(&self, peer: IpAddr, headers: &HeaderMap) -> IpAddr {
         let lines = headers.get_all(FORWARDED_FOR).iter().rev();
-        let mut entries = lines.flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b',')).map(address);
+        let mut entries = lines.flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b',')).map(parse_address);
 
         let mut client = peer;
         while self.is_trusted(client)
@@ -60,7 +60,7 @@ impl TrustedProxies {
 }
 
 /// Parses an address as proxies write it. Some add the port.
-fn address(text: &[u8]) -> Option<IpAddr> {
+fn parse_address(text: &[u8]) -> Option<IpAddr> {
     let text = std::str::from_utf8(text).ok()?.trim();
     let bare = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
     let address = match bare.parse::<IpAddr>() {

@@ -55,10 +55,10 @@ impl RequestedHost {
     pub fn of(head: &Parts) -> Self {
         let of_uri = head.uri.authority().map(Authority::as_str);
         let of_headers = head.headers.get_all(HOST).iter().map(|host| host.to_str().unwrap_or_default());
-        of_uri.into_iter().chain(of_headers).map(Self::named).max().unwrap_or(Self::OtherName)
+        of_uri.into_iter().chain(of_headers).map(Self::from_authority).max().unwrap_or(Self::OtherName)
     }
 
-    fn named(authority: &str) -> Self {
+    fn from_authority(authority: &str) -> Self {
         let host = match authority.rsplit_once(':') {
             Some((host, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => host,
             _ => authority,
@@ -121,7 +121,7 @@ mod tests {
             ("::1", OtherName),
             ("", OtherName),
         ] {
-            assert_eq!(RequestedHost::named(host), expected, "{host}");
+            assert_eq!(RequestedHost::from_authority(host), expected, "{host}");
         }
         let of = |uri: &str, hosts: &[&str]| {
             let request = hosts.iter().fold(Request::get(uri), |request, host| request.header(HOST, *host));

@@ -230,8 +230,7 @@ impl ClientConnection {
             self.handler.answer(received).await
         };
 
-        let header_bytes: usize = response.headers().values().map(HeaderValue::len).sum();
-        if header_bytes > RESPONSE_HEADERS_MAX_BYTES {
+        if has_oversized_headers(&response) {
             let message = "the answer would repeat an address that is too long: shorten the query or the host name\n";
             response = (StatusCode::URI_TOO_LONG, message).into_response();
         }
@@ -244,11 +243,7 @@ impl ClientConnection {
         let is_framed = !is_http_1_0 || response.headers().contains_key(CONTENT_LENGTH);
         let slots = response.extensions_mut().remove();
         if omits_body {
-            let length = response.body().size_hint().exact();
-            *response.body_mut() = Body::empty();
-            if let Some(length) = length.filter(|length| *length > 0) {
-                response.headers_mut().entry(CONTENT_LENGTH).or_insert(length.into());
-            }
+            remove_body_keeping_length(&mut response);
         }
 
         let has_own_budget = response.extensions().get::<HasOwnBudget>().is_some();
@@ -262,6 +257,20 @@ impl ClientConnection {
             is_framed,
             _slots: slots,
         }))
+    }
+}
+
+fn has_oversized_headers(response: &Response<Body>) -> bool {
+    let header_bytes: usize = response.headers().values().map(HeaderValue::len).sum();
+    header_bytes > RESPONSE_HEADERS_MAX_BYTES
+}
+
+/// Turns a response into that of a HEAD request, whose `Content-Length` describes the omitted body.
+fn remove_body_keeping_length(response: &mut Response<Body>) {
+    let length = response.body().size_hint().exact();
+    *response.body_mut() = Body::empty();
+    if let Some(length) = length.filter(|length| *length > 0) {
+        response.headers_mut().entry(CONTENT_LENGTH).or_insert(length.into());
     }
 }
 

@@ -50,6 +50,20 @@ impl OpenConnection {
         }
         self.quiet_since
     }
+
+    /// The time from which the connection may be closed to free its file descriptor.
+    fn closable_from(&self) -> Instant {
+        if !self.connection.authorized().is_set() {
+            // A connection that has never had an authorized request counts as idle from the moment it was accepted.
+            // Otherwise a client without credentials could make it look busy for ever, by not reading responses or by
+            // resetting requests.
+            self.accepted
+        } else if self.connection.is_idle() {
+            self.quiet_since
+        } else {
+            self.quiet_since + STALLED_AFTER
+        }
+    }
 }
 
 impl OpenConnections {
@@ -107,17 +121,8 @@ impl OpenConnections {
     pub(super) fn make_room(&mut self, now: Instant) -> usize {
         let mut quiet = Vec::new();
         for open in &mut self.all {
-            let quiet_since = open.check_progress(now);
-            let since = if !open.connection.authorized().is_set() {
-                // A connection that has never had an authorized request counts as idle from the moment it was accepted.
-                // Otherwise a client without credentials could make it look busy for ever, by not reading responses or
-                // by resetting requests.
-                open.accepted
-            } else if open.connection.is_idle() {
-                quiet_since
-            } else {
-                quiet_since + STALLED_AFTER
-            };
+            open.check_progress(now);
+            let since = open.closable_from();
             if since <= now {
                 quiet.push((since, Arc::clone(&open.connection)));
             }

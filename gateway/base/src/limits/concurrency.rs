@@ -251,7 +251,7 @@ impl<K: Clone + Eq + Hash + Send + Sync + 'static> ConcurrencyLimits<K> {
         Arc::strong_count(&self.0) > 1
     }
 
-    fn held(&self, key: &K) -> Slot {
+    fn slot_for(&self, key: &K) -> Slot {
         Slot { _held: Box::new(Held { limits: self.clone(), key: key.clone() }) }
     }
 
@@ -264,7 +264,7 @@ impl<K: Clone + Eq + Hash + Send + Sync + 'static> ConcurrencyLimits<K> {
 
         limits.take(key);
         drop(limits);
-        Some(self.held(key))
+        Some(self.slot_for(key))
     }
 
     pub async fn take(&self, key: &K) -> Slot {
@@ -289,7 +289,7 @@ impl<K: Clone + Eq + Hash + Send + Sync + 'static> ConcurrencyLimits<K> {
             // The sender stays in the queue until it grants the slot, so this cannot fail.
             let _ = (&mut queued.granted).await;
         }
-        self.held(key)
+        self.slot_for(key)
     }
 }
 

@@ -49,7 +49,7 @@ impl<K, V> Clone for Cache<K, V> {
 }
 
 /// Creates the underlying cache. Each of its shards has its own lock and an equal part of the capacity.
-fn empty(capacity: u64, shards: usize) -> Arc<Entries> {
+fn empty_entries(capacity: u64, shards: usize) -> Arc<Entries> {
     let options = OptionsBuilder::new().shards(shards).weight_capacity(capacity).build();
     let options = options.expect("the options have a capacity");
     Arc::new(Entries::with_options(options, ByWeight, SeededHasher::default(), DefaultLifecycle::default()))
@@ -62,13 +62,13 @@ where
 {
     /// Creates a cache for `capacity` entries.
     pub fn new(capacity: u64) -> Self {
-        Self::with(empty(capacity, 8), |_, _| 1)
+        Self::with(empty_entries(capacity, 8), |_, _| 1)
     }
 
     /// Creates a cache for entries whose weights add up to `capacity`.
     pub fn weighed(capacity: u64, weigh: impl Fn(&K, &V) -> u32 + Send + Sync + 'static) -> Self {
         // One shard, because an entry that is heavier than the capacity of its shard is not kept.
-        Self::with(empty(capacity, 1), weigh)
+        Self::with(empty_entries(capacity, 1), weigh)
     }
 
     fn with(stored: Arc<Entries>, weigh: impl Fn(&K, &V) -> u32 + Send + Sync + 'static) -> Self {

@@ -46,7 +46,7 @@ struct ChildDescriptor {
     size: u64,
 }
 
-fn descriptor(text: &RawValue, kind: ContentKind) -> Option<Descriptor> {
+fn parse_descriptor(text: &RawValue, kind: ContentKind) -> Option<Descriptor> {
     let child: ChildDescriptor = serde_json::from_str(text.get()).ok()?;
     let digest = child.digest.parse().ok()?;
     let media_type = child.media_type.parse().unwrap_or_else(|_| MediaType::octet_stream());
@@ -62,9 +62,9 @@ pub fn children(bytes: &[u8]) -> Vec<Descriptor> {
     let BoundedList(layers) = outline.layers.unwrap_or_default();
     let BoundedList(other_blobs) = outline.blobs.unwrap_or_default();
 
-    let manifests = manifests.into_iter().map(|child| descriptor(child, ContentKind::Manifest));
+    let manifests = manifests.into_iter().map(|child| parse_descriptor(child, ContentKind::Manifest));
     let blobs = outline.config.into_iter().chain(layers).chain(other_blobs);
-    let blobs = blobs.map(|child| descriptor(child, ContentKind::Blob));
+    let blobs = blobs.map(|child| parse_descriptor(child, ContentKind::Blob));
     manifests.chain(blobs).flatten().take(DESCRIPTORS_PER_MANIFEST).collect()
 }
 
@@ -83,7 +83,7 @@ pub fn remote_blobs(bytes: &[u8]) -> Vec<Descriptor> {
     let outline = ManifestOutline::of(bytes);
     let lists = [outline.layers, outline.blobs].into_iter().flatten();
     let blobs = outline.config.into_iter().chain(lists.flat_map(|list| list.0));
-    blobs.filter(|child| is_remote(child)).filter_map(|child| descriptor(child, ContentKind::Blob)).collect()
+    blobs.filter(|child| is_remote(child)).filter_map(|child| parse_descriptor(child, ContentKind::Blob)).collect()
 }
 
 /// An entry of an index: an image, or a further index.
@@ -144,7 +144,7 @@ impl<'a> ManifestOutline<'a> {
 
     fn is_statement(&self) -> bool {
         let has_statement_type = |layer: &&RawValue| {
-            let layer = descriptor(layer, ContentKind::Blob);
+            let layer = parse_descriptor(layer, ContentKind::Blob);
             layer.is_some_and(|layer| STATEMENT_TYPES.iter().any(|start| layer.media_type.as_str().starts_with(start)))
         };
         let layers = self.layers.as_ref().map_or(&[][..], |layers| &layers.0);

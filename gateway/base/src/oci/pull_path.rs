@@ -41,7 +41,7 @@ impl ApiBase {
         if let Some(relative) = path.strip_prefix('/')
             && let Some(below) = relative.strip_prefix(BY_NUMBER)
             && let Some(slash) = below.find('/')
-            && let Ok(registry) = registry_id(&below[..slash])
+            && let Ok(registry) = parse_registry_id(&below[..slash])
         {
             return (Self(Some(registry)), &below[slash..]);
         }
@@ -63,11 +63,11 @@ impl fmt::Display for ApiBase {
 pub fn split(path: &str) -> Result<(Option<RegistryId>, &str), NoRegistryId> {
     let Some(below) = path.strip_prefix(BY_NUMBER) else { return Ok((None, path)) };
     let (registry, rest) = below.split_once('/').unwrap_or((below, ""));
-    Ok((Some(registry_id(registry)?), rest))
+    Ok((Some(parse_registry_id(registry)?), rest))
 }
 
 /// Parses a registry ID. A sign or a leading zero is refused, so that each ID has only one spelling.
-fn registry_id(text: &str) -> Result<RegistryId, NoRegistryId> {
+fn parse_registry_id(text: &str) -> Result<RegistryId, NoRegistryId> {
     if text.starts_with('0') || !text.bytes().all(|byte| byte.is_ascii_digit()) {
         return Err(NoRegistryId);
     }

@@ -232,6 +232,12 @@ impl RunningDownloads {
             (JoinedDownload { download, reader: Some(reader), is_first: true }, state)
         };
 
+        self.spawn_task(&joined, state, shared_by);
+        Ok(joined)
+    }
+
+    /// Spawns the task that runs a new download from `state` to its end.
+    fn spawn_task(self: &Arc<Self>, joined: &JoinedDownload, state: CoordinatorState, shared_by: SharedBy) {
         let download = Arc::clone(&joined.download);
         let draining = self.coordinator.draining().clone();
         let abandoned_prefetch = async move {
@@ -260,7 +266,6 @@ impl RunningDownloads {
                 guard.downloads.record_access(&guard.download).await;
             }
         })));
-        Ok(joined)
     }
 
     /// Ends a prefetch, unless a client has joined it.

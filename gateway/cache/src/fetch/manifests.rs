@@ -119,7 +119,7 @@ impl Manifests {
 
         let bytes = self.load_stored(digest, known).await?;
         self.metadata.insert_children(view, repository, &manifest::children(&bytes));
-        Some(self.keep(*digest, &known.access, bytes))
+        Some(self.keep_in_memory(*digest, &known.access, bytes))
     }
 
     /// A manifest that the repository has access to, if it is in memory. Unlike [`Manifests::load`], this never reads
@@ -141,7 +141,7 @@ impl Manifests {
         Some(manifest)
     }
 
-    fn keep(&self, digest: Digest, access: &ContentAccess, bytes: Bytes) -> Manifest {
+    fn keep_in_memory(&self, digest: Digest, access: &ContentAccess, bytes: Bytes) -> Manifest {
         let content_headers = ContentHeaders::of(&digest, access.media_type.as_str(), Some(bytes.len() as u64));
         let is_image = manifest::is_image(&bytes);
         let manifest = Manifest { digest, bytes, content_headers, is_image, created_at: access.created_at };
@@ -207,7 +207,7 @@ impl Manifests {
         metadata.insert_children(view, repository, &children);
         let content = AccessibleContent { access: access.clone(), location: None };
         metadata.insert_if_current(generation, view, repository, digest, content);
-        let manifest = self.keep(*digest, &access, bytes.clone());
+        let manifest = self.keep_in_memory(*digest, &access, bytes.clone());
 
         // `Revision(0)` and `FencingToken(0)` are placeholders. `store_copy` replaces both with values from the lease
         // that it acquires.
@@ -408,7 +408,7 @@ impl ManifestRequest<'_> {
 
         let repository = &entry.repository;
         let accessible = AccessibleContent { access: recorder.access(&target, &content), location: None };
-        let manifest = manifests.keep(fetched.digest, &accessible.access, fetched.bytes.clone());
+        let manifest = manifests.keep_in_memory(fetched.digest, &accessible.access, fetched.bytes.clone());
         metadata.insert_children(view, repository, &content.children);
         metadata.insert_if_current(generation, view, repository, &fetched.digest, accessible);
 

@@ -48,7 +48,7 @@ impl Lister {
     ) -> Result<ReferrersList, FetchError> {
         self.resolver.cache_subject(permit, subject).await;
         let (views, is_source_known) = self.subject_first(permit, subject).await;
-        let requests = views.iter().map(|view| self.of_upstream(permit, view, subject));
+        let requests = views.iter().map(|view| self.referrers_at_upstream(permit, view, subject));
         let answers = futures::future::join_all(requests).await;
 
         let mut parts = Vec::new();
@@ -112,7 +112,7 @@ impl Lister {
 
     /// The referrers list of one upstream; `None` if it has none. The list is cached under a tag, so that it is stored
     /// with its image.
-    async fn of_upstream(
+    async fn referrers_at_upstream(
         &self,
         permit: &Permit,
         view: &Arc<UpstreamView>,

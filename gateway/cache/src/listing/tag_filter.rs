@@ -32,7 +32,7 @@ impl Lister {
             list.tags.iter().take(checked).filter(|tag| rules.denial(Some(tag)).is_some()).collect();
 
         let newest = if rules.is_strict() || rules.has_verdicts() {
-            self.newest(list.upstream, candidate.permit.repository()).await
+            self.newest_tag_histories(list.upstream, candidate.permit.repository()).await
         } else {
             None
         };
@@ -52,7 +52,7 @@ impl Lister {
     }
 
     /// The histories of the newest tags of a repository. `None` if the metadata is unavailable.
-    async fn newest(&self, upstream: UpstreamId, repository: &RepositoryName) -> Option<Arc<DigestTags>> {
+    async fn newest_tag_histories(&self, upstream: UpstreamId, repository: &RepositoryName) -> Option<Arc<DigestTags>> {
         let key = (upstream, repository.clone());
         if self.newest.get(&key).is_none() {
             let query = DigestTagsQuery { upstreams: vec![upstream], repository: repository.clone(), digest: None };

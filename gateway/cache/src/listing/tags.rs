@@ -49,7 +49,7 @@ impl Lister {
         let repository = permit.repository();
         let upstreams = &permit.registry().upstreams;
         ask_in_order(NamedBy::Tag, upstreams, |position, view| async move {
-            match self.tags.of(&self.client, permit, view).await? {
+            match self.tags.get_or_fetch(&self.client, permit, view).await? {
                 (UpstreamAnswer::Here(tags), status) => {
                     Ok(UpstreamAnswer::Here(TagsList { tags, upstream: view.upstream.id, status }))
                 }
@@ -112,7 +112,7 @@ impl ListCache {
     }
 
     /// The list of one upstream.
-    async fn of(
+    async fn get_or_fetch(
         &self,
         client: &Arc<UpstreamClient>,
         permit: &Permit,

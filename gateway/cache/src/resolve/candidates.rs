@@ -57,7 +57,7 @@ impl CandidateLoop {
         attempt: impl Fn(&'a Candidate) -> F,
     ) -> (&'a Candidate, Result<T, ServeError>) {
         let digest = candidates.request.digest();
-        let order = self.order(candidates).await;
+        let order = self.attempt_order(candidates).await;
 
         let mut first_failure = None;
         let mut passed = Vec::new();
@@ -121,7 +121,9 @@ impl CandidateLoop {
             Some(digest) => {
                 all.iter().position(|candidate| self.copies.metadata.knows(&candidate.permit, &digest)).unwrap_or(0)
             }
-            None => all.windows(2).take_while(|pair| self.answers(&pair[0], &pair[1]) == LastAnswers::Absent).count(),
+            None => {
+                all.windows(2).take_while(|pair| self.last_answers(&pair[0], &pair[1]) == LastAnswers::Absent).count()
+            }
         }
     }
 
@@ -143,7 +145,7 @@ impl CandidateLoop {
 
     /// The candidates in the order in which they are tried. Signatures and referrers come only from the candidate that
     /// has their manifest, because the others would answer that there are none.
-    async fn order<'a>(&self, candidates: &'a Candidates) -> Vec<&'a Candidate> {
+    async fn attempt_order<'a>(&self, candidates: &'a Candidates) -> Vec<&'a Candidate> {
         let mut order: Vec<_> = candidates.all().iter().collect();
         let Some(digest) = candidates.request.digest() else { return order };
         if order.len() <= 1 {
@@ -177,7 +179,7 @@ impl CandidateLoop {
     }
 
     /// While `next` is pinned, no upstream is due to be asked again, so that none can end the pin by publishing the name.
-    fn answers(&self, candidate: &Candidate, next: &Candidate) -> LastAnswers {
+    fn last_answers(&self, candidate: &Candidate, next: &Candidate) -> LastAnswers {
         let (permit, Some(tag)) = (&candidate.permit, candidate.tag()) else { return LastAnswers::MayExist };
         let mut last = LastAnswers::Absent;
         for view in &permit.registry().upstreams {
@@ -201,11 +203,11 @@ impl CandidateLoop {
 
     async fn read_answers(&self, candidate: &Candidate, next: &Candidate) -> LastAnswers {
         if let Some(tag) = candidate.tag()
-            && self.answers(candidate, next) != LastAnswers::Absent
+            && self.last_answers(candidate, next) != LastAnswers::Absent
         {
             self.copies.metadata.read_tags(&candidate.permit, tag).await;
         }
-        self.answers(candidate, next)
+        self.last_answers(candidate, next)
     }
 
     /// Whether the last upstream of a candidate is known never to have served its tag. The lookup has already checked

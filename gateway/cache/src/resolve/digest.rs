@@ -114,12 +114,14 @@ impl DigestResolver {
 
             trace::step(steps::not_cached);
             let candidates = self.metadata.likely_first(permit, digest, &lookup);
-            ask_in_order(NamedBy::Digest, &candidates, |_, view| self.ask(permit, view, digest, requesters, purpose))
-                .await
+            ask_in_order(NamedBy::Digest, &candidates, |_, view| {
+                self.ask_upstream(permit, view, digest, requesters, purpose)
+            })
+            .await
         })
     }
 
-    async fn ask(
+    async fn ask_upstream(
         &self,
         permit: &Permit,
         view: &Arc<UpstreamView>,

@@ -57,7 +57,7 @@ impl HigherUpstreams {
             let tag = tag.clone();
             self.tasks.spawn(async move {
                 let _running = running;
-                if let Err(error) = higher_upstreams.ask(&permit, &tag, position).await {
+                if let Err(error) = higher_upstreams.recheck_upstream(&permit, &tag, position).await {
                     let repository = permit.repository();
                     debug!(error = error.detail(), %repository, %tag, "cannot ask a higher upstream again for a tag");
                 }
@@ -74,7 +74,7 @@ impl HigherUpstreams {
     }
 
     /// Asks the upstream at `position` whether it has the tag by now, unless another gateway has just asked.
-    async fn ask(&self, permit: &Permit, tag: &Tag, position: usize) -> Result<(), FetchError> {
+    async fn recheck_upstream(&self, permit: &Permit, tag: &Tag, position: usize) -> Result<(), FetchError> {
         let copies = &*self.copies;
         let registry = permit.registry();
         let repository = permit.repository();

@@ -98,7 +98,7 @@ impl TagResolver {
     }
 
     /// The entry in `state` that can be served without an upstream request, if its manifest is cached.
-    async fn fresh<'a>(&self, permit: &'a Permit, state: &TagState) -> Option<(FreshEntry<'a>, Manifest)> {
+    async fn load_fresh<'a>(&self, permit: &'a Permit, state: &TagState) -> Option<(FreshEntry<'a>, Manifest)> {
         state.copy.as_ref()?;
         let answers: Vec<_> = state.upstreams.iter().map(|(_, cached)| cached.get(permit.registry_id())).collect();
         let fresh = self.copies.fresh_entry(permit, &state.tag, answers.into_iter(), self.copies.clock.now())?;
@@ -114,7 +114,7 @@ impl TagResolver {
         let read = self.running_reads.run(key.clone(), move || async move { copies.read(&reader, &name).await });
         let (state, _) = read.await.map_err(|_| FetchError::Abandoned)?;
 
-        if let Some((fresh, manifest)) = self.fresh(permit, &state).await {
+        if let Some((fresh, manifest)) = self.load_fresh(permit, &state).await {
             self.record_route(permit, &state, fresh.view.upstream.id);
             return Ok(self.serve_fresh(permit, tag, fresh, manifest, self.copies.clock.now()));
         }
@@ -181,7 +181,7 @@ impl TagResolver {
         let state = copies.read(permit, tag).await;
 
         let mut forecast = PullForecast::default();
-        if self.fresh(permit, &state).await.is_none() {
+        if self.load_fresh(permit, &state).await.is_none() {
             forecast.asks = self.lookups.first_request(permit, &state).await;
         }
 

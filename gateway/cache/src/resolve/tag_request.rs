@@ -154,14 +154,14 @@ impl TagRequest<'_> {
         };
 
         if let Some(digest) = head.digest
-            && let Some(copy) = self.copies.load(self.permit, self.state, view, self.entry(digest)).await
+            && let Some(copy) = self.copies.load(self.permit, self.state, view, self.confirmed_entry(digest)).await
         {
             let is_same = cached.entry().is_some_and(|entry| entry.digest == digest);
             if self.supersedes() == Supersedes::Answer || request.may_add_entry() {
                 request.record(self.verdict(digest, head.etag));
             }
             let status = if is_same { CacheStatus::Revalidated } else { CacheStatus::KnownDigest };
-            return Ok(UpstreamAnswer::Here(self.keep(copy, status)));
+            return Ok(UpstreamAnswer::Here(self.cache_confirmed(copy, status)));
         }
 
         self.get(request).await
@@ -172,8 +172,8 @@ impl TagRequest<'_> {
         let answer =
             request.get(|fetched| Some(self.verdict(fetched.digest, fetched.etag.clone())), self.supersedes()).await?;
         Ok(answer.map(|manifest| {
-            let copy = CachedCopy { view: view.clone(), entry: self.entry(manifest.digest), manifest };
-            self.keep(copy, CacheStatus::Miss)
+            let copy = CachedCopy { view: view.clone(), entry: self.confirmed_entry(manifest.digest), manifest };
+            self.cache_confirmed(copy, CacheStatus::Miss)
         }))
     }
 
@@ -183,7 +183,7 @@ impl TagRequest<'_> {
     }
 
     /// Caches in memory a tag that the upstream has just confirmed, without waiting for the write to the metadata.
-    fn keep(&self, copy: CachedCopy, status: CacheStatus) -> Resolved {
+    fn cache_confirmed(&self, copy: CachedCopy, status: CacheStatus) -> Resolved {
         let (_, cached) = &self.state.upstreams[self.position];
         cached.set_entry(copy.entry.clone());
 
@@ -197,7 +197,7 @@ impl TagRequest<'_> {
         copy.resolved(status, self.copies.clock.now())
     }
 
-    fn entry(&self, digest: Digest) -> TagEntry {
+    fn confirmed_entry(&self, digest: Digest) -> TagEntry {
         let (view, cached) = &self.state.upstreams[self.position];
         TagEntry::confirmed(cached.entry().as_ref(), digest, view.upstream.epoch, self.copies.clock.now())
     }

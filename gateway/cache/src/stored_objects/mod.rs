@@ -243,22 +243,8 @@ impl StoredObjects {
             (reads.clients.clone(), reads.closing.clone())
         };
 
-        let mut room = if self.is_full() { 0 } else { self.limit.load(Ordering::Relaxed) / 100 * RETIRED_READ_MAX };
-        let mut retired: Vec<_> = closing.iter().collect();
-        // Slow clients may keep reading objects that await deletion, as long as those objects fit in `room`. The most
-        // recently scheduled deletions get the room first, because their readers have had the least time to finish.
-        retired.sort_unstable_by_key(|(_, (revision, _))| Reverse(*revision));
-        let mut patience = HashMap::new();
-        for (object, (_, size)) in retired {
-            let has_room = *size <= room;
-            let allowed = if has_room {
-                SlowClientLimit::Pause(RETIRED_UNREAD_MAX)
-            } else {
-                SlowClientLimit::Speed(RETIRED_SPEED_MIN)
-            };
-            patience.insert(*object, allowed);
-            room = room.saturating_sub(*size);
-        }
+        let room = if self.is_full() { 0 } else { self.limit.load(Ordering::Relaxed) / 100 * RETIRED_READ_MAX };
+        let patience = slow_client_limits(&closing, room);
 
         for client in clients.iter().filter_map(Weak::upgrade) {
             let of_object = client.object().and_then(|object| patience.get(&object));
@@ -289,6 +275,31 @@ impl StoredObjects {
         read.truncate(READ_OBJECTS_MAX);
         (released, read.into_iter().map(|(_, object)| object).collect())
     }
+}
+
+/// How slowly clients may read each of the objects that await deletion.
+///
+/// Slow clients may keep reading these objects as long as they fit in `room` bytes. The most recently scheduled
+/// deletions get the room first, because their readers have had the least time to finish.
+fn slow_client_limits(
+    closing: &HashMap<ObjectKey, (Revision, u64)>,
+    mut room: u64,
+) -> HashMap<ObjectKey, SlowClientLimit> {
+    let mut retired: Vec<_> = closing.iter().collect();
+    retired.sort_unstable_by_key(|(_, (revision, _))| Reverse(*revision));
+
+    let mut patience = HashMap::new();
+    for (object, (_, size)) in retired {
+        let has_room = *size <= room;
+        let allowed = if has_room {
+            SlowClientLimit::Pause(RETIRED_UNREAD_MAX)
+        } else {
+            SlowClientLimit::Speed(RETIRED_SPEED_MIN)
+        };
+        patience.insert(*object, allowed);
+        room = room.saturating_sub(*size);
+    }
+    patience
 }
 
 #[cfg(test)]

@@ -41,7 +41,7 @@ impl StoredObjects {
         if !is_replacement && self.is_full_for(group) {
             return None;
         }
-        reservation.request(size).then_some(reservation)
+        reservation.try_reserve(size).then_some(reservation)
     }
 
     /// Whether the store is too full for more layers. Manifests and config blobs are still stored then: they are small,
@@ -148,13 +148,13 @@ impl StoreReservation {
     /// size has grown and the store has no room for it.
     pub fn resize(&mut self, bytes: u64) -> bool {
         if bytes > self.bytes {
-            return self.request(Some(bytes));
+            return self.try_reserve(Some(bytes));
         }
-        self.set(bytes);
+        self.set_reserved_bytes(bytes);
         true
     }
 
-    fn request(&mut self, size: Option<u64>) -> bool {
+    fn try_reserve(&mut self, size: Option<u64>) -> bool {
         let objects = &self.objects;
         let bytes = size.unwrap_or(0);
         let needs_room = !self.is_replacement && !size.is_some_and(|size| objects.is_small(size));
@@ -163,11 +163,11 @@ impl StoreReservation {
             return false;
         }
 
-        self.set(bytes);
+        self.set_reserved_bytes(bytes);
         true
     }
 
-    fn set(&mut self, bytes: u64) {
+    fn set_reserved_bytes(&mut self, bytes: u64) {
         let mut reserved = self.objects.reserved.lock();
         let own = reserved.entry(self.group).or_default();
         *own = *own - self.bytes + bytes;
@@ -193,7 +193,7 @@ impl StoreReservation {
 
 impl Drop for StoreReservation {
     fn drop(&mut self) {
-        self.set(0);
+        self.set_reserved_bytes(0);
     }
 }
 

@@ -169,13 +169,26 @@ impl WarmUp {
             return Err(WarmUpError::Unconfirmed);
         }
 
-        for view in &whole.registry().upstreams {
-            let is_source = view.upstream.id == upstream;
-            match self.signatures(&whole.at(view), &manifests).await {
+        self.fetch_signatures_from_upstreams(&whole, upstream, &manifests).await?;
+
+        Ok(WarmImage { progress: progress(bytes), permit, first_blob: blobs.first().map(|blob| blob.digest) })
+    }
+
+    /// Fetches the signatures of an image's manifests from the registry's upstreams. Only a failure of `source`, the
+    /// upstream that served the image, is an error.
+    async fn fetch_signatures_from_upstreams(
+        &self,
+        permit: &Permit,
+        source: UpstreamId,
+        manifests: &[Digest],
+    ) -> Result<(), WarmUpError> {
+        for view in &permit.registry().upstreams {
+            let is_source = view.upstream.id == source;
+            match self.fetch_signatures(&permit.at(view), manifests).await {
                 Err(error) if is_source => return Err(error),
                 Err(_) if !NO_SIGNATURES.allows() => {}
                 Err(error) => {
-                    warn!(upstream = %view.label, repository = %whole.repository(), error = error.detail(), "an upstream could not be asked for the signatures of an image")
+                    warn!(upstream = %view.label, repository = %permit.repository(), error = error.detail(), "an upstream could not be asked for the signatures of an image")
                 }
                 // The image came from an upstream that is accessed with credentials, so the image may be private. Do
                 // not ask the later upstreams for its signatures. A normal pull of this image never reaches them, and
@@ -184,8 +197,7 @@ impl WarmUp {
                 Ok(()) => {}
             }
         }
-
-        Ok(WarmImage { progress: progress(bytes), permit, first_blob: blobs.first().map(|blob| blob.digest) })
+        Ok(())
     }
 
     /// Downloads an image that a rule still withholds from clients because it is too new. It is then fully cached by
@@ -232,7 +244,7 @@ impl WarmUp {
     async fn resolve<'a>(&self, candidates: &'a Candidates) -> Result<(&'a Candidate, Served), WarmUpError> {
         let attempt = |candidate: &'a Candidate| async move {
             let reference = candidate.manifest().ok_or(FetchError::NotFound)?;
-            let current = self.manifest(&candidate.permit, &reference).await;
+            let current = self.fetch_manifest(&candidate.permit, &reference).await;
             self.admission.select(candidates, candidate, current).await
         };
         let (candidate, result) = self.resolver.candidates.run(candidates, Recheck::Now, attempt).await;
@@ -251,7 +263,7 @@ impl WarmUp {
 
     /// Fetches a manifest, and waits out short rate limits. A tag is revalidated with its upstream even if it is
     /// cached.
-    async fn manifest(&self, permit: &Permit, reference: &Reference) -> Result<Resolved, FetchError> {
+    async fn fetch_manifest(&self, permit: &Permit, reference: &Reference) -> Result<Resolved, FetchError> {
         let request = || async move {
             match reference {
                 Reference::Tag(tag) => self.resolver.tags.check(permit, tag).await,
@@ -288,7 +300,7 @@ impl WarmUp {
                     if manifests.len() > MANIFESTS_MAX {
                         return Err(WarmUpError::TooManyManifests(MANIFESTS_MAX));
                     }
-                    let resolved = self.manifest(permit, &Reference::Digest(digest)).await?;
+                    let resolved = self.fetch_manifest(permit, &Reference::Digest(digest)).await?;
                     manifests.insert(digest, resolved.manifest);
                 }
 
@@ -315,9 +327,9 @@ impl WarmUp {
 
     /// Fetches the signatures, attestations and referrers of these manifests from one upstream. If there are none, that
     /// answer is cached.
-    async fn signatures(&self, permit: &Permit, subjects: &[Digest]) -> Result<(), WarmUpError> {
+    async fn fetch_signatures(&self, permit: &Permit, subjects: &[Digest]) -> Result<(), WarmUpError> {
         for tag in subjects.iter().flat_map(Tag::signatures) {
-            match self.signature(permit, &tag).await {
+            match self.fetch_signature(permit, &tag).await {
                 Ok(()) | Err(WarmUpError::Fetch(FetchError::NotFound)) => {}
                 Err(WarmUpError::Fetch(error)) if error.is_temporary() => return Err(WarmUpError::Signatures(error)),
                 // A permanent error is only logged, and the image still counts as downloaded. Some registries answer
@@ -332,11 +344,11 @@ impl WarmUp {
         Ok(())
     }
 
-    async fn signature(&self, permit: &Permit, tag: &Tag) -> Result<(), WarmUpError> {
-        let tagged = self.manifest(permit, &Reference::Tag(tag.clone())).await?.manifest.bytes;
+    async fn fetch_signature(&self, permit: &Permit, tag: &Tag) -> Result<(), WarmUpError> {
+        let tagged = self.fetch_manifest(permit, &Reference::Tag(tag.clone())).await?.manifest.bytes;
         let mut blobs = manifest::remote_blobs(&tagged);
         for referrer in manifest::index_entries(&tagged).into_iter().take(MANIFESTS_MAX) {
-            match self.manifest(permit, &Reference::Digest(referrer.digest)).await {
+            match self.fetch_manifest(permit, &Reference::Digest(referrer.digest)).await {
                 Ok(resolved) => blobs.extend(manifest::remote_blobs(&resolved.manifest.bytes)),
                 // A referrers list that comes from the fallback tag of the OCI specification may name deleted
                 // manifests.

@@ -78,7 +78,7 @@ where
 
     let mut pause = limits::META_RETRY_PAUSE;
     loop {
-        let no_answer = match round(members, deadline, min_timeout, &send).await {
+        let no_answer = match call_members(members, deadline, min_timeout, &send).await {
             Ok(answer) => return Ok(answer),
             Err(no_answer) => no_answer,
         };
@@ -100,7 +100,7 @@ where
 
 /// Calls the raft member that was fastest last time. If it fails or is slow, calls all other members too, and returns
 /// the first answer.
-async fn round<A, F>(
+async fn call_members<A, F>(
     members: &Members,
     deadline: Instant,
     min_timeout: Duration,

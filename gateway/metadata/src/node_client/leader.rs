@@ -31,7 +31,7 @@ where
     let is_single_round = members.is_leaderless();
     let mut pause = limits::META_RETRY_PAUSE;
     loop {
-        let last = match round(members, deadline, effects, &send).await {
+        let last = match call_members(members, deadline, effects, &send).await {
             Ok(answer) => return Ok(answer),
             Err(failure) if !failure.may_try_another(effects) => return Err(failure.into_error()),
             Err(failure) => failure.into_error(),
@@ -51,7 +51,7 @@ where
 }
 
 /// Calls each member once, beginning with the supposed leader.
-async fn round<A, F>(
+async fn call_members<A, F>(
     members: &Members,
     deadline: Instant,
     effects: SideEffects,

@@ -46,7 +46,7 @@ impl AuditedBody {
 
     /// Logs the failure of the body and notes it for the audit record, under the request id. The client only sees its
     /// connection break.
-    fn failed(&mut self, error: &axum::Error) {
+    fn record_failure(&mut self, error: &axum::Error) {
         if let Some((pull, outcome)) = &mut self.pull {
             let image = &pull.repository;
             let reference = &pull.reference;
@@ -55,7 +55,7 @@ impl AuditedBody {
         }
     }
 
-    fn sent(&mut self, bytes: usize) {
+    fn count_sent(&mut self, bytes: usize) {
         self.sent += bytes as u64;
 
         // At the end of the body no interim record is written, because the final record of the pull follows
@@ -84,10 +84,10 @@ impl http_body::Body for AuditedBody {
             Poll::Ready(Some(Ok(frame))) => {
                 if let Some(data) = frame.data_ref() {
                     let bytes = data.len();
-                    self.sent(bytes);
+                    self.count_sent(bytes);
                 }
             }
-            Poll::Ready(Some(Err(error))) => self.failed(error),
+            Poll::Ready(Some(Err(error))) => self.record_failure(error),
             Poll::Ready(None) | Poll::Pending => {}
         }
         frame

@@ -188,7 +188,7 @@ impl AuditFiles {
 
         if let Some(path) = source.path.clone() {
             let keep = keep.clone();
-            match offload(move || read_on(&path, known).map(keep)).await? {
+            match offload(move || read_remainder(&path, known).map(keep)).await? {
                 Ok(read) => return Ok(Some(read)),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => return Err(AuditError::Spool(error)),
@@ -223,7 +223,7 @@ impl AuditFiles {
 }
 
 /// Appends the rest of the file to `known`. Blocks.
-fn read_on(path: &Path, mut known: SegmentTail) -> io::Result<SegmentTail> {
+fn read_remainder(path: &Path, mut known: SegmentTail) -> io::Result<SegmentTail> {
     let mut file = File::open(path)?;
     file.seek(SeekFrom::Start(known.end()))?;
     file.read_to_end(&mut known.lines)?;

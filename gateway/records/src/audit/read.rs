@@ -158,23 +158,33 @@ fn matches_image(image: &ImageFilter, record: &Record) -> bool {
     }
 
     let separator = if pull.reference.contains(':') { '@' } else { ':' };
-    let requested = pull.requested.as_deref().and_then(|name| {
-        let path_start = name.find('/')?;
-        let path_length = name[path_start..].find([':', '@'])?;
-        name.split_at_checked(path_start + path_length)
-    });
-
     let suffix = format!("{separator}{}", pull.reference);
-    let is_image = |suffix: &str| match &pull.name {
+    let matches_with_suffix = |suffix: &str| match &pull.name {
         Some(name) => image.matches_full_name(name, suffix),
         None => image.matches(&pull.image, suffix),
     };
+    if matches_with_suffix(&suffix) {
+        return true;
+    }
 
     let filters_by_digest = image.as_str().contains("sha256:") || image.as_str().contains("sha512:");
-    let answered = if filters_by_digest { pull.digest.as_ref() } else { None };
-    is_image(&suffix)
-        || answered.is_some_and(|digest| is_image(&format!("@{digest}")))
-        || requested.is_some_and(|(name, suffix)| image.matches_full_name(name, suffix))
+    if filters_by_digest
+        && let Some(digest) = &pull.digest
+        && matches_with_suffix(&format!("@{digest}"))
+    {
+        return true;
+    }
+
+    // If a rule replaced the image, the filter also matches the image that the client asked for.
+    let requested = pull.requested.as_deref().and_then(split_off_reference);
+    requested.is_some_and(|(name, suffix)| image.matches_full_name(name, suffix))
+}
+
+/// Splits `host/path:tag` or `host/path@digest` before the `:` or `@`. The colon of a port is skipped.
+fn split_off_reference(image: &str) -> Option<(&str, &str)> {
+    let path_start = image.find('/')?;
+    let path_length = image[path_start..].find([':', '@'])?;
+    image.split_at_checked(path_start + path_length)
 }
 
 /// Searches the lines of one audit log file, and adds the newest matching records to `found`. A line is parsed only if
@@ -261,6 +271,14 @@ struct ScanState {
     back_to: Timestamp,
 }
 
+/// Why the search through the audit log files ended.
+enum ScanEnd {
+    /// No unread file can contribute to the result.
+    Complete,
+    /// The query reached its limit on files or bytes.
+    LimitReached,
+}
+
 impl AuditReader {
     pub(super) fn new(dir: PathBuf, segments: Segments, format: SegmentFormat, metrics: RecordMetrics) -> Self {
         let slots = ConcurrencyLimits::new(AUDIT_QUERIES_MAX, AUDIT_QUERIES_PER_GROUP_MAX);
@@ -280,8 +298,8 @@ impl AuditReader {
         let max_records = query.skip.saturating_add(query.take).saturating_add(1).min(limits::AUDIT_RECORDS_MAX + 1);
         let mut state =
             ScanState { newest: NewestRecords { max_records, records: BTreeMap::new() }, back_to: query.to };
-        let is_complete = match timeout(limits::SCAN_TIMEOUT, self.scan(query, &mut state)).await {
-            Ok(scanned) => scanned?,
+        let is_complete = match timeout(limits::SCAN_TIMEOUT, self.scan_files(query, &mut state)).await {
+            Ok(scanned) => matches!(scanned?, ScanEnd::Complete),
             Err(_) => false,
         };
 
@@ -297,9 +315,8 @@ impl AuditReader {
         Ok(AuditPage { records, has_next, looked_back_to: (!is_complete).then_some(back_to) })
     }
 
-    /// Searches the audit log files, newest first. Cancel safe: the progress is kept in `state`. Returns false if it
-    /// stopped at the limit on files or bytes.
-    async fn scan(&self, query: &AuditSearch, state: &mut ScanState) -> Result<bool, AuditError> {
+    /// Searches the audit log files, newest first. Cancel safe: the progress is kept in `state`.
+    async fn scan_files(&self, query: &AuditSearch, state: &mut ScanState) -> Result<ScanEnd, AuditError> {
         let mut files = 0;
         let mut bytes = 0;
         for day in self.files.days(query.from, query.to).await? {
@@ -309,10 +326,10 @@ impl AuditReader {
             for source in &sources {
                 state.back_to = state.back_to.min(source.end());
                 if state.newest.excludes_before(source.end()) {
-                    return Ok(true);
+                    return Ok(ScanEnd::Complete);
                 }
                 if files >= AUDIT_READ_FILES_MAX || bytes >= AUDIT_READ_BYTES_MAX {
-                    return Ok(false);
+                    return Ok(ScanEnd::LimitReached);
                 }
 
                 let Some(read) = reads.next().await else { break };
@@ -322,7 +339,7 @@ impl AuditReader {
                 files += 1;
             }
         }
-        Ok(true)
+        Ok(ScanEnd::Complete)
     }
 
     /// Loads the lines of an audit log file that the query searches first. `number` counts the files of the query, from

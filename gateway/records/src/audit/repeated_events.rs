@@ -198,38 +198,45 @@ impl MergedEvents {
         record.count = Some(self.count);
         record.first_at = Some(iso8601::format(self.first_at));
 
-        let several = || SEVERAL.to_owned();
-        match &mut record.body {
-            RecordBody::Pull(pull) => {
-                pull.bytes = self.bytes;
-                pull.is_partial = false;
-                if self.detail != Detail::Full {
-                    pull.reference = several();
-                    pull.digest = None;
-                    pull.requested = None;
-                    pull.warning = None;
-                }
-                if self.detail == Detail::Client {
-                    pull.image = several();
-                    pull.name = None;
-                }
-            }
-            RecordBody::Change(change) => {
-                if self.detail != Detail::Full {
-                    change.object.id = None;
-                    change.object.name = Some(several());
-                    change.rules = None;
-                    change.related.clear();
-                    change.changes.clear();
-                }
-                if self.detail == Detail::Client {
-                    change.action = several();
-                    change.object.kind = several();
-                }
-            }
+        if let RecordBody::Pull(pull) = &mut record.body {
+            pull.bytes = self.bytes;
+            pull.is_partial = false;
         }
 
+        reduce_detail(&mut record.body, self.detail);
         record.encode()
+    }
+}
+
+/// Removes the fields that a record with this level of detail does not keep.
+fn reduce_detail(body: &mut RecordBody, detail: Detail) {
+    if detail == Detail::Full {
+        return;
+    }
+
+    let several = || SEVERAL.to_owned();
+    match body {
+        RecordBody::Pull(pull) => {
+            pull.reference = several();
+            pull.digest = None;
+            pull.requested = None;
+            pull.warning = None;
+            if detail == Detail::Client {
+                pull.image = several();
+                pull.name = None;
+            }
+        }
+        RecordBody::Change(change) => {
+            change.object.id = None;
+            change.object.name = Some(several());
+            change.rules = None;
+            change.related.clear();
+            change.changes.clear();
+            if detail == Detail::Client {
+                change.action = several();
+                change.object.kind = several();
+            }
+        }
     }
 }
 

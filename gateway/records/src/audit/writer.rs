@@ -278,12 +278,12 @@ impl AuditWriter {
 /// The line of a record, with its line break.
 fn encode(event: &AuditEvent, gateway: &str, snapshot: &Snapshot) -> Vec<u8> {
     match event {
-        AuditEvent::Pull(pull) => pull.line(gateway, names(snapshot, pull)),
+        AuditEvent::Pull(pull) => pull.line(gateway, resolve_names(snapshot, pull)),
         AuditEvent::Change(change) | AuditEvent::AccessChange(change) => change.clone().line(gateway).encode(),
     }
 }
 
-fn names<'a>(snapshot: &'a Snapshot, record: &PullRecord) -> ResolvedNames<'a> {
+fn resolve_names<'a>(snapshot: &'a Snapshot, record: &PullRecord) -> ResolvedNames<'a> {
     let Some(view) = snapshot.registries.get(&record.pull.registry) else { return ResolvedNames::default() };
     let upstream = record.outcome.upstream.and_then(|id| view.upstream(id));
     let refused_at = record.outcome.refusal.as_ref().and_then(|refusal| view.upstream(refusal.upstream?));

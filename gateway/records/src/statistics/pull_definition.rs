@@ -45,77 +45,120 @@ fn has_failed(record: &PullRecord) -> bool {
     record.outcome.status >= 400 || record.outcome.error.is_some()
 }
 
+/// The part that a request plays in a pull.
+enum RequestKind {
+    /// Only its bytes are counted.
+    BytesOnly,
+    Failure,
+    /// A request for a tag that does not download an image's manifest. That download may follow.
+    TagLookup,
+    /// The download of an image's manifest.
+    Pull,
+}
+
+fn classify(record: &PullRecord) -> RequestKind {
+    let PullRecord { pull, outcome, .. } = record;
+    let is_signature = pull.reference.tag().is_some_and(is_signature_tag);
+
+    // Interim records of a long download and requests for signatures count only as bytes. A 404 for a signature is
+    // not a failed pull.
+    if record.is_partial || (is_signature && (outcome.status == 404 || !has_failed(record))) {
+        RequestKind::BytesOnly
+    } else if has_failed(record) {
+        RequestKind::Failure
+    } else if pull.method == Method::GET && outcome.is_image && matches!(outcome.status, 200 | 304) {
+        RequestKind::Pull
+    } else if pull.reference.tag().is_some() {
+        RequestKind::TagLookup
+    } else {
+        RequestKind::BytesOnly
+    }
+}
+
+fn is_signature_tag(tag: &Tag) -> bool {
+    tag.subject().is_some()
+}
+
+/// Whether the GET in `record` belongs to the same pull as the earlier request `lookup`.
+fn is_same_pull(lookup: &PullRecord, record: &PullRecord) -> bool {
+    let earlier = &lookup.pull;
+    let later = &record.pull;
+    let follows_any_tag = later.reference.digest().is_some() && !has_failed(record);
+    let repeats_head = earlier.method == Method::HEAD && earlier.reference == later.reference;
+
+    (follows_any_tag || repeats_head)
+        && earlier.client == later.client
+        && earlier.registry == later.registry
+        && earlier.repository == later.repository
+        && has_failed(lookup) == has_failed(record)
+        && earlier.principal.name().account == later.principal.name().account
+}
+
 impl OpenLookups {
     pub(super) fn count<'a>(&mut self, record: &'a PullRecord) -> CountedRequest<'a> {
-        let PullRecord { pull, outcome, .. } = record;
-        let is_signature = pull.reference.tag().is_some_and(|tag| tag.subject().is_some());
-        let tag = if is_signature { None } else { pull.reference.tag().cloned() };
+        let tag = record.pull.reference.tag().filter(|tag| !is_signature_tag(tag)).cloned();
         let mut request = CountedRequest { record, counts: Counts::default(), tag };
-        if outcome.status < 400 {
-            request.counts.served_bytes = record.bytes.saturating_add(outcome.redirected_bytes);
+        if record.outcome.status < 400 {
+            request.counts.served_bytes = record.bytes.saturating_add(record.outcome.redirected_bytes);
         }
 
-        // Interim records of a long download and requests for signatures count only as bytes. A 404 for a signature is
-        // not a failed pull.
-        if record.is_partial || (is_signature && (outcome.status == 404 || !has_failed(record))) {
-            return request;
-        }
-
-        let is_pull = pull.method == Method::GET && outcome.is_image && matches!(outcome.status, 200 | 304);
-        if has_failed(record) {
-            // Docker repeats a failed HEAD as a GET to get the text of the error. The two requests count as one
-            // failure.
-            if self.take_lookup(record).is_none() {
-                request.counts.refused_pulls = outcome.refusal.is_some().into();
-                request.counts.failed_pulls = outcome.refusal.is_none().into();
-            }
-            if pull.method == Method::HEAD {
-                self.remember(record.clone());
-            }
-        } else if is_pull || request.tag.is_some() {
-            let mut cache = outcome.cache;
-            match self.take_lookup(record) {
-                Some(lookup) => {
-                    request.tag = lookup.pull.reference.tag().cloned();
-                    if is_hit(cache) {
-                        cache = lookup.outcome.cache;
-                    }
-                }
-                None => request.counts.tag_lookups = request.tag.is_some().into(),
-            }
-
-            request.counts.pulls = is_pull.into();
-            request.counts.hits = (is_pull && is_hit(cache)).into();
-            if !is_pull {
+        match classify(record) {
+            RequestKind::BytesOnly => {}
+            RequestKind::Failure => self.count_failure(&mut request),
+            RequestKind::TagLookup => {
                 let mut lookup = record.clone();
-                lookup.outcome.cache = cache;
+                lookup.outcome.cache = self.join_earlier_lookup(&mut request);
                 self.remember(lookup);
+            }
+            RequestKind::Pull => {
+                let cache = self.join_earlier_lookup(&mut request);
+                request.counts.pulls = 1;
+                request.counts.hits = is_hit(cache).into();
             }
         }
         request
     }
 
+    /// Docker repeats a failed HEAD as a GET to get the text of the error. The two requests count as one failure.
+    fn count_failure(&mut self, request: &mut CountedRequest<'_>) {
+        let record = request.record;
+        if self.take_lookup(record).is_none() {
+            request.counts.refused_pulls = record.outcome.refusal.is_some().into();
+            request.counts.failed_pulls = record.outcome.refusal.is_none().into();
+        }
+        if record.pull.method == Method::HEAD {
+            self.remember(record.clone());
+        }
+    }
+
+    /// Gives the request the tag of the lookup that it continues. If there is none, a request for a tag counts as a new
+    /// lookup. Returns the cache status of the pull so far, which is a hit only if both requests were hits.
+    fn join_earlier_lookup(&mut self, request: &mut CountedRequest<'_>) -> &'static str {
+        let cache = request.record.outcome.cache;
+        let Some(lookup) = self.take_lookup(request.record) else {
+            request.counts.tag_lookups = request.tag.is_some().into();
+            return cache;
+        };
+
+        request.tag = lookup.pull.reference.tag().cloned();
+        if is_hit(cache) { lookup.outcome.cache } else { cache }
+    }
+
     /// Finds and removes the client's earlier request that belongs to the same pull as `record`, such as the HEAD of
     /// the tag before this GET.
     fn take_lookup(&mut self, record: &PullRecord) -> Option<PullRecord> {
-        let PullRecord { pull, at, .. } = record;
-        if pull.method != Method::GET {
+        if record.pull.method != Method::GET {
             return None;
         }
 
-        let follows_any_tag = pull.reference.digest().is_some() && !has_failed(record);
-        let is_continued = |lookup: &PullRecord| {
-            let earlier = &lookup.pull;
-            (follows_any_tag || (earlier.method == Method::HEAD && earlier.reference == pull.reference))
-                && (earlier.client, earlier.registry, &earlier.repository)
-                    == (pull.client, pull.registry, &pull.repository)
-                && has_failed(lookup) == has_failed(record)
-                && earlier.principal.name().account == pull.principal.name().account
-        };
-
-        while self.0.pop_front_if(|lookup| at.distance(lookup.at) > limits::SAME_PULL).is_some() {}
-        let position = self.0.iter().rposition(is_continued)?;
+        self.forget_expired(record);
+        let position = self.0.iter().rposition(|lookup| is_same_pull(lookup, record))?;
         self.0.remove(position)
+    }
+
+    /// Drops the lookups that are too old to belong to the same pull as `record`.
+    fn forget_expired(&mut self, record: &PullRecord) {
+        while self.0.pop_front_if(|lookup| record.at.distance(lookup.at) > limits::SAME_PULL).is_some() {}
     }
 
     fn remember(&mut self, lookup: PullRecord) {

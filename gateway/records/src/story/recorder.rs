@@ -225,7 +225,7 @@ impl RunningStory {
         }
     }
 
-    fn story(&self, explanation: Step, steps: Vec<Step>) -> Story {
+    fn build_story(&self, explanation: Step, steps: Vec<Step>) -> Story {
         let name = self.principal.as_ref().map(Principal::name);
         let (group, image) = (self.group(), self.request.image.as_ref());
         let snapshot = self.log.snapshots.current();
@@ -266,7 +266,7 @@ impl RunningStory {
         }
     }
 
-    fn describe(&self, mut span: Span, steps: &[Step], cause: Option<Cause>) {
+    fn export_span(&self, mut span: Span, steps: &[Step], cause: Option<Cause>) {
         span.text("http.request.method", &self.method);
         span.text("http.route", self.route());
         if let Some((scheme, path)) = &self.url {
@@ -307,9 +307,9 @@ impl Drop for RunningStory {
         }
 
         let steps = self.all_steps(traced, explanation.as_ref(), duration);
-        self.describe(span, &steps, explanation.as_ref().and_then(|step| step.cause));
+        self.export_span(span, &steps, explanation.as_ref().and_then(|step| step.cause));
         if let Some(explanation) = explanation {
-            self.log.add(self.story(explanation, steps));
+            self.log.add(self.build_story(explanation, steps));
         }
     }
 }

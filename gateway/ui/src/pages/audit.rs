@@ -56,7 +56,7 @@ async fn show(visit: Visit) -> Result {
 
     let page = query.parsed("page").unwrap_or(1);
     let records = visit.api.page(search(&visit, query.optional("to")).page(page, RECORDS)).await;
-    let older = records.as_ref().ok().and_then(|records| older(&visit, records, shown.clone()));
+    let older = records.as_ref().ok().and_then(|records| older_records_link(&visit, records, shown.clone()));
     let csv = shown.clone().with("to", query.text("to")).link("/ui/audit/csv");
     let (form, rows) = match records {
         Err(error) if error.status == StatusCode::BAD_REQUEST => (Form::refused(&shown, error)?, Ok(Vec::new())),
@@ -71,7 +71,7 @@ async fn show(visit: Visit) -> Result {
     let is_filtered = ["image", "principal", "days", "kind", "failed", "to"].iter().any(|name| query.has(name));
     let headline = match &rows {
         Ok(rows) if is_filtered => summary(query, rows, older.is_none() && !query.has("to")),
-        _ => today(&visit).await,
+        _ => headline_for_today(&visit).await,
     };
 
     visit.page("Audit log", &AuditPage { visit: &visit, headline, form, filters, rows, older, csv })
@@ -101,7 +101,7 @@ fn search(visit: &Visit, to: Option<String>) -> Request<Vec<Record>> {
 }
 
 async fn download(visit: Visit) -> Result {
-    let records = visit.api.list(search(&visit, Some(end(&visit))), LIST_MAX).await?;
+    let records = visit.api.list(search(&visit, Some(search_end(&visit))), LIST_MAX).await?;
 
     let mut text = "time,who,what,details,result,digests,request_id,verified\r\n".to_owned();
     for row in AuditRow::all(&records.entries) {
@@ -169,7 +169,7 @@ fn summary(query: &Fields, rows: &[AuditRow], is_all: bool) -> String {
     format!("{found}{image}{who} {scope}.")
 }
 
-async fn today(visit: &Visit) -> String {
+async fn headline_for_today(visit: &Visit) -> String {
     let since_midnight = TrafficFilter::since(visit.clock.midnight(visit.clock.now).into());
     let today = visit.api.call(v1::SHOW_TRAFFIC.fields(&TrafficQuery::new(since_midnight, TrafficStep::Total))).await;
     let total = today.ok().and_then(|mut traffic| traffic.periods.pop());
@@ -185,13 +185,13 @@ async fn today(visit: &Visit) -> String {
 
 /// The end of the searched time span. It stays fixed while the visitor pages, so that new records do not shift the
 /// pages.
-fn end(visit: &Visit) -> String {
+fn search_end(visit: &Visit) -> String {
     visit.query.optional("to").unwrap_or_else(|| Time::from(visit.clock.now).to_string())
 }
 
-fn older(visit: &Visit, records: &Page<Record>, filter: Fields) -> Option<String> {
+fn older_records_link(visit: &Visit, records: &Page<Record>, filter: Fields) -> Option<String> {
     let filter = match records.next() {
-        Some(page) => filter.with("to", end(visit)).with("page", page),
+        Some(page) => filter.with("to", search_end(visit)).with("page", page),
         None => filter.with("to", records.looked_back_to()?),
     };
     Some(filter.link("/ui/audit"))

@@ -108,7 +108,7 @@ fn field_error(error: &str) -> PageError {
 async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
     let registry = visit.registry(id).await?;
     let tried = if visit.query.has("image") { Some(try_rule(&visit, &registry, &visit.query).await) } else { None };
-    page(&visit, &registry, &visit.query, tried).await
+    render_form(&visit, &registry, &visit.query, tried).await
 }
 
 /// Tries the rule of a form, and returns it with full names.
@@ -131,7 +131,7 @@ pub async fn rules_in(visit: &Visit, registry: &FullRegistry) -> Result<Vec<Rule
     Ok(rules)
 }
 
-async fn page(
+async fn render_form(
     visit: &Visit,
     registry: &FullRegistry,
     values: &Fields,
@@ -169,7 +169,7 @@ async fn add(visit: Visit, Path(id): Path<u64>) -> Result {
     let (registry, form) = (visit.registry(id).await?, &visit.form);
     let rule = match try_rule(&visit, &registry, form).await {
         Ok((rule, trial)) if form.has("add") && (trial.doubts.is_empty() || form.text("add") == trial.rule) => rule,
-        tried => return page(&visit, &registry, form, Some(tried)).await,
+        tried => return render_form(&visit, &registry, form, Some(tried)).await,
     };
 
     let remove = Vec::from_iter(form.optional("edited"));
@@ -179,8 +179,8 @@ async fn add(visit: Visit, Path(id): Path<u64>) -> Result {
 
     let change = RuleChange { add: vec![Rule::from(&rule)], remove, ..RuleChange::default() };
     match visit.api.call(v1::CHANGE_GROUP_RULES.id(group(&registry)).fields(&change)).await {
-        Ok(_) => visit.done(&next(&visit, id), added),
-        Err(error) => page(&visit, &registry, form, Some(Err(error))).await,
+        Ok(_) => visit.done(&return_address(&visit, id), added),
+        Err(error) => render_form(&visit, &registry, form, Some(Err(error))).await,
     }
 }
 
@@ -190,17 +190,24 @@ async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
     let question = Question::new(
         format!("Delete the rule “{}”?", short(rule)),
         "From the next pull on, the other rules decide about these images.",
-        next(&visit, id),
+        return_address(&visit, id),
     );
 
     let change = RuleChange { remove: vec![rule.to_owned()], ..RuleChange::default() };
     let request = v1::CHANGE_GROUP_RULES.id(group(&registry)).fields(&change);
-    visit.ask_and_call(question, request, &next(&visit, id), &format!("The rule “{}” was deleted.", short(rule))).await
+    visit
+        .ask_and_call(
+            question,
+            request,
+            &return_address(&visit, id),
+            &format!("The rule “{}” was deleted.", short(rule)),
+        )
+        .await
 }
 
 /// The URL to redirect to after a change of the rules: the image page that the form was opened from, or else the
 /// registry's page.
-fn next(visit: &Visit, id: u64) -> String {
+fn return_address(visit: &Visit, id: u64) -> String {
     match visit.form.optional("page") {
         Some(image) => ImageName::address(&image, Some(id)),
         None => format!("/ui/registries/{id}#rules"),

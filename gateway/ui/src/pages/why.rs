@@ -25,7 +25,7 @@ const CHART_HALF_HOURS: u64 = 24;
 const HALF_HOURS_OF_A_LABEL: usize = 8;
 
 pub fn routes() -> Router {
-    Router::new().route("/ui/why", get(by_text).post(by_text))
+    Router::new().route("/ui/why", get(show).post(show))
 }
 
 #[derive(Template)]
@@ -48,7 +48,7 @@ struct WhyPage<'a> {
 
 /// Explains a failed pull from the error text that the visitor has pasted. The form uses POST, because a pasted log may
 /// be too long for a URL, or contain a secret.
-async fn by_text(visit: Visit) -> Result {
+async fn show(visit: Visit) -> Result {
     let text = visit.form.optional("text").unwrap_or_else(|| visit.query.text("q").to_owned());
     explain(&visit, &text).await
 }
@@ -98,13 +98,13 @@ pub async fn explain(visit: &Visit, text: &str) -> Result {
     if let Some(why) = &why
         && (query.has("text") || query.has("cause"))
     {
-        page.answer(why).await?;
+        page.show_findings(why).await?;
     }
     visit.page("Why did my pull fail?", &page)
 }
 
 impl<'a> WhyPage<'a> {
-    async fn answer(&mut self, why: &'a Why) -> Result<()> {
+    async fn show_findings(&mut self, why: &'a Why) -> Result<()> {
         let Some(cause) = why.cause else {
             "No failed pull fits this.".clone_into(&mut self.headline);
             self.advice.clone_from(&why.advice);
@@ -118,16 +118,7 @@ impl<'a> WhyPage<'a> {
             self.chart = failures_over_time(self.visit, story).await;
         }
 
-        let is_certain = why.is_certain || !self.form.values.has("text");
-        self.doubt = if !why.is_complete {
-            Some("The metadata nodes do not answer, so the newest pulls of other gateways are missing.")
-        } else if !is_certain {
-            Some(
-                "This is the newest failure that fits the text. It may not be yours. If Roadstead is a mirror, the client may have printed the error of its next registry.",
-            )
-        } else {
-            None
-        };
+        self.doubt = self.doubt_about(why);
         self.form = Form::default();
 
         // The record of a failed pull has no upstream ID, so the upstream is recognised by its name in the summary.
@@ -141,34 +132,67 @@ impl<'a> WhyPage<'a> {
         let name = upstream.map_or("an upstream".to_owned(), |upstream| format!("“{}”", upstream.name));
 
         let is_of_renewal = cause.is_of_renewal(&why.summary);
-        let (reason, advice) =
-            if is_of_renewal { (format!("{name} gets no new password"), None) } else { words(cause, &name) };
-        self.headline = match self.story {
+        let (reason, advice) = if is_of_renewal {
+            (format!("{name} gets no new password"), None)
+        } else {
+            reason_and_advice(cause, &name)
+        };
+        self.headline = self.headline_for(cause, &reason);
+        advice.unwrap_or_else(|| cause.general_advice(&why.summary)).clone_into(&mut self.advice);
+
+        let changeable = upstream.filter(|upstream| self.visit.may_change(upstream.group_id));
+        self.action = self.suggested_action(cause, changeable.map(|upstream| upstream.id), is_of_renewal);
+        Ok(())
+    }
+
+    fn doubt_about(&self, why: &Why) -> Option<&'static str> {
+        let is_certain = why.is_certain || !self.form.values.has("text");
+        if !why.is_complete {
+            Some("The metadata nodes do not answer, so the newest pulls of other gateways are missing.")
+        } else if !is_certain {
+            Some(
+                "This is the newest failure that fits the text. It may not be yours. If Roadstead is a mirror, the client may have printed the error of its next registry.",
+            )
+        } else {
+            None
+        }
+    }
+
+    fn headline_for(&self, cause: Cause, reason: &str) -> String {
+        match self.story {
             _ if cause == Cause::Slow => "The pull worked, but it was slow.".to_owned(),
             Some(story) if !story.failed => format!("The pull worked, although {reason}."),
             Some(_) if SearchTerms::of(self.visit.query.text("q")).has_no_error() => {
                 format!("The log has no known error of a pull. Some pull of its image failed because {reason}.")
             }
             _ => format!("The pull failed because {reason}."),
-        };
-        advice.unwrap_or_else(|| cause.general_advice(&why.summary)).clone_into(&mut self.advice);
+        }
+    }
 
-        self.action = match (cause, upstream.filter(|upstream| self.visit.may_change(upstream.group_id))) {
-            (Cause::UpstreamCredentials, Some(upstream)) if !is_of_renewal => {
-                Some(("Replace the password", format!("/ui/upstreams/{}", upstream.id)))
+    /// The label and URL of the page where the visitor can fix `cause`. `upstream` is the ID of the upstream at fault,
+    /// if the visitor may change it.
+    fn suggested_action(
+        &self,
+        cause: Cause,
+        upstream: Option<u64>,
+        is_of_renewal: bool,
+    ) -> Option<(&'static str, String)> {
+        let registry = self.story.and_then(|story| story.registry_id);
+        match (cause, upstream) {
+            (Cause::UpstreamCredentials, Some(id)) if !is_of_renewal => {
+                Some(("Replace the password", format!("/ui/upstreams/{id}")))
             }
-            (Cause::UpstreamUnavailable | Cause::UpstreamTimeout | Cause::UpstreamCredentials, Some(upstream)) => {
-                Some(("Test the connection", format!("/ui/upstreams/{}", upstream.id)))
+            (Cause::UpstreamUnavailable | Cause::UpstreamTimeout | Cause::UpstreamCredentials, Some(id)) => {
+                Some(("Test the connection", format!("/ui/upstreams/{id}")))
             }
-            (Cause::Rule, Some(upstream)) => Some(("See the rules", format!("/ui/upstreams/{}#rules", upstream.id))),
+            (Cause::Rule, Some(id)) => Some(("See the rules", format!("/ui/upstreams/{id}#rules"))),
             (Cause::Rule, None) => registry.map(|id| ("See the rules", format!("/ui/registries/{id}#rules"))),
             (Cause::SignIn, _) if self.visit.is_admin() => Some(("Create a token", "/ui/settings/tokens".to_owned())),
             (Cause::Storage | Cause::Gateway, _) if self.visit.is_admin() => {
                 Some(("See the cluster", "/ui/cluster".to_owned()))
             }
             _ => None,
-        };
-        Ok(())
+        }
     }
 }
 
@@ -219,7 +243,7 @@ fn chart(name: &'static str, failures: &[(Timestamp, u64)], clock: LocalClock) -
 
 /// Returns the text that completes "The pull failed because …", and optional advice. That advice replaces the API's
 /// advice, which is written for users of the command line.
-fn words(cause: Cause, upstream: &str) -> (String, Option<&'static str>) {
+fn reason_and_advice(cause: Cause, upstream: &str) -> (String, Option<&'static str>) {
     let later = Some("Nothing is wrong with your job or your token. Pull again later.");
     let (reason, advice) = match cause {
         Cause::UpstreamUnavailable => ("UPSTREAM is unavailable", later),

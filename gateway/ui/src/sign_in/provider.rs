@@ -107,7 +107,7 @@ fn explain(failure: &Failure) -> (StatusCode, String, String) {
     (status, headline.to_owned(), advice)
 }
 
-fn failed(browser: &Browser, failure: Failure, next: &str) -> Result {
+fn failure_page(browser: &Browser, failure: Failure, next: &str) -> Result {
     let (status, headline, advice) = explain(&failure);
     let claims = match failure {
         Failure::SignIn(SignInError::NoRule { claims, .. }) => claims,
@@ -125,7 +125,7 @@ async fn begin(Extension(browser): Extension<Arc<Browser>>) -> Result {
 
     let (url, attempt) = match provider.begin(format!("{}{CALLBACK}", browser.base_url)).await {
         Ok(begun) => begun,
-        Err(error) => return failed(&browser, Failure::SignIn(error), next),
+        Err(error) => return failure_page(&browser, Failure::SignIn(error), next),
     };
 
     let content = Secret::new(serde_json::to_string(&(attempt, next)).map_err(PageError::internal)?);
@@ -142,18 +142,18 @@ async fn finish(Extension(browser): Extension<Arc<Browser>>, Extension(api): Ext
     // Checking `state` prevents login CSRF: another site can send the browser here with the code of its own account,
     // but it does not know the state.
     let Some((attempt, next)) = attempt.filter(|(attempt, _)| attempt.state == query.text("state")) else {
-        return failed(&browser, Failure::NoAttempt, "");
+        return failure_page(&browser, Failure::NoAttempt, "");
     };
 
     let code = query.text("code");
     let mut response = if code.is_empty() || code.len() > CODE_MAX {
         let words = query.optional("error_description").or_else(|| query.optional("error")).unwrap_or_default();
-        failed(&browser, Failure::Denied(words.chars().take(QUOTED_CHARACTERS_MAX).collect()), &next)?
+        failure_page(&browser, Failure::Denied(words.chars().take(QUOTED_CHARACTERS_MAX).collect()), &next)?
     } else {
         let (client, request) = api.transport.origin();
         match provider.finish(&attempt, code, client, request).await {
             Ok(token) => super::enter(&browser, api, &token, &next).await?,
-            Err(error) => failed(&browser, Failure::SignIn(error), &next)?,
+            Err(error) => failure_page(&browser, Failure::SignIn(error), &next)?,
         }
     };
 

@@ -64,12 +64,12 @@ impl ImageUse<'_> {
         all.get(&(self.name.to_owned(), digest.to_string())).map_or(&[], Vec::as_slice)
     }
 
-    fn failed<'a>(&self, all: &'a CheckRunsByImage, digest: Digest) -> impl Iterator<Item = &'a CheckRun> {
+    fn failed_runs<'a>(&self, all: &'a CheckRunsByImage, digest: Digest) -> impl Iterator<Item = &'a CheckRun> {
         self.runs(all, digest).iter().filter(|run| run.failures >= FAILURES_MIN)
     }
 
     /// The rules that will hit the image soon. Each event comes with what distinguishes it from others of its kind.
-    fn of_rules(&self, runs: &CheckRunsByImage) -> Vec<(String, Event)> {
+    fn rule_events(&self, runs: &CheckRunsByImage) -> Vec<(String, Event)> {
         let newest = self.entry.map_or(self.digest, |entry| entry.digest);
         let mut events = Vec::new();
         for rule in self.rules.coming(self.tag).into_iter().map(|coming| &coming.rule) {
@@ -78,7 +78,7 @@ impl ImageUse<'_> {
             let verb = match &rule.check {
                 Some(check) if self.rules.has_passed(newest, check) => continue,
                 // The workers may not have come to it yet.
-                Some(check) if left > DAY && self.failed(runs, newest).all(|run| run.check != check.as_str()) => {
+                Some(check) if left > DAY && self.failed_runs(runs, newest).all(|run| run.check != check.as_str()) => {
                     continue;
                 }
                 Some(_) => "lacks a check, and may be refused",
@@ -97,7 +97,7 @@ impl ImageUse<'_> {
         events
     }
 
-    fn of_digest(&self, runs: &CheckRunsByImage) -> Vec<(String, Event)> {
+    fn digest_events(&self, runs: &CheckRunsByImage) -> Vec<(String, Event)> {
         let (digest, short) = (self.digest, short_id(&self.digest.to_string()));
         if let Some(recall) = self.rules.blocking(digest).filter(|verdict| verdict.kind == VerdictKind::Recalled) {
             let reason = recall.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
@@ -126,7 +126,7 @@ impl ImageUse<'_> {
         events
     }
 
-    fn of_tag(&self, runs: &CheckRunsByImage) -> Vec<(String, Event)> {
+    fn tag_events(&self, runs: &CheckRunsByImage) -> Vec<(String, Event)> {
         let (Some(tag), Some(entry)) = (self.tag, self.entry) else { return Vec::new() };
 
         let mut events = Vec::new();
@@ -152,7 +152,9 @@ impl ImageUse<'_> {
         }
 
         let missing = self.rules.wanted_checks(Some(tag), new.digest);
-        for run in self.failed(runs, new.digest).filter(|run| missing.iter().any(|check| check.as_str() == run.check)) {
+        for run in
+            self.failed_runs(runs, new.digest).filter(|run| missing.iter().any(|check| check.as_str() == run.check))
+        {
             let predicate = format!("has a new image ({short}), which has failed the check `{}`", run.check);
             events.push((format!("{} {}", new.digest, run.check), about_new("failed", predicate)));
         }
@@ -168,7 +170,7 @@ impl ImageUse<'_> {
 
 impl Events {
     pub(super) fn add(&mut self, used: &ImageUse<'_>, runs: &CheckRunsByImage) {
-        for (subject, event) in [used.of_rules(runs), used.of_digest(runs), used.of_tag(runs)].concat() {
+        for (subject, event) in [used.rule_events(runs), used.digest_events(runs), used.tag_events(runs)].concat() {
             let known = self.0.entry(format!("{} {} {subject}", event.kind, event.name)).or_insert(event);
             known.accounts.insert(used.account.to_owned());
         }

@@ -152,7 +152,7 @@ impl ImagesInUse {
                 let checks = match tag.as_ref().zip(entry) {
                     _ if !is_recent => Vec::new(),
                     Some((tag, entry)) => rules.to_check(tag, &entry.history),
-                    None => self.lacking(&rules, upstream, &repository, digest).await?,
+                    None => self.missing_checks(&rules, upstream, &repository, digest).await?,
                 };
 
                 for check in checks {
@@ -181,7 +181,7 @@ impl ImagesInUse {
     }
 
     /// The checks that a digest without a tag lacks. Those of its index count for a platform.
-    async fn lacking<'a>(
+    async fn missing_checks<'a>(
         &self,
         rules: &'a ImageRules,
         upstream: UpstreamId,

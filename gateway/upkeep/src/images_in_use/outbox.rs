@@ -95,7 +95,7 @@ fn message(notices: &[String]) -> Value {
 }
 
 /// Adds the events that are new to a webhook. Recalls come first, so that a long message shows them.
-fn add(outbox: &mut Outbox, group: &Group, webhook: &Webhook, events: &Events, now: Timestamp) {
+fn add_new_events(outbox: &mut Outbox, group: &Group, webhook: &Webhook, events: &Events, now: Timestamp) {
     let known: HashSet<u64> = outbox.known.iter().copied().collect();
     let current = events.0.iter().filter_map(|(key, event)| Some((hash(key), event, teams(group, webhook, event)?)));
     let mut current: Vec<_> = current.collect();
@@ -133,6 +133,31 @@ pub(super) async fn update_all(meta: &dyn MetaStore, client: &WebhookClient, gro
     join_all(group.webhooks.iter().map(update)).await;
 }
 
+fn is_attempt_due(outbox: &Outbox, now: Timestamp) -> bool {
+    let wait = Timestamp(outbox.next_attempt_at).since(now);
+    // A longer wait was set by a wrong clock.
+    !outbox.pending.is_empty() && (wait.is_zero() || wait > NOTICE_RETRY_MAX)
+}
+
+/// Counts an attempt and schedules its retry. The first attempt determines which notices the message holds.
+fn begin_attempt(outbox: &mut Outbox, now: Timestamp) {
+    if outbox.attempts == 0 {
+        outbox.sending = outbox.pending.len() as u32;
+    }
+
+    let backoff = NOTICE_BATCH_WAIT * (1 << outbox.attempts.min(10));
+    outbox.next_attempt_at = now.after(backoff.min(NOTICE_RETRY_MAX)).0;
+    outbox.attempts += 1;
+}
+
+/// Removes the notices of a message that was delivered or given up, so that the next one can be sent at once.
+fn finish_message(outbox: &mut Outbox, now: Timestamp) {
+    outbox.pending.drain(..outbox.sending as usize);
+    outbox.sending = 0;
+    outbox.attempts = 0;
+    outbox.next_attempt_at = now.0;
+}
+
 async fn update(
     meta: &dyn MetaStore,
     client: &WebhookClient,
@@ -143,18 +168,11 @@ async fn update(
 ) -> Result<(), MetaError> {
     let now = client.clock.now();
     let mut outbox = stored.clone();
-    add(&mut outbox, group, webhook, events, now);
+    add_new_events(&mut outbox, group, webhook, events, now);
 
-    let wait = Timestamp(outbox.next_attempt_at).since(now);
-    // A longer wait was set by a wrong clock.
-    let is_due = !outbox.pending.is_empty() && (wait.is_zero() || wait > NOTICE_RETRY_MAX);
+    let is_due = is_attempt_due(&outbox, now);
     if is_due {
-        if outbox.attempts == 0 {
-            outbox.sending = outbox.pending.len() as u32;
-        }
-        let backoff = NOTICE_BATCH_WAIT * (1 << outbox.attempts.min(10));
-        outbox.next_attempt_at = now.after(backoff.min(NOTICE_RETRY_MAX)).0;
-        outbox.attempts += 1;
+        begin_attempt(&mut outbox, now);
     }
 
     let store = async |outbox: &mut Outbox| {
@@ -175,20 +193,16 @@ async fn update(
 
     if result.is_ok() {
         outbox.delivered_at = now.0;
+        finish_message(&mut outbox, now);
     } else if outbox.attempts >= ATTEMPTS_MAX {
         warn!(
             group = group.path,
             webhook = webhook.name,
             "a webhook has failed for three days: its oldest notices are dropped"
         );
+        finish_message(&mut outbox, now);
     }
 
-    if result.is_ok() || outbox.attempts >= ATTEMPTS_MAX {
-        outbox.pending.drain(..outbox.sending as usize);
-        outbox.sending = 0;
-        outbox.attempts = 0;
-        outbox.next_attempt_at = now.0;
-    }
     outbox.error = result.err().unwrap_or_default();
     store(&mut outbox).await
 }

@@ -149,7 +149,7 @@ impl SpaceManager {
         let mut progress = KeeperProgress::default();
         let work = async {
             loop {
-                match self.check(&mut progress).await {
+                match self.manage_space(&mut progress).await {
                     Ok(true) => continue,
                     Ok(false) => {}
                     Err(error) => debug!(%error, "the object store could not be checked"),
@@ -200,7 +200,7 @@ impl SpaceManager {
         }
     }
 
-    fn report(&self, usage: StoreUsage, limit: Option<u64>) {
+    fn report_usage(&self, usage: StoreUsage, limit: Option<u64>) {
         for (state, objects, bytes) in
             [("live", usage.live_objects, usage.live_bytes), ("retired", usage.retired_objects, usage.retired_bytes)]
         {
@@ -217,11 +217,11 @@ impl SpaceManager {
     ///
     /// # Errors
     /// If the metadata is unavailable. The next check continues.
-    async fn check(&self, progress: &mut KeeperProgress) -> Result<bool, MetaError> {
+    async fn manage_space(&self, progress: &mut KeeperProgress) -> Result<bool, MetaError> {
         let usage = self.close_retired().await?;
-        let marks = self.marks(usage);
-        let limit = marks.map(|marks| marks.limit);
-        self.report(usage, limit);
+        let thresholds = self.eviction_thresholds(usage);
+        let limit = thresholds.map(|thresholds| thresholds.limit);
+        self.report_usage(usage, limit);
 
         let is_owner = self.owns_store(progress).await;
         self.metrics.other_owner.set((!is_owner).into());
@@ -250,32 +250,52 @@ impl SpaceManager {
             }
         }
 
+        self.recheck_protected_images(progress).await?;
+
+        if let Some(target) = thresholds.and_then(|thresholds| thresholds.eviction_target(usage))
+            && progress.next_eviction.is_none_or(|at| Instant::now() >= at)
+        {
+            self.evict_or_back_off(usage, target, progress).await?;
+        }
+
+        if usage.retired_objects > 0 { self.delete_retired(&members, progress).await } else { Ok(false) }
+    }
+
+    /// Has the metadata decide afresh which images are protected from eviction, if that is due.
+    async fn recheck_protected_images(&self, progress: &mut KeeperProgress) -> Result<(), MetaError> {
         if progress.protected_forgotten_at.is_none_or(|at| at.elapsed() >= PROTECTED_CHECK_EVERY) {
             let step = EvictObjects { forget_protected: true, ..self.eviction(u64::MAX) };
             evict(&*self.meta, Command::EvictObjects(step)).await?;
             progress.protected_forgotten_at = Some(Instant::now());
         }
+        Ok(())
+    }
 
-        if let Some(live_bytes) = marks.and_then(|marks| marks.eviction_target(usage))
-            && progress.next_eviction.is_none_or(|at| Instant::now() >= at)
-        {
-            let evicted = self.evict(live_bytes).await?;
-            // Before warning that the eviction freed too little, read the store's size again: a user may have deleted
-            // images in the meantime.
-            if usage.live_bytes.saturating_sub(evicted) > live_bytes
-                && self.close_retired().await?.live_bytes > live_bytes
-            {
-                progress.next_eviction = Some(Instant::now() + EVICTION_PAUSE);
-                progress.protected_forgotten_at.take_if(|at| at.elapsed() >= limits::SLOW_CHECK_EVERY);
-                if progress.protected.allows() {
-                    warn!(
-                        "the object store is full of protected images: raise storage_budget, or protect fewer images"
-                    );
-                }
-            }
+    /// Evicts images until the remaining ones take at most `target` bytes. If protected images prevent that, warns and
+    /// postpones the next eviction.
+    async fn evict_or_back_off(
+        &self,
+        usage: StoreUsage,
+        target: u64,
+        progress: &mut KeeperProgress,
+    ) -> Result<(), MetaError> {
+        let evicted = self.evict(target).await?;
+        if usage.live_bytes.saturating_sub(evicted) <= target {
+            return Ok(());
         }
 
-        if usage.retired_objects > 0 { self.delete_retired(&members, progress).await } else { Ok(false) }
+        // Before warning that the eviction freed too little, read the store's size again: a user may have deleted
+        // images in the meantime.
+        if self.close_retired().await?.live_bytes <= target {
+            return Ok(());
+        }
+
+        progress.next_eviction = Some(Instant::now() + EVICTION_PAUSE);
+        progress.protected_forgotten_at.take_if(|at| at.elapsed() >= limits::SLOW_CHECK_EVERY);
+        if progress.protected.allows() {
+            warn!("the object store is full of protected images: raise storage_budget, or protect fewer images");
+        }
+        Ok(())
     }
 
     /// Whether the object store belongs to this cluster and region. Only then may objects be stored in it or deleted
@@ -314,7 +334,7 @@ impl SpaceManager {
         }
     }
 
-    fn marks(&self, usage: StoreUsage) -> Option<EvictionThresholds> {
+    fn eviction_thresholds(&self, usage: StoreUsage) -> Option<EvictionThresholds> {
         match &self.settings.limit {
             StorageLimit::Budget(bytes) => Some(EvictionThresholds::of_budget(*bytes)),
             StorageLimit::Volume(path) => match volume_of(path) {

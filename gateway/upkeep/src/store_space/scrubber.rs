@@ -103,7 +103,7 @@ impl Scrubber {
             let page = page.map_err(|error| error.1)?;
             found.objects += page.iter().filter(|listed| listed.part == PutPart::Object).count() as u64;
 
-            let unknown = self.unknown(&page, &mut retired).await?;
+            let unknown = self.unreferenced_objects(&page, &mut retired).await?;
             let old = now.before(age);
             let young: HashSet<_> =
                 page.iter().filter(|listed| listed.modified > old).map(|listed| listed.key).collect();
@@ -160,7 +160,7 @@ impl Scrubber {
 
     /// The objects of `page` that the metadata does not refer to, each with the size of all its parts. Objects in
     /// `retired` are left out, because they are already due for deletion. That set is loaded when it is first needed.
-    async fn unknown(
+    async fn unreferenced_objects(
         &self,
         page: &[ListedObject],
         retired: &mut Option<HashSet<ObjectKey>>,
@@ -175,7 +175,7 @@ impl Scrubber {
         if !unknown.is_empty() {
             let retired = match retired {
                 Some(retired) => retired,
-                None => retired.insert(self.retired().await?),
+                None => retired.insert(self.load_retired().await?),
             };
             // Each unreferenced object is added to `retired`, the set of objects to skip. It is then reported only
             // once, even if its parts are on several pages of the listing.
@@ -185,7 +185,7 @@ impl Scrubber {
         Ok(unknown.into_iter().map(|object| SizedObject { object, size: sizes[&object] }).collect())
     }
 
-    async fn retired(&self) -> Result<HashSet<ObjectKey>, MetaError> {
+    async fn load_retired(&self) -> Result<HashSet<ObjectKey>, MetaError> {
         let mut retired = HashSet::new();
         let mut after = Revision(0);
         loop {

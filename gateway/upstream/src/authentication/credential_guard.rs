@@ -133,7 +133,7 @@ impl Default for SignInAttempts {
 }
 
 impl SignInAttempts {
-    fn allow(&self, state: &mut CredentialState, concurrent: usize) {
+    fn set_concurrency(&self, state: &mut CredentialState, concurrent: usize) {
         state.concurrent = concurrent;
         self.requests.resize(concurrent.max(1));
     }
@@ -183,7 +183,7 @@ impl CredentialGuard {
             }
             let is_quiet = state.accepted.is_some_and(|(at, _)| self.clock.monotonic().since(at) > QUIET);
             if is_quiet && state.concurrent > CONCURRENT_AFTER_QUIET {
-                attempts.allow(&mut state, CONCURRENT_AFTER_QUIET);
+                attempts.set_concurrency(&mut state, CONCURRENT_AFTER_QUIET);
             }
         }
 
@@ -308,7 +308,7 @@ impl CredentialGuard {
         let attempts = self.attempts.get_or_default(&account.source);
         let mut state = attempts.state.lock();
         let concurrent = (state.concurrent + 1).clamp(CONCURRENT_AFTER_QUIET, CONCURRENT_MAX);
-        attempts.allow(&mut state, concurrent);
+        attempts.set_concurrency(&mut state, concurrent);
         state.accepted = Some((self.clock.monotonic(), account.group));
         self.end_pause(&mut state);
     }
@@ -335,7 +335,7 @@ impl CredentialGuard {
         if let Some(earlier) = state.refusal.replace(Timed { answer: refused.clone(), at: now, validity: pause }) {
             self.metrics.credentials_refused(earlier.answer.upstream, false);
         }
-        attempts.allow(&mut state, 0);
+        attempts.set_concurrency(&mut state, 0);
         state.repositories = [None, None];
 
         warn!(

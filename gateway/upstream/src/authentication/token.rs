@@ -223,7 +223,7 @@ impl UpstreamTokens {
         };
 
         if is_test {
-            let answer = fetch.without_repository().await?;
+            let answer = fetch.fetch_without_repository().await?;
             return Ok(answer.map(fresh));
         }
 
@@ -231,7 +231,7 @@ impl UpstreamTokens {
             // The slots of the concurrency limits are moved into the shared token request. They are thus held until it
             // ends, even if all waiting clients have disconnected.
             let _slots = (slot, turn);
-            fetch.for_repository().await
+            fetch.fetch_for_repository().await
         });
         let (answer, _) = flight.await.map_err(|_| UpstreamFault::bad_answer("the token request was abandoned"))?;
         Ok(answer?.map(fresh))
@@ -258,10 +258,10 @@ impl TokenFetch {
             && (!self.is_cloud || realm.origin() == self.registry.origin())
     }
 
-    async fn for_repository(&self) -> TokenFetchResult {
+    async fn fetch_for_repository(&self) -> TokenFetchResult {
         let guard = &self.tokens.guard;
         let signed_in = self.credentials.is_some();
-        match self.request(&self.key.scope).await? {
+        match self.request_token(&self.key.scope).await? {
             Ok((header, lifetime)) => {
                 // The token is dropped from the cache a little before it expires, so that it does not expire during a
                 // request.
@@ -274,7 +274,7 @@ impl TokenFetch {
             }
             Err(response) => {
                 if signed_in && response.may_refuse_password() {
-                    let sign_in = async { self.without_repository().await.map(drop) };
+                    let sign_in = async { self.fetch_without_repository().await.map(drop) };
                     match guard.check_password(&self.account, sign_in).await {
                         // The token request got 403, and the password check got 400. The 400 means that this endpoint
                         // requires a scope, and such an endpoint answers a wrong password with 401. So the password is
@@ -298,9 +298,9 @@ impl TokenFetch {
     /// Checks the password by requesting a token without a scope, as `docker login` does. Some endpoints always refuse
     /// that, so a second request asks for a repository that has worked before. If there is no such repository, a
     /// connection test uses a made-up name.
-    async fn without_repository(&self) -> TokenFetchResult {
+    async fn fetch_without_repository(&self) -> TokenFetchResult {
         let is_test = self.key.scope.is_empty();
-        let first = match self.request("").await? {
+        let first = match self.request_token("").await? {
             Ok((header, _)) => return Ok(UpstreamAnswer::Here(header)),
             Err(response) => response,
         };
@@ -308,7 +308,7 @@ impl TokenFetch {
         let known = self.tokens.guard.known_repositories(&self.account).map(|known| format!("repository:{known}:pull"));
         let mut scopes = known.chain(is_test.then(|| TEST_SCOPE.to_owned()));
         let second = match scopes.find(|scope| *scope != self.key.scope) {
-            Some(scope) => match self.request(&scope).await? {
+            Some(scope) => match self.request_token(&scope).await? {
                 Ok((header, _)) => return Ok(UpstreamAnswer::Here(header)),
                 Err(response) => Some(response),
             },
@@ -337,7 +337,7 @@ impl TokenFetch {
     }
 
     /// Requests a token. Returns it with its lifetime, or the response that came instead.
-    async fn request(&self, scope: &str) -> Result<Result<(HeaderValue, Duration), StatusResponse>> {
+    async fn request_token(&self, scope: &str) -> Result<Result<(HeaderValue, Duration), StatusResponse>> {
         let mut url = redirect_url::as_written(&self.key.realm)
             .filter(|url| matches!(url.scheme(), "http" | "https"))
             .ok_or_else(|| UpstreamFault::bad_answer("the token realm is not an http or https URL"))?;

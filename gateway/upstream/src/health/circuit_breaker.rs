@@ -210,15 +210,7 @@ impl CircuitBreaker {
             (RequestResult::Abandoned, BreakerState::Open { probing, .. }) if admission.probe => *probing = false,
             (RequestResult::Abandoned, _) => {}
             (RequestResult::Fault(fault), BreakerState::Open { .. }) if admission.probe => {
-                let is_of_subject = fault.retry_after().is_none()
-                    && matches!(fault, UpstreamFault::Status { .. } | UpstreamFault::Timeout(_));
-                let has_failed_before = self.failed_probes.contains(&admission.subject);
-                if !has_failed_before && self.failed_probes.len() < FAILED_PROBES_MAX {
-                    self.failed_probes.push(admission.subject);
-                }
-
-                let scope = if is_of_subject && has_failed_before { PauseScope::FailedProbes } else { PauseScope::All };
-                self.open(fault, scope, now);
+                self.record_failed_probe(admission.subject, fault, now);
             }
             // While the breaker is open, a request is sent only to resume a download. The failure of such a request is
             // expected, and does not change the breaker's state.
@@ -237,6 +229,20 @@ impl CircuitBreaker {
                 }
             }
         }
+    }
+
+    /// Opens the breaker again after the trial request for `subject` has failed.
+    fn record_failed_probe(&mut self, subject: u64, fault: UpstreamFault, now: Monotonic) {
+        let may_be_caused_by_subject =
+            fault.retry_after().is_none() && matches!(fault, UpstreamFault::Status { .. } | UpstreamFault::Timeout(_));
+        let has_failed_before = self.failed_probes.contains(&subject);
+        if !has_failed_before && self.failed_probes.len() < FAILED_PROBES_MAX {
+            self.failed_probes.push(subject);
+        }
+
+        let scope =
+            if may_be_caused_by_subject && has_failed_before { PauseScope::FailedProbes } else { PauseScope::All };
+        self.open(fault, scope, now);
     }
 
     /// If the upstream has told this gateway to wait (429 or `Retry-After`), returns the remaining time and the status

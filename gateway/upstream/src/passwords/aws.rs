@@ -61,7 +61,7 @@ pub(super) async fn login(api: &CloudApi, host: &str, keys: Option<Login>, role:
         Some(Login { username, password }) => {
             AwsCredential { key_id: username, secret_key: password.expose().to_owned(), token: None }
         }
-        None => of_machine(api, region, &endpoints.sts).await.map_err(|error| {
+        None => machine_credential(api, region, &endpoints.sts).await.map_err(|error| {
             // Only the innermost error is shown. The outer ones contain the URL of the request, which includes the web
             // identity token.
             format!("the machine has no identity at AWS: {}", error_chain(&error).last().unwrap_or(&error))
@@ -69,18 +69,36 @@ pub(super) async fn login(api: &CloudApi, host: &str, keys: Option<Login>, role:
     };
 
     if let Some(role) = role {
-        let fields =
-            [("Action", "AssumeRole"), ("Version", "2011-06-15"), ("RoleArn", role), ("RoleSessionName", "roadstead")];
-        let request = form(&endpoints.sts, &fields)?;
-        let response = api.send(signed(request, &credential, "sts", region)?).await?;
-        credential = assumed(&String::from_utf8_lossy(&response)).ok_or("the response of STS has no credentials")?;
+        credential = assume_role(api, &endpoints.sts, region, &credential, role).await?;
     }
 
-    let head = http::Request::post(endpoints.ecr)
+    request_ecr_login(api, endpoints.ecr, region, &credential).await
+}
+
+/// Exchanges `credential` for temporary credentials of `role`.
+async fn assume_role(
+    api: &CloudApi,
+    sts: &str,
+    region: &str,
+    credential: &AwsCredential,
+    role: &str,
+) -> Result<AwsCredential, String> {
+    let fields =
+        [("Action", "AssumeRole"), ("Version", "2011-06-15"), ("RoleArn", role), ("RoleSessionName", "roadstead")];
+    let request = form(sts, &fields)?;
+    let response = api.send(signed(request, credential, "sts", region)?).await?;
+
+    let xml = String::from_utf8_lossy(&response);
+    assumed(&xml).ok_or_else(|| "the response of STS has no credentials".to_owned())
+}
+
+/// Calls `GetAuthorizationToken`, whose token encodes the user name and password for the registry.
+async fn request_ecr_login(api: &CloudApi, ecr: String, region: &str, credential: &AwsCredential) -> RenewalResult {
+    let head = http::Request::post(ecr)
         .header(CONTENT_TYPE, "application/x-amz-json-1.1")
         .header("x-amz-target", "AmazonEC2ContainerRegistry_V20150921.GetAuthorizationToken");
     let request = with_body(head, "{}".to_owned())?;
-    let response = api.json(signed(request, &credential, "ecr", region)?).await?;
+    let response = api.json(signed(request, credential, "ecr", region)?).await?;
 
     let issued = &response["authorizationData"][0];
     let pair = STANDARD.decode(text(issued, "authorizationToken")?).unwrap_or_default();
@@ -90,7 +108,7 @@ pub(super) async fn login(api: &CloudApi, host: &str, keys: Option<Login>, role:
     Ok((login, api.lifetime(issued["expiresAt"].as_f64(), USUAL_LIFETIME)))
 }
 
-async fn of_machine(api: &CloudApi, region: &str, sts: &str) -> object_store::Result<AwsCredential> {
+async fn machine_credential(api: &CloudApi, region: &str, sts: &str) -> object_store::Result<AwsCredential> {
     // `object_store` exposes its credential providers only through a bucket client, so one is built for a dummy bucket.
     let builder = roadstead_storage::cloud::aws_from_environment().with_bucket_name("unused").with_region(region);
     let builder = builder.with_config(AmazonS3ConfigKey::StsEndpoint, sts);

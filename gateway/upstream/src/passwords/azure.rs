@@ -20,8 +20,9 @@ const USUAL_LIFETIME: Duration = Duration::from_hours(3);
 
 pub(super) async fn login(api: &CloudApi, host: &str, client_id: Option<&str>) -> RenewalResult {
     let client_id = client_id.map(str::to_owned).or_else(|| variable("AZURE_CLIENT_ID"));
-    let identity =
-        of_machine(api, client_id).await.map_err(|error| format!("the machine has no identity at Azure: {error}"))?;
+    let identity = request_machine_token(api, client_id)
+        .await
+        .map_err(|error| format!("the machine has no identity at Azure: {error}"))?;
 
     let fields =
         [("grant_type", "access_token"), ("service", host), ("access_token", text(&identity, "access_token")?)];
@@ -37,14 +38,14 @@ pub(super) async fn login(api: &CloudApi, host: &str, client_id: Option<&str>) -
     Ok((login, api.lifetime(end, USUAL_LIFETIME)))
 }
 
-async fn of_machine(api: &CloudApi, client_id: Option<String>) -> Result<Value, String> {
+async fn request_machine_token(api: &CloudApi, client_id: Option<String>) -> Result<Value, String> {
     match (variable("AZURE_FEDERATED_TOKEN_FILE"), variable("AZURE_TENANT_ID")) {
-        (Some(file), Some(tenant)) => of_workload_identity(api, client_id, &file, &tenant).await,
-        _ => of_managed_identity(api, client_id).await,
+        (Some(file), Some(tenant)) => request_workload_identity_token(api, client_id, &file, &tenant).await,
+        _ => request_managed_identity_token(api, client_id).await,
     }
 }
 
-async fn of_managed_identity(api: &CloudApi, client_id: Option<String>) -> Result<Value, String> {
+async fn request_managed_identity_token(api: &CloudApi, client_id: Option<String>) -> Result<Value, String> {
     // Container Apps, App Service and Functions have their own identity endpoint instead of the metadata service of
     // virtual machines.
     let (url, header_name, header_value) = match (variable("IDENTITY_ENDPOINT"), variable("IDENTITY_HEADER")) {
@@ -60,7 +61,7 @@ async fn of_managed_identity(api: &CloudApi, client_id: Option<String>) -> Resul
     api.json(with_body(head, String::new())?).await
 }
 
-async fn of_workload_identity(
+async fn request_workload_identity_token(
     api: &CloudApi,
     client_id: Option<String>,
     file: &str,

@@ -18,34 +18,40 @@ pub(super) async fn login(api: &CloudApi, key: Option<Login>, service_account: O
     let (mut token, mut lifetime) = match key {
         Some(key) => {
             // The error of `object_store` is discarded, because it may quote the key.
-            let token = of_key(api, &key.password).await.map_err(|_| "the password is no key of a service account")?;
+            let token =
+                sign_token(api, &key.password).await.map_err(|_| "the password is no key of a service account")?;
             (token, USUAL_LIFETIME)
         }
-        None => of_machine(api).await.map_err(|error| format!("the machine has no identity at Google: {error}"))?,
+        None => request_machine_token(api)
+            .await
+            .map_err(|error| format!("the machine has no identity at Google: {error}"))?,
     };
 
     if let Some(account) = service_account {
-        let url = format!(
-            "https://iamcredentials.googleapis.com/v1/projects/-/serviceAccounts/{account}:generateAccessToken"
-        );
-        let head = Request::post(url)
-            .header(AUTHORIZATION, format!("Bearer {token}"))
-            .header(CONTENT_TYPE, "application/json");
-        let body = r#"{"scope":["https://www.googleapis.com/auth/cloud-platform"]}"#;
-        let response = api.json(with_body(head, body.to_owned())?).await?;
-
-        let end = humantime::parse_rfc3339(text(&response, "expireTime")?)
-            .ok()
-            .and_then(|end| end.duration_since(UNIX_EPOCH).ok());
-        lifetime = api.lifetime(end.map(|end| end.as_secs_f64()), USUAL_LIFETIME);
-        token = text(&response, "accessToken")?.to_owned();
+        (token, lifetime) = impersonate(api, &token, account).await?;
     }
 
     Ok((Login { username: "oauth2accesstoken".to_owned(), password: Secret::new(token) }, lifetime))
 }
 
+/// Exchanges `token` for an access token of the service account `account`. Returns that token and its lifetime.
+async fn impersonate(api: &CloudApi, token: &str, account: &str) -> Result<(String, Duration), String> {
+    let url =
+        format!("https://iamcredentials.googleapis.com/v1/projects/-/serviceAccounts/{account}:generateAccessToken");
+    let head =
+        Request::post(url).header(AUTHORIZATION, format!("Bearer {token}")).header(CONTENT_TYPE, "application/json");
+    let body = r#"{"scope":["https://www.googleapis.com/auth/cloud-platform"]}"#;
+    let response = api.json(with_body(head, body.to_owned())?).await?;
+
+    let end = humantime::parse_rfc3339(text(&response, "expireTime")?)
+        .ok()
+        .and_then(|end| end.duration_since(UNIX_EPOCH).ok());
+    let lifetime = api.lifetime(end.map(|end| end.as_secs_f64()), USUAL_LIFETIME);
+    Ok((text(&response, "accessToken")?.to_owned(), lifetime))
+}
+
 /// Creates a self-signed JWT from a service account key. No request is sent to the URLs in the key.
-async fn of_key(api: &CloudApi, key: &Secret) -> object_store::Result<String> {
+async fn sign_token(api: &CloudApi, key: &Secret) -> object_store::Result<String> {
     let builder = GoogleCloudStorageBuilder::new().with_bucket_name("unused").with_service_account_key(key.expose());
     let store = builder.with_http_connector(api.clone()).build()?;
     let credential = store.credentials().get_credential().await?;
@@ -54,7 +60,7 @@ async fn of_key(api: &CloudApi, key: &Secret) -> object_store::Result<String> {
 
 /// Fetches the machine's access token and its remaining lifetime. The metadata server returns the same token until
 /// shortly before it expires.
-async fn of_machine(api: &CloudApi) -> Result<(String, Duration), String> {
+async fn request_machine_token(api: &CloudApi) -> Result<(String, Duration), String> {
     let host = variable("GCE_METADATA_HOST").unwrap_or_else(|| "metadata.google.internal".to_owned());
     let head = Request::get(format!("http://{host}/computeMetadata/v1/instance/service-accounts/default/token"));
     let response = api.json(with_body(head.header("metadata-flavor", "Google"), String::new())?).await?;

@@ -101,7 +101,7 @@ impl Passwords {
     pub(crate) async fn current(&self, view: &UpstreamView, is_test: bool) -> Result<Option<Login>, UpstreamFault> {
         let method = view.upstream.settings.auth.method;
         if method == AuthMethod::Password {
-            return stored(view).map_err(UpstreamFault::CredentialsSealed);
+            return stored_login(view).map_err(UpstreamFault::CredentialsSealed);
         }
 
         let account = self.accounts.get_or_default(&view.source);
@@ -215,10 +215,13 @@ impl Passwords {
         let role = Some(account.as_str()).filter(|role| !role.is_empty());
         let url = settings.url.api("");
         let host = url.host_str().unwrap_or_default();
-        let keys = stored(view).map_err(|_| "the stored keys cannot be decrypted")?;
+        let keys = stored_login(view).map_err(|_| "the stored keys cannot be decrypted")?;
 
         if *method == AuthMethod::File {
-            let password = self.read(file).await.map_err(|error| format!("the file {file} cannot be used: {error}"))?;
+            let password = self
+                .read_password_file(file)
+                .await
+                .map_err(|error| format!("the file {file} cannot be used: {error}"))?;
             return Ok((Login { username: account.clone(), password }, Duration::MAX));
         }
 
@@ -234,7 +237,7 @@ impl Passwords {
         }
     }
 
-    async fn read(&self, path: &str) -> std::io::Result<Secret> {
+    async fn read_password_file(&self, path: &str) -> std::io::Result<Secret> {
         let refused = |reason| Err(std::io::Error::other(reason));
         let Some(folder) = &self.folder else {
             return refused("the gateway reads no password files until its setting auth_file_dir names their folder");
@@ -267,7 +270,7 @@ impl Passwords {
     }
 }
 
-fn stored(view: &UpstreamView) -> Result<Option<Login>, String> {
+fn stored_login(view: &UpstreamView) -> Result<Option<Login>, String> {
     match view.sign_in.clone() {
         UpstreamCredentials::Anonymous => Ok(None),
         UpstreamCredentials::Password { username, password } => Ok(Some(Login { username, password })),

@@ -16,16 +16,16 @@ pub(crate) async fn send(exchange: &dyn HttpExchange, request: HttpRequest) -> R
     let host = host_of(&request.url);
     match exchange.send(request).await {
         Ok(response) => {
-            Ok(HttpResponse { body: response.body.map_err(move |error| at(&host, error)).boxed(), ..response })
+            Ok(HttpResponse { body: response.body.map_err(move |error| with_host(&host, error)).boxed(), ..response })
         }
         Err(ExchangeError::Forbidden(address)) => {
             Err(UpstreamFault::ForbiddenAddress(format!("{address} (host {host})")))
         }
-        Err(error) => Err(transport_fault(at(&host, error))),
+        Err(error) => Err(transport_fault(with_host(&host, error))),
     }
 }
 
-fn at(host: &str, error: ExchangeError) -> ExchangeError {
+fn with_host(host: &str, error: ExchangeError) -> ExchangeError {
     match error {
         ExchangeError::Connection(cause) => ExchangeError::Connection(format!("{cause} (host {host})")),
         ExchangeError::Timeout(cause) => ExchangeError::Timeout(format!("{cause} (host {host})")),

@@ -36,7 +36,7 @@ fn target_of_next(text: &str) -> Option<&str> {
 
         let mut relation = None;
         loop {
-            let (parameter, end, following) = parameter(after);
+            let (parameter, end, following) = split_parameter(after);
             // If a link has several `rel` parameters, only the first one counts (RFC 8288 §3.3).
             relation = relation.or_else(|| relation_of(parameter));
             after = following;
@@ -64,7 +64,7 @@ fn only_target(text: &str) -> Option<&str> {
 
 /// Splits text at the first `;` or `,` outside quotes. Returns the part before it, the separator, and the rest. In a
 /// `Link` header, `;` ends a parameter and `,` ends a link.
-fn parameter(text: &str) -> (&str, Option<char>, &str) {
+fn split_parameter(text: &str) -> (&str, Option<char>, &str) {
     let mut quoted = false;
     let mut escaped = false;
     for (at, character) in text.char_indices() {

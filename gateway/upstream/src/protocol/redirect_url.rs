@@ -65,7 +65,7 @@ pub(crate) fn is_redirect(status: StatusCode) -> bool {
 /// Resolves the `Location` of a redirect against `from`. Fails if the target is not an HTTP or HTTPS URL, or if it
 /// would downgrade HTTPS to HTTP.
 pub(crate) fn redirect_target(from: &Url, headers: &HeaderMap) -> Result<Url> {
-    let location = headers.get(LOCATION).map(|value| ascii(value.as_bytes()));
+    let location = headers.get(LOCATION).map(|value| encode_non_ascii(value.as_bytes()));
     let location = &location.ok_or_else(|| not_followed("it has no Location header"))?;
     let not_a_url = || not_followed("its target is not a URL");
     let mut target = from.join(location).map_err(|_| not_a_url())?;
@@ -88,7 +88,7 @@ fn not_followed(cause: &str) -> UpstreamFault {
 }
 
 /// Converts a `Location` header to text. The header need not be UTF-8, so its non-ASCII bytes are percent-encoded.
-fn ascii(location: &[u8]) -> String {
+fn encode_non_ascii(location: &[u8]) -> String {
     percent_encode(location, &AsciiSet::EMPTY).to_string()
 }
 
@@ -107,10 +107,10 @@ pub(crate) fn with_query(mut url: Url, query: &str) -> Url {
 /// The only way around that is to deserialise its internal form, which it validates only in builds with debug
 /// assertions (see `profile.dev.package.url`).
 fn verbatim(target: Url, location: &str) -> Url {
-    exactly(&target, location).unwrap_or(target)
+    try_verbatim(&target, location).unwrap_or(target)
 }
 
-fn exactly(target: &Url, location: &str) -> Option<Url> {
+fn try_verbatim(target: &Url, location: &str) -> Option<Url> {
     let written = location.split('#').next()?;
     let (path, query) = match written.split_once('?') {
         Some((path, query)) => (path, Some(query)),
@@ -119,11 +119,11 @@ fn exactly(target: &Url, location: &str) -> Option<Url> {
 
     let origin = &target[..Position::BeforePath];
     let mut text = origin.to_owned();
-    push(&mut text, path_of(path).unwrap_or(target.path()), is_allowed_in_paths);
+    push_escaped(&mut text, path_of(path).unwrap_or(target.path()), is_allowed_in_paths);
     let query_start = text.len();
     if let Some(query) = query {
         text.push('?');
-        push(&mut text, query, is_allowed_in_queries);
+        push_escaped(&mut text, query, is_allowed_in_queries);
     }
 
     let normal = &target[..Position::AfterQuery];
@@ -158,7 +158,7 @@ fn path_of(reference: &str) -> Option<&str> {
 }
 
 /// Appends text unchanged, except for characters that a request line cannot contain.
-fn push(to: &mut String, text: &str, is_allowed: fn(u8) -> bool) {
+fn push_escaped(to: &mut String, text: &str, is_allowed: fn(u8) -> bool) {
     for byte in text.bytes() {
         if is_allowed(byte) {
             to.push(char::from(byte));

@@ -93,7 +93,7 @@ impl RangeSource<ExchangeError> for BlobRanges {
         let hop = Hop {
             method: Method::GET,
             url: &at.chain.url,
-            headers: headers(&range),
+            headers: range_headers(&range),
             bulk: true,
             referred_by: at.chain.referred_by,
         };
@@ -153,7 +153,7 @@ pub async fn read(
     }
 
     let mut request = UpstreamRequest::for_blob(RequestKind::BlobRange, repository, digest, deadline);
-    request.headers = headers(range);
+    request.headers = range_headers(range);
     let UpstreamAnswer::Here(response) = request.send(client, view).await.ok()? else { return None };
     if !is_range(&response, range, size) {
         client.avoid_ranges(view, RANGES_PAUSE);
@@ -173,7 +173,7 @@ pub async fn read(
     (bytes.len() == length).then_some(bytes)
 }
 
-fn headers(range: &Range<u64>) -> HeaderMap {
+fn range_headers(range: &Range<u64>) -> HeaderMap {
     let range = HeaderValue::try_from(format!("bytes={}-{}", range.start, range.end - 1))
         .expect("numbers are valid in a header");
     HeaderMap::from_iter([(ACCEPT_ENCODING, HeaderValue::from_static("identity")), (RANGE, range)])

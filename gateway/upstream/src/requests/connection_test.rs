@@ -84,7 +84,7 @@ pub async fn run(
 
     client.guard.record_accepted(&UpstreamAccount::of(view));
     let layer_host = match layer {
-        Some(layer) => first_byte(client, view, layer, deadline).await?,
+        Some(layer) => request_first_byte(client, view, layer, deadline).await?,
         None => None,
     };
     client.breakers.record_recovery(view, client.clock.monotonic());
@@ -93,7 +93,7 @@ pub async fn run(
 
 /// Requests the first byte of a layer, and returns the host that sent it. Returns `None` if the registry itself sends
 /// neither the byte nor a redirect. That is no failure, because it may have deleted the layer or be limiting its rate.
-async fn first_byte(
+async fn request_first_byte(
     client: &UpstreamClient,
     view: &UpstreamView,
     (repository, digest): &(RepositoryName, Digest),

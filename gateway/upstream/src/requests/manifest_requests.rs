@@ -55,7 +55,7 @@ pub async fn get(
     purpose: Purpose,
     deadline: &Deadline,
 ) -> Result<UpstreamAnswer<FetchedManifest>> {
-    let request = request(RequestKind::ManifestGet, purpose, repository, reference, deadline);
+    let request = build_request(RequestKind::ManifestGet, purpose, repository, reference, deadline);
     let response = match request.send(client, view).await? {
         UpstreamAnswer::Here(response) => response,
         UpstreamAnswer::NotHere(not_here) => return Ok(UpstreamAnswer::NotHere(not_here)),
@@ -128,7 +128,7 @@ pub async fn head(
     reference: &Reference,
     deadline: &Deadline,
 ) -> Result<UpstreamAnswer<ManifestHead>> {
-    let request = request(RequestKind::ManifestHead, Purpose::Pull, repository, reference, deadline);
+    let request = build_request(RequestKind::ManifestHead, Purpose::Pull, repository, reference, deadline);
     match request.send(client, view).await {
         Ok(UpstreamAnswer::Here(response)) => {
             let digest = header(&response.headers, &DOCKER_CONTENT_DIGEST).and_then(|text| text.parse().ok());
@@ -142,7 +142,7 @@ pub async fn head(
     }
 }
 
-fn request<'a>(
+fn build_request<'a>(
     kind: RequestKind,
     purpose: Purpose,
     repository: &'a RepositoryName,

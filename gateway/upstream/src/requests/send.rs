@@ -235,7 +235,7 @@ impl<'a> UpstreamRequest<'a> {
             let (response, password_slot) = next.send().await?;
             let status = response.status;
             if status.is_success() || is_redirect(status) || status == StatusCode::RANGE_NOT_SATISFIABLE {
-                next.accepted(&response)?;
+                next.handle_success(&response)?;
 
                 // A HEAD request for a blob does not follow redirects, because signed URLs do not accept HEAD.
                 if !is_redirect(status) || self.is_head_probe() {
@@ -246,12 +246,12 @@ impl<'a> UpstreamRequest<'a> {
                     return Ok(UpstreamAnswer::Here(response));
                 }
 
-                next.redirected(&response)?;
+                next.follow_redirect(&response)?;
                 // GHCR has no referrers API, and redirects requests for unknown paths to a web site.
                 if self.kind == RequestKind::Referrers && !next.chain.url.path().contains("/referrers/") {
                     return Ok(UpstreamAnswer::NotHere(UpstreamMiss::NotFound));
                 }
-            } else if let Some(miss) = next.refused(response, password_slot).await? {
+            } else if let Some(miss) = next.handle_refusal(response, password_slot).await? {
                 return Ok(UpstreamAnswer::NotHere(miss));
             }
         }
@@ -353,7 +353,7 @@ impl NextRequest<'_> {
 
     /// Handles a successful response: fails if it is a web page instead of the content, and otherwise records that the
     /// credentials work.
-    fn accepted(&self, response: &HttpResponse) -> Result<()> {
+    fn handle_success(&self, response: &HttpResponse) -> Result<()> {
         let SignIn { client, repository, .. } = self.sign_in;
         // A storage host behind a redirect may guess a wrong content type for a blob, so the type is not checked there.
         // The size and the digest of the blob are checked later.
@@ -371,7 +371,7 @@ impl NextRequest<'_> {
     }
 
     /// Follows a redirect. Credentials are not forwarded to another origin.
-    fn redirected(&mut self, response: &HttpResponse) -> Result<()> {
+    fn follow_redirect(&mut self, response: &HttpResponse) -> Result<()> {
         let origin = Origin::of(&self.chain.url);
         self.chain.advance_at(self.sign_in.view, response)?;
         if Origin::of(&self.chain.url) != origin {
@@ -393,7 +393,11 @@ impl NextRequest<'_> {
 
     /// Handles an error response or an authentication challenge. Returns `None` if the request has to be sent again,
     /// for example with a token or as a GET.
-    async fn refused(&mut self, response: HttpResponse, password_slot: Option<Slot>) -> Result<Option<UpstreamMiss>> {
+    async fn handle_refusal(
+        &mut self,
+        response: HttpResponse,
+        password_slot: Option<Slot>,
+    ) -> Result<Option<UpstreamMiss>> {
         let SignIn { client, view, deadline, .. } = self.sign_in;
         let server = ReferredBy(response.remote);
         let sent = self.authorization.as_ref();

@@ -195,7 +195,7 @@ impl SignIn<'_> {
         let account = UpstreamAccount::of(self.view);
         match sent.filter(|sent| sent.is_password()) {
             Some(sent) if is_unproven || response.may_refuse_password() || (miss.is_ok() && sent.answers.is_hidden) => {
-                guard.check_password(&account, Box::pin(self.without_repository(sent, response.status))).await?;
+                guard.check_password(&account, Box::pin(self.verify_password(sent, response.status))).await?;
             }
             Some(_) => guard.record(&account, &miss),
             // The error may have come from a proxy, so `/v2/` is requested to confirm that the registry itself is up. A
@@ -209,7 +209,7 @@ impl SignIn<'_> {
     }
 
     /// Checks the password with a request for `/v2/`, after a request for a repository was refused with `status`.
-    async fn without_repository(&self, password: &Authorization, status: StatusCode) -> Result<()> {
+    async fn verify_password(&self, password: &Authorization, status: StatusCode) -> Result<()> {
         let Self { client, view, deadline, .. } = *self;
         if ping(client, view, Some(password), deadline).await?.is_some() {
             // The registry has answered the password with a Bearer challenge, so the remembered Basic challenge is

@@ -40,6 +40,17 @@ fn describe(span: &mut Span, request: &mut HttpRequest, context: TraceContext) {
     }
 }
 
+/// The error type for the span of a request, or `None` if the request did not fail.
+fn error_type(response: &Result<HttpResponse, ExchangeError>) -> Option<&'static str> {
+    match response {
+        // A 401 (challenge) and a 404 (miss) are not errors, because they also occur in pulls that succeed.
+        Ok(response) if response.status.as_u16() < 400 || matches!(response.status.as_u16(), 401 | 404) => None,
+        Ok(response) => Some(response.status.canonical_reason().unwrap_or("_OTHER")),
+        Err(ExchangeError::Timeout(_)) => Some("timeout"),
+        Err(ExchangeError::Connection(_) | ExchangeError::Forbidden(_)) => Some("connection"),
+    }
+}
+
 #[async_trait]
 impl HttpExchange for ObservedExchange {
     async fn send(&self, mut request: HttpRequest) -> Result<HttpResponse, ExchangeError> {
@@ -74,14 +85,7 @@ impl HttpExchange for ObservedExchange {
             }
         }
 
-        let error_type = match &response {
-            // A 401 (challenge) and a 404 (miss) are not errors, because they also occur in pulls that succeed.
-            Ok(response) if response.status.as_u16() < 400 || matches!(response.status.as_u16(), 401 | 404) => None,
-            Ok(response) => Some(response.status.canonical_reason().unwrap_or("_OTHER")),
-            Err(ExchangeError::Timeout(_)) => Some("timeout"),
-            Err(ExchangeError::Connection(_) | ExchangeError::Forbidden(_)) => Some("connection"),
-        };
-        span.end(error_type);
+        span.end(error_type(&response));
         response
     }
 

@@ -188,8 +188,9 @@ impl Clients {
         settings: &ConnectionSettings,
         resolver: &Arc<GuardedResolver>,
     ) -> Result<Self, TransportError> {
-        let build =
-            |http| client(transport, settings, http, resolver).map_err(|error| TransportError(with_causes(&error)));
+        let build = |http| {
+            build_client(transport, settings, http, resolver).map_err(|error| TransportError(with_causes(&error)))
+        };
         let small = build(settings.http)?;
         let bulk = if settings.http == HttpVersion::Auto { build(HttpVersion::Http1)? } else { small.clone() };
 
@@ -204,7 +205,7 @@ impl Clients {
     }
 }
 
-fn client(
+fn build_client(
     transport: &Transport,
     settings: &ConnectionSettings,
     http: HttpVersion,
@@ -230,7 +231,7 @@ fn client(
 /// The body of a response, with an idle timeout. A body without a length ends with the connection. Some servers close
 /// it without a TLS `close_notify`, which is accepted here as it is by Go's clients. A truncated body is still
 /// detected, by its digest or as invalid JSON.
-fn body(response: reqwest::Response, idle: Duration) -> impl Stream<Item = Result<Bytes, ExchangeError>> {
+fn body_stream(response: reqwest::Response, idle: Duration) -> impl Stream<Item = Result<Bytes, ExchangeError>> {
     let has_end = response.version() > Version::HTTP_11
         || [CONTENT_LENGTH, TRANSFER_ENCODING].iter().any(|name| response.headers().contains_key(name));
     let chunks = response.bytes_stream().take_while(move |chunk| {
@@ -334,7 +335,7 @@ impl ReqwestExchange {
             headers,
             remote,
             certificate,
-            body: body(response, self.transport.idle_timeout).boxed(),
+            body: body_stream(response, self.transport.idle_timeout).boxed(),
         })
     }
 }

@@ -41,15 +41,9 @@ pub(crate) fn complete(context: &mut Context<'_>, completion: &Completion) -> Re
             let by_digest = digest_entry(&completion.entry, fetched.object.digest);
             // A download is discarded if it used the upstream's previous password. Otherwise its content would count as
             // fetched with the new password, and be shared with other upstreams that use the new one.
-            let has_earlier_password = match &completion.key {
-                LeaseKey::Blob { source, .. } => {
-                    upstream.settings.rotation().is_some() && source.credential != upstream.source().credential
-                }
-                // The token of a download lease is the raft log index at which the lease was granted. So it tells when
-                // the download began.
-                LeaseKey::Manifest(_) => upstream.settings.was_rotated_after(Revision(completion.token.0)),
-            };
-            if has_earlier_password || is_outdated(context, &upstream, &by_digest, completion.began)? {
+            if used_earlier_password(&upstream, completion)
+                || is_outdated(context, &upstream, &by_digest, completion.began)?
+            {
                 return discard(context, completion);
             }
 
@@ -72,6 +66,18 @@ pub(crate) fn complete(context: &mut Context<'_>, completion: &Completion) -> Re
         tags::record_tag(context, &upstream, &completion.entry, tag, verdict)?;
     }
     Ok(Outcome::Completed(CompletionResult::Live(location)))
+}
+
+/// Whether a download began before the upstream's password was last changed.
+fn used_earlier_password(upstream: &Upstream, completion: &Completion) -> bool {
+    match &completion.key {
+        LeaseKey::Blob { source, .. } => {
+            upstream.settings.rotation().is_some() && source.credential != upstream.source().credential
+        }
+        // The token of a download lease is the raft log index at which the lease was granted. So it tells when the
+        // download began.
+        LeaseKey::Manifest(_) => upstream.settings.was_rotated_after(Revision(completion.token.0)),
+    }
 }
 
 /// Discards a download that was invalidated while it ran. No cache entry is recorded, and the downloaded object is

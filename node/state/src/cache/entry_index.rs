@@ -108,7 +108,7 @@ fn add(
     store(context.rows, Table::Indexed, &key, &row)?;
 
     let empty = EntryCount { epoch: position.epoch, entries: 0, descriptors: 0, other_groups: BTreeMap::new() };
-    let mut count = count(context, entry.upstream, position.epoch)?.unwrap_or(empty);
+    let mut count = load_count(context, entry.upstream, position.epoch)?.unwrap_or(empty);
     if let Some(existing) = existing {
         change_count(&mut count, existing, u64::saturating_sub);
     }
@@ -124,12 +124,12 @@ pub(super) fn remove(context: &mut Context<'_>, entry: &EntryRef, position: Inde
 
     // The count of entries restarts at zero when the upstream's cache is cleared. An entry from before that is not part
     // of the count, so nothing is subtracted for it.
-    let Some(mut count) = count(context, entry.upstream, position.epoch)? else { return Ok(()) };
+    let Some(mut count) = load_count(context, entry.upstream, position.epoch)? else { return Ok(()) };
     change_count(&mut count, row, u64::saturating_sub);
     Ok(store(context.rows, Table::EntryCounts, &id_key(entry.upstream.0), &count)?)
 }
 
-fn count(context: &Context<'_>, upstream: UpstreamId, epoch: Epoch) -> Result<Option<EntryCount>, ApplyError> {
+fn load_count(context: &Context<'_>, upstream: UpstreamId, epoch: Epoch) -> Result<Option<EntryCount>, ApplyError> {
     let counted: Option<EntryCount> = load(context.rows, Table::EntryCounts, &id_key(upstream.0))?;
     Ok(counted.filter(|counted| counted.epoch == epoch))
 }

@@ -38,7 +38,7 @@ pub(crate) fn remove(
     for (region, live) in read::locations(context.rows, digest)? {
         match &other {
             Some(other) if other.upstream == upstream => {}
-            Some(_) => find_group(context, &region, digest)?,
+            Some(_) => reassign_group(context, &region, digest)?,
             None => objects::retire_live(context, &region, &live)?,
         }
     }
@@ -53,7 +53,7 @@ pub(crate) fn remove(
 }
 
 /// Charges a stored object to another group (tenant) that uses it, if its current group no longer does.
-fn find_group(context: &mut Context<'_>, region: &RegionId, digest: &Digest) -> Result<(), ApplyError> {
+fn reassign_group(context: &mut Context<'_>, region: &RegionId, digest: &Digest) -> Result<(), ApplyError> {
     let Some(object) = objects::stored(context, region, digest)? else { return Ok(()) };
 
     let mut other = None;

@@ -5,6 +5,7 @@ use roadstead_proto::cache::lease::{LeaseKey, TagOutcome};
 use roadstead_proto::cache::recheck_interval::Absence;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::upstream::Upstream;
+use roadstead_proto::epoch::Revision;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::Tag;
 use roadstead_proto::image::tag_history::HISTORY_MAX;
@@ -39,17 +40,8 @@ pub(super) fn record_tag(
                 record_absence(context, upstream, tag_key)?;
             }
 
-            if let Some(mut tag_entry) = current {
-                // The upstream no longer has the tag, but the cached copy may be served for a grace period after
-                // `gone_since`. If the upstream forbids access, `gone_since` is set to zero, which ends that period at
-                // once.
-                let since =
-                    if *forbidden { Timestamp(0) } else { tag_entry.gone_since.map_or(now, |since| since.min(now)) };
-                tag_entry.checked_at = now;
-                if tag_entry.gone_since.replace(since) != Some(since) {
-                    context.changed(Changed::Tag(entry.clone(), Box::new(tag_entry.clone())));
-                }
-                store(context.rows, Table::Tags, &key, &tag_entry)?;
+            if let Some(tag_entry) = current {
+                mark_gone(context, entry, &key, tag_entry, *forbidden)?;
             } else if tag.subject().is_some() {
                 store(context.rows, Table::MissingSignatures, &key, &TagEntry::missing(upstream.epoch))?;
             }
@@ -97,23 +89,54 @@ pub(super) fn record_tag(
 
             if let Some(registry) = *registry {
                 let route_key = TagKey { registry, repository: entry.repository.clone(), tag: tag.clone() };
-                let route: Option<Route> = load(context.rows, Table::Routes, &table::route_key(&route_key))?;
-                let absences = match route {
-                    Some(route) if route.routing == *routing => route.not_here,
-                    _ => Vec::new(),
-                };
-                let absence = |id: &UpstreamId| {
-                    let times =
-                        absences.iter().find(|absence| absence.upstream == *id).map_or(0, |absence| absence.times);
-                    Absence { upstream: *id, asked_at: checked_at, times: times.saturating_add(1) }
-                };
-                let not_here = not_here.iter().map(absence).collect();
+                let not_here = count_absences(context, &route_key, *routing, not_here, checked_at)?;
                 let route = Route { served: entry.clone(), previous: None, not_here, routing: *routing };
                 record_route(context, &route_key, &route)?;
             }
         }
     }
     Ok(())
+}
+
+/// Records that the upstream no longer has a cached tag. The cached copy may be served for a grace period after
+/// `gone_since`. If the upstream forbids access, `gone_since` is set to zero, which ends that period at once.
+fn mark_gone(
+    context: &mut Context<'_>,
+    entry: &EntryRef,
+    key: &[u8],
+    mut tag_entry: TagEntry,
+    is_forbidden: bool,
+) -> Result<(), ApplyError> {
+    let now = context.counters.now;
+    let since = if is_forbidden { Timestamp(0) } else { tag_entry.gone_since.map_or(now, |since| since.min(now)) };
+
+    tag_entry.checked_at = now;
+    if tag_entry.gone_since.replace(since) != Some(since) {
+        context.changed(Changed::Tag(entry.clone(), Box::new(tag_entry.clone())));
+    }
+    Ok(store(context.rows, Table::Tags, key, &tag_entry)?)
+}
+
+/// Returns an absence for each upstream in `not_here`. Its count continues that of the stored route, unless the
+/// registry's routing has changed since.
+fn count_absences(
+    context: &Context<'_>,
+    key: &TagKey,
+    routing: Revision,
+    not_here: &[UpstreamId],
+    asked_at: Timestamp,
+) -> Result<Vec<Absence>, ApplyError> {
+    let route: Option<Route> = load(context.rows, Table::Routes, &table::route_key(key))?;
+    let earlier = match route {
+        Some(route) if route.routing == routing => route.not_here,
+        _ => Vec::new(),
+    };
+
+    let absence = |id: &UpstreamId| {
+        let times = earlier.iter().find(|absence| absence.upstream == *id).map_or(0, |absence| absence.times);
+        Absence { upstream: *id, asked_at, times: times.saturating_add(1) }
+    };
+    Ok(not_here.iter().map(absence).collect())
 }
 
 /// Drops a digest of a full history, so that it keeps the one that the tag falls back to: the oldest one that is recalled or

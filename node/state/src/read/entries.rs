@@ -55,7 +55,7 @@ pub fn entries(rows: &dyn Rows, query: &EntryQuery) -> Result<EntryPage, RowsErr
 
     let mut entries = Vec::with_capacity(matches.page.len());
     for entry in matches.page {
-        entries.extend(cached(rows, &upstream, entry)?);
+        entries.extend(load_cached_entry(rows, &upstream, entry)?);
     }
     Ok(EntryPage {
         entries,
@@ -216,10 +216,10 @@ fn find_in_repository(
 /// name, so that an upstream with a lower priority cannot serve it.
 pub fn entry(rows: &dyn Rows, entry: &EntryRef) -> Result<Option<CachedEntry>, RowsError> {
     let Some(upstream) = upstream(rows, entry.upstream)? else { return Ok(None) };
-    cached(rows, &upstream, entry.clone())
+    load_cached_entry(rows, &upstream, entry.clone())
 }
 
-fn cached(rows: &dyn Rows, upstream: &Upstream, entry: EntryRef) -> Result<Option<CachedEntry>, RowsError> {
+fn load_cached_entry(rows: &dyn Rows, upstream: &Upstream, entry: EntryRef) -> Result<Option<CachedEntry>, RowsError> {
     let usage = single::usage(rows, &entry)?.unwrap_or_default();
     match &entry.reference {
         Reference::Digest(digest) => {

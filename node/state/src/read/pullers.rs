@@ -55,9 +55,9 @@ pub(crate) fn search(rows: &dyn Rows, query: &PullersQuery) -> Result<PullersPag
         let mut is_in_team = HashMap::new();
         let names = if query.repositories.is_empty() { repositories(rows, group)? } else { query.repositories.clone() };
         for repository in names {
-            let mut found = read(rows, group, &repository, &named, &mut room)?;
+            let mut found = read_repository(rows, group, &repository, &named, &mut room)?;
             if !others.is_empty() && (!found.is_empty() || with_others.contains(&repository)) {
-                found.extend(read(rows, group, &repository, &others, &mut room)?);
+                found.extend(read_repository(rows, group, &repository, &others, &mut room)?);
             }
             found.retain(|row| {
                 let is_member = || group.teams.of(&row.account) == query.team;
@@ -77,7 +77,7 @@ pub(crate) fn search(rows: &dyn Rows, query: &PullersQuery) -> Result<PullersPag
 }
 
 /// The rows of a repository for some digests, or for all if there are none. Each row that is read takes one of `room`.
-fn read(
+fn read_repository(
     rows: &dyn Rows,
     group: &Group,
     repository: &str,

@@ -43,13 +43,13 @@ struct Entry {
 }
 
 impl Entry {
-    fn of(run: CheckRun) -> Option<Self> {
+    fn from_run(run: CheckRun) -> Option<Self> {
         let digest = run.digest.parse().ok()?;
         Some(Self { key: table::check_key(run.group, &digest, &run.name, &run.check), digest, run })
     }
 
     fn load(rows: &dyn Rows, key: &[u8]) -> Result<Option<Self>, RowsError> {
-        Ok(load(rows, Table::Checks, key)?.and_then(Self::of))
+        Ok(load(rows, Table::Checks, key)?.and_then(Self::from_run))
     }
 
     /// Stores a change, and moves the run in its queue.
@@ -60,7 +60,7 @@ impl Entry {
         store(context.rows, Table::Checks, &self.key, &self.run)
     }
 
-    fn pass(&self) -> Verdict {
+    fn passed_verdict(&self) -> Verdict {
         let CheckRun { group, name, check, .. } = &self.run;
         let (group, name, check) = (Some(GroupId(*group)), Some(name.clone()), check.parse().ok());
         Verdict { group, name, check, ..Verdict::new(VerdictKind::Passed, self.digest) }
@@ -87,7 +87,7 @@ fn count_runs(context: &mut Context<'_>, group: u64, change: i64) -> Result<(), 
 pub(crate) fn queue(context: &mut Context<'_>, wanted: &[CheckRun]) -> Result<Outcome, ApplyError> {
     let now = context.counters.now.0;
     let mut entries = BTreeMap::new();
-    for entry in wanted.iter().cloned().filter_map(Entry::of) {
+    for entry in wanted.iter().cloned().filter_map(Entry::from_run) {
         entries.insert(entry.key.clone(), (Entry::load(context.rows, &entry.key)?, entry));
     }
 
@@ -115,7 +115,7 @@ pub(crate) fn queue(context: &mut Context<'_>, wanted: &[CheckRun]) -> Result<Ou
 }
 
 /// The first run of a check that is due.
-fn next(rows: &dyn Rows, group: u64, check: &str, now: u64) -> Result<Option<Entry>, RowsError> {
+fn next_due_run(rows: &dyn Rows, group: u64, check: &str, now: u64) -> Result<Option<Entry>, RowsError> {
     for priority in 0..table::PRIORITIES {
         let prefix = table::queue_prefix(group, check, priority);
         if let Some((key, _)) = rows.scan(Table::CheckQueue, &prefix, None, 1)?.pop() {
@@ -133,7 +133,7 @@ pub(crate) fn claim(context: &mut Context<'_>, group: GroupId, check: &CheckName
     let rules = ClientRules::of_all_clients(&context.group(group)?.rules, now).for_worker(check, None);
     let mut claimed = ChecksPage::default();
     for _ in 0..POSTPONED_MAX {
-        let Some(mut entry) = next(context.rows, group.0, check.as_str(), now.0)? else { break };
+        let Some(mut entry) = next_due_run(context.rows, group.0, check.as_str(), now.0)? else { break };
         let is_here = |verdict: &Verdict| {
             verdict.group.is_none_or(|id| id == group)
                 && verdict.name.as_ref().is_none_or(|name| *name == entry.run.name)
@@ -156,6 +156,13 @@ pub(crate) fn claim(context: &mut Context<'_>, group: GroupId, check: &CheckName
     Ok(Outcome::CheckClaimed(claimed))
 }
 
+/// The pause until a check runs again, after `failures` consecutive failures. It never exceeds the regular `interval`.
+fn pause_before_next_run(failures: u32, interval: Duration) -> Duration {
+    let Some(earlier_failures) = failures.checked_sub(1) else { return interval };
+    let backoff: Duration = FIRST_RETRY * (1 << earlier_failures.min(20));
+    backoff.min(interval)
+}
+
 pub(crate) fn report(context: &mut Context<'_>, report: &CheckReport) -> Result<Outcome, ApplyError> {
     let now = context.counters.now;
     let digest = report.digest.parse().map_err(|_| Refusal::NoCheckRun)?;
@@ -173,7 +180,7 @@ pub(crate) fn report(context: &mut Context<'_>, report: &CheckReport) -> Result<
     };
 
     if has_passed && !entry.run.has_passed {
-        verdicts::change(context, Some(GroupId(report.group)), &[entry.pass()], &[])?;
+        verdicts::change(context, Some(GroupId(report.group)), &[entry.passed_verdict()], &[])?;
     }
 
     let mut added = Vec::new();
@@ -186,9 +193,7 @@ pub(crate) fn report(context: &mut Context<'_>, report: &CheckReport) -> Result<
 
     entry.change(context, |run| {
         run.failures = if has_passed { 0 } else { run.failures.saturating_add(1) };
-        let interval = Duration::from_millis(report.again_ms);
-        let retry = run.failures.checked_sub(1).map(|earlier| FIRST_RETRY * (1 << earlier.min(20)));
-        run.due_at = now.after(retry.map_or(interval, |retry| retry.min(interval))).0;
+        run.due_at = now.after(pause_before_next_run(run.failures, Duration::from_millis(report.again_ms))).0;
 
         run.is_claimed = false;
         run.claimed_at = now.0;
@@ -206,7 +211,7 @@ pub(crate) fn report(context: &mut Context<'_>, report: &CheckReport) -> Result<
 
 /// Whether the sweep removes a run. If so, its pass and its other rows are removed.
 pub(crate) fn expires(context: &mut Context<'_>, value: &[u8], now: Timestamp) -> Result<bool, ApplyError> {
-    let entry = Entry::of(CheckRun::decode(value)?).ok_or(InvalidKey(Table::Checks))?;
+    let entry = Entry::from_run(CheckRun::decode(value)?).ok_or(InvalidKey(Table::Checks))?;
     let has_group = context.find::<Group>(entry.run.group)?.is_some();
     if has_group && entry.is_used_since(context.rows, now.before(CHECKS_KEPT))? {
         return Ok(false);
@@ -217,7 +222,7 @@ pub(crate) fn expires(context: &mut Context<'_>, value: &[u8], now: Timestamp) -
     count_runs(context, entry.run.group, -1)?;
 
     if entry.run.has_passed {
-        context.rows.delete(Table::Verdicts, &table::verdict_key(&entry.pass()))?;
+        context.rows.delete(Table::Verdicts, &table::verdict_key(&entry.passed_verdict()))?;
         if context.counters.configuration != context.revision {
             context.configuration_changed();
         }
@@ -231,7 +236,7 @@ pub(crate) fn search(rows: &dyn Rows, query: &ChecksQuery) -> Result<ChecksPage,
     let brief = |run: CheckRun| CheckRun { output: run.last_line(), ..run };
 
     if !query.next_of.is_empty() {
-        page.runs.extend(next(rows, query.group(), &query.next_of, query.now)?.map(|entry| entry.run));
+        page.runs.extend(next_due_run(rows, query.group(), &query.next_of, query.now)?.map(|entry| entry.run));
     } else if !query.digests.is_empty() {
         for digest in query.digests.iter().filter_map(|digest| digest.parse().ok()) {
             page.runs.extend(load_all(rows, Table::Checks, &table::checks_prefix(query.group(), &digest))?);

@@ -110,7 +110,7 @@ fn all_usage(context: &Context<'_>, region: &RegionId) -> Result<Vec<(GroupId, G
 
 /// Computes the max-min fair share of `total` bytes. `taken` lists the bytes that each group uses. Space left unused by
 /// small groups is divided equally among the others. Returns `u64::MAX` if everything fits.
-fn part_of(total: u64, mut taken: Vec<u64>) -> u64 {
+fn fair_share(total: u64, mut taken: Vec<u64>) -> u64 {
     taken.sort_unstable();
 
     let mut left = total;
@@ -132,7 +132,7 @@ pub(crate) fn protected(context: &Context<'_>, region: &RegionId, limit: usize) 
         let prefix = table::group_queue(region, group, QueueKind::Regular);
         let after = table::eviction_position(&prefix, EvictionPosition::FIRST_PROTECTED);
         for (key, _) in context.rows.scan(Table::EvictionOrder, &prefix, Some(&after), limit - found.len())? {
-            let (_, digest) = parse(&key[prefix.len()..])?;
+            let (_, digest) = parse_queue_key(&key[prefix.len()..])?;
             found.push(digest);
         }
     }
@@ -140,7 +140,7 @@ pub(crate) fn protected(context: &Context<'_>, region: &RegionId, limit: usize) 
     Ok(found)
 }
 
-fn parse(key: &[u8]) -> Result<(EvictionPosition, Digest), InvalidKey> {
+fn parse_queue_key(key: &[u8]) -> Result<(EvictionPosition, Digest), InvalidKey> {
     table::parse_eviction_key(key).ok_or(InvalidKey(Table::EvictionOrder))
 }
 
@@ -219,7 +219,7 @@ impl EvictionOrder {
         let usage = all_usage(context, region)?;
         let queues = |kind| usage.iter().map(move |(group, _)| Queue::new(region, *group, kind));
         let part = |total, taken: fn(&GroupUsage) -> u64| {
-            part_of(total, usage.iter().map(|(_, usage)| taken(usage)).collect())
+            fair_share(total, usage.iter().map(|(_, usage)| taken(usage)).collect())
         };
 
         let goal = EvictionGoal::Space {
@@ -266,14 +266,16 @@ impl EvictionOrder {
         *left = left.saturating_sub(1);
 
         match *goal {
-            EvictionGoal::Age { unused_since, .. } => {
-                next_of(all, context, region, |_, position| position < EvictionPosition::used_at(unused_since))
-            }
+            EvictionGoal::Age { unused_since, .. } => take_oldest_evictable(all, context, region, |_, position| {
+                position < EvictionPosition::used_at(unused_since)
+            }),
             EvictionGoal::Space { part, unread_part, protected_part, kept_since, .. } => {
-                if let Some(next) = next_of(unread, context, region, |usage, _| usage.unread_bytes > unread_part)? {
+                if let Some(next) =
+                    take_oldest_evictable(unread, context, region, |usage, _| usage.unread_bytes > unread_part)?
+                {
                     return Ok(Some(next));
                 }
-                next_of(all, context, region, |usage, position| match position.last_used() {
+                take_oldest_evictable(all, context, region, |usage, position| match position.last_used() {
                     Some(last_used) => last_used < kept_since || usage.bytes > part,
                     None => usage.bytes > protected_part,
                 })
@@ -308,7 +310,7 @@ impl EvictionOrder {
 }
 
 /// Compares the first objects of all queues, and takes the least recently used one for which `may_evict` is true.
-fn next_of(
+fn take_oldest_evictable(
     queues: &mut Vec<Queue>,
     context: &Context<'_>,
     region: &RegionId,
@@ -326,7 +328,7 @@ fn next_of(
 
         let Some((index, key)) = first else { return Ok(None) };
         let queue = &mut queues[index];
-        let (position, digest) = parse(&key)?;
+        let (position, digest) = parse_queue_key(&key)?;
 
         // The key was read ahead, and its row has been deleted since. Either the object was evicted together with its
         // manifest, or it was moved to the queue of another group.
@@ -360,7 +362,7 @@ mod tests {
             (100, vec![60, 50, 40], 33),
             (0, vec![1, 2], 0),
         ] {
-            assert_eq!(part_of(total, taken.clone()), part, "{taken:?}");
+            assert_eq!(fair_share(total, taken.clone()), part, "{taken:?}");
         }
     }
 }

@@ -187,25 +187,30 @@ impl Cause {
 
     /// What the user can do about this cause, with a command for the affected upstream or registry if one is known.
     pub fn advice(self, summary: &str, registry: Option<u64>) -> String {
-        let upstream = summary.split_once("pstream `").and_then(|(_, rest)| rest.split_once('`'));
-        let upstream = upstream.map(|(name, _)| shell_word(name));
+        let advice = self.general_advice(summary);
+        match self.suggested_command(summary, registry) {
+            Some(command) => format!("{advice} {command}"),
+            None => advice.to_owned(),
+        }
+    }
 
-        let command = match (self, upstream) {
-            _ if self.is_of_renewal(summary) => String::new(),
+    /// A sentence with the command that checks or repairs the affected upstream or registry, if there is one.
+    fn suggested_command(self, summary: &str, registry: Option<u64>) -> Option<String> {
+        if self.is_of_renewal(summary) {
+            return None;
+        }
+
+        match (self, upstream_named_in(summary).map(shell_word)) {
             (Self::UpstreamUnavailable | Self::UpstreamTimeout, Some(name)) => {
-                format!(" The group that owns the upstream can check it with `roadstead upstream test {name}`.")
+                Some(format!("The group that owns the upstream can check it with `roadstead upstream test {name}`."))
             }
             (Self::UpstreamCredentials, Some(name)) => {
-                format!(" The command is `roadstead upstream update {name} --password-stdin`.")
+                Some(format!("The command is `roadstead upstream update {name} --password-stdin`."))
             }
-            (Self::Rule, Some(name)) => format!(" `roadstead upstream rules {name}` shows the rules."),
-            (Self::Rule, None) if let Some(id) = registry => {
-                format!(" `roadstead rule list --registry {id}` shows the rules.")
-            }
-            _ => String::new(),
-        };
-
-        format!("{}{command}", self.general_advice(summary))
+            (Self::Rule, Some(name)) => Some(format!("`roadstead upstream rules {name}` shows the rules.")),
+            (Self::Rule, None) => registry.map(|id| format!("`roadstead rule list --registry {id}` shows the rules.")),
+            _ => None,
+        }
     }
 
     /// What the user can do about this cause, without a command that names a particular upstream or registry.
@@ -262,4 +267,12 @@ impl Cause {
             }
         }
     }
+}
+
+/// The upstream that a summary names in backticks.
+fn upstream_named_in(summary: &str) -> Option<&str> {
+    // The first letter is left out to match both "Upstream" and "upstream".
+    let (_, rest) = summary.split_once("pstream `")?;
+    let (name, _) = rest.split_once('`')?;
+    Some(name)
 }

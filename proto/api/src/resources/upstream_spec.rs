@@ -131,13 +131,13 @@ impl UpstreamSpec {
         }
 
         if let Some(hours) = self.common.cache_validity_hours {
-            settings.validity = duration(hours, HOUR).map_err(invalid("cache_validity_hours"))?;
+            settings.validity = checked_duration(hours, HOUR).map_err(invalid("cache_validity_hours"))?;
         }
         if let Some(seconds) = self.cache_validity_seconds {
-            settings.validity = duration(seconds, 1).map_err(invalid("cache_validity_seconds"))?;
+            settings.validity = checked_duration(seconds, 1).map_err(invalid("cache_validity_seconds"))?;
         }
         if let Some(seconds) = self.stale_if_error_seconds {
-            settings.stale_if_error = duration(seconds, 1).map_err(invalid("stale_if_error_seconds"))?;
+            settings.stale_if_error = checked_duration(seconds, 1).map_err(invalid("stale_if_error_seconds"))?;
         }
         if let Some(on_error) = self.on_error {
             settings.on_error = on_error.into();
@@ -171,7 +171,7 @@ impl UpstreamSpec {
             settings.counterparts = CounterpartExceptions::parse(texts).map_err(invalid("counterparts"))?;
         }
         if let Some(pem) = &self.ca {
-            settings.ca = authorities(pem).map_err(invalid("ca"))?;
+            settings.ca = parse_authorities(pem).map_err(invalid("ca"))?;
         }
         if let Some(rules) = &self.rules {
             settings.rules = Rule::parse(rules).map_err(invalid("rules"))?;
@@ -287,7 +287,7 @@ impl ConnectionFields {
 }
 
 /// Converts `count` units of `unit` seconds each to a duration. Fails if `count` is negative or too large.
-fn duration(count: i64, unit: u64) -> Result<Duration, String> {
+fn checked_duration(count: i64, unit: u64) -> Result<Duration, String> {
     let most = HOURS_MAX * HOUR / unit;
     match u64::try_from(count) {
         Ok(count) if count <= most => Ok(Duration::from_secs(count * unit)),
@@ -295,7 +295,7 @@ fn duration(count: i64, unit: u64) -> Result<Duration, String> {
     }
 }
 
-fn authorities(pem: &str) -> Result<Option<Arc<str>>, String> {
+fn parse_authorities(pem: &str) -> Result<Option<Arc<str>>, String> {
     if pem.trim().is_empty() {
         return Ok(None);
     }

@@ -195,16 +195,23 @@ impl Rule {
             check: optional("check", fields.check, str::parse)?,
         };
 
-        rule.check()?;
+        rule.validate()?;
         Ok(rule)
     }
 
-    /// Checks that the rule has the fields that its effect requires, and no others. Returns the parsed replacement of a
-    /// `replace` rule.
-    pub(super) fn check(&self) -> Result<Option<Replacement>, String> {
+    /// Validates the rule, and returns the parsed replacement of a `replace` rule.
+    pub(super) fn validate(&self) -> Result<Option<Replacement>, String> {
+        self.validate_field_presence()?;
+        self.validate_field_values()?;
+        self.parse_replacement()
+    }
+
+    /// Checks that the rule has the fields that its effect requires, and no others.
+    fn validate_field_presence(&self) -> Result<(), String> {
         let effect = self.effect;
         let is_cooldown = effect == Effect::Cooldown;
         let is_pin = effect == Effect::Pin;
+
         for (field, is_set, is_required, is_allowed) in [
             ("instead", self.instead.is_some(), effect == Effect::Replace, true),
             ("tag", self.tag.is_some(), is_pin, true),
@@ -224,8 +231,13 @@ impl Rule {
             }
         }
 
-        if is_pin && (self.image.as_str().contains('*') || self.tag.iter().any(|tag| !tag.0.is_exact())) {
-            return Err(format!("image must be one image, without wildcards, for the effect {}", effect.name()));
+        Ok(())
+    }
+
+    fn validate_field_values(&self) -> Result<(), String> {
+        let has_wildcard = || self.image.as_str().contains('*') || self.tag.iter().any(|tag| !tag.0.is_exact());
+        if self.effect == Effect::Pin && has_wildcard() {
+            return Err(format!("image must be one image, without wildcards, for the effect {}", self.effect.name()));
         }
         if self.delay > Some(limits::COOLDOWN_MAX) {
             return Err(format!("delay must be at most {} days", limits::COOLDOWN_MAX.as_secs() / (24 * 3600)));
@@ -234,9 +246,14 @@ impl Rule {
             return Err("until must be later than from".to_owned());
         }
 
-        if effect != Effect::Replace {
+        Ok(())
+    }
+
+    fn parse_replacement(&self) -> Result<Option<Replacement>, String> {
+        if self.effect != Effect::Replace {
             return Ok(None);
         }
+
         let replacement = self.instead.as_ref().map(|target| Replacement::parse(target.as_str(), &self.image));
         replacement.transpose().map_err(|reason| format!("instead {reason}"))
     }
@@ -274,7 +291,7 @@ impl Rule {
 
     /// The full name that a `replace` rule serves instead of `name`, which must match the rule.
     pub fn replacement_of(&self, name: &str) -> Option<String> {
-        Some(self.check().ok()??.name_for(name))
+        Some(self.validate().ok()??.name_for(name))
     }
 
     /// Whether the rule applies to a tag. `tag` is `None` for a request by digest, or for the repository as a whole.

@@ -197,7 +197,7 @@ impl GroupRules {
 
 /// Validates one rule of a group. `replacing` are all `replace` rules of the group.
 fn validate(rule: &Rule, replacing: &[Rule]) -> Result<Option<Replacement>, String> {
-    let replacement = rule.check()?;
+    let replacement = rule.validate()?;
     let image = rule.image.as_str();
     if !image.starts_with("**") {
         check_full_name("image", image)?;

@@ -102,13 +102,7 @@ impl FromStr for Rule {
     type Err = RuleTextError;
 
     fn from_str(text: &str) -> Result<Self, RuleTextError> {
-        let (before, registry, after) = if let Some((before, quoted)) = text.split_once(" in \"")
-            && let Some((registry, after)) = quoted.rsplit_once('"')
-        {
-            (before, registry, after)
-        } else {
-            (text, "", "")
-        };
+        let (before, registry, after) = split_quoted_registry(text).unwrap_or((text, "", ""));
         let words: Vec<&str> = before.split_whitespace().chain(after.split_whitespace()).collect();
 
         let effect = Effect::ALL.into_iter().find(|effect| words.first() == Some(&effect.name()));
@@ -122,18 +116,7 @@ impl FromStr for Rule {
         }
         let mut fields = RuleFields { image, tag: tag.unwrap_or_default(), registry, ..RuleFields::default() };
 
-        let mut rest = rest;
-        match (effect, rest) {
-            (Effect::Replace, ["with", target, after @ ..]) => (fields.instead, rest) = (target, after),
-            (Effect::Pin, ["to", digest, after @ ..]) => (fields.digest, rest) = (digest, after),
-            (Effect::Cooldown, [delay, "strict", after @ ..]) => {
-                (fields.delay, fields.strict, rest) = (delay, true, after)
-            }
-            (Effect::Cooldown, [delay, after @ ..]) => (fields.delay, rest) = (delay, after),
-            (Effect::Require, ["passes", check, after @ ..]) => (fields.check, rest) = (check, after),
-            (Effect::Replace | Effect::Pin | Effect::Cooldown | Effect::Require, _) => return Err(malformed()),
-            _ => {}
-        }
+        let mut rest = read_effect_arguments(effect, rest, &mut fields).ok_or_else(malformed)?;
 
         let mut teams = String::new();
         while !rest.is_empty() {
@@ -160,6 +143,47 @@ impl FromStr for Rule {
         }
 
         Self::parse(effect, &fields).map_err(RuleTextError::Field)
+    }
+}
+
+/// Splits a rule at `in "REGISTRY"`, into the text before it, the registry's name, and the text after it.
+fn split_quoted_registry(text: &str) -> Option<(&str, &str, &str)> {
+    let (before, quoted) = text.split_once(" in \"")?;
+    let (registry, after) = quoted.rsplit_once('"')?;
+    Some((before, registry, after))
+}
+
+/// Reads the arguments that `effect` requires, such as `to DIGEST`, into `fields`. Returns the remaining words, or
+/// `None` if the arguments are missing.
+fn read_effect_arguments<'text, 'words>(
+    effect: Effect,
+    words: &'words [&'text str],
+    fields: &mut RuleFields<'text>,
+) -> Option<&'words [&'text str]> {
+    match (effect, words) {
+        (Effect::Replace, ["with", target, rest @ ..]) => {
+            fields.instead = target;
+            Some(rest)
+        }
+        (Effect::Pin, ["to", digest, rest @ ..]) => {
+            fields.digest = digest;
+            Some(rest)
+        }
+        (Effect::Cooldown, [delay, "strict", rest @ ..]) => {
+            fields.delay = delay;
+            fields.strict = true;
+            Some(rest)
+        }
+        (Effect::Cooldown, [delay, rest @ ..]) => {
+            fields.delay = delay;
+            Some(rest)
+        }
+        (Effect::Require, ["passes", check, rest @ ..]) => {
+            fields.check = check;
+            Some(rest)
+        }
+        (Effect::Replace | Effect::Pin | Effect::Cooldown | Effect::Require, _) => None,
+        (Effect::Allow | Effect::Deny | Effect::Warn, _) => Some(words),
     }
 }
 

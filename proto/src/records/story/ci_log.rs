@@ -79,6 +79,38 @@ struct Failure {
     has_id: bool,
 }
 
+/// A line of a log, with what was recognised in it.
+struct Line<'a> {
+    text: &'a str,
+    /// The trimmed text in lower case.
+    lower: String,
+    images: Vec<ImageReference>,
+    symptoms: Vec<Symptom>,
+    has_certain_image: bool,
+    has_id: bool,
+}
+
+/// What a line means for the pulls of a job.
+enum LineKind {
+    /// The build is past its base images, or the job has succeeded.
+    PastAllPulls,
+    /// The script has ignored the last failure.
+    FailureIgnored,
+    /// A command such as `docker pull IMAGE || true`, with the images that it names.
+    OptionalPull(Vec<ImageReference>),
+    BuildCache,
+    Pulled,
+    /// Any other line that is not an error. It may name an image whose pull begins.
+    Progress,
+    /// An error of a pull that the job can do without.
+    OptionalPullFailed,
+    /// A 404 for a signature or for referrers, which most images do not have.
+    MissingSignature,
+    /// An error after which the program continues.
+    Warning,
+    PullFailed,
+}
+
 #[derive(Default)]
 struct Log {
     failures: Vec<Failure>,
@@ -149,61 +181,133 @@ fn is_signature(image: &ImageReference) -> bool {
     image.reference.as_ref().and_then(Reference::tag).is_some_and(|tag| tag.subject().is_some())
 }
 
-impl Log {
-    fn read(&mut self, line: &str, is_log: bool) {
-        let lower = line.trim().to_lowercase();
-        let images = images_in(line);
-        let symptoms = symptoms_in(line);
-        let is_certain = !certain_images_in(line).is_empty();
-        let has_id = request_ids_in(line).next().is_some();
-
-        let is_error = has_id || symptoms.first().is_some_and(|first| is_certain || self.is_of_client(&lower, *first));
-        let is_final = is_error && has_any(&lower, &FINAL_ERRORS);
-        let is_unsigned = symptoms.contains(&Symptom::Status(404))
-            && (line.contains("/referrers/") || images.iter().any(is_signature));
-
-        // A warning does not count as a failed pull, with two exceptions. One is a warning that the user has pasted
-        // alone, without a log. The other is GitLab Runner's "failed to pull image", because no other line of its log
-        // has the request id.
-        let is_warning = is_log && !is_final && has_any(&lower, &WARNINGS) && !lower.contains("failed to pull image");
-
-        self.read_script(&lower);
-
-        if has_any(&lower, &PAST_ALL_PULLS) && !is_certain && !has_id {
-            self.settle_all();
-        } else if lower.ends_with("+ true") || lower.ends_with("+ :") {
-            // With `set -x`, a shell prints `+ true` or `+ :` when the command before `|| true` or `|| :` has failed.
-            // So the script has ignored the last failure, and it is dropped here too.
-            let survived = self.failures.pop().map(|failure| failure.images).unwrap_or_default();
-            self.do_without(survived);
-        } else if let Some((command, other)) = line.split_once("|| ")
-            && command.contains(" pull ")
-            && !other.starts_with("exit")
-        {
-            let images = images_in(command);
-            self.may_fail = images.is_empty();
-            self.do_without(images);
-        } else if !is_final && has_any(&lower, &BUILD_CACHE) {
-            self.do_without(images);
-        } else if symptoms.is_empty() && has_any(&lower, &PULLED) && !lower.contains("be pulled") {
-            // This line reports a successful pull. Only its first image is marked as pulled. CI runners repeat the
-            // image by digest, and a reference without a tag would clear the errors of all tags of the repository.
-            let image: Vec<_> = images.iter().chain(&self.current).take(1).cloned().collect();
-            self.failures.retain(|failure| !failure.images.is_empty());
-            self.may_fail = false;
-            self.settle(&image);
-            remember(&mut self.pulled, image);
-        } else if !is_error {
-            self.is_retrying |= line.contains("Retrying in");
-            self.begin(images);
-        } else if !is_final && (std::mem::take(&mut self.may_fail) || overlap(&images, &self.optional)) {
-            self.do_without(images);
-        } else if is_unsigned || is_warning {
-            self.has_survived = true;
-        } else {
-            let names_content = is_certain || failed_digests(line).next().is_some();
-            self.fail(Failure { text: line.to_owned(), images, has_id }, names_content);
+impl<'a> Line<'a> {
+    fn parse(text: &'a str) -> Self {
+        Self {
+            text,
+            lower: text.trim().to_lowercase(),
+            images: images_in(text),
+            symptoms: symptoms_in(text),
+            has_certain_image: !certain_images_in(text).is_empty(),
+            has_id: request_ids_in(text).next().is_some(),
         }
+    }
+
+    fn is_past_all_pulls(&self) -> bool {
+        has_any(&self.lower, &PAST_ALL_PULLS) && !self.has_certain_image && !self.has_id
+    }
+
+    /// With `set -x`, a shell prints `+ true` or `+ :` when the command before `|| true` or `|| :` has failed.
+    fn ignores_failure(&self) -> bool {
+        self.lower.ends_with("+ true") || self.lower.ends_with("+ :")
+    }
+
+    /// The pull command in a line such as `docker pull IMAGE || true`.
+    fn optional_pull_command(&self) -> Option<&str> {
+        let (command, fallback) = self.text.split_once("|| ")?;
+        (command.contains(" pull ") && !fallback.starts_with("exit")).then_some(command)
+    }
+
+    fn reports_success(&self) -> bool {
+        self.symptoms.is_empty() && has_any(&self.lower, &PULLED) && !self.lower.contains("be pulled")
+    }
+
+    fn reports_missing_signature(&self) -> bool {
+        self.symptoms.contains(&Symptom::Status(404))
+            && (self.text.contains("/referrers/") || self.images.iter().any(is_signature))
+    }
+
+    /// GitLab Runner's "failed to pull image" does not count as a warning, because no other line of its log has the
+    /// request id.
+    fn is_warning(&self) -> bool {
+        has_any(&self.lower, &WARNINGS) && !self.lower.contains("failed to pull image")
+    }
+}
+
+impl Log {
+    fn read(&mut self, text: &str, is_log: bool) {
+        let line = Line::parse(text);
+        // This is decided first, because a new script command resets the state that it depends on.
+        let is_error = self.is_pull_error(&line);
+        self.read_script(&line.lower);
+
+        // A warning that the user has pasted alone, without a log, counts as a failed pull.
+        let kind = match self.classify(&line, is_error) {
+            LineKind::Warning if !is_log => LineKind::PullFailed,
+            kind => kind,
+        };
+        self.apply(kind, line);
+    }
+
+    fn is_pull_error(&self, line: &Line<'_>) -> bool {
+        let is_of_pull = |symptom: &Symptom| line.has_certain_image || self.is_of_client(&line.lower, *symptom);
+        line.has_id || line.symptoms.first().is_some_and(is_of_pull)
+    }
+
+    fn classify(&self, line: &Line<'_>, is_error: bool) -> LineKind {
+        let is_final = is_error && has_any(&line.lower, &FINAL_ERRORS);
+
+        if line.is_past_all_pulls() {
+            LineKind::PastAllPulls
+        } else if line.ignores_failure() {
+            LineKind::FailureIgnored
+        } else if let Some(command) = line.optional_pull_command() {
+            LineKind::OptionalPull(images_in(command))
+        } else if !is_final && has_any(&line.lower, &BUILD_CACHE) {
+            LineKind::BuildCache
+        } else if line.reports_success() {
+            LineKind::Pulled
+        } else if !is_error {
+            LineKind::Progress
+        } else if !is_final && (self.may_fail || overlap(&line.images, &self.optional)) {
+            LineKind::OptionalPullFailed
+        } else if line.reports_missing_signature() {
+            LineKind::MissingSignature
+        } else if !is_final && line.is_warning() {
+            LineKind::Warning
+        } else {
+            LineKind::PullFailed
+        }
+    }
+
+    fn apply(&mut self, kind: LineKind, line: Line<'_>) {
+        match kind {
+            LineKind::PastAllPulls => self.settle_all(),
+            LineKind::FailureIgnored => {
+                let survived = self.failures.pop().map(|failure| failure.images).unwrap_or_default();
+                self.mark_optional(survived);
+            }
+            LineKind::OptionalPull(images) => {
+                self.may_fail = images.is_empty();
+                self.mark_optional(images);
+            }
+            LineKind::BuildCache => self.mark_optional(line.images),
+            LineKind::Pulled => self.mark_pulled(&line.images),
+            LineKind::Progress => {
+                self.is_retrying |= line.text.contains("Retrying in");
+                self.begin_pull(line.images);
+            }
+            LineKind::OptionalPullFailed => {
+                self.may_fail = false;
+                self.mark_optional(line.images);
+            }
+            LineKind::MissingSignature | LineKind::Warning => self.has_survived = true,
+            LineKind::PullFailed => {
+                let names_content = line.has_certain_image || failed_digests(line.text).next().is_some();
+                let failure = Failure { text: line.text.to_owned(), images: line.images, has_id: line.has_id };
+                self.record_failure(failure, names_content);
+            }
+        }
+    }
+
+    /// Marks only the first image as pulled. CI runners repeat the image by digest, and a reference without a tag would
+    /// clear the errors of all tags of the repository.
+    fn mark_pulled(&mut self, images: &[ImageReference]) {
+        let image: Vec<_> = images.iter().chain(&self.current).take(1).cloned().collect();
+        self.failures.retain(|failure| !failure.images.is_empty());
+        self.may_fail = false;
+        self.settle(&image);
+        remember(&mut self.pulled, image);
     }
 
     /// Tracks the script of a GitLab job. GitLab prints each command after `$ `, and stops at the first one that fails.
@@ -229,7 +333,7 @@ impl Log {
             || (has_any(line, &BARE_ERRORS) && (self.is_pulling || self.failures.is_empty()))
     }
 
-    fn begin(&mut self, images: Vec<ImageReference>) {
+    fn begin_pull(&mut self, images: Vec<ImageReference>) {
         if images.is_empty() || images.iter().any(is_signature) {
             return;
         }
@@ -261,12 +365,12 @@ impl Log {
         self.has_survived = true;
     }
 
-    fn do_without(&mut self, images: Vec<ImageReference>) {
+    fn mark_optional(&mut self, images: Vec<ImageReference>) {
         self.settle(&images);
         remember(&mut self.optional, images);
     }
 
-    fn fail(&mut self, mut failure: Failure, names_content: bool) {
+    fn record_failure(&mut self, mut failure: Failure, names_content: bool) {
         // A new error without a request id does not replace an earlier error with an id for the same image. The earlier
         // one is more useful: the new one is usually a CI runner's repetition, or comes from podman trying another
         // registry.

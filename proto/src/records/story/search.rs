@@ -56,18 +56,31 @@ impl FoundStories {
     /// Adds the request records in `stories` that match `query` to this result, and then sorts it and cuts it to the
     /// query's limit.
     pub fn search(&mut self, query: &StoryQuery, stories: impl IntoIterator<Item = Story>) {
-        let terms = &query.terms;
         for story in stories.into_iter().filter(|story| query.includes(story)) {
-            if story.has_failed && query.now.since(story.at) < limits::RECENT_FAILURE_AGE {
-                let count = self.causes.entry(story.cause).or_insert(CauseCount { requests: 0, first_at: story.at });
-                count.requests += 1;
-                count.first_at = count.first_at.min(story.at);
-            }
-            if query.cause.is_none_or(|cause| cause == story.cause) && (terms.names(&story) || terms.fit(&story)) {
-                self.stories.push(story);
-            }
+            self.add(query, story);
         }
 
+        self.keep_closest_matches(&query.terms);
+        self.sort_and_deduplicate(query);
+        self.stories.truncate(query.limit.min(STORIES_FOUND_MAX));
+    }
+
+    /// Counts the cause of a recent failure, and keeps the record if it matches the query.
+    fn add(&mut self, query: &StoryQuery, story: Story) {
+        if story.has_failed && query.now.since(story.at) < limits::RECENT_FAILURE_AGE {
+            let count = self.causes.entry(story.cause).or_insert(CauseCount { requests: 0, first_at: story.at });
+            count.requests += 1;
+            count.first_at = count.first_at.min(story.at);
+        }
+
+        let terms = &query.terms;
+        if query.cause.is_none_or(|cause| cause == story.cause) && (terms.names(&story) || terms.fit(&story)) {
+            self.stories.push(story);
+        }
+    }
+
+    /// If some records have the searched request id or host, drops those that do not.
+    fn keep_closest_matches(&mut self, terms: &SearchTerms) {
         if self.stories.iter().any(|story| terms.singles_out(story)) {
             self.stories.retain(|story| terms.names(story));
 
@@ -81,7 +94,9 @@ impl FoundStories {
         if self.stories.iter().any(|story| terms.has_host_of(story)) {
             self.stories.retain(|story| story.name.is_none() || terms.has_host_of(story));
         }
+    }
 
+    fn sort_and_deduplicate(&mut self, query: &StoryQuery) {
         self.stories.sort_by_key(|story| query.order(story));
         // A request's record can be found twice: in the metadata store, and in the gateway that has just sent it there.
         self.stories.dedup_by(|story, other| (story.at, &story.request_id) == (other.at, &other.request_id));
@@ -91,8 +106,6 @@ impl FoundStories {
                 seen.insert((story.registry, story.repository.clone(), story.name.clone(), story.reference.clone()))
             });
         }
-
-        self.stories.truncate(query.limit.min(STORIES_FOUND_MAX));
     }
 
     /// Whether the result is full, and a request that ended at `at` would rank below all requests in it. The caller can

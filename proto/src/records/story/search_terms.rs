@@ -39,7 +39,7 @@ pub struct SearchTerms {
 }
 
 /// The last distinct items, at most [`TERMS_MAX`].
-fn last<T: PartialEq>(items: impl Iterator<Item = T>) -> Vec<T> {
+fn last_distinct<T: PartialEq>(items: impl Iterator<Item = T>) -> Vec<T> {
     let mut last: Vec<T> = Vec::new();
     for item in items {
         last.retain(|other| *other != item);
@@ -72,7 +72,7 @@ impl SearchTerms {
         let images = in_lines.chain(named.filter_map(|name| name.parse().ok()));
 
         // Hosts are dropped, because they may be that of Roadstead. Only that of a single image is kept as a preference.
-        let images = most_exact(last(images.map(|image| ImageReference { namespace: None, ..image })));
+        let images = most_exact(last_distinct(images.map(|image| ImageReference { namespace: None, ..image })));
         let of_command =
             in_command.and_then(|name| name.parse::<ImageReference>().ok()).filter(|image| image.namespace.is_some());
         let full_name = marked(text, "(name ").next().map(str::to_owned).or(of_command.map(|image| image.name()));
@@ -80,10 +80,10 @@ impl SearchTerms {
         let terms = Self {
             has_no_error: !images.is_empty() && text.contains(NO_ERROR),
             is_from_docker_hub: false,
-            request_ids: last(request_ids.map(str::to_owned)),
+            request_ids: last_distinct(request_ids.map(str::to_owned)),
             images,
             full_name,
-            digests: last(digests.filter_map(|digest| digest.parse().ok())),
+            digests: last_distinct(digests.filter_map(|digest| digest.parse().ok())),
             symptoms: symptoms_in(text),
         };
 
@@ -96,7 +96,7 @@ impl SearchTerms {
     #[must_use]
     pub fn with_prefixes(mut self, registry_of: impl Fn(&str) -> Option<RegistryId>) -> Self {
         let images = self.images.into_iter().map(|image| image.with_prefix(&registry_of).unwrap_or(image));
-        self.images = most_exact(last(images));
+        self.images = most_exact(last_distinct(images));
         self
     }
 
@@ -213,7 +213,7 @@ impl SearchTerms {
             let digest = story.reference.as_ref().and_then(Reference::digest);
             return digest.is_some_and(|digest| self.digests.contains(digest));
         }
-        self.images.iter().any(|image| is_of(image, story))
+        self.images.iter().any(|image| belongs_to_pull_of(image, story))
     }
 
     fn has_reference_of(&self, story: &Story) -> bool {
@@ -275,7 +275,7 @@ fn includes(image: &ImageReference, other: &ImageReference) -> bool {
 
 /// Whether the recorded request can belong to a pull of `image`. A request by digest matches any tag of its repository,
 /// and a request for a blob matches any tag or digest.
-fn is_of(image: &ImageReference, story: &Story) -> bool {
+fn belongs_to_pull_of(image: &ImageReference, story: &Story) -> bool {
     let Some(repository) = story.repository.as_ref().map(|name| name.as_str()) else { return false };
 
     let named = image.repository.as_str();

@@ -158,19 +158,24 @@ pub(super) fn parse(text: &str, variable: &impl Fn(&str) -> Option<OsString>) ->
         format!("line {line}: {}", shown(&message))
     })?;
 
-    let registries = file.registries.into_iter().map(registry).collect::<Result<_, _>>()?;
-    let upstreams = file.upstreams.into_iter().map(|table| upstream(table, variable)).collect::<Result<_, _>>()?;
-    Ok(DesiredState { rules: file.groups.into_iter().map(group).collect::<Result<_, _>>()?, registries, upstreams })
+    let registries = file.registries.into_iter().map(parse_registry).collect::<Result<_, _>>()?;
+    let upstreams =
+        file.upstreams.into_iter().map(|table| parse_upstream(table, variable)).collect::<Result<_, _>>()?;
+    Ok(DesiredState {
+        rules: file.groups.into_iter().map(parse_group).collect::<Result<_, _>>()?,
+        registries,
+        upstreams,
+    })
 }
 
 /// Validates the rules, and writes them as the server does.
-fn group(Group { path, rules, teams }: Group) -> Result<Group, String> {
+fn parse_group(Group { path, rules, teams }: Group) -> Result<Group, String> {
     let rules = rules.as_deref().map(Rule::parse_for_group).transpose();
     let rules = rules.map_err(|error| format!("group `{}`: rules {error}", shown(&path)))?;
     Ok(Group { path, rules: rules.as_ref().map(Rule::of_group), teams })
 }
 
-fn registry(table: RegistryTable) -> Result<Registry, String> {
+fn parse_registry(table: RegistryTable) -> Result<Registry, String> {
     let RegistryTable { group, name, description, anonymous_pull, prefix, official_images, upstreams } = table;
     let settings = RegistrySpec {
         common: RegistryFields { name: Some(name.clone()), description },
@@ -193,7 +198,7 @@ fn registry(table: RegistryTable) -> Result<Registry, String> {
     Ok(Registry { group, name, settings, upstreams })
 }
 
-fn upstream(table: UpstreamTable, variable: &impl Fn(&str) -> Option<OsString>) -> Result<Upstream, String> {
+fn parse_upstream(table: UpstreamTable, variable: &impl Fn(&str) -> Option<OsString>) -> Result<Upstream, String> {
     let object = format!("upstream `{}`", shown(&table.name));
     let settings = table.settings().map_err(|error| error.to_string())?;
     let account = ConnectionFields { username: table.username.clone(), ..ConnectionFields::default() };

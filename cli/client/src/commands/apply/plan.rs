@@ -24,16 +24,16 @@ pub fn plan(desired: &DesiredState, actual: &ServerState, permission: Permission
     planner.check_groups()?;
     planner.check_names()?;
 
-    let mut steps = planner.registries();
+    let mut steps = planner.registry_steps();
     steps.extend(desired.rules.iter().filter_map(|group| rules::teams_step(group, actual)));
     // Rules come after the registries that they name, and before those get new upstreams.
     steps.extend(desired.rules.iter().filter_map(|group| rules::step(group, actual, permission.prune)));
-    steps.extend(planner.upstreams()?);
+    steps.extend(planner.upstream_update_steps()?);
 
     let mut created = Vec::new();
     let mut later = Vec::new();
     for index in 0..desired.registries.len() {
-        steps.extend(planner.order(index, &mut created, &mut later)?);
+        steps.extend(planner.upstream_list_steps(index, &mut created, &mut later)?);
     }
     steps.extend(later);
 
@@ -127,7 +127,7 @@ impl Planner<'_> {
     }
 
     /// Creates missing registries and updates existing ones, but opens none of those to anonymous pulls yet.
-    fn registries(&self) -> Vec<Step> {
+    fn registry_steps(&self) -> Vec<Step> {
         let mut steps = Vec::new();
         for (index, desired) in self.desired.registries.iter().enumerate() {
             let object = self.actual.object("registry", &desired.group, &desired.name);
@@ -185,7 +185,7 @@ impl Planner<'_> {
 
         for link in &current.registry_upstreams {
             let stays = earlier.iter().all(|step| step.action != Action::Unlink { link: link.id });
-            if stays && let Some(line) = self.opened(desired, ObjectRef::Known(link.upstream_id))? {
+            if stays && let Some(line) = self.exposure_warning(desired, ObjectRef::Known(link.upstream_id))? {
                 difference.add(&line);
             }
         }
@@ -224,7 +224,7 @@ impl Planner<'_> {
     /// Guards against exposing another group's upstream through a registry that allows anonymous pulls. Such an
     /// exposure is an error, unless `--open-shared-upstreams` is set. With that flag, returns a warning line for the
     /// printed plan. Returns `None` if nothing is exposed.
-    fn opened(&self, registry: &file::Registry, upstream: ObjectRef) -> Result<Option<String>> {
+    fn exposure_warning(&self, registry: &file::Registry, upstream: ObjectRef) -> Result<Option<String>> {
         let current = self.actual.current_registry(&registry.group, &registry.name);
         let stored = current.map(|current| current.anonymous_pull);
         let is_open = registry.settings.access.anonymous_pull.or(stored) == Some(true);
@@ -244,9 +244,9 @@ impl Planner<'_> {
         )
     }
 
-    /// Plans the updates of existing upstreams. The creation of a new upstream is planned in `Self::order` instead,
-    /// together with the registry that lists it.
-    fn upstreams(&self) -> Result<Vec<Step>> {
+    /// Plans the updates of existing upstreams. The creation of a new upstream is planned in
+    /// `Self::upstream_list_steps` instead, together with the registry that lists it.
+    fn upstream_update_steps(&self) -> Result<Vec<Step>> {
         let mut steps = Vec::new();
         for (index, desired) in self.desired.upstreams.iter().enumerate() {
             let Some(current) = self.current_upstream(&desired.group, &desired.name)? else { continue };
@@ -254,7 +254,8 @@ impl Planner<'_> {
             let mut difference = ObjectDiff::new(object.clone());
 
             let url = difference.field("url", &current.common.url, Some(&desired.url));
-            let credentials_of = self.sign_in(current, desired, &object, &mut difference)?.then_some(index);
+            let credentials_of =
+                self.must_send_credentials(current, desired, &object, &mut difference)?.then_some(index);
             let mut fields = Box::new(settings(&desired.settings, current, &mut difference));
             fields.common.connection.url = url;
             steps.extend(difference.step(Action::UpdateUpstream { id: current.id(), fields, credentials_of }));
@@ -265,7 +266,7 @@ impl Planner<'_> {
     /// Returns whether the update of an upstream has to include its user name and password. The server never reveals
     /// the stored password, so it cannot be compared with the one in the file. The stored password is assumed to be
     /// correct, unless the user name, the URL or the host that issues tokens changes.
-    fn sign_in(
+    fn must_send_credentials(
         &self,
         current: &FullUpstream,
         desired: &file::Upstream,
@@ -323,7 +324,7 @@ impl Planner<'_> {
     /// A new upstream is created by the steps for a registry of its own group. If this registry lists a new upstream of
     /// another group, that upstream may therefore not exist yet. The step that adds it is then appended to `later`
     /// instead of being returned. This registry's removals and moves go to `later` too.
-    fn order(&self, index: usize, created: &mut Vec<usize>, later: &mut Vec<Step>) -> Result<Vec<Step>> {
+    fn upstream_list_steps(&self, index: usize, created: &mut Vec<usize>, later: &mut Vec<Step>) -> Result<Vec<Step>> {
         let registry = &self.desired.registries[index];
         let Some(names) = &registry.upstreams else { return Ok(Vec::new()) };
         let object = self.actual.object("registry", &registry.group, &registry.name);
@@ -371,9 +372,9 @@ impl Planner<'_> {
             let mut step = match upstream {
                 ObjectRef::New(index) if !is_late(upstream) && !created.contains(index) => {
                     created.push(*index);
-                    self.create(*index, target, line)?
+                    self.create_upstream_step(*index, target, line)?
                 }
-                _ => self.link(registry, target, *upstream, line)?,
+                _ => self.link_step(registry, target, *upstream, line)?,
             };
             if let Some(pulls) = self.changed_pulls(current, *upstream) {
                 step.lines.push(format!("~ {object}: {}", shown(&pulls)));
@@ -385,19 +386,7 @@ impl Planner<'_> {
         // Upstreams are removed after the new ones are added, so that the registry keeps its old upstreams if the
         // server refuses a new one.
         moves.extend(unlinks);
-
-        for (index, (upstream, name)) in desired.iter().enumerate() {
-            if order[index] == *upstream {
-                continue;
-            }
-            order.retain(|other| other != upstream);
-            order.insert(index, *upstream);
-            let lines = vec![format!("~ {object}: upstream {} is number {}", shown(name), index + 1)];
-            moves.push(Step {
-                action: Action::Move { registry: target, upstream: *upstream, position: index + 1 },
-                lines,
-            });
-        }
+        moves.extend(move_steps(target, &object, order, &desired));
         Ok(steps)
     }
 
@@ -410,9 +399,15 @@ impl Planner<'_> {
         pulls_changed_by(&new?, registry?, &self.actual.upstreams)
     }
 
-    fn link(&self, registry: &file::Registry, target: ObjectRef, upstream: ObjectRef, line: String) -> Result<Step> {
+    fn link_step(
+        &self,
+        registry: &file::Registry,
+        target: ObjectRef,
+        upstream: ObjectRef,
+        line: String,
+    ) -> Result<Step> {
         let object = self.actual.object("registry", &registry.group, &registry.name);
-        let opened = self.opened(registry, upstream)?;
+        let opened = self.exposure_warning(registry, upstream)?;
         let open_shared_upstreams = opened.is_some();
 
         let mut lines = vec![line];
@@ -434,7 +429,7 @@ impl Planner<'_> {
         })
     }
 
-    fn create(&self, index: usize, registry: ObjectRef, linked: String) -> Result<Step> {
+    fn create_upstream_step(&self, index: usize, registry: ObjectRef, linked: String) -> Result<Step> {
         let desired = &self.desired.upstreams[index];
         let object = self.actual.object("upstream", &desired.group, &desired.name);
         let account = match desired.username.as_ref().filter(|username| !username.is_empty()) {
@@ -456,6 +451,27 @@ impl Planner<'_> {
         let lines = vec![format!("+ {object}: {}{account}", shown(&desired.url)), linked];
         Ok(Step { action: Action::CreateUpstream { index, registry }, lines })
     }
+}
+
+/// Plans the moves that turn the `order` of a registry's upstreams into the `desired` one.
+fn move_steps(
+    registry: ObjectRef,
+    object: &str,
+    mut order: Vec<ObjectRef>,
+    desired: &[(ObjectRef, &str)],
+) -> Vec<Step> {
+    let mut steps = Vec::new();
+    for (index, (upstream, name)) in desired.iter().enumerate() {
+        if order[index] == *upstream {
+            continue;
+        }
+        order.retain(|other| other != upstream);
+        order.insert(index, *upstream);
+
+        let lines = vec![format!("~ {object}: upstream {} is number {}", shown(name), index + 1)];
+        steps.push(Step { action: Action::Move { registry, upstream: *upstream, position: index + 1 }, lines });
+    }
+    steps
 }
 
 /// Describes where a password is read from and which hosts will receive it, so that a reviewer of the plan sees both.

@@ -19,7 +19,7 @@ pub(crate) async fn collect_garbage(api: &Api, is_dry_run: bool) -> Result {
     });
     lines.await?;
     progress.end();
-    finished("the garbage collection", last.is_complete, last.error.as_deref())?;
+    ensure_finished("the garbage collection", last.is_complete, last.error.as_deref())?;
 
     let (objects, bytes) = (last.unknown_objects, size(last.unknown_bytes));
     let mut text = if is_dry_run {
@@ -44,7 +44,7 @@ pub(crate) async fn collect_garbage(api: &Api, is_dry_run: bool) -> Result {
 
 /// Checks how the progress stream of a long operation ended. If the stream ends early and without an error, the server
 /// has stopped.
-fn finished(work: &'static str, is_complete: bool, error: Option<&str>) -> Result<()> {
+fn ensure_finished(work: &'static str, is_complete: bool, error: Option<&str>) -> Result<()> {
     match error {
         Some(error) => bail!(ClientError::Interrupted(work, cell(error))),
         None if !is_complete => bail!(ClientError::Interrupted(work, "the server has stopped".to_owned())),
@@ -63,7 +63,7 @@ pub(crate) async fn scrub(api: &Api, say: impl Fn(CommandOutput)) -> Result<()> 
     });
     lines.await?;
     progress.end();
-    finished("the verification", last.is_complete, last.error.as_deref())?;
+    ensure_finished("the verification", last.is_complete, last.error.as_deref())?;
 
     let mut text = String::new();
     for object in &damaged {

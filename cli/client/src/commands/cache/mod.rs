@@ -60,7 +60,7 @@ pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Re
             let query = StorageQuery { group_id: group, group_by: Some(by) };
             let storage = api.call("show the space in use", v1::SHOW_STORAGE.fields(&query)).await?;
             let names = Names::load(api).await?;
-            let output = CommandOutput::new(space(&storage, &names), storage.into_json());
+            let output = CommandOutput::new(storage_text(&storage, &names), storage.into_json());
             let note = shared_upstreams::note(api).await?;
             output.and(&note)
         }
@@ -71,7 +71,7 @@ pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Re
 }
 
 /// Renders the storage use as a table, followed by the totals if the server reports them (only to admins).
-fn space(storage: &Storage, names: &Names) -> String {
+fn storage_text(storage: &Storage, names: &Names) -> String {
     let columns: [NamedColumn<StorageUse>; 6] = [
         ("SIZE", |usage, _| size(usage.bytes)),
         ("SHARED", |usage, _| size(usage.shared_bytes)),

@@ -121,7 +121,7 @@ impl Worker {
         loop {
             match api.call("ask for a digest", v1::CLAIM_CHECK.fields(&claim)).await.map(|task| task.into_value()) {
                 Ok(Some(task)) => {
-                    self.check(api, task, authorities).await?;
+                    self.run_and_report(api, task, authorities).await?;
                     continue;
                 }
                 Ok(None) => last_error = None,
@@ -141,7 +141,7 @@ impl Worker {
         }
     }
 
-    async fn check(&self, api: &Api, task: CheckTask, authorities: Option<&Path>) -> Result<()> {
+    async fn run_and_report(&self, api: &Api, task: CheckTask, authorities: Option<&Path>) -> Result<()> {
         let running = CheckReport { name: task.name.clone(), digest: task.digest.clone(), ..CheckReport::default() };
         let send = async |report| api.call("report the check", v1::REPORT_CHECK.fields(report)).await;
         let renew = async {

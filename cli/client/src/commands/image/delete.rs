@@ -117,7 +117,7 @@ async fn delete_image(
     for (upstream, (repository, reference)) in places {
         let (Ok(repository), Ok(reference)) = (repository.parse(), reference.parse()) else { continue };
         let reference = image.reference.is_some().then_some(&reference);
-        let entries = entries(api, &action, upstream, &repository, reference).await?;
+        let entries = entry_ids(api, &action, upstream, &repository, reference).await?;
         delete_entries(api, &action, entries, deleted).await?;
     }
     Ok(())
@@ -125,7 +125,7 @@ async fn delete_image(
 
 /// Returns the IDs of an image's cache entries at one upstream. If `reference` is `None`, lists all entries of the
 /// repository. Otherwise computes the one ID for that tag or digest, without checking that the entry exists.
-async fn entries(
+async fn entry_ids(
     api: &Api,
     action: &str,
     upstream: UpstreamId,

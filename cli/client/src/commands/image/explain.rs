@@ -35,10 +35,10 @@ pub(super) async fn run(api: &Api, image: String, registry: Option<String>, team
     let query = ExplanationQuery { registry_id: registry.id(), image: images[0].clone(), team };
     let explained = api.call(format!("explain {}", query.image), v1::EXPLAIN.fields(&query)).await?;
     let names = Names::load(api).await?;
-    Ok(CommandOutput::new(text(&explained, &names), explained.into_json()))
+    Ok(CommandOutput::new(explanation_text(&explained, &names), explained.into_json()))
 }
 
-fn text(explained: &Explanation, names: &Names) -> String {
+fn explanation_text(explained: &Explanation, names: &Names) -> String {
     let (answer, details) = forecast::headline(explained, &time);
     let mut text = format!("{} {}\n{}\n\n", cell(explained.requested()), cell(answer), cell(details));
 
@@ -56,7 +56,7 @@ fn text(explained: &Explanation, names: &Names) -> String {
         line("manifest", format!("{}, {size}", cell(media_type)));
     }
     if explained.refused.is_none() {
-        line("bytes", bytes(explained));
+        line("bytes", storage_state(explained));
     }
 
     if explained.refused.is_none() && !explained.steps.is_empty() {
@@ -100,7 +100,7 @@ fn text(explained: &Explanation, names: &Names) -> String {
 
     // If a rule refuses the image, no client may pull it, so the list of permitted clients is left out.
     if explained.refused.is_none() {
-        text.push_str(&who(explained));
+        text.push_str(&who_may_pull_text(explained));
     }
     text
 }
@@ -129,7 +129,7 @@ fn note(upstream: &ExplainedUpstream, names: &Names) -> Option<String> {
 }
 
 /// Describes which parts of the image are in the object store.
-fn bytes(explained: &Explanation) -> String {
+fn storage_state(explained: &Explanation) -> String {
     let of_image = |StoredImage { platform, blobs, stored_blobs, .. }: &StoredImage| {
         let platform = platform.as_ref().map(|platform| format!(" of {}", cell(platform))).unwrap_or_default();
         let count = if stored_blobs == blobs { "all".to_owned() } else { format!("{stored_blobs} of") };
@@ -173,7 +173,7 @@ fn verdict(upstream: &ExplainedUpstream) -> String {
     shown(&format!("{} by `{rule}`{notes}", upstream.verdict))
 }
 
-fn who(explained: &Explanation) -> String {
+fn who_may_pull_text(explained: &Explanation) -> String {
     let mut text =
         if explained.needs_token { "\nPulls need a token.\n" } else { "\nPulls need no token.\n" }.to_owned();
     if let Some(who) = explained.who_may_pull.as_ref().filter(|who| !who.is_empty()) {
@@ -210,7 +210,7 @@ mod tests {
     }
 
     fn text(explained: &Value) -> String {
-        super::text(&serde_json::from_value(explained.clone()).unwrap(), &super::Names::default())
+        super::explanation_text(&serde_json::from_value(explained.clone()).unwrap(), &super::Names::default())
     }
 
     fn contains(text: &str, parts: &[&str]) {

@@ -100,7 +100,7 @@ pub(super) async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) ->
         bail!(InputError::Invalid("a recall needs at least one digest, and --reason or --undo".to_owned()));
     }
 
-    let scope = if all_groups { "all groups".to_owned() } else { scope(api, &group).await? };
+    let scope = if all_groups { "all groups".to_owned() } else { describe_scope(api, &group).await? };
     let mut unconfirmed = Vec::new();
     for batch in digests.chunks(limits::DIGESTS_MAX) {
         let mut change =
@@ -133,7 +133,7 @@ pub(super) async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) ->
 }
 
 /// Names the group, and says if the caller knows of others, which a recall does not reach.
-async fn scope(api: &Api, group: &GroupName) -> Result<String> {
+async fn describe_scope(api: &Api, group: &GroupName) -> Result<String> {
     let path = api.call("find the group", v1::SHOW_GROUP.id(group.clone())).await?.into_value().path;
     let has_others = api.list("list the groups", v1::LIST_GROUPS).await?.len() > 1;
     let others = if has_others { ", but not in other groups; for those, an admin adds --all-groups" } else { "" };

@@ -67,7 +67,7 @@ pub async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result
         say(CommandOutput::new("No images are downloaded regularly any longer.\n", json!({})));
     } else if flags.images.is_empty() && flags.pulled.is_none() {
         let stored = api.call("show the images that are downloaded regularly", v1::SHOW_WARM_UP.id(id)).await?;
-        say(scheduled(stored));
+        say(schedule_output(stored));
     } else if let Some(hours) = flags.every {
         for (name, reason) in &unreadable {
             progress(format_args!("{} is left out: {}", cell(name), cell(reason)));
@@ -78,7 +78,7 @@ pub async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result
             let pulled_days = flags.pulled.map(|hours| hours.div_ceil(24));
             let fields = WarmUpSpec { warm_up, every_hours: Some(hours), pulled_days };
             let stored = api.call("schedule the downloads", v1::SCHEDULE_WARM_UP.id(id).fields(&fields)).await?;
-            say(scheduled(stored));
+            say(schedule_output(stored));
         }
     } else {
         let mut results = download(api, id, &warm_up).await?;
@@ -102,7 +102,7 @@ fn whole_hours(text: &str) -> Result<u32, String> {
     if span == Duration::from_hours(1) * hours { Ok(hours) } else { Err("write whole hours, such as 24h".to_owned()) }
 }
 
-fn scheduled(warm_up: Received<ScheduledWarmUp>) -> CommandOutput {
+fn schedule_output(warm_up: Received<ScheduledWarmUp>) -> CommandOutput {
     let ScheduledWarmUp { images, platforms, every_hours, pulled_days, last_run } = &*warm_up;
     let mut text: String = images.iter().map(|image| format!("{}\n", cell(image))).collect();
     if let Some(days) = *pulled_days {
@@ -115,14 +115,14 @@ fn scheduled(warm_up: Received<ScheduledWarmUp>) -> CommandOutput {
         let platforms = platforms.iter().map(cell).collect::<Vec<_>>().join(", ");
         text.push_str(&format!("\nDownloaded every {every_hours} hours for {platforms}.\n"));
         match last_run {
-            Some(run) => text.push_str(&result_of(run)),
+            Some(run) => text.push_str(&last_run_text(run)),
             None => text.push_str("The first run has not ended yet.\n"),
         }
     }
     CommandOutput::new(text, warm_up.into_json())
 }
 
-fn result_of(run: &WarmUpRun) -> String {
+fn last_run_text(run: &WarmUpRun) -> String {
     let ended = time(&run.ended_at);
     if run.failed == 0 {
         return format!("The last run ({ended}) stored all of them.\n");

@@ -28,7 +28,7 @@ pub(super) async fn add(
     open_shared_upstreams: bool,
     consent: Consent,
 ) -> Result {
-    let (upstream, registry, before) = selected(api, upstream, registry).await?;
+    let (upstream, registry, before) = find_upstream_and_registry(api, upstream, registry).await?;
     let all = names::all::<FullUpstream>(api).await?;
     if before.link_to(upstream.id).is_none()
         && let Some(new) = all.iter().find(|listed| listed.id() == upstream.id)
@@ -43,7 +43,7 @@ pub(super) async fn add(
     let common = LinkFields { registry_id: registry.id, upstream_id: upstream.id };
     let fields = SharedLinkFields { common, open_shared_upstreams: open_shared_upstreams.then_some(true) };
     let created = api.call(action, v1::CREATE_LINK.fields(&fields)).await?;
-    let output = positioned(&upstream, &registry, created);
+    let output = position_output(&upstream, &registry, created);
 
     let upstream: Received<FullUpstream> = find(api, &upstream.id.to_string()).await?;
     let mut notes = String::new();
@@ -66,8 +66,8 @@ pub(super) async fn add(
 
 /// Removes an upstream from a registry.
 pub(super) async fn remove(api: &Api, upstream: &str, registry: Option<&str>, consent: Consent) -> Result {
-    let (upstream, registry, before) = selected(api, upstream, registry).await?;
-    let id = link(&upstream, &before)?;
+    let (upstream, registry, before) = find_upstream_and_registry(api, upstream, registry).await?;
+    let id = link_id(&upstream, &before)?;
     let all = names::all::<FullUpstream>(api).await?;
     consent.ask(all.iter().find(|stored| stored.id() == upstream.id).and_then(|stored| stored.lost_ownership(&[])))?;
 
@@ -79,16 +79,16 @@ pub(super) async fn remove(api: &Api, upstream: &str, registry: Option<&str>, co
 
 /// Moves an upstream in the lookup order of a registry.
 pub(super) async fn move_to(api: &Api, upstream: &str, position: i64, registry: Option<&str>) -> Result {
-    let (upstream, registry, before) = selected(api, upstream, registry).await?;
-    let id = link(&upstream, &before)?;
+    let (upstream, registry, before) = find_upstream_and_registry(api, upstream, registry).await?;
+    let id = link_id(&upstream, &before)?;
     let action = format!("move upstream {upstream} in registry {registry}");
     let fields = LinkPosition { position };
     let moved = api.call(action, v4::MOVE_LINK.id(id).fields(&fields)).await?;
-    Ok(positioned(&upstream, &registry, moved))
+    Ok(position_output(&upstream, &registry, moved))
 }
 
 /// Finds the upstream and the registry of a command. Also returns the registry as it is before the change.
-async fn selected(
+async fn find_upstream_and_registry(
     api: &Api,
     upstream: &str,
     registry: Option<&str>,
@@ -99,14 +99,14 @@ async fn selected(
     Ok((upstream, registry, before))
 }
 
-fn positioned(upstream: &ResolvedObject, registry: &ResolvedObject, link: Received<Link>) -> CommandOutput {
+fn position_output(upstream: &ResolvedObject, registry: &ResolvedObject, link: Received<Link>) -> CommandOutput {
     let text = format!("Upstream {upstream} has position {} in registry {registry}.\n", link.position);
     CommandOutput::new(text, link.into_json())
 }
 
 /// Returns the ID of the API object that attaches the upstream to the registry. Requests to move or detach the upstream
 /// need this ID.
-fn link(upstream: &ResolvedObject, registry: &FullRegistry) -> Result<u64> {
+fn link_id(upstream: &ResolvedObject, registry: &FullRegistry) -> Result<u64> {
     let absent = || ClientError::Absent {
         kind: FullUpstream::KIND,
         name: upstream.name.clone(),

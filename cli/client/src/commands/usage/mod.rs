@@ -90,16 +90,21 @@ pub async fn run(api: &Api, command: Command) -> Result {
         Command::Savings { by, price_per_gb, filter } => {
             let filter = filter.resolve(api).await?;
             let query = SavingsQuery { filter, group_by: Some(by), price_per_gb: Some(price_per_gb) };
-            ask(api, v1::SHOW_SAVINGS.fields(&query), |savings, names| tables::savings(savings, by, names)).await
+            fetch_report(api, v1::SHOW_SAVINGS.fields(&query), |savings, names| tables::savings(savings, by, names))
+                .await
         }
         Command::PullLimit(filter) => {
             let filter = filter.resolve(api).await?;
-            ask(api, v1::SHOW_PULL_LIMIT_USE.fields(&filter), tables::pull_limit).await
+            fetch_report(api, v1::SHOW_PULL_LIMIT_USE.fields(&filter), tables::pull_limit).await
         }
     }
 }
 
-async fn ask<T: DeserializeOwned>(api: &Api, request: Request<T>, text: impl Fn(&T, &Names) -> String) -> Result {
+async fn fetch_report<T: DeserializeOwned>(
+    api: &Api,
+    request: Request<T>,
+    text: impl Fn(&T, &Names) -> String,
+) -> Result {
     let answer = api.call("show the usage", request).await?;
     let names = Names::load(api).await?;
     Ok(CommandOutput::new(text(&answer, &names), answer.into_json()))

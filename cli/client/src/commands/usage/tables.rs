@@ -42,7 +42,7 @@ pub(crate) fn savings(savings: &Savings, by: TrafficGrouping, names: &Names) -> 
             saved.saved_seconds.map_or_else(|| UNKNOWN.to_owned(), duration),
         ]
     });
-    answer(&sentence, &savings.span, &aligned(&head, lines))
+    report_text(&sentence, &savings.span, &aligned(&head, lines))
 }
 
 pub(crate) fn pull_limit(limit: &PullLimitUse, names: &Names) -> String {
@@ -67,12 +67,12 @@ pub(crate) fn pull_limit(limit: &PullLimitUse, names: &Names) -> String {
             )
         }
     };
-    answer(&sentence, &limit.span, &rows(&names.columns(&columns), &limit.accounts))
+    report_text(&sentence, &limit.span, &rows(&names.columns(&columns), &limit.accounts))
 }
 
 /// Assembles a report: the summary `sentence`, completed with "between FROM and TO UTC", and then `table`, unless the
 /// table has no rows.
-fn answer(sentence: &str, span: &TrafficSpan, table: &str) -> String {
+fn report_text(sentence: &str, span: &TrafficSpan, table: &str) -> String {
     let mut text = format!("{sentence} between {} and {} UTC.\n", minute(&span.from), minute(&span.to));
     if table.lines().nth(1).is_some() {
         text.push_str(&format!("\n{table}"));

@@ -167,10 +167,10 @@ impl CodeFlow {
             IdTokenError::NoRule(name) => SignInError::NoRule { name, claims: Vec::new() },
         })?;
 
-        let (sub, name) = person(&claims, &attempt.nonce, &self.client.id)?;
+        let (sub, name) = identify_person(&claims, &attempt.nonce, &self.client.id)?;
         let rules = snapshot.claim_rules.values().filter(|rule| rule.settings.provider == provider.id);
         let Some(rule) = claims::most_specific(rules, &claims) else {
-            return Err(SignInError::NoRule { name, claims: listed(&claims) });
+            return Err(SignInError::NoRule { name, claims: personal_claims(&claims) });
         };
 
         let subject = Subject::Person(rule.id.0, format!("{sub} at {}", provider.settings.issuer));
@@ -269,7 +269,7 @@ fn token_request(
 
 /// Checks that an ID token was issued for this sign-in (OpenID Connect Core 1.0 section 3.1.3.7). Returns `sub`, which
 /// identifies the person (section 5.7), and a name to display.
-fn person<'a>(claims: &'a Claims, nonce: &str, client_id: &str) -> Result<(&'a str, String), SignInError> {
+fn identify_person<'a>(claims: &'a Claims, nonce: &str, client_id: &str) -> Result<(&'a str, String), SignInError> {
     let text = |name: &str| claims.get(name).and_then(Value::as_str).filter(|text| !text.is_empty());
     let refused = |reason: &str| SignInError::IdToken(reason.to_owned());
 
@@ -294,7 +294,7 @@ fn displayed(text: &str) -> String {
 }
 
 /// The claims about the person, as text.
-fn listed(claims: &Claims) -> Vec<(String, String)> {
+fn personal_claims(claims: &Claims) -> Vec<(String, String)> {
     let text = |value: &Value| match value {
         Value::String(text) => text.clone(),
         other => other.to_string(),
@@ -325,7 +325,7 @@ mod tests {
             (json!({"sub": "7"}), None),
             (json!({"nonce": "n"}), None),
         ] {
-            let name = person(claims.as_object().unwrap(), "n", "web").ok().map(|(_, name)| name);
+            let name = identify_person(claims.as_object().unwrap(), "n", "web").ok().map(|(_, name)| name);
             assert_eq!(name.as_deref(), expected, "{claims}");
         }
     }

@@ -140,10 +140,10 @@ impl ProviderKeys {
                 // The fetch is skipped if another request has fetched the keys since this one read the fetch counter.
                 if shared.lock().fetches.0 == count {
                     let timeout = limits::IDENTITY_TIMEOUT;
-                    let fetched = tokio::time::timeout(timeout, fetch(&*exchange, &key))
+                    let fetched = tokio::time::timeout(timeout, fetch_key_set(&*exchange, &key))
                         .await
                         .unwrap_or_else(|_| Err(ProviderError::of(&key.issuer, ProviderErrorKind::Timeout(timeout))));
-                    record(&mut shared.lock(), &key, fetched, now);
+                    record_fetch(&mut shared.lock(), &key, fetched, now);
                 }
             };
 
@@ -160,7 +160,7 @@ impl ProviderKeys {
     }
 }
 
-fn record(cached: &mut CachedKeys, source: &KeySource, fetched: Result<KeySet, ProviderError>, now: Monotonic) {
+fn record_fetch(cached: &mut CachedKeys, source: &KeySource, fetched: Result<KeySet, ProviderError>, now: Monotonic) {
     cached.fetches = (cached.fetches.0 + 1, now);
     match fetched {
         Ok(keys) => {
@@ -177,7 +177,7 @@ fn record(cached: &mut CachedKeys, source: &KeySource, fetched: Result<KeySet, P
 const INSECURE_JWKS_URI: &str = "its jwks_uri must be an HTTPS URL, or have the same scheme as the issuer";
 const NOT_A_KEY_SET: &str = "it is not a JSON Web Key Set";
 
-async fn fetch(exchange: &dyn HttpExchange, source: &KeySource) -> Result<KeySet, ProviderError> {
+async fn fetch_key_set(exchange: &dyn HttpExchange, source: &KeySource) -> Result<KeySet, ProviderError> {
     let url = match &source.jwks {
         Jwks::Url(url) => request::parse(url)?,
         Jwks::Discovery => discover(exchange, &source.issuer).await?,

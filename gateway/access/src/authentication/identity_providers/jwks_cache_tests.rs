@@ -38,7 +38,7 @@ async fn discovered(issuer: &str, at: &str, document: &serde_json::Value, keys: 
     let documents = [(at, document.to_string()), (keys, r#"{"keys": []}"#.to_owned())];
     let documents = Documents(documents.map(|(url, text)| (url.to_owned(), text)).into());
     let source = KeySource { issuer: issuer.parse().unwrap(), jwks: Jwks::Discovery };
-    let fetched = fetch(&documents, &source).await;
+    let fetched = fetch_key_set(&documents, &source).await;
     fetched.map(|_| ()).map_err(|error| error.to_string())
 }
 
@@ -84,6 +84,6 @@ async fn a_response_is_limited_in_size() {
     let url = "https://issuer.example/keys";
     let documents = Documents(HashMap::from([(url.to_owned(), long)]));
     let source = KeySource { issuer: url.parse().unwrap(), jwks: Jwks::Url(url.parse().unwrap()) };
-    let error = fetch(&documents, &source).await.map(|_| ()).unwrap_err().to_string();
+    let error = fetch_key_set(&documents, &source).await.map(|_| ()).unwrap_err().to_string();
     assert_eq!(error, "issuer.example sent a response of more than 262144 bytes");
 }

@@ -195,7 +195,7 @@ impl IdTokens {
             result => result,
         }?;
 
-        let ends_at = check(&claims, provider, now)?;
+        let ends_at = validate_claims(&claims, provider, now)?;
         Ok((claims, ends_at))
     }
 }
@@ -217,7 +217,7 @@ fn verified_claims(token: &Secret, header: &Header, keys: &KeySet) -> Result<Cla
     })?;
 
     let mut validation = Validation::new(header.alg);
-    // The library checks only the signature. The function `check` validates the audience, and checks the times against
+    // The library checks only the signature. The function `validate_claims` checks the audience, and the times against
     // Roadstead's own clock.
     validation.validate_exp = false;
     validation.validate_nbf = false;
@@ -238,7 +238,7 @@ fn is_from(claims: &Claims, provider: &IdentityProvider) -> bool {
 }
 
 /// Checks issuer, audience and times of a signed token (RFC 7519 section 4.1). Returns when it expires.
-fn check(claims: &Claims, provider: &IdentityProvider, now: Timestamp) -> Result<Timestamp, IdTokenRefusal> {
+fn validate_claims(claims: &Claims, provider: &IdentityProvider, now: Timestamp) -> Result<Timestamp, IdTokenRefusal> {
     if !is_from(claims, provider) {
         return Err(IdTokenRefusal::Issuer);
     }
@@ -246,14 +246,14 @@ fn check(claims: &Claims, provider: &IdentityProvider, now: Timestamp) -> Result
         return Err(IdTokenRefusal::Audience);
     }
 
-    let Ok(Some(expiry)) = time(claims, "exp") else { return Err(IdTokenRefusal::Expired) };
+    let Ok(Some(expiry)) = time_claim(claims, "exp") else { return Err(IdTokenRefusal::Expired) };
     let expiry = expiry.after(limits::CLOCK_LEEWAY);
     if now >= expiry {
         return Err(IdTokenRefusal::Expired);
     }
 
     for name in ["nbf", "iat"] {
-        let start = time(claims, name).map_err(|()| IdTokenRefusal::NotYetValid)?;
+        let start = time_claim(claims, name).map_err(|()| IdTokenRefusal::NotYetValid)?;
         if start.is_some_and(|start| now.after(limits::CLOCK_LEEWAY) < start) {
             return Err(IdTokenRefusal::NotYetValid);
         }
@@ -262,7 +262,7 @@ fn check(claims: &Claims, provider: &IdentityProvider, now: Timestamp) -> Result
 }
 
 /// Reads a time claim: seconds, possibly with a fraction (RFC 7519 section 2).
-fn time(claims: &Claims, name: &str) -> Result<Option<Timestamp>, ()> {
+fn time_claim(claims: &Claims, name: &str) -> Result<Option<Timestamp>, ()> {
     let Some(value) = claims.get(name) else { return Ok(None) };
     let seconds = value.as_f64().ok_or(())?;
     let since_epoch = Duration::try_from_secs_f64(seconds).map_err(|_| ())?;

@@ -25,7 +25,7 @@ pub(super) fn routes() -> Vec<Route> {
     vec![Route::new(v1::SHOW_SECRETS, show), Route::new(v1::RESEAL_SECRETS, reseal)]
 }
 
-fn sealed(configuration: &Configuration) -> impl Iterator<Item = &SealedSecret> {
+fn sealed_secrets(configuration: &Configuration) -> impl Iterator<Item = &SealedSecret> {
     let passwords = configuration.upstreams.iter().filter_map(|upstream| upstream.settings.credentials.as_ref());
     let keys = configuration.signing_keys.iter().map(|key| &key.sealed);
     let webhooks = configuration.groups.iter().flat_map(|group| &group.webhooks).map(|webhook| &webhook.sealed);
@@ -35,7 +35,7 @@ fn sealed(configuration: &Configuration) -> impl Iterator<Item = &SealedSecret> 
 async fn show(call: AccessCall) -> Result<Reply, ApiError> {
     let configuration = call.configuration().await?;
     let mut counts = BTreeMap::<KeyId, u64>::new();
-    for secret in sealed(&configuration) {
+    for secret in sealed_secrets(&configuration) {
         *counts.entry(KeyId(secret.key_id)).or_default() += 1;
     }
 
@@ -46,7 +46,7 @@ async fn show(call: AccessCall) -> Result<Reply, ApiError> {
 
 /// The command that re-encrypts an upstream's password with the current key. `None` if there is no password, or if it
 /// already uses that key.
-fn password(call: &AccessCall, upstream: &Upstream) -> Result<Option<Command>, SealError> {
+fn reseal_password(call: &AccessCall, upstream: &Upstream) -> Result<Option<Command>, SealError> {
     let keyring = &call.services.keyring;
     let Some(credentials) = &upstream.settings.credentials else { return Ok(None) };
     if KeyId(credentials.password.key_id) == keyring.current() {
@@ -63,7 +63,7 @@ fn password(call: &AccessCall, upstream: &Upstream) -> Result<Option<Command>, S
 }
 
 /// The command that re-encrypts a signing key with the current secret key. `None` if it already uses that key.
-fn signing_key(call: &AccessCall, key: &SigningKey) -> Result<Option<Command>, SealError> {
+fn reseal_signing_key(call: &AccessCall, key: &SigningKey) -> Result<Option<Command>, SealError> {
     let keyring = &call.services.keyring;
     if KeyId(key.sealed.key_id) == keyring.current() {
         return Ok(None);
@@ -73,7 +73,7 @@ fn signing_key(call: &AccessCall, key: &SigningKey) -> Result<Option<Command>, S
     Ok(Some(Command::ResealSigningKey { id: key.id, sealed: keyring.seal(Purpose::SigningKey, &opened)? }))
 }
 
-fn webhook(call: &AccessCall, group: GroupId, webhook: &Webhook) -> Result<Option<Command>, SealError> {
+fn reseal_webhook(call: &AccessCall, group: GroupId, webhook: &Webhook) -> Result<Option<Command>, SealError> {
     let keyring = &call.services.keyring;
     if KeyId(webhook.sealed.key_id) == keyring.current() {
         return Ok(None);
@@ -90,11 +90,11 @@ fn webhook(call: &AccessCall, group: GroupId, webhook: &Webhook) -> Result<Optio
 
 async fn reseal(call: AccessCall) -> Result<Reply, ApiError> {
     let configuration = call.configuration().await?;
-    let passwords = configuration.upstreams.iter().map(|upstream| password(&call, upstream));
-    let keys = configuration.signing_keys.iter().map(|key| signing_key(&call, key));
+    let passwords = configuration.upstreams.iter().map(|upstream| reseal_password(&call, upstream));
+    let keys = configuration.signing_keys.iter().map(|key| reseal_signing_key(&call, key));
     let mut commands: Vec<_> = passwords.chain(keys).collect();
     for group in &configuration.groups {
-        commands.extend(group.webhooks.iter().map(|hook| webhook(&call, group.id, hook)));
+        commands.extend(group.webhooks.iter().map(|hook| reseal_webhook(&call, group.id, hook)));
     }
 
     let mut result = Resealed { resealed: 0, left: 0 };

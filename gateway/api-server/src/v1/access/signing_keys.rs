@@ -21,7 +21,7 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 /// The IDs of the keys that are not retired. The newest of them signs new JWTs.
-fn active(configuration: &Configuration) -> impl Iterator<Item = SigningKeyId> {
+fn active_key_ids(configuration: &Configuration) -> impl Iterator<Item = SigningKeyId> {
     configuration.signing_keys.iter().filter(|key| key.retired_at.is_none()).map(|key| key.id)
 }
 
@@ -30,7 +30,7 @@ fn body(configuration: &Configuration, key: &token::SigningKey) -> SigningKey {
         id: key.id.0,
         created_at: key.created_at.into(),
         retired_at: key.retired_at.map(Time::from),
-        signs: active(configuration).max() == Some(key.id),
+        signs: active_key_ids(configuration).max() == Some(key.id),
     }
 }
 
@@ -41,7 +41,7 @@ async fn list(call: AccessCall) -> Result<Reply, ApiError> {
 }
 
 /// Adds a key. Retries once if another client added one at the same time.
-async fn add(call: &AccessCall) -> Result<(u64, Configuration), ApiError> {
+async fn add_key(call: &AccessCall) -> Result<(u64, Configuration), ApiError> {
     let made = jwt_crypto::make().map_err(ApiError::internal)?;
     let sealed = call.services.keyring.seal(Purpose::SigningKey, &made.private).map_err(ApiError::internal)?;
 
@@ -57,7 +57,7 @@ async fn add(call: &AccessCall) -> Result<(u64, Configuration), ApiError> {
 }
 
 async fn create(call: AccessCall) -> Result<Reply, ApiError> {
-    let (id, configuration) = add(&call).await?;
+    let (id, configuration) = add_key(&call).await?;
     let key = configuration.signing_keys.iter().find(|key| key.id.0 == id).ok_or(ApiError::NotFound)?;
     Reply::json(&body(&configuration, key))
 }
@@ -68,8 +68,8 @@ async fn retire(call: AccessCall) -> Result<Reply, ApiError> {
     configuration.signing_keys.iter().find(|key| key.id == id).ok_or(ApiError::NotFound)?;
 
     // A new key is added before the last active key is retired, because all sign-ins fail without an active key.
-    if active(&configuration).eq([id]) {
-        add(&call).await?;
+    if active_key_ids(&configuration).eq([id]) {
+        add_key(&call).await?;
     }
     call.execute(Command::RetireSigningKey(id)).await
 }

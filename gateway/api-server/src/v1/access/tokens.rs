@@ -64,13 +64,13 @@ fn expiry(fields: &TokenSpec, now: Timestamp) -> Result<Option<Timestamp>, ApiEr
     }
 }
 
-fn make() -> Result<Secret, ApiError> {
+fn generate_secret() -> Result<Secret, ApiError> {
     let mut bytes = [0; 32];
     getrandom::fill(&mut bytes).map_err(ApiError::internal)?;
     Ok(Secret::new(format!("{TOKEN_PREFIX}{}", encode_hex(&bytes))))
 }
 
-fn chosen(token: &Secret) -> Result<Secret, ApiError> {
+fn validate_chosen_secret(token: &Secret) -> Result<Secret, ApiError> {
     TokenSpec::check_value(token.expose()).map_err(|reason| ApiError::field("token", reason))?;
     Ok(token.clone())
 }
@@ -79,8 +79,8 @@ async fn create(call: Call, fields: TokenSpec) -> Result<Reply, ApiError> {
     let configuration = call.configuration().await?;
     let now = call.now();
     let secret = match &fields.token {
-        Some(token) => chosen(token)?,
-        None => make()?,
+        Some(token) => validate_chosen_secret(token)?,
+        None => generate_secret()?,
     };
     let create = CreateToken {
         group: find_group(&configuration, &fields.group_id)?.id,
@@ -107,7 +107,7 @@ async fn create(call: Call, fields: TokenSpec) -> Result<Reply, ApiError> {
 }
 
 async fn rotate_admin(call: Call) -> Result<Reply, ApiError> {
-    let secret = make()?;
+    let secret = generate_secret()?;
     store(&call, Command::SetAdminToken(TokenHash::of(secret.expose())), &secret).await
 }
 

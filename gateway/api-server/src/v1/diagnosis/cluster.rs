@@ -82,17 +82,17 @@ fn gateway(member: &FleetMember) -> ClusterGateway {
 async fn nodes(call: &DiagnosisCall) -> Vec<ClusterNode> {
     let Some(client) = &call.services.nodes else { return Vec::new() };
     let probes = client.probe_nodes(usage_query(call.common.region.clone())).await;
-    merged(probes)
+    merge_probes(probes)
 }
 
 /// Lists the members of the raft group first. Then lists each configured node address that does not belong to a member.
-fn merged(NodeProbes { mut configured, group }: NodeProbes) -> Vec<ClusterNode> {
+fn merge_probes(NodeProbes { mut configured, group }: NodeProbes) -> Vec<ClusterNode> {
     // Avoids listing a node twice. This gateway's settings and the raft group may use different addresses for the same
     // node. If a raft member is down, an unreachable address from the settings may be that same node.
     let may_be_member = group.iter().any(|status| is_silent(status) && !configured.contains_key(&status.address));
     let newest = group.iter().filter_map(|status| status.applied).max().unwrap_or_default();
     let mut nodes: Vec<ClusterNode> =
-        group.iter().map(|status| member(status, configured.remove(&status.address), newest)).collect();
+        group.iter().map(|status| member_node(status, configured.remove(&status.address), newest)).collect();
     configured.retain(|_, probe| group.is_empty() || (probe.is_err() && !may_be_member));
 
     let newest = configured.values().flatten().map(|probe| probe.revision.0).max().unwrap_or_default();
@@ -113,7 +113,7 @@ fn is_silent(status: &NodeStatus) -> bool {
     matches!(status.role(), NodeRole::Unknown | NodeRole::Waiting | NodeRole::Stopped)
 }
 
-fn member(status: &NodeStatus, probe: Option<Result<NodeProbe, String>>, newest: u64) -> ClusterNode {
+fn member_node(status: &NodeStatus, probe: Option<Result<NodeProbe, String>>, newest: u64) -> ClusterNode {
     let node = ClusterNode {
         address: status.address.clone(),
         is_voter: Some(status.voter),
@@ -163,7 +163,7 @@ mod tests {
                 [("a:1", Some(true)), ("b:1", Some(true))],
             ),
         ] {
-            let nodes = merged(NodeProbes { configured: configured.clone().into(), group });
+            let nodes = merge_probes(NodeProbes { configured: configured.clone().into(), group });
             assert_eq!(nodes.iter().map(|node| (&*node.address, node.is_voter)).collect::<Vec<_>>(), expected);
             assert!(nodes[0].is_leader && nodes[1].error.is_some(), "{nodes:?}");
         }

@@ -48,7 +48,7 @@ fn account(caller: &AuthenticatedPrincipal) -> String {
     caller.name().with_kind(caller.name().account)
 }
 
-fn query_of(common: &CommonServices, WhyQuery { text, cause, limit }: WhyQuery) -> Result<StoryQuery, ApiError> {
+fn parse_query(common: &CommonServices, WhyQuery { text, cause, limit }: WhyQuery) -> Result<StoryQuery, ApiError> {
     let (now, snapshot) = (common.clock.now(), common.snapshots.current());
     let text = text.unwrap_or_default();
     let terms = SearchTerms::of(&text).with_prefixes(|prefix| snapshot.prefixes.get(prefix).copied());
@@ -74,13 +74,13 @@ pub(super) async fn search(call: &DiagnosisCall, mut query: StoryQuery) -> (Foun
 }
 
 async fn why(call: DiagnosisCall, query: WhyQuery) -> Result<Reply, ApiError> {
-    let query = query_of(&call.common, query)?;
+    let query = parse_query(&call.common, query)?;
     let why = find_cause(query, Some(&call.caller), |query| search(&call, query)).await;
     Reply::json(&why)
 }
 
 async fn why_without_token(call: AnonymousCall, query: WhyQuery) -> Result<Reply, ApiError> {
-    let query = query_of(&call.common, query)?;
+    let query = parse_query(&call.common, query)?;
     let terms = &query.terms;
     let needs_no_story = terms.cause_at_client().is_some() || terms.is_unauthorized() || terms.shows_no_failure();
     if !terms.is_specific() && !needs_no_story {
@@ -117,12 +117,12 @@ async fn find_cause<F: Future<Output = (FoundStories, bool)>>(
         let (mut found, is_complete) = search(recent).await;
         found.stories.retain(|story| !is_from_hub || story.account == ANONYMOUS);
         if !found.stories.is_empty() {
-            let why = answer(&terms, found, is_complete, caller);
+            let why = build_answer(&terms, found, is_complete, caller);
             return Why { is_certain: false, advice: why.advice + WENT_ON + hint, ..why };
         }
     }
 
-    let why = answer(&query.terms, found, is_complete, caller);
+    let why = build_answer(&query.terms, found, is_complete, caller);
     Why { is_certain: why.is_certain && !is_from_hub, advice: why.advice + hint, ..why }
 }
 
@@ -147,7 +147,12 @@ async fn search_anonymous(call: &AnonymousCall, query: StoryQuery) -> (FoundStor
     (FoundStories { stories, ..FoundStories::default() }, is_complete)
 }
 
-fn answer(terms: &SearchTerms, found: FoundStories, is_complete: bool, caller: Option<&AuthenticatedPrincipal>) -> Why {
+fn build_answer(
+    terms: &SearchTerms,
+    found: FoundStories,
+    is_complete: bool,
+    caller: Option<&AuthenticatedPrincipal>,
+) -> Why {
     let FoundStories { mut stories, causes } = found;
     let is_named = stories.first().is_some_and(|story| terms.names(story));
     let at_client = if is_named { None } else { terms.cause_at_client() };

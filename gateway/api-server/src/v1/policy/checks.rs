@@ -55,13 +55,13 @@ async fn claim(call: Call, CheckClaim { check: name }: CheckClaim) -> Result<Rep
     let claimed = runs.pop().and_then(|run| Some((snapshot.registries.get(&RegistryId(run.registry))?, run)));
     let Some((registry, run)) = claimed else { return Reply::json(&None::<CheckTask>) };
 
-    let reference = reference(registry, &run);
+    let reference = pull_reference(registry, &run);
     let password = login_token(&call).await?.token;
     Reply::json(&CheckTask { name: run.name, digest: run.digest, reference, password })
 }
 
 /// A name cannot contain a port. The host is left out if it would mean another one without its port.
-fn reference(registry: &RegistryView, run: &CheckRun) -> String {
+fn pull_reference(registry: &RegistryView, run: &CheckRun) -> String {
     let (host, path) = run.name.split_once('/').unwrap_or_default();
     let name = format!("{}/{path}", host.split(':').next().unwrap_or(host));
     let meant = name.parse().ok().and_then(|name| split_host(registry, &name, None));

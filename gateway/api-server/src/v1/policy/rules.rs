@@ -61,7 +61,7 @@ async fn change(call: Call, change: RuleChange) -> Result<Reply, ApiError> {
         let configuration = call.configuration().await?;
         let group = call.group(&configuration)?;
         let before = group.rules.to_vec();
-        let rules = changed(before.clone(), &change, call.now())?;
+        let rules = apply_change(before.clone(), &change, call.now())?;
         let after = rules.to_vec();
         after.iter().try_for_each(|rule| check_registry(&configuration, group.id, rule))?;
 
@@ -93,7 +93,7 @@ pub(crate) fn check_registry(all: &Configuration, group: GroupId, rule: &domain:
 }
 
 /// Returns the rules with `change` applied. Pins that have ended are dropped.
-fn changed(mut rules: Vec<domain::Rule>, change: &RuleChange, now: Timestamp) -> Result<GroupRules, ApiError> {
+fn apply_change(mut rules: Vec<domain::Rule>, change: &RuleChange, now: Timestamp) -> Result<GroupRules, ApiError> {
     let is_manual = |rule: &domain::Rule| rule.effect == Effect::Pin;
     let parse = |field, rules| Rule::parse_for_group(rules).map_err(|error| ApiError::field(field, error));
 

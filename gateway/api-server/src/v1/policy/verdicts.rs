@@ -54,7 +54,7 @@ async fn change(call: ReportCall, change: VerdictChange) -> Result<Reply, ApiErr
         return Err(ApiError::Forbidden);
     }
 
-    let (add, remove) = parse(&call, &change)?;
+    let (add, remove) = parse_change(&call, &change)?;
     let has_verdict = |digest: &Digest| {
         verdicts(&configuration, None).any(|verdict| (&verdict.digest, verdict.group) == (digest, group))
     };
@@ -111,7 +111,7 @@ async fn change(call: ReportCall, change: VerdictChange) -> Result<Reply, ApiErr
 }
 
 /// The verdicts to add, and the digests whose verdicts are removed.
-fn parse(call: &Call, change: &VerdictChange) -> Result<(Vec<Verdict>, Vec<Digest>), ApiError> {
+fn parse_change(call: &Call, change: &VerdictChange) -> Result<(Vec<Verdict>, Vec<Digest>), ApiError> {
     let VerdictChange { recall, release, undo, reason, all_groups } = change;
     if !(1..=limits::DIGESTS_MAX).contains(&(recall.len() + release.len() + undo.len())) {
         return Err(ApiError::field("base", format_args!("a change must have 1 to {} digests", limits::DIGESTS_MAX)));

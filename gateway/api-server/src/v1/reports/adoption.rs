@@ -43,7 +43,7 @@ async fn show(call: ReportCall, query: AdoptionQuery) -> Result<Reply, ApiError>
     }
 
     let days = within("weeks", query.weeks, WEEKS_DEFAULT, WEEKS_MAX)? * WEEK_DAYS;
-    let count = || count(call.clone(), configuration, group, registry, days);
+    let count = || compute_report(call.clone(), configuration, group, registry, days);
     let key = (group, registry, days);
     let adoption = call.services.adoption_reports.get(key, source, call.caller.group, count, call.until_end()).await?;
 
@@ -53,7 +53,7 @@ async fn show(call: ReportCall, query: AdoptionQuery) -> Result<Reply, ApiError>
     Reply::json(&*adoption)
 }
 
-async fn count(
+async fn compute_report(
     call: ReportCall,
     configuration: Configuration,
     group: Option<GroupId>,

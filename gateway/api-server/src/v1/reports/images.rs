@@ -178,11 +178,11 @@ pub(super) async fn listing(
     let counts = call.common.meta.entry_counts(Consistency::Local).await?.0.into_iter();
     let counts = counts.filter(|(id, _)| hardened.contains_key(id));
     let source = CountSource { changes, entries: counts.map(|(id, count)| (id, count.epoch, count.entries)).collect() };
-    let count = || count(call.clone(), configuration.clone(), group, hardened);
+    let count = || compute_listing(call.clone(), configuration.clone(), group, hardened);
     call.services.image_listings.get(group, source, call.caller.group, count, call.until_end()).await
 }
 
-async fn count(
+async fn compute_listing(
     call: ReportCall,
     configuration: Configuration,
     group: Option<GroupId>,

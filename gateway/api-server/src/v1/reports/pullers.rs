@@ -47,7 +47,7 @@ async fn show(call: ReportCall, query: api::PullersQuery) -> Result<Reply, ApiEr
 
     let finding = query.image.as_deref().map(str::trim).filter(|text| is_finding(text));
     let (digest, image) = match query.image.as_deref() {
-        Some(text) if finding.is_none() => subject(text)?,
+        Some(text) if finding.is_none() => parse_subject(text)?,
         _ => (None, None),
     };
     // The host of an upstream may have a path, so the repository may be any end of the name.
@@ -114,7 +114,7 @@ async fn with_finding(
 }
 
 /// Reads a digest, or an image without one. The digest of `name@digest` is looked for under all names.
-fn subject(text: &str) -> Result<(Option<Digest>, Option<ImageReference>), ApiError> {
+fn parse_subject(text: &str) -> Result<(Option<Digest>, Option<ImageReference>), ApiError> {
     let digest = text.trim().rsplit('@').next().unwrap_or_default();
     if digest.starts_with("sha256:") || digest.starts_with("sha512:") {
         return Ok((Some(parse_digest("image", digest)?), None));
@@ -183,12 +183,12 @@ pub(crate) async fn pullers(
             .map_or(search.to, |recall| recall.at.0)
     };
     let until = digests.iter().map(recalled_at).max().unwrap_or(search.to);
-    let missing = missing(call, &page, search.from, until);
+    let missing = reasons_for_gaps(call, &page, search.from, until);
     Ok(Pullers { missing, verdict: None, pullers: sum(page.rows, configuration) })
 }
 
 /// The reasons why pulls between the times `from` and `until` may be missing.
-fn missing(call: &ReportCall, page: &PullersPage, from: u64, until: u64) -> Vec<String> {
+fn reasons_for_gaps(call: &ReportCall, page: &PullersPage, from: u64, until: u64) -> Vec<String> {
     let oldest = call.now().before(limits::PULLERS_KEPT).0;
     let is_in_period = |at: u64| at > from.max(oldest);
 

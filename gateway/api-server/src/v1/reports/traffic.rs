@@ -36,7 +36,7 @@ pub(crate) fn routes() -> Vec<Route> {
 
 async fn over_time(call: ReportCall, query: TrafficQuery) -> Result<Reply, ApiError> {
     let configuration = call.configuration().await?;
-    let selected = select(&call, &configuration, &query.filter).await?;
+    let selected = totals_query(&call, &configuration, &query.filter).await?;
     let query = StatisticsQuery {
         resolution: Resolution::from(query.step.unwrap_or(TrafficStep::Day)).into(),
         by_group: matches!(query.group_by, Some(TrafficGrouping::Group | TrafficGrouping::Registry)),
@@ -44,15 +44,15 @@ async fn over_time(call: ReportCall, query: TrafficQuery) -> Result<Reply, ApiEr
         by_upstream: query.group_by == Some(TrafficGrouping::Upstream),
         ..selected
     };
-    let (span, mut sums) = read(&call, &query).await?;
+    let (span, mut sums) = read_statistics(&call, &query).await?;
     sums.sort_by_key(|sum| sum.start);
     Reply::json(&Traffic { span, periods: sums.iter().map(TrafficPeriod::from).collect() })
 }
 
 async fn saved(call: ReportCall, query: SavingsQuery) -> Result<Reply, ApiError> {
     let configuration = call.configuration().await?;
-    let selected = select(&call, &configuration, &query.filter).await?;
-    let (span, sums) = read(&call, &selected).await?;
+    let selected = totals_query(&call, &configuration, &query.filter).await?;
+    let (span, sums) = read_statistics(&call, &selected).await?;
     let price_per_gb = query.price_per_gb.unwrap_or(DEFAULT_PRICE_PER_GB);
     let (total, parts) = savings::calculate(&sums, query.group_by, price_per_gb);
     Reply::json(&Savings { span, price_per_gb, total, parts })
@@ -60,14 +60,14 @@ async fn saved(call: ReportCall, query: SavingsQuery) -> Result<Reply, ApiError>
 
 async fn pull_limit(call: ReportCall, filter: TrafficFilter) -> Result<Reply, ApiError> {
     let configuration = call.configuration().await?;
-    let selected = select(&call, &configuration, &filter).await?;
+    let selected = totals_query(&call, &configuration, &filter).await?;
     let mut totals = StatisticsQuery { by_registry: false, ..selected };
     if filter.from.is_none() {
         totals.from = Timestamp(totals.to).before(limits::RATE_WINDOW_DEFAULT).0;
     }
 
     let by_account = StatisticsQuery { series: Series::Accounts.into(), by_account: true, ..totals.clone() };
-    let (mut span, sums) = read(&call, &by_account).await?;
+    let (mut span, sums) = read_statistics(&call, &by_account).await?;
     let account = |sum: StatisticsRow| ManifestDownloads {
         upstream_id: sum.upstream,
         group_id: sum.group,
@@ -77,9 +77,9 @@ async fn pull_limit(call: ReportCall, filter: TrafficFilter) -> Result<Reply, Ap
     let mut accounts: Vec<_> = sums.into_iter().map(account).collect();
 
     if let (Some(owner), None) = (totals.group, totals.registry) {
-        let (of_all, sums) = read(&call, &StatisticsQuery { group: None, ..totals }).await?;
+        let (of_all, sums) = read_statistics(&call, &StatisticsQuery { group: None, ..totals }).await?;
         span.is_complete &= of_all.is_complete;
-        accounts.extend(of_other_groups(&sums, GroupId(owner), &configuration));
+        accounts.extend(downloads_by_other_groups(&sums, GroupId(owner), &configuration));
     }
 
     accounts.sort_by_key(|account| Reverse(account.manifest_downloads));
@@ -87,7 +87,11 @@ async fn pull_limit(call: ReportCall, filter: TrafficFilter) -> Result<Reply, Ap
 }
 
 /// For each upstream of the group `owner`, adds up the manifests that other groups have downloaded from it.
-fn of_other_groups(sums: &[StatisticsRow], owner: GroupId, configuration: &Configuration) -> Vec<ManifestDownloads> {
+fn downloads_by_other_groups(
+    sums: &[StatisticsRow],
+    owner: GroupId,
+    configuration: &Configuration,
+) -> Vec<ManifestDownloads> {
     let owned = configuration.upstreams.iter().filter(|upstream| upstream.group == owner);
     let mut downloads: BTreeMap<UpstreamId, u64> = owned.map(|upstream| (upstream.id, 0)).collect();
     for sum in sums.iter().filter(|sum| sum.group != Some(owner.0)) {
@@ -107,8 +111,8 @@ fn of_other_groups(sums: &[StatisticsRow], owner: GroupId, configuration: &Confi
 
 async fn refusals(call: ReportCall, filter: TrafficFilter) -> Result<Reply, ApiError> {
     let configuration = call.configuration().await?;
-    let selected = select(&call, &configuration, &filter).await?;
-    let (span, sums) = read(&call, &StatisticsQuery { series: Series::Rules.into(), ..selected }).await?;
+    let selected = totals_query(&call, &configuration, &filter).await?;
+    let (span, sums) = read_statistics(&call, &StatisticsQuery { series: Series::Rules.into(), ..selected }).await?;
     let refused = |sum: StatisticsRow| RefusedPulls {
         owner: (&sum).into(),
         refused_pulls: sum.counts().refused_pulls,
@@ -121,7 +125,7 @@ async fn refusals(call: ReportCall, filter: TrafficFilter) -> Result<Reply, ApiE
 
 /// Builds the statistics query for traffic totals by registry and upstream. The query applies `filter`, and covers only
 /// data that the caller may see.
-async fn select(
+async fn totals_query(
     call: &ReportCall,
     configuration: &Configuration,
     filter: &TrafficFilter,
@@ -149,7 +153,10 @@ async fn select(
     })
 }
 
-async fn read(call: &ReportCall, query: &StatisticsQuery) -> Result<(TrafficSpan, Vec<StatisticsRow>), MetaError> {
+async fn read_statistics(
+    call: &ReportCall,
+    query: &StatisticsQuery,
+) -> Result<(TrafficSpan, Vec<StatisticsRow>), MetaError> {
     let page = call.services.statistics.read(call.caller.group, query).await?;
     // The reported time span is limited to the period for which statistics are kept.
     let kept_days = if query.reads_days() { limits::STATISTICS_KEPT_DAYS } else { limits::HALF_HOURS_KEPT_DAYS };

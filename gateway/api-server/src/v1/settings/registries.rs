@@ -27,7 +27,7 @@ pub(crate) fn routes() -> Vec<Route> {
 }
 
 /// All settings of a registry, as this gateway serves it.
-fn full(call: &SettingsCall, configuration: &Configuration, registry: &Registry) -> FullRegistry {
+fn full_registry(call: &SettingsCall, configuration: &Configuration, registry: &Registry) -> FullRegistry {
     FullRegistry {
         common: registry.into(),
         anonymous_pull: registry.anonymous_pull,
@@ -55,13 +55,13 @@ async fn list(call: SettingsCall, query: GroupQuery) -> Result<Reply, ApiError> 
     let group = call.listed_group(&configuration, query.group_id.as_ref())?;
     let matches = |registry: &&Registry| group.is_none_or(|group| registry.group == group);
     let registries = configuration.registries.iter().filter(matches);
-    call.page_of(registries, |registry| full(&call, &configuration, registry))
+    call.page_of(registries, |registry| full_registry(&call, &configuration, registry))
 }
 
 async fn show(call: SettingsCall) -> Result<Reply, ApiError> {
     let configuration = call.configuration().await?;
     let registry = call.registry(&configuration, call.id())?;
-    Reply::json(&full(&call, &configuration, &registry))
+    Reply::json(&full_registry(&call, &configuration, &registry))
 }
 
 async fn update(call: SettingsCall, fields: FullRegistryFields) -> Result<Reply, ApiError> {
@@ -78,11 +78,11 @@ async fn update(call: SettingsCall, fields: FullRegistryFields) -> Result<Reply,
         official_images,
         ..UpdateRegistry::of(registry.id)
     });
-    change(&call, &registry, command, open_shared_upstreams).await
+    apply_change(&call, &registry, command, open_shared_upstreams).await
 }
 
 /// Applies a change of `registry`, and answers with its new settings.
-async fn change(
+async fn apply_change(
     call: &SettingsCall,
     registry: &Registry,
     command: Command,
@@ -90,7 +90,7 @@ async fn change(
 ) -> Result<Reply, ApiError> {
     let options = ChangeOptions { rules: None, open_shared_upstreams: open_shared_upstreams == Some(true) };
     let (_, configuration) = call.change_with(command, options).await?;
-    Reply::json(&full(call, &configuration, &call.registry(&configuration, registry.id.0)?))
+    Reply::json(&full_registry(call, &configuration, &call.registry(&configuration, registry.id.0)?))
 }
 
 fn check_prefix(call: &SettingsCall, prefix: Option<&Prefix>) -> Result<(), ApiError> {
@@ -120,5 +120,5 @@ async fn replace_upstreams(call: SettingsCall, order: UpstreamOrder) -> Result<R
         at_most: call.common.limits.upstreams_per_registry,
         across_groups: call.is_admin(),
     };
-    change(&call, &registry, command, order.open_shared_upstreams).await
+    apply_change(&call, &registry, command, order.open_shared_upstreams).await
 }

@@ -39,7 +39,7 @@ async fn list(call: SettingsCall, query: GroupQuery) -> Result<Reply, ApiError> 
 
     let failing = call.services.failures.sources();
     let limits = pull_limits(&call);
-    call.page_of(upstreams, |upstream| shown(&call, &configuration, &failing, &limits, upstream))
+    call.page_of(upstreams, |upstream| full_upstream(&call, &configuration, &failing, &limits, upstream))
 }
 
 /// The upstreams that the registries of a group use. They may belong to other groups.
@@ -51,7 +51,7 @@ pub(crate) fn used_by(configuration: &Configuration, group: GroupId) -> HashSet<
 
 /// Converts an upstream to its API form. A caller outside the owning group sees only the settings that apply to the
 /// caller's group. The upstream's account and the registries of other groups are hidden from such a caller.
-fn shown(
+fn full_upstream(
     call: &SettingsCall,
     configuration: &Configuration,
     failing: &FailingSources,
@@ -79,7 +79,7 @@ fn shown(
 }
 
 fn reply(call: &SettingsCall, configuration: &Configuration, upstream: &Upstream) -> Result<Reply, ApiError> {
-    Reply::json(&shown(call, configuration, &call.services.failures.sources(), &pull_limits(call), upstream))
+    Reply::json(&full_upstream(call, configuration, &call.services.failures.sources(), &pull_limits(call), upstream))
 }
 
 /// Returns the pull rate limit that each upstream reported most recently. A limit is left out if it was reported in

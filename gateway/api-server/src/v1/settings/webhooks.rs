@@ -70,19 +70,19 @@ async fn put(call: SettingsCall, spec: WebhookSpec) -> Result<Reply, ApiError> {
     Reply::json(&WebhookSecret { secret: secret.expose().to_owned() })
 }
 
-async fn find(call: &SettingsCall, name: &str) -> Result<(GroupId, Webhook), ApiError> {
+async fn find_webhook(call: &SettingsCall, name: &str) -> Result<(GroupId, Webhook), ApiError> {
     let group = call.group(&call.configuration().await?)?;
     let webhook = group.webhooks.into_iter().find(|hook| hook.name == name);
     Ok((group.id, webhook.ok_or_else(|| ApiError::field("name", "is not that of a webhook of the group"))?))
 }
 
 async fn delete(call: SettingsCall, WebhookName { name }: WebhookName) -> Result<Reply, ApiError> {
-    let (group, _) = find(&call, &name).await?;
+    let (group, _) = find_webhook(&call, &name).await?;
     call.execute(Command::ChangeWebhook { group, name, webhook: None }).await
 }
 
 async fn test(call: SettingsCall, WebhookName { name }: WebhookName) -> Result<Reply, ApiError> {
-    let (group, webhook) = find(&call, &name).await?;
+    let (group, webhook) = find_webhook(&call, &name).await?;
     let is_reader = false;
     let _slot = call.services.connection_tests.take(&(group, is_reader)).await;
     call.services.webhooks.send_test(group, &webhook).await.map_err(|reason| ApiError::field("base", reason))?;

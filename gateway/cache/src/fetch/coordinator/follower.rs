@@ -63,7 +63,7 @@ impl Follower {
             Ok(events) => {
                 self.metrics.followed.add("began", 1);
                 trace::step(steps::follows);
-                self.process(events, download, &mut lost_at, changes, writer).await
+                self.process_events(events, download, &mut lost_at, changes, writer).await
             }
             Err(error) => Err(error),
         };
@@ -95,7 +95,7 @@ impl Follower {
 
     /// Processes the messages from the gateway that is downloading the blob. When that gateway begins to send the blob,
     /// this clears `lost_at`, the time since which it has been unreachable.
-    async fn process(
+    async fn process_events(
         &self,
         mut events: PeerFollower,
         download: &Download,
@@ -121,13 +121,13 @@ impl Follower {
 
                     download.began_at(began);
                     *lost_at = None;
-                    if let Err(failure) = open(download, size, writer) {
+                    if let Err(failure) = open_writer(download, size, writer) {
                         return Ok(CoordinatorState::failed(download, failure));
                     }
                     downloads_for = Some(from);
                 }
                 FollowEvent::Data(piece) if is_receiving => {
-                    if let Err(failure) = take(piece, target, writer).await {
+                    if let Err(failure) = write_within_limit(piece, target, writer).await {
                         return Ok(CoordinatorState::failed(download, failure));
                     }
                 }
@@ -249,7 +249,7 @@ impl Follower {
 }
 
 /// Prepares the writer for the blob's bytes. `size` is the size that the upstream stated to the downloading gateway.
-fn open(download: &Download, size: Option<u64>, writer: &mut VerifyingWriter<'_>) -> Result<(), FetchError> {
+fn open_writer(download: &Download, size: Option<u64>, writer: &mut VerifyingWriter<'_>) -> Result<(), FetchError> {
     if !writer.is_open() {
         download.enter(DownloadState::Receiving { size });
         // No temporary file in the store is needed, because the gateway that holds the lease stores the blob.
@@ -264,7 +264,11 @@ fn open(download: &Download, size: Option<u64>, writer: &mut VerifyingWriter<'_>
 
 /// Writes bytes from the other gateway, unless they would exceed the blob's size or the limit for blobs of unknown
 /// size.
-async fn take(piece: Bytes, target: &BlobTarget, writer: &mut VerifyingWriter<'_>) -> Result<(), FetchError> {
+async fn write_within_limit(
+    piece: Bytes,
+    target: &BlobTarget,
+    writer: &mut VerifyingWriter<'_>,
+) -> Result<(), FetchError> {
     let max_bytes = writer.size().or(target.size).unwrap_or(limits::UNSIZED_BLOB_MAX_BYTES);
     if writer.received_bytes() + piece.len() as u64 > max_bytes {
         return Err(FetchError::TooLarge(max_bytes));

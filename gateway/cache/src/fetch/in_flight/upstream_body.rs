@@ -111,7 +111,7 @@ impl UpstreamDownload<'_> {
         size: Option<u64>,
         budget: &mut RetryBudget,
     ) -> Result<BlobBody, FetchError> {
-        match self.continued(offset, offset, size, budget).await? {
+        match self.try_resume(offset, offset, size, budget).await? {
             Ok(body) => Ok(body),
             Err(fault) => self.resume(fault, offset, size, budget).await,
         }
@@ -210,7 +210,7 @@ impl UpstreamDownload<'_> {
             tokio::time::sleep(pause).await;
 
             let from = if refusals < RANGE_REFUSALS_MAX { offset } else { 0 };
-            match self.continued(from, offset, size, budget).await? {
+            match self.try_resume(from, offset, size, budget).await? {
                 Ok(body) => return Ok(body),
                 Err(again) => fault = again,
             }
@@ -226,7 +226,7 @@ impl UpstreamDownload<'_> {
     /// Makes one attempt to resume the download, by requesting the blob from byte `from` on. `offset` is the number of
     /// bytes that have already arrived. After the inner error, another attempt may succeed. After the outer one,
     /// further attempts are useless.
-    async fn continued(
+    async fn try_resume(
         &self,
         from: u64,
         offset: u64,

@@ -232,7 +232,7 @@ impl<'a> VerifyingWriter<'a> {
             self.submit_batch().await?;
         }
 
-        let mut worker = self.ready().await?;
+        let mut worker = self.take_idle_worker().await?;
         worker.hash(&self.batch);
         let HashWorker { verifier, target, written, tags, .. } = worker;
         verifier.finish().map_err(FetchError::Corrupt)?;
@@ -277,7 +277,7 @@ impl<'a> VerifyingWriter<'a> {
     }
 
     async fn submit_batch(&mut self) -> Result<(), FetchError> {
-        let mut worker = self.ready().await?;
+        let mut worker = self.take_idle_worker().await?;
         self.batch_bytes = 0;
         let batch = std::mem::take(&mut self.batch);
         let unwritten = self.download.spool.unwritten();
@@ -295,7 +295,7 @@ impl<'a> VerifyingWriter<'a> {
     }
 
     /// Waits until the previous batch is hashed and written, and returns the worker for the next batch.
-    async fn ready(&mut self) -> Result<HashWorker, FetchError> {
+    async fn take_idle_worker(&mut self) -> Result<HashWorker, FetchError> {
         if let Some(job) = &mut self.job {
             // Await the job by reference instead of taking it out of `self`, so that it is not lost if this future is
             // dropped.
@@ -318,7 +318,7 @@ impl HashWorker {
     /// file, and then to no file at all. `size` is the size of the blob, as far as it is known.
     fn write(&mut self, spool: &Spool, pieces: &[Bytes], size: u64) {
         while !matches!(self.target, SpoolTarget::Nowhere) {
-            match self.write_here(spool, pieces) {
+            match self.write_to_target(spool, pieces) {
                 Ok(file) => {
                     if let Some(tags) = &mut self.tags {
                         for piece in pieces {
@@ -345,7 +345,7 @@ impl HashWorker {
             && disk.make_room_for(&unnamed.file, size.saturating_sub(self.written).saturating_mul(2))
     }
 
-    fn write_here(&mut self, spool: &Spool, pieces: &[Bytes]) -> Result<Arc<dyn SpoolFile>, SpoolError> {
+    fn write_to_target(&mut self, spool: &Spool, pieces: &[Bytes]) -> Result<Arc<dyn SpoolFile>, SpoolError> {
         match &mut self.target {
             SpoolTarget::Store(temp_file) => {
                 for piece in pieces {

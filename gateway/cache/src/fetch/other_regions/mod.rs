@@ -85,7 +85,7 @@ impl CopyRanges {
         let Self { regions, other, location } = self;
         let region = other.region.clone();
         match tokio::time::timeout_at(until, other.store.get(&location.key, location.size, range)).await {
-            Ok(Ok(bytes)) => Ok(Arc::clone(regions).watched(Arc::clone(other), *location, bytes)),
+            Ok(Ok(bytes)) => Ok(Arc::clone(regions).with_idle_timeout(Arc::clone(other), *location, bytes)),
             Ok(Err(source)) => Err(CopyError::Store { region, source }),
             Err(_) => Err(CopyError::Silent(region)),
         }
@@ -183,7 +183,7 @@ impl Regions {
                     self.metrics.region_copies.add_with(label(region), "opened", 1);
                     return Some(RegionCopy { location: *location, bytes, ranges });
                 }
-                Err(why) => self.missed(other, location, &why),
+                Err(why) => self.record_failure(other, location, &why),
             }
         }
         None
@@ -200,7 +200,7 @@ impl Regions {
         tokio::time::timeout(limits::UPSTREAM_STALE_DEADLINE, read).await.ok().flatten()
     }
 
-    fn missed(&self, other: &OtherRegion, location: &BlobLocation, why: &CopyError) {
+    fn record_failure(&self, other: &OtherRegion, location: &BlobLocation, why: &CopyError) {
         let is_missing = matches!(why, CopyError::Store { source, .. } if source.is_miss());
         if is_missing {
             info!(object = %location.key, %why, "another region has no copy after all");
@@ -214,7 +214,7 @@ impl Regions {
     }
 
     /// Ends the stream with an error if no bytes arrive in time.
-    fn watched(
+    fn with_idle_timeout(
         self: Arc<Self>,
         other: Arc<OtherRegion>,
         location: BlobLocation,
@@ -236,7 +236,7 @@ impl Regions {
                 Err(_) => CopyError::Silent(other.region.clone()),
             };
 
-            regions.missed(&other, &location, &why);
+            regions.record_failure(&other, &location, &why);
             Some((Err(why), None))
         })
         .boxed()

@@ -15,12 +15,12 @@ use roadstead_upstream::error::{UpstreamDenial, UpstreamFault, UpstreamMiss};
 use crate::fetch::error::FetchError;
 use crate::fetch::peer::event::{FollowEvent, UpstreamRepository};
 
-fn field(message: &'static str, field: &'static str) -> DecodeError {
+fn invalid_field(message: &'static str, field: &'static str) -> DecodeError {
     DecodeError::Field { message, field }
 }
 
-fn on_behalf(upstream: u64, repository: &str) -> Result<UpstreamRepository, DecodeError> {
-    let repository: RepositoryName = repository.parse().map_err(|_| field("FollowEvent", "repository"))?;
+fn parse_upstream_repository(upstream: u64, repository: &str) -> Result<UpstreamRepository, DecodeError> {
+    let repository: RepositoryName = repository.parse().map_err(|_| invalid_field("FollowEvent", "repository"))?;
     Ok((UpstreamId(upstream), repository))
 }
 
@@ -33,8 +33,8 @@ pub(crate) fn not_here_to(not_here: UpstreamMiss, upstream: UpstreamId, reposito
 fn not_here_from(message: &pb::NotHere) -> Result<FollowEvent, DecodeError> {
     let all = [UpstreamMiss::NotFound, UpstreamMiss::Denied, UpstreamMiss::TokenDenied, UpstreamMiss::Forbidden];
     let not_here = all.into_iter().find(|not_here| not_here.reason() == message.reason);
-    let not_here = not_here.ok_or(field("NotHere", "reason"))?;
-    Ok(FollowEvent::NotHere(not_here, on_behalf(message.upstream, &message.repository)?))
+    let not_here = not_here.ok_or(invalid_field("NotHere", "reason"))?;
+    Ok(FollowEvent::NotHere(not_here, parse_upstream_repository(message.upstream, &message.repository)?))
 }
 
 /// Encodes a failed download for the other gateways that read it. `None` if the cause lies in this gateway and not in
@@ -122,10 +122,10 @@ fn fault_from(failed: pb::Failed) -> UpstreamFault {
 
 pub(crate) fn event_from(message: pb::FollowEvent) -> Result<FollowEvent, DecodeError> {
     use pb::follow_event::Event as Pb;
-    Ok(match message.event.ok_or(field("FollowEvent", "event"))? {
+    Ok(match message.event.ok_or(invalid_field("FollowEvent", "event"))? {
         Pb::Opened(opened) => FollowEvent::Opened {
             size: opened.size,
-            from: on_behalf(opened.upstream, &opened.repository)?,
+            from: parse_upstream_repository(opened.upstream, &opened.repository)?,
             began: Revision(opened.began),
         },
         Pb::Data(bytes) => FollowEvent::Data(bytes),

@@ -194,7 +194,7 @@ impl Prefetcher {
             let prefetcher = Arc::clone(self);
             let entry = entry.clone();
             self.tasks.spawn(trace::in_background(async move {
-                let outcome = prefetcher.stopped.run_until_cancelled(prefetcher.run(&queued)).await;
+                let outcome = prefetcher.stopped.run_until_cancelled(prefetcher.prefetch_with_retries(&queued)).await;
                 debug!(digest = %queued.blob.digest, upstream = %queued.view.label, ?outcome, "prefetch");
                 prefetcher.finish(outcome.unwrap_or(PrefetchOutcome::Failed("draining")), entry, started);
                 drop(place);
@@ -225,7 +225,7 @@ impl Prefetcher {
     /// If the blob is already being downloaded for another repository or by another gateway, this pauses and tries
     /// again. When an attempt finds the blob stored, it only records that the repository in `queued` may use the blob
     /// too.
-    async fn run(&self, queued: &QueuedBlob) -> PrefetchOutcome {
+    async fn prefetch_with_retries(&self, queued: &QueuedBlob) -> PrefetchOutcome {
         let mut pause = FIRST_RECHECK_AFTER;
         loop {
             let slot = self.running.take(&queued.view.pulling_group()).await;
@@ -347,16 +347,22 @@ impl Prefetcher {
             DownloadState::Failed(FetchError::Elsewhere) => PrefetchOutcome::Later("elsewhere"),
             DownloadState::Failed(failure) => {
                 debug!(%digest, upstream = %view.label, failure = failure.detail(), "a prefetch failed");
-                if matches!(failure, FetchError::Spool(_)) {
-                    self.pause(PrefetchPause::Store(view.pulling_group()), limits::REFETCH_PAUSE);
-                }
-                if let FetchError::Upstream { fault, .. } = failure {
-                    let pause = fault.retry_after().unwrap_or_default().max(limits::FAULT_TTL);
-                    self.pause(PrefetchPause::Upstream(view.upstream.id), pause);
-                }
+                self.pause_after_failure(view, &failure);
                 PrefetchOutcome::Failed("failed")
             }
             DownloadState::Pending | DownloadState::Receiving { .. } => PrefetchOutcome::Failed("failed"),
+        }
+    }
+
+    /// Pauses the prefetches that would fail for the same reason.
+    fn pause_after_failure(&self, view: &UpstreamView, failure: &FetchError) {
+        match failure {
+            FetchError::Spool(_) => self.pause(PrefetchPause::Store(view.pulling_group()), limits::REFETCH_PAUSE),
+            FetchError::Upstream { fault, .. } => {
+                let pause = fault.retry_after().unwrap_or_default().max(limits::FAULT_TTL);
+                self.pause(PrefetchPause::Upstream(view.upstream.id), pause);
+            }
+            _ => {}
         }
     }
 

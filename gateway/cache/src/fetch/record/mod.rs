@@ -95,7 +95,7 @@ pub struct Recorder {
 
 /// Wraps the bytes of a manifest as an upload body. The body counts as verified, because the digest was computed when
 /// the manifest arrived.
-fn whole(bytes: Bytes) -> PutBody {
+fn manifest_body(bytes: Bytes) -> PutBody {
     PutBody::verified(Box::pin(futures::stream::iter([Ok(bytes)])))
 }
 
@@ -277,7 +277,7 @@ impl Recorder {
             let _held = recorder.objects.hold(content.object);
 
             let object = content.object;
-            let body = whole(bytes.clone());
+            let body = manifest_body(bytes.clone());
             let upload = async { storing.is_some() && recorder.upload(&object, body).await }.shared();
             let wait = if supersedes { MOVED_TAG_WAIT } else { Duration::MAX };
             if supersedes || !is_full {
@@ -320,7 +320,7 @@ impl Recorder {
             tokio::time::sleep(limits::BUCKET_RETRY_PAUSE).await;
             while let Some(manifest) = { self.refused.lock().pop_front() } {
                 let held = self.objects.hold(manifest.content.object);
-                if !self.upload(&manifest.content.object, whole(manifest.bytes.clone())).await {
+                if !self.upload(&manifest.content.object, manifest_body(manifest.bytes.clone())).await {
                     self.refused.lock().push_front(manifest);
                     break;
                 }
@@ -351,7 +351,7 @@ impl Recorder {
             content.object.token = lease.token;
             target.began = Revision(lease.token.0);
             let _held = recorder.objects.hold(content.object);
-            if !recorder.upload(&content.object, whole(bytes)).await {
+            if !recorder.upload(&content.object, manifest_body(bytes)).await {
                 return;
             }
 

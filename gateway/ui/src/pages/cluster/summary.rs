@@ -45,7 +45,13 @@ pub fn summary(cluster: &Cluster) -> ClusterSummary {
     let clocks = cluster.wrong_clocks.iter().map(|clock| {
         ClusterProblem::warning(format::sentence(clock), "Check the time synchronisation (NTP) of both machines.")
     });
-    let problems = [of_nodes(cluster), of_stores(cluster), of_backups(cluster), clocks.collect(), of_versions(cluster)];
+    let problems = [
+        node_problems(cluster),
+        store_problems(cluster),
+        backup_problems(cluster),
+        clocks.collect(),
+        version_problems(cluster),
+    ];
     ClusterSummary { sentence, problems: problems.into_iter().flatten().collect() }
 }
 
@@ -58,7 +64,7 @@ pub fn spare_voters(cluster: &Cluster) -> Option<usize> {
     (cluster.has_leader && total > 0).then(|| working.saturating_sub(total / 2 + 1))
 }
 
-fn of_nodes(cluster: &Cluster) -> Vec<ClusterProblem> {
+fn node_problems(cluster: &Cluster) -> Vec<ClusterProblem> {
     let mut problems = Vec::new();
     if !cluster.has_leader {
         problems.push(ClusterProblem::warning(
@@ -99,7 +105,7 @@ fn of_nodes(cluster: &Cluster) -> Vec<ClusterProblem> {
     problems
 }
 
-fn of_stores(cluster: &Cluster) -> Vec<ClusterProblem> {
+fn store_problems(cluster: &Cluster) -> Vec<ClusterProblem> {
     let mut problems = Vec::new();
     for region in &cluster.regions {
         let (state, advice) = if region.has_other_owner {
@@ -123,7 +129,7 @@ fn of_stores(cluster: &Cluster) -> Vec<ClusterProblem> {
     problems
 }
 
-fn of_backups(cluster: &Cluster) -> Vec<ClusterProblem> {
+fn backup_problems(cluster: &Cluster) -> Vec<ClusterProblem> {
     let own = cluster.regions.iter().filter(|region| !region.has_other_owner);
     let overdue = own.filter(|region| region.backups.as_ref().is_some_and(|backups| backups.is_overdue));
     let problems = overdue.map(|region| {
@@ -135,7 +141,7 @@ fn of_backups(cluster: &Cluster) -> Vec<ClusterProblem> {
     problems.collect()
 }
 
-fn of_versions(cluster: &Cluster) -> Vec<ClusterProblem> {
+fn version_problems(cluster: &Cluster) -> Vec<ClusterProblem> {
     let newest = newest_version(cluster);
     let gateways = cluster.gateways.iter().filter(|gateway| gateway.version != newest).count();
     let nodes = cluster.nodes.iter().filter(|node| node.version.as_deref().is_some_and(|own| own != newest)).count();

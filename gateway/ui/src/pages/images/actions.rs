@@ -63,14 +63,14 @@ pub async fn change_chosen(visit: Visit) -> Result {
 
     let address = |name: &str| visit.form.has(name).then(|| local_target(visit.form.text(name)));
     let next = address("next").unwrap_or("/ui/images");
-    let chosen = chosen(&visit).await?;
+    let chosen = selected_images(&visit).await?;
     if chosen.is_empty() {
         return visit.done(next, "Nothing was changed: no cached image was chosen.");
     }
 
     match visit.form.text("change") {
         "download" => download_again(&visit, &chosen, next).await,
-        "purge" => match visit.ask(question(&chosen, address("back").unwrap_or(next)))? {
+        "purge" => match visit.ask(purge_question(&chosen, address("back").unwrap_or(next)))? {
             Some(page) => Ok(page),
             None => purge(&visit, &chosen, next).await,
         },
@@ -79,7 +79,7 @@ pub async fn change_chosen(visit: Visit) -> Result {
 }
 
 /// Looks up the images that were selected in the submitted form. Those that are no longer cached are left out.
-async fn chosen(visit: &Visit) -> Result<Vec<SelectedImage<'_>>> {
+async fn selected_images(visit: &Visit) -> Result<Vec<SelectedImage<'_>>> {
     let values: Vec<&str> = visit.form.all("image").take(Pager::ROWS).collect();
     let mut chosen = Vec::new();
     for value in values {
@@ -102,7 +102,7 @@ fn subject(chosen: &[SelectedImage<'_>]) -> String {
     }
 }
 
-fn question(chosen: &[SelectedImage<'_>], back: &str) -> Question {
+fn purge_question(chosen: &[SelectedImage<'_>], back: &str) -> Question {
     let mut names: Vec<String> = chosen.iter().take(NAMES_MAX).map(SelectedImage::name).collect();
     if chosen.len() > NAMES_MAX {
         names.push(format!("{} more", chosen.len() - NAMES_MAX));
@@ -165,7 +165,7 @@ pub async fn download_one(visit: Visit, Path(name): Path<String>) -> Result {
 
 async fn download(visit: &Visit, by_registry: BTreeMap<u64, Vec<String>>, next: &str) -> Result {
     let busy = |_| PageError::new(StatusCode::SERVICE_UNAVAILABLE, "too many downloads of your group are running");
-    let permit = downloads_of(visit.caller.group_id).try_acquire_owned().map_err(busy)?;
+    let permit = download_slots(visit.caller.group_id).try_acquire_owned().map_err(busy)?;
 
     let api = visit.api.clone();
     let running = tokio::spawn(async move {
@@ -194,7 +194,7 @@ async fn download(visit: &Visit, by_registry: BTreeMap<u64, Vec<String>>, next: 
     }
 }
 
-fn downloads_of(group: u64) -> Arc<Semaphore> {
+fn download_slots(group: u64) -> Arc<Semaphore> {
     let mut groups = DOWNLOADS_BY_GROUP.lock();
     groups.retain(|_, downloads| downloads.strong_count() > 0);
     let downloads = groups

@@ -113,7 +113,8 @@ pub async fn show(visit: Visit, Path(name): Path<String>) -> Result {
     let measured_count = if visit.query.has("tags") { 0 } else { TAGS_SHOWN };
     let served = details.tags.iter().take(measured_count).map(|tag| served_digest(&explained, tag));
     let (requested_repository, _) = split_reference(&name);
-    let contents = join_all(served.map(|digest| content(&visit, id, requested_repository, digest))).await;
+    let contents =
+        join_all(served.map(|digest| read_size_and_platforms(&visit, id, requested_repository, digest))).await;
     let rules = rule_form::rules_in(&visit, registry).await?;
 
     let of_group = registries.iter().filter(|other| other.common.group_id == registry.common.group_id);
@@ -136,7 +137,12 @@ pub async fn show(visit: Visit, Path(name): Path<String>) -> Result {
 }
 
 /// The size and the platforms of a tag. `None` if its layers are not stored, or if rules deny the repository.
-async fn content(visit: &Visit, registry_id: u64, repository: &str, digest: &str) -> Option<(String, String)> {
+async fn read_size_and_platforms(
+    visit: &Visit,
+    registry_id: u64,
+    repository: &str,
+    digest: &str,
+) -> Option<(String, String)> {
     // The query names the digest and not the tag, because a rule, such as a pin, may map the tag to a different image.
     let query = ExplanationQuery { registry_id, image: with_reference(repository, digest), team: None };
     let explained = visit.api.call(v1::EXPLAIN.fields(&query)).await.ok()?;

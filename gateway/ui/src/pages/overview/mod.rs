@@ -78,24 +78,16 @@ async fn show(visit: Visit) -> Result {
         registry = registries.into_iter().min_by_key(|registry| registry.registry_upstreams.is_empty());
     }
 
-    let (headline, remark) = match (problems.first(), &savings, &registry) {
-        (Some(worst), ..) => (worst.headline.clone(), visit.clock.format(visit.clock.now, "%A %-d %B, %H:%M.")),
-        (None, Ok(Some(savings)), _) if healthy > 0 && unproven == 0 => {
+    let (headline, remark) = match (problems.first(), &savings) {
+        (Some(worst), _) => (worst.headline.clone(), visit.clock.format(visit.clock.now, "%A %-d %B, %H:%M.")),
+        (None, Ok(Some(savings))) if healthy > 0 && unproven == 0 => {
             (format!("Everything works. {}", savings.headline()), well.clone())
         }
-        (None, Ok(Some(savings)), _) => (savings.headline(), well.clone()),
-        (None, Err(_), _) => {
+        (None, Ok(Some(savings))) => (savings.headline(), well.clone()),
+        (None, Err(_)) => {
             ("The statistics cannot be read now.".to_owned(), "Cached images are served as usual.".to_owned())
         }
-        (None, Ok(None), Some(registry)) if !registry.registry_upstreams.is_empty() => {
-            let commands = if registry.needs_token { "two commands" } else { "one command" };
-            let advice = visit.plain_http_advice().unwrap_or("The commands work with docker and podman.");
-            (format!("Ready. The first pull takes {commands}."), advice.to_owned())
-        }
-        (None, Ok(None), _) => (
-            "Nothing can be pulled yet.".to_owned(),
-            "A registry gives clients one address, and asks its upstreams for images.".to_owned(),
-        ),
+        (None, Ok(None)) => getting_started_headline(&visit, registry.as_ref()),
     };
 
     let upstream_count = upstreams.len();
@@ -104,4 +96,18 @@ async fn show(visit: Visit) -> Result {
     let page =
         Overview { visit: &visit, headline, remark, problems, well, savings, registry, upstreams, upstream_count };
     visit.page("Overview", &page)
+}
+
+/// The headline and the remark below it while there are no pulls to show.
+fn getting_started_headline(visit: &Visit, registry: Option<&FullRegistry>) -> (String, String) {
+    let Some(registry) = registry.filter(|registry| !registry.registry_upstreams.is_empty()) else {
+        return (
+            "Nothing can be pulled yet.".to_owned(),
+            "A registry gives clients one address, and asks its upstreams for images.".to_owned(),
+        );
+    };
+
+    let commands = if registry.needs_token { "two commands" } else { "one command" };
+    let advice = visit.plain_http_advice().unwrap_or("The commands work with docker and podman.");
+    (format!("Ready. The first pull takes {commands}."), advice.to_owned())
 }

@@ -34,18 +34,20 @@ pub async fn find(visit: &Visit, upstreams: &[UpstreamHealth]) -> Vec<Problem> {
     // not say which upstream caused the failures.
     let newest = WhyQuery { limit: Some(1), ..WhyQuery::default() };
     let why = if failing.len() == 1 { visit.api.call(v1::WHY.fields(&newest)).await.ok() } else { None };
-    let mut problems: Vec<_> =
-        failing.into_iter().map(|(upstream, failure)| of_upstream(visit, upstream, failure, why.as_ref())).collect();
-    problems.extend(upstreams.iter().filter_map(of_pull_limit));
+    let mut problems: Vec<_> = failing
+        .into_iter()
+        .map(|(upstream, failure)| upstream_problem(visit, upstream, failure, why.as_ref()))
+        .collect();
+    problems.extend(upstreams.iter().filter_map(pull_limit_problem));
 
     let expiries = visit.api.call(v1::LIST_EXPIRIES.page(1, 100)).await.unwrap_or_default();
     // A token or certificate is still listed for a week after it has expired.
     let near = expiries.iter().filter(|expiry| (-7..=EXPIRY_WARNING_DAYS).contains(&expiry.days_left));
-    problems.extend(near.map(|expiry| of_expiry(visit, expiry)));
+    problems.extend(near.map(|expiry| expiry_problem(visit, expiry)));
     problems
 }
 
-fn of_upstream(visit: &Visit, upstream: &FullUpstream, failure: &UpstreamFailure, why: Option<&Why>) -> Problem {
+fn upstream_problem(visit: &Visit, upstream: &FullUpstream, failure: &UpstreamFailure, why: Option<&Why>) -> Problem {
     let name = &upstream.common.name;
     let (verb, causes): (_, &[Cause]) = if failure.refuses_credentials {
         ("refuses our password", &[Cause::UpstreamCredentials])
@@ -119,7 +121,7 @@ pub fn of_warm_up(registry: &FullRegistry) -> Option<Problem> {
 
 /// The problem of an upstream whose pull limit is nearly used up. `None` if the upstream also fails, because that is
 /// reported as its own problem.
-fn of_pull_limit(health: &UpstreamHealth) -> Option<Problem> {
+fn pull_limit_problem(health: &UpstreamHealth) -> Option<Problem> {
     let FullUpstream { common, failure, pull_limit, .. } = &health.upstream;
     if failure.is_some() {
         return None;
@@ -143,7 +145,7 @@ fn of_pull_limit(health: &UpstreamHealth) -> Option<Problem> {
     })
 }
 
-fn of_expiry(visit: &Visit, expiry: &Expiry) -> Problem {
+fn expiry_problem(visit: &Visit, expiry: &Expiry) -> Problem {
     let is_token = expiry.kind == "token";
     let when = match u64::try_from(expiry.days_left) {
         Ok(0) => "ends within a day".to_owned(),

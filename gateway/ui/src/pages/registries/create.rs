@@ -53,7 +53,7 @@ pub async fn create(visit: Visit) -> Result {
 
     let mut notice = format!("“{}” was created.", registry.name);
     for public in public_upstreams().filter(|public| form.has(public.name)) {
-        if let Err(error) = add(&visit, registry.id, public, &existing).await {
+        if let Err(error) = add_public_upstream(&visit, registry.id, public, &existing).await {
             notice += &format!(" {} could not be added: {}.", public.name, error.message);
         }
     }
@@ -63,8 +63,8 @@ pub async fn create(visit: Visit) -> Result {
 
 async fn create_registry(visit: &Visit, group: u64, existing: &[FullUpstream]) -> Result<Registry> {
     let form = &visit.form;
-    let needs_account =
-        public_upstreams().any(|public| public.hardened && form.has(public.name) && among(public, existing).is_none());
+    let needs_account = public_upstreams()
+        .any(|public| public.hardened && form.has(public.name) && existing_upstream_id(public, existing).is_none());
     let has_account = form.has("username") && form.has("password");
     if needs_account && !has_account {
         return Err(PageError::field(
@@ -77,14 +77,19 @@ async fn create_registry(visit: &Visit, group: u64, existing: &[FullUpstream]) -
     visit.api.call(v4::CREATE_REGISTRY.id(GroupName::Id(group)).fields(&fields)).await
 }
 
-fn among(public: &KnownRegistry, existing: &[FullUpstream]) -> Option<u64> {
+fn existing_upstream_id(public: &KnownRegistry, existing: &[FullUpstream]) -> Option<u64> {
     existing.iter().find(|upstream| upstream.common.url == public.url).map(|upstream| upstream.common.id)
 }
 
 /// Adds a public upstream to the registry. If the group already has an upstream with this URL, that upstream is reused
 /// with its cache and credentials.
-async fn add(visit: &Visit, registry_id: u64, public: &KnownRegistry, existing: &[FullUpstream]) -> Result<()> {
-    if let Some(upstream_id) = among(public, existing) {
+async fn add_public_upstream(
+    visit: &Visit,
+    registry_id: u64,
+    public: &KnownRegistry,
+    existing: &[FullUpstream],
+) -> Result<()> {
+    if let Some(upstream_id) = existing_upstream_id(public, existing) {
         return visit.link_upstream(registry_id, upstream_id).await;
     }
 

@@ -43,14 +43,14 @@ pub async fn save(visit: Visit, Path(id): Path<u64>) -> Result {
         return Ok(page);
     }
 
-    if let Err(error) = change(&visit, &registry).await {
+    if let Err(error) = update_registry(&visit, &registry).await {
         let form = Form::refused(&visit.form, error)?;
         return visit.page("Edit the registry", &EditRegistry { visit: &visit, registry: &registry, form });
     }
     visit.done(&address(id), "The registry was saved.")
 }
 
-async fn change(visit: &Visit, registry: &FullRegistry) -> Result<()> {
+async fn update_registry(visit: &Visit, registry: &FullRegistry) -> Result<()> {
     let form = &visit.form;
     let id = registry.common.id;
     let fields = RegistryFields {

@@ -109,7 +109,7 @@ struct RuleRow {
 async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
     let all = visit.registries().await?;
     let registry = all.iter().find(|registry| registry.common.id == id).ok_or_else(PageError::not_found)?;
-    let order = places(&visit, registry).await?;
+    let order = ranked_upstreams(&visit, registry).await?;
     let filter = TrafficFilter { registry_id: Some(id), ..TrafficFilter::default() };
     let query = SavingsQuery { filter, ..SavingsQuery::default() };
     let pulls = visit.api.call(v1::SHOW_SAVINGS.fields(&query)).await.map_or(0, |saved| saved.total.pulls);
@@ -140,7 +140,7 @@ async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
     visit.page(&registry.common.name, &page)
 }
 
-async fn places(visit: &Visit, registry: &FullRegistry) -> Result<Vec<RankedUpstream>> {
+async fn ranked_upstreams(visit: &Visit, registry: &FullRegistry) -> Result<Vec<RankedUpstream>> {
     let of_its_group = GroupQuery { group_id: Some(GroupName::Id(registry.common.group_id)) };
     let mut upstreams = visit.list(v1::LIST_UPSTREAMS.fields(&of_its_group)).await?;
     upstreams.retain(|upstream| registry.link_to(upstream.common.id).is_some());

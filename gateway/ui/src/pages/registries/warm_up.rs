@@ -58,7 +58,7 @@ pub async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
 
 pub async fn submit(visit: Visit, Path(id): Path<u64>) -> Result {
     let registry = visit.registry(id).await?;
-    let error = match carry_out(&visit, id).await {
+    let error = match run_action(&visit, id).await {
         Ok(response) => return Ok(response),
         Err(error) => error,
     };
@@ -67,7 +67,7 @@ pub async fn submit(visit: Visit, Path(id): Path<u64>) -> Result {
     visit.page("Warm-up", &WarmUpPage { registry: &registry, is_scheduled, form: Form::refused(&visit.form, error)? })
 }
 
-async fn carry_out(visit: &Visit, id: u64) -> Result {
+async fn run_action(visit: &Visit, id: u64) -> Result {
     let form = &visit.form;
     let warm_up = WarmUpFields {
         images: form.words("images"),
@@ -86,19 +86,22 @@ async fn carry_out(visit: &Visit, id: u64) -> Result {
             visit.api.call(v1::SCHEDULE_WARM_UP.id(id).fields(&fields)).await?;
             visit.done(&address(id), "The warm-up was saved.")
         }
-        _ => {
-            let lines = visit.api.lines(v1::WARM_UP.id(id).fields(&warm_up)).await?;
-            let results = stream::unfold(lines, |mut lines| async move {
-                let image: WarmedImage = lines.next().await.ok()??;
-                // While an image is still downloading, only a line break is sent to the browser. It keeps proxies from
-                // closing the connection as idle.
-                let has_ended = image.is_complete || image.error.is_some();
-                let html = if has_ended { Finished(image).to_string() } else { "\n".to_owned() };
-                Some((html, lines))
-            });
-
-            let page = visit.page("Warm-up", &Downloads { registry: id, images: warm_up.images.len() as u64 })?;
-            progress::growing(page, results).await
-        }
+        _ => download_now(visit, id, warm_up).await,
     }
+}
+
+/// Starts the downloads, and returns a page that shows the result of each image as it arrives.
+async fn download_now(visit: &Visit, id: u64, warm_up: WarmUpFields) -> Result {
+    let lines = visit.api.lines(v1::WARM_UP.id(id).fields(&warm_up)).await?;
+    let results = stream::unfold(lines, |mut lines| async move {
+        let image: WarmedImage = lines.next().await.ok()??;
+        // While an image is still downloading, only a line break is sent to the browser. It keeps proxies from closing
+        // the connection as idle.
+        let has_ended = image.is_complete || image.error.is_some();
+        let html = if has_ended { Finished(image).to_string() } else { "\n".to_owned() };
+        Some((html, lines))
+    });
+
+    let page = visit.page("Warm-up", &Downloads { registry: id, images: warm_up.images.len() as u64 })?;
+    progress::growing(page, results).await
 }

@@ -29,7 +29,7 @@ struct ClaimRulePage<'a> {
     form: &'a Form,
 }
 
-async fn page(visit: &Visit, provider_id: u64, id: Option<u64>, form: &Form) -> Result {
+async fn render_form(visit: &Visit, provider_id: u64, id: Option<u64>, form: &Form) -> Result {
     let provider = providers::read(visit, provider_id).await?.settings;
     let (example, advice) = match provider.kind {
         IdentityProviderKind::GitLab => {
@@ -52,7 +52,7 @@ async fn page(visit: &Visit, provider_id: u64, id: Option<u64>, form: &Form) -> 
     PROVIDERS.form_page(visit, form, &page)
 }
 
-async fn read(visit: &Visit, id: u64) -> Result<ClaimRuleSpec> {
+async fn read_rule(visit: &Visit, id: u64) -> Result<ClaimRuleSpec> {
     Ok(visit.api.call(v1::SHOW_CLAIM_RULE.id(id)).await?.settings)
 }
 
@@ -78,14 +78,15 @@ fn parse_claims(lines: &[String]) -> Result<BTreeMap<String, String>> {
 }
 
 pub async fn show_new(visit: Visit, Path(provider_id): Path<u64>) -> Result {
-    page(&visit, provider_id, None, &Form::default()).await
+    render_form(&visit, provider_id, None, &Form::default()).await
 }
 
 pub async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
-    let rule = read(&visit, id).await?;
+    let rule = read_rule(&visit, id).await?;
     let group = Groups::read(&visit).await?.path_of(&rule.group_id);
     let values = Fields::of("claims", write_claims(&rule.claims).join("\n"));
-    page(&visit, rule.provider_id, Some(id), &Form::new(values.with("group_id", group).with("role", rule.role))).await
+    render_form(&visit, rule.provider_id, Some(id), &Form::new(values.with("group_id", group).with("role", rule.role)))
+        .await
 }
 
 pub async fn create(visit: Visit, Path(provider_id): Path<u64>) -> Result {
@@ -93,14 +94,14 @@ pub async fn create(visit: Visit, Path(provider_id): Path<u64>) -> Result {
 }
 
 pub async fn change(visit: Visit, Path(id): Path<u64>) -> Result {
-    let provider_id = read(&visit, id).await?.provider_id;
+    let provider_id = read_rule(&visit, id).await?.provider_id;
     save(&visit, provider_id, Some(id)).await
 }
 
 async fn save(visit: &Visit, provider_id: u64, id: Option<u64>) -> Result {
     match ask_and_send(visit, provider_id, id).await {
         Ok(response) => Ok(response),
-        Err(error) => page(visit, provider_id, id, &Form::refused(&visit.form, error)?).await,
+        Err(error) => render_form(visit, provider_id, id, &Form::refused(&visit.form, error)?).await,
     }
 }
 
@@ -140,7 +141,7 @@ pub(super) fn ask_about_access(
 }
 
 pub async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
-    let rule = read(&visit, id).await?;
+    let rule = read_rule(&visit, id).await?;
     let back = providers::address(rule.provider_id);
 
     let claims = format::list(&write_claims(&rule.claims));

@@ -56,10 +56,10 @@ pub async fn show(visit: Visit) -> Result {
         None => Fields::of("enabled", true).with(KEEP, defaults.keep.days()).with("cadence", defaults.cadence.days()),
     };
 
-    page(&visit, &group, policy, &Form::new(values))
+    render_form(&visit, &group, policy, &Form::new(values))
 }
 
-fn page(visit: &Visit, group: &Group, policy: Option<CleanupPolicy>, form: &Form) -> Result {
+fn render_form(visit: &Visit, group: &Group, policy: Option<CleanupPolicy>, form: &Form) -> Result {
     let headline = headline(&group.path, policy.as_ref(), &visit.clock);
     let page = CleanupPage { visit, headline, group, may_change: visit.may_change(group.id), policy, form };
     CLEANUP.form_page(visit, form, &page)
@@ -99,7 +99,7 @@ pub async fn save(visit: Visit) -> Result {
     let endpoint = if policy.is_some() { v4::UPDATE_CLEANUP_POLICY } else { v4::CREATE_CLEANUP_POLICY };
     match visit.api.call(endpoint.id(GroupName::Id(group.id)).fields(&fields)).await {
         Ok(_) => visit.done(&address(&group), "The cleanup policy is saved."),
-        Err(error) => page(&visit, &group, policy, &Form::refused(form, error)?),
+        Err(error) => render_form(&visit, &group, policy, &Form::refused(form, error)?),
     }
 }
 

@@ -23,13 +23,13 @@ struct GitLabPage<'a> {
     form: &'a Form,
 }
 
-async fn read(visit: &Visit) -> Result<GitLabChange> {
+async fn read_settings(visit: &Visit) -> Result<GitLabChange> {
     let GitLab { settings, updated_at } = visit.api.call(v1::SHOW_GITLAB).await?;
     Ok(GitLabChange { settings, if_updated_at: Some(updated_at) })
 }
 
 /// Saves the GitLab settings. If they were changed after the page read them, nothing is saved, and a notice says so.
-async fn write(visit: &Visit, change: &GitLabChange, notice: &str) -> Result {
+async fn save_settings(visit: &Visit, change: &GitLabChange, notice: &str) -> Result {
     match visit.api.call(v1::REPLACE_GITLAB.fields(change)).await {
         Ok(_) => visit.done(GITLAB.path, notice),
         Err(error) if error.is_conflict() => visit.done(GITLAB.path, RULES_CONFLICT),
@@ -38,11 +38,11 @@ async fn write(visit: &Visit, change: &GitLabChange, notice: &str) -> Result {
 }
 
 pub async fn show(visit: Visit) -> Result {
-    page(&visit, Form::default()).await
+    render_form(&visit, Form::default()).await
 }
 
-async fn page(visit: &Visit, mut form: Form) -> Result {
-    let instance = optional(read(visit).await)?.map(|stored| stored.settings);
+async fn render_form(visit: &Visit, mut form: Form) -> Result {
+    let instance = optional(read_settings(visit).await)?.map(|stored| stored.settings);
     if let Some(instance) = &instance
         && !form.values.has("url")
     {
@@ -81,12 +81,12 @@ fn headline(url: Option<&str>, rules: u64) -> Headline {
 }
 
 pub async fn set_url(visit: Visit) -> Result {
-    let stored = optional(read(&visit).await)?;
+    let stored = optional(read_settings(&visit).await)?;
     let (rules, if_updated_at) = stored.map(|stored| (stored.settings.rules, stored.if_updated_at)).unwrap_or_default();
     let settings = GitLabSpec { url: visit.form.text("url").to_owned(), rules };
-    match write(&visit, &GitLabChange { settings, if_updated_at }, "The address of GitLab is saved.").await {
+    match save_settings(&visit, &GitLabChange { settings, if_updated_at }, "The address of GitLab is saved.").await {
         Ok(response) => Ok(response),
-        Err(error) => page(&visit, Form::refused(&visit.form, error)?).await,
+        Err(error) => render_form(&visit, Form::refused(&visit.form, error)?).await,
     }
 }
 
@@ -99,13 +99,13 @@ pub async fn set_rule(visit: Visit) -> Result {
     }
 
     let rule = ProjectRule { project: project.to_owned(), group_id, role };
-    let mut instance = read(&visit).await?;
+    let mut instance = read_settings(&visit).await?;
     match instance.settings.rules.iter_mut().find(|other| other.project == project) {
         Some(other) => *other = rule,
         None => instance.settings.rules.push(rule),
     }
 
-    let mut error = match write(&visit, &instance, &format!("The rule for {project} is saved.")).await {
+    let mut error = match save_settings(&visit, &instance, &format!("The rule for {project} is saved.")).await {
         Ok(response) => return Ok(response),
         Err(error) => error,
     };
@@ -115,11 +115,11 @@ pub async fn set_rule(visit: Visit) -> Result {
     if let Some((_, reason)) = error.message.split_once(": project ") {
         error = PageError::field("project", reason);
     }
-    page(&visit, Form::refused(&visit.form, error)?).await
+    render_form(&visit, Form::refused(&visit.form, error)?).await
 }
 
 pub async fn delete_rule(visit: Visit) -> Result {
-    let mut instance = read(&visit).await?;
+    let mut instance = read_settings(&visit).await?;
     let project = visit.form.text("project");
     let rules = &mut instance.settings.rules;
     let index = rules.iter().position(|rule| rule.project == project).ok_or_else(PageError::not_found)?;
@@ -134,11 +134,11 @@ pub async fn delete_rule(visit: Visit) -> Result {
     }
 
     rules.remove(index);
-    write(&visit, &instance, &format!("The rule for {project} is deleted.")).await
+    save_settings(&visit, &instance, &format!("The rule for {project} is deleted.")).await
 }
 
 pub async fn delete(visit: Visit) -> Result {
-    let GitLabSpec { url, rules } = read(&visit).await?.settings;
+    let GitLabSpec { url, rules } = read_settings(&visit).await?.settings;
     let consequence = match rules.len() as u64 {
         0 => format!("{url} has no rule, so no pull depends on it."),
         count => format!("Pulls with job tokens of {url} then fail. This also deletes its {}.", counted(count, "rule")),

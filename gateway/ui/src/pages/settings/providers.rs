@@ -125,7 +125,7 @@ async fn provider_page(visit: &Visit, provider: &IdentityProvider, form: &Form) 
     PROVIDERS.form_page(visit, form, &page)
 }
 
-async fn send(
+async fn save_provider(
     visit: &Visit,
     endpoint: Endpoint<(), IdentityProviderSpec, IdentityProvider>,
 ) -> Result<IdentityProvider> {
@@ -141,14 +141,14 @@ async fn send(
 }
 
 pub async fn create(visit: Visit) -> Result {
-    match send(&visit, v1::CREATE_IDENTITY_PROVIDER).await {
+    match save_provider(&visit, v1::CREATE_IDENTITY_PROVIDER).await {
         Ok(provider) => visit.done(&address(provider.id), format!("“{}” is added.", provider.settings.name)),
         Err(error) => list(&visit, &Form::refused(&visit.form, error)?).await,
     }
 }
 
 pub async fn change(visit: Visit, Path(id): Path<u64>) -> Result {
-    match send(&visit, v1::REPLACE_IDENTITY_PROVIDER.id(id)).await {
+    match save_provider(&visit, v1::REPLACE_IDENTITY_PROVIDER.id(id)).await {
         Ok(provider) => visit.done(&address(id), format!("“{}” is saved.", provider.settings.name)),
         Err(error) => {
             let form = Form::refused(&visit.form, error)?;

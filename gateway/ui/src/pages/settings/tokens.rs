@@ -132,7 +132,7 @@ fn value_page(visit: &Visit, headline: Headline, value: &str) -> Result {
 }
 
 pub async fn create(visit: Visit) -> Result {
-    let NewToken { common: token, token: value } = match send(&visit).await {
+    let NewToken { common: token, token: value } = match create_token(&visit).await {
         Ok(created) => created,
         Err(error) => return list(&visit, &Form::refused(&visit.form, error)?).await,
     };
@@ -145,7 +145,7 @@ pub async fn create(visit: Visit) -> Result {
     value_page(&visit, Headline::new(format!("The token “{}” is ready. Copy it now.", token.name), detail), &value)
 }
 
-async fn send(visit: &Visit) -> Result<NewToken> {
+async fn create_token(visit: &Visit) -> Result<NewToken> {
     let (group_id, role) = group_and_role(visit)?;
     let days = visit.form.parsed::<u16>("days").filter(|days| *days > 0);
     if days.is_none() && visit.form.has("days") {

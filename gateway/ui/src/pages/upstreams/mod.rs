@@ -96,25 +96,7 @@ async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
 async fn render(visit: &Visit, upstream: &FullUpstream, form: Form, test: TestResult) -> Result {
     let name = &upstream.common.name;
     let may_change = visit.may_change(upstream.common.group_id);
-    let (headline, remark) = match (test.headline(name), &upstream.failure) {
-        (Some(headline), _) => (headline, "Nothing was saved.".to_owned()),
-        (None, Some(failure)) if failure.refuses_credentials => (
-            format!("“{name}” refuses our password."),
-            format!("It last did at {}. With a new one, pulls work again at once.", visit.clock.text(&failure.at)),
-        ),
-        (None, Some(failure)) => (
-            format!("The last request to “{name}” failed at {}.", visit.clock.text(&failure.at)),
-            failure.cause.clone(),
-        ),
-        (None, None) if upstream.pull_limit.as_ref().is_some_and(|limit| limit.is_low) => (
-            format!("“{name}” is at or near its pull limit."),
-            "Cached images are still served. An account at the upstream may have a higher limit.".to_owned(),
-        ),
-        (None, None) => {
-            let remark = if may_change { "Changes apply at once, in every registry that asks it." } else { "" };
-            (format!("“{name}” has no known problem."), remark.to_owned())
-        }
-    };
+    let (headline, remark) = headline_and_remark(visit, upstream, &test);
 
     let mut registries = Vec::new();
     for registry in visit.registries().await? {
@@ -127,6 +109,35 @@ async fn render(visit: &Visit, upstream: &FullUpstream, form: Form, test: TestRe
     let pull_limit = PullLimitSection::read(visit, upstream).await;
     let page = UpstreamPage { visit, upstream, registries, may_change, headline, remark, form, test, pull_limit };
     visit.page(name, &page)
+}
+
+/// The page's headline and the remark below it. They report the connection test if one was run, and otherwise the
+/// upstream's current problem.
+fn headline_and_remark(visit: &Visit, upstream: &FullUpstream, test: &TestResult) -> (String, String) {
+    let name = &upstream.common.name;
+    if let Some(headline) = test.headline(name) {
+        return (headline, "Nothing was saved.".to_owned());
+    }
+
+    match &upstream.failure {
+        Some(failure) if failure.refuses_credentials => (
+            format!("“{name}” refuses our password."),
+            format!("It last did at {}. With a new one, pulls work again at once.", visit.clock.text(&failure.at)),
+        ),
+        Some(failure) => (
+            format!("The last request to “{name}” failed at {}.", visit.clock.text(&failure.at)),
+            failure.cause.clone(),
+        ),
+        None if upstream.pull_limit.as_ref().is_some_and(|limit| limit.is_low) => (
+            format!("“{name}” is at or near its pull limit."),
+            "Cached images are still served. An account at the upstream may have a higher limit.".to_owned(),
+        ),
+        None => {
+            let may_change = visit.may_change(upstream.common.group_id);
+            let remark = if may_change { "Changes apply at once, in every registry that asks it." } else { "" };
+            (format!("“{name}” has no known problem."), remark.to_owned())
+        }
+    }
 }
 
 /// Handles the form of an upstream, which either tests the connection or saves the settings. A new URL or new

@@ -34,7 +34,7 @@ pub async fn remove(visit: Visit, Path(id): Path<u64>) -> Result {
 
 /// Reads an upstream, and fails unless the visitor may change it. Also returns a warning if registries of other groups
 /// use the upstream, or else an empty text.
-async fn changeable(visit: &Visit, id: u64) -> Result<(Upstream, &'static str)> {
+async fn changeable_upstream(visit: &Visit, id: u64) -> Result<(Upstream, &'static str)> {
     let upstream = visit.upstream(id).await?;
     visit.check_may_change(upstream.common.group_id)?;
 
@@ -50,7 +50,7 @@ async fn changeable(visit: &Visit, id: u64) -> Result<(Upstream, &'static str)> 
 }
 
 pub async fn purge(visit: Visit, Path(id): Path<u64>) -> Result {
-    let (upstream, others) = changeable(&visit, id).await?;
+    let (upstream, others) = changeable_upstream(&visit, id).await?;
 
     let query = StorageQuery { group_id: Some(GroupName::Id(upstream.group_id)), group_by: None };
     let storage = visit.api.call(v1::SHOW_STORAGE.fields(&query)).await;
@@ -69,7 +69,7 @@ pub async fn purge(visit: Visit, Path(id): Path<u64>) -> Result {
 }
 
 pub async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
-    let (upstream, others) = changeable(&visit, id).await?;
+    let (upstream, others) = changeable_upstream(&visit, id).await?;
     let question = Question::new(
         format!("Delete “{}”?", upstream.name),
         format!(

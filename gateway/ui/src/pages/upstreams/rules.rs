@@ -63,7 +63,7 @@ pub async fn add(visit: Visit, Path(id): Path<u64>) -> Result {
     }
 
     let notice = format!("The rule “{rule}” applies now.");
-    let mut rules = without(&upstream.rules, &rule.to_string());
+    let mut rules = rules_except(&upstream.rules, &rule.to_string());
     rules.push(rule);
     save(&visit, &upstream, rules, notice).await
 }
@@ -106,12 +106,12 @@ pub async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
         return Ok(page);
     }
 
-    save(&visit, &upstream, without(&upstream.rules, rule), format!("The rule “{rule}” was deleted.")).await
+    save(&visit, &upstream, rules_except(&upstream.rules, rule), format!("The rule “{rule}” was deleted.")).await
 }
 
 /// The rules except the one with this text. Rules are identified by their text, because their positions may have
 /// changed since the page was shown.
-fn without(rules: &[Rule], text: &str) -> Vec<Rule> {
+fn rules_except(rules: &[Rule], text: &str) -> Vec<Rule> {
     rules.iter().filter(|rule| rule.to_string() != text).cloned().collect()
 }
 

@@ -137,31 +137,25 @@ impl ImageList {
         // Byte order marks are removed everywhere, not only at the start, because the input may be several files joined
         // by `cat`.
         let text = &text.replace('\u{feff}', "");
-        let lines =
-            || text.lines().map(|line| line.split('#').next().unwrap_or(line).trim()).filter(|line| !line.is_empty());
-        let is_of_yaml = |line: &str| {
-            line.starts_with("---") || line.ends_with(':') || line.contains(": ") || line.starts_with(['{', '['])
-        };
-
-        let starts_as_dockerfile =
-            lines().next().is_some_and(|line| line.starts_with("FROM ") || line.starts_with("ARG "));
 
         let mut mentions = Vec::new();
-        if is_dockerfile(path) || starts_as_dockerfile {
-            mentions = dockerfile::mentions(text);
-        } else if has_ending(path, &["yaml", "yml"]) || lines().any(is_of_yaml) {
-            for (number, (document, root)) in (1..).zip(yaml_tree::documents(text)) {
-                match root {
-                    Ok(root) => mentions.extend(yaml::mentions(&root, path)),
-                    Err(_) if document.contains("{{") => self.skip(name(), yaml::OF_CHART),
-                    Err(error) => {
-                        self.unreadable.push((name(), format!("its document {number} is no valid YAML: {error}")))
+        match file_kind(path, text) {
+            FileKind::Dockerfile => mentions = dockerfile::mentions(text),
+            FileKind::Yaml => {
+                for (number, (document, root)) in (1..).zip(yaml_tree::documents(text)) {
+                    match root {
+                        Ok(root) => mentions.extend(yaml::mentions(&root, path)),
+                        Err(_) if document.contains("{{") => self.skip(name(), yaml::OF_CHART),
+                        Err(error) => {
+                            self.unreadable.push((name(), format!("its document {number} is no valid YAML: {error}")))
+                        }
                     }
                 }
             }
-        } else {
-            for line in lines() {
-                self.add_image(line);
+            FileKind::List => {
+                for line in content_lines(text) {
+                    self.add_image(line);
+                }
             }
         }
 
@@ -177,6 +171,35 @@ impl ImageList {
             }
         }
     }
+}
+
+enum FileKind {
+    Dockerfile,
+    Yaml,
+    /// One image on each line.
+    List,
+}
+
+/// Recognises the format of a file by its name or its content.
+fn file_kind(path: &Path, text: &str) -> FileKind {
+    let starts_as_dockerfile =
+        content_lines(text).next().is_some_and(|line| line.starts_with("FROM ") || line.starts_with("ARG "));
+    let looks_like_yaml = |line: &str| {
+        line.starts_with("---") || line.ends_with(':') || line.contains(": ") || line.starts_with(['{', '['])
+    };
+
+    if is_dockerfile(path) || starts_as_dockerfile {
+        FileKind::Dockerfile
+    } else if has_ending(path, &["yaml", "yml"]) || content_lines(text).any(looks_like_yaml) {
+        FileKind::Yaml
+    } else {
+        FileKind::List
+    }
+}
+
+/// The lines of a file, without comments and empty lines.
+fn content_lines(text: &str) -> impl Iterator<Item = &str> {
+    text.lines().map(|line| line.split('#').next().unwrap_or(line).trim()).filter(|line| !line.is_empty())
 }
 
 /// Whether a command-line argument names a file or a pipe, rather than an image. An argument with an extension such as

@@ -37,8 +37,8 @@ struct Search {
     set_by_jobs: Vec<String>,
 }
 
-pub(super) fn mentions(root: &Node, path: &Path) -> Vec<Mention> {
-    let format = if !root.text_of("kind").is_empty() {
+fn detect_format(root: &Node) -> Format {
+    if !root.text_of("kind").is_empty() {
         Format::Kubernetes
     } else if root.get("jobs").is_some() && root.get("on").is_some() {
         Format::GitHub
@@ -48,7 +48,11 @@ pub(super) fn mentions(root: &Node, path: &Path) -> Vec<Mention> {
         Format::Compose
     } else {
         Format::GitLab
-    };
+    }
+}
+
+pub(super) fn mentions(root: &Node, path: &Path) -> Vec<Mention> {
+    let format = detect_format(root);
     let is_unknown = format == Format::GitLab && !path.to_string_lossy().contains("gitlab-ci");
     let mut search = Search { format, is_unknown, ..Search::default() };
 
@@ -56,8 +60,8 @@ pub(super) fn mentions(root: &Node, path: &Path) -> Vec<Mention> {
         search.skip(&format!("`include` of {}", path.display()), "pass the included files too");
     }
     match root.get("services") {
-        Some(services) if format == Format::Compose => search.compose(services, path),
-        _ => search.below(root, "", &Variables::new()),
+        Some(services) if format == Format::Compose => search.visit_compose_services(services, path),
+        _ => search.visit(root, "", &Variables::new()),
     }
 
     for template in std::mem::take(&mut search.templates) {
@@ -102,7 +106,7 @@ impl Search {
         }
     }
 
-    fn compose(&mut self, services: &Node, path: &Path) {
+    fn visit_compose_services(&mut self, services: &Node, path: &Path) {
         let of_file = text_file::open(&path.with_file_name(".env")).unwrap_or_default();
         let of_process =
             std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
@@ -129,7 +133,7 @@ impl Search {
     }
 
     /// Searches `node` and its descendants for images. `parent` is the key of `node`, or of the list that contains it.
-    fn below(&mut self, node: &Node, parent: &str, variables: &Variables) {
+    fn visit(&mut self, node: &Node, parent: &str, variables: &Variables) {
         if !self.seen.insert((node, parent.to_owned())) {
             return;
         }
@@ -206,7 +210,7 @@ impl Search {
             }
 
             let nearest_key = if key.is_empty() { parent } else { key.as_str() };
-            self.below(value, nearest_key, variables);
+            self.visit(value, nearest_key, variables);
         }
     }
 }

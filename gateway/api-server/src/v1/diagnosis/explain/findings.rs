@@ -145,17 +145,7 @@ impl Findings<'_> {
 
         all.extend(self.by_rules.steps.iter().cloned());
         let allowed = || self.allowed().iter().map(|view| &view.upstream);
-        match (freshness, asked_first) {
-            (api::Freshness::Fresh, None) => all.push(steps::cached()),
-            (api::Freshness::Absent, _) if allowed().any(|upstream| self.hidden.contains(&upstream.id)) => {}
-            (api::Freshness::Absent, _) if self.is_older() => all.push(steps::chosen_is_not_cached()),
-            (api::Freshness::Absent, _)
-                if self.digest.is_none() || self.reference.tag().is_none() || self.by_rules.is_pinned =>
-            {
-                all.push(steps::not_cached());
-            }
-            _ => all.push(steps::unconfirmed()),
-        }
+        all.extend(self.cache_step(freshness, asked_first));
 
         if freshness != api::Freshness::Fresh {
             let before = allowed().take_while(|upstream| Some(upstream.id) != asked_first);
@@ -165,6 +155,26 @@ impl Findings<'_> {
         let first = allowed().find(|upstream| Some(upstream.id) == asked_first);
         all.extend(first.map(|upstream| steps::asked(&upstream.settings.name)));
         all.into_iter().map(api::Step::foreseen).collect()
+    }
+
+    /// The step that says what the cache holds. `None` if that would reveal what another group has cached.
+    fn cache_step(&self, freshness: api::Freshness, asked_first: Option<UpstreamId>) -> Option<Step> {
+        if freshness == api::Freshness::Fresh && asked_first.is_none() {
+            return Some(steps::cached());
+        }
+        if freshness != api::Freshness::Absent {
+            return Some(steps::unconfirmed());
+        }
+
+        if self.allowed().iter().any(|view| self.hidden.contains(&view.upstream.id)) {
+            None
+        } else if self.is_older() {
+            Some(steps::chosen_is_not_cached())
+        } else if self.digest.is_none() || self.reference.tag().is_none() || self.by_rules.is_pinned {
+            Some(steps::not_cached())
+        } else {
+            Some(steps::unconfirmed())
+        }
     }
 
     fn fresh_until(

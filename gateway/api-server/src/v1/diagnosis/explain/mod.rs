@@ -111,7 +111,7 @@ async fn explain_name(
             let host = request.host.as_ref().map(Namespace::as_str).or(official.then_some(HUB));
             let at_host = host.and_then(|host| view.for_host(host, &request.repository));
             let (named, repository) = at_host.unwrap_or((view.search(&request.repository), request.repository.clone()));
-            let findings = find(call, named, &repository, &requested, Err(&denial)).await?;
+            let findings = gather_findings(call, named, &repository, &requested, Err(&denial)).await?;
             return Ok((repository.clone(), findings.explained(call, vec![]), Vec::new()));
         }
     };
@@ -126,7 +126,8 @@ async fn explain_name(
         let host = if permit.registry().is_narrowed { permit.registry().upstreams.first() } else { None };
         let named =
             host.and_then(|upstream| view.hosts.get(&*upstream.host)).unwrap_or(view.search(permit.repository()));
-        let mut findings = find(call, named, permit.repository(), reference, Ok((&candidates, &candidate))).await?;
+        let mut findings =
+            gather_findings(call, named, permit.repository(), reference, Ok((&candidates, &candidate))).await?;
         if !is_previous && let Some(previous) = findings.previous.clone() {
             steps.push(steps::taken_over(&previous.full_name()));
             candidate = previous;
@@ -149,7 +150,7 @@ async fn explain_name(
     }
 }
 
-async fn find<'a>(
+async fn gather_findings<'a>(
     call: &DiagnosisCall,
     registry: &'a RegistryView,
     repository: &'a RepositoryName,
@@ -169,15 +170,7 @@ async fn find<'a>(
     let mut histories = Vec::new();
     if let Reference::Tag(tag) = reference {
         if let Ok(permit) = &permit {
-            foreseen = call.services.resolver.forecast(permit, tag).await;
-            foreseen.copy.take_if(|(_, upstream, _)| hidden.contains(upstream));
-            // An upstream in `hidden` belongs to another group, so the explanation always claims that a pull would ask
-            // it. A real pull may skip it because of a cached "not found". Showing that would reveal that the other
-            // group has requested this image.
-            if foreseen.copy.is_none() {
-                let mut allowed = permit.registry().upstreams.iter().map(|view| view.upstream.id);
-                foreseen.asks = allowed.find(|upstream| hidden.contains(upstream) || foreseen.asks == Some(*upstream));
-            }
+            foreseen = visible_forecast(call.services.resolver.forecast(permit, tag).await, permit, &hidden);
         }
 
         for view in shown(&registry.upstreams) {
@@ -281,6 +274,20 @@ async fn find<'a>(
         content,
         image,
     })
+}
+
+/// Removes from a forecast the cached copy of a hidden upstream.
+fn visible_forecast(mut forecast: PullForecast, permit: &Permit, hidden: &[UpstreamId]) -> PullForecast {
+    forecast.copy.take_if(|(_, upstream, _)| hidden.contains(upstream));
+
+    // An upstream in `hidden` belongs to another group, so the explanation always claims that a pull would ask it. A
+    // real pull may skip it because of a cached "not found". Showing that would reveal that the other group has
+    // requested this image.
+    if forecast.copy.is_none() {
+        let mut allowed = permit.registry().upstreams.iter().map(|view| view.upstream.id);
+        forecast.asks = allowed.find(|upstream| hidden.contains(upstream) || forecast.asks == Some(*upstream));
+    }
+    forecast
 }
 
 fn is_in_a_region(content: &ContentView) -> bool {
