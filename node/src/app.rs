@@ -37,7 +37,7 @@ use crate::raft::machine::Machine;
 use crate::raft::network::{MembershipWatch, Peers};
 use crate::raft::slow_members::SlowMembers;
 use crate::raft::snapshot::{SnapshotFile, Snapshots};
-use crate::raft::{Group, Types};
+use crate::raft::{RaftHandle, Types};
 use crate::raft_group::greeter::Greeter;
 use crate::sessions::Sessions;
 use crate::status::{Role, Status, role_of};
@@ -137,7 +137,7 @@ impl Node {
         let slow_members = Arc::default();
         let skew = Arc::new(ClockSkew::new(config.node_id, Arc::clone(&components.clock)));
         let (network, watch_membership) = connect(Arc::clone(&name), Arc::clone(&slow_members), Arc::clone(&skew));
-        let group = Group::new(config.node_id, raft_config, network, store, machine).await.map_err(raft_error)?;
+        let group = RaftHandle::new(config.node_id, raft_config, network, store, machine).await.map_err(raft_error)?;
         watch_membership(group.server_metrics());
 
         let meta = Arc::new(LocalMeta {
@@ -264,7 +264,7 @@ impl Node {
         &self.membership
     }
 
-    pub(crate) fn group(&self) -> &Group {
+    pub(crate) fn group(&self) -> &RaftHandle {
         &self.meta.group
     }
 

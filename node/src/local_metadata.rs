@@ -32,11 +32,11 @@ use tokio::time::timeout;
 
 use crate::clock_skew::ClockSkew;
 use crate::raft::config::by_heartbeats;
-use crate::raft::{ApplyAnswer, Group, Types, Write, export};
+use crate::raft::{ApplyAnswer, RaftHandle, Types, Write, export};
 use crate::sessions::Sessions;
 use crate::store::full_disk::Disk;
 use crate::store::rows::is_unreadable;
-use crate::store::state::{StateFile, View};
+use crate::store::state::{StateFile, StateView};
 
 /// If the raft leader's lease has expired when a write arrives, the leader tries for this long to confirm its
 /// leadership with a quorum. It then tells the client to try another member. A reachable quorum responds within a few
@@ -45,7 +45,7 @@ const LEASE_CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Access to the metadata through the raft member in this process. Implements [`MetaStore`] and [`Leases`].
 pub struct LocalMeta {
-    pub(crate) group: Group,
+    pub(crate) group: RaftHandle,
     pub(crate) state: Arc<StateFile>,
     pub(crate) disk: Arc<Disk>,
     pub(crate) feed: Arc<ChangeFeed>,
@@ -59,7 +59,7 @@ pub struct LocalMeta {
 impl LocalMeta {
     /// A point-in-time view of the metadata. For a linearizable read, this member first confirms that it is the raft
     /// leader.
-    async fn view(&self, consistency: Consistency) -> Result<View, MetaError> {
+    async fn view(&self, consistency: Consistency) -> Result<StateView, MetaError> {
         if consistency == Consistency::Linearizable {
             self.confirm_leadership(by_heartbeats()).await?;
         }
@@ -240,7 +240,7 @@ fn not_leader(forward: &ForwardToLeader<Types>) -> MetaError {
     MetaError::NotLeader { leader: forward.leader_node.as_ref().map(|node| node.addr.clone()) }
 }
 
-fn revision(view: &View) -> Result<Revision, RowsError> {
+fn revision(view: &StateView) -> Result<Revision, RowsError> {
     let applied = view.applied().map_err(RowsError::new)?;
     Ok(Revision(applied.map_or(0, |applied| applied.index)))
 }

@@ -22,7 +22,7 @@ use crate::directory::create_private;
 use crate::raft::codec::StoredValue;
 use crate::raft::group_name::new_name;
 use crate::raft::log_file::LogFile;
-use crate::raft::snapshot::{Reader, Snapshots};
+use crate::raft::snapshot::{SnapshotReader, Snapshots};
 use crate::raft::{LogId, Membership, StoredMembership};
 use crate::store::files::damaged;
 use crate::store::full_disk::Disk;
@@ -92,9 +92,9 @@ pub fn restore(
 }
 
 /// Opens the backup for reading from its start.
-fn open_backup(mut file: &File) -> io::Result<Reader> {
+fn open_backup(mut file: &File) -> io::Result<SnapshotReader> {
     file.rewind()?;
-    Reader::open(file.try_clone()?)
+    SnapshotReader::open(file.try_clone()?)
 }
 
 /// Creates an empty log that continues after `applied`, and names the new group. Returns the name.
@@ -140,7 +140,7 @@ fn file_names(directory: &Path) -> io::Result<Vec<String>> {
 }
 
 /// Reads and verifies the whole snapshot. Returns the last entry that it covers.
-fn verify_backup(mut rows: Reader) -> io::Result<LogId> {
+fn verify_backup(mut rows: SnapshotReader) -> io::Result<LogId> {
     let applied = rows.meta()?.last_log_id.ok_or_else(|| damaged("the snapshot covers no log entry"))?;
     while rows.next_row()?.is_some() {}
     Ok(applied)

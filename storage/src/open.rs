@@ -31,10 +31,10 @@ use crate::config::{Backend, CHECKSUM_MEMORY_MIN, Cloud, Config, ConfigError};
 use crate::disk_tier::DiskTier;
 use crate::error::{Operation, StorageErrorKind, with_causes};
 use crate::local_files::free_space::FreeSpaceFloor;
-use crate::memory_tier::{Memory, TieredStore};
+use crate::memory_tier::{ReadMemory, TieredStore};
 use crate::metered::MeteredStore;
 use crate::metrics::{observe_capabilities, observe_checksums};
-use crate::object::{BackendError, ClusterObjects, ObjectTier, Options, Segments, without_object};
+use crate::object::{BackendError, ClusterObjects, ObjectTier, ObjectTierOptions, Segments, without_object};
 
 /// How long a start waits for the checks of a bucket. They continue in the background.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
@@ -115,12 +115,13 @@ async fn open_backend(config: &Config, keys: &ChecksumKeys, meter: &Meter) -> Re
     match &config.backend {
         Backend::Local { path } => {
             let min_free_bytes = config.min_free_bytes;
-            let options = Options { min_free_bytes, ..Options::local(upload_bytes, checksum_bytes) };
+            let options =
+                ObjectTierOptions { min_free_bytes, ..ObjectTierOptions::local(upload_bytes, checksum_bytes) };
             let objects = ObjectTier::open_local(path, keys, options).await?;
             Ok(stack(objects, config, meter).await)
         }
         Backend::Cloud(cloud) => {
-            let options = Options::cloud(upload_bytes, checksum_bytes);
+            let options = ObjectTierOptions::cloud(upload_bytes, checksum_bytes);
             let opened = open_bucket(cloud, keys, options, meter).await;
             let (objects, capabilities) =
                 opened.map_err(|source| OpenError::Cloud { bucket: cloud.to_string(), source: Box::new(source) })?;
@@ -134,7 +135,7 @@ async fn open_backend(config: &Config, keys: &ChecksumKeys, meter: &Meter) -> Re
 ///
 /// The store gets no caches. A blob that is read from it is copied to this region's store, which has its own caches.
 pub fn open_for_reading(cloud: &Cloud, keys: &ChecksumKeys, meter: &Meter) -> Result<Arc<dyn BlobStore>, OpenError> {
-    let objects = ObjectTier::for_reading(connect(cloud)?, keys, Options::cloud(0, CHECKSUM_MEMORY_MIN));
+    let objects = ObjectTier::for_reading(connect(cloud)?, keys, ObjectTierOptions::cloud(0, CHECKSUM_MEMORY_MIN));
     Ok(Arc::new(MeteredStore::new(Arc::new(objects), "region", meter)))
 }
 
@@ -148,7 +149,7 @@ pub fn open_backups(backend: &Backend, keys: &ChecksumKeys) -> Result<ClusterObj
         }
         Backend::Cloud(cloud) => connect(cloud)?,
     };
-    Ok(ObjectTier::for_reading(store, keys, Options::cloud(0, CHECKSUM_MEMORY_MIN)).cluster_objects())
+    Ok(ObjectTier::for_reading(store, keys, ObjectTierOptions::cloud(0, CHECKSUM_MEMORY_MIN)).cluster_objects())
 }
 
 fn connect(cloud: &Cloud) -> Result<Arc<dyn ObjectStore>, OpenError> {
@@ -162,7 +163,7 @@ fn connect(cloud: &Cloud) -> Result<Arc<dyn ObjectStore>, OpenError> {
 async fn open_bucket(
     cloud: &Cloud,
     keys: &ChecksumKeys,
-    options: Options,
+    options: ObjectTierOptions,
     meter: &Meter,
 ) -> Result<(ObjectTier, Option<Capabilities>), CloudError> {
     let client = client::connect(cloud)?;
@@ -195,7 +196,7 @@ struct BucketCheck {
     client: Client,
     http: reqwest::Client,
     keys: ChecksumKeys,
-    options: Options,
+    options: ObjectTierOptions,
     meter: Meter,
 }
 
@@ -257,7 +258,7 @@ pub async fn stack(objects: ObjectTier, config: &Config, meter: &Meter) -> Opene
 
     let files = objects.verified_files();
     let objects = Arc::new(MeteredStore::new(Arc::new(objects), "object", meter));
-    let memory = Memory { memory_bytes: config.chunk_bytes(), reader_bytes: config.reader_bytes };
+    let memory = ReadMemory { memory_bytes: config.chunk_bytes(), reader_bytes: config.reader_bytes };
     let tiered = Arc::new(TieredStore::new(objects, files, disk.clone(), memory, meter));
     let store = Arc::new(MeteredStore::new(tiered, "store", meter));
     OpenedStorage { store, disk, segments, cluster_objects, capabilities: None }

@@ -233,7 +233,7 @@ mod tests {
             }
         }
         let access = ServerAccess::augment_args(clap::Command::new("access"));
-        let of_server: Vec<String> = access.get_arguments().map(|one| one.get_id().to_string()).collect();
+        let of_server: Vec<String> = access.get_arguments().map(|argument| argument.get_id().to_string()).collect();
         assert!(of_server.contains(&"url".to_owned()), "{of_server:?}");
         check(&Command::augment_subcommands(clap::Command::new("roadstead")), &of_server);
     }

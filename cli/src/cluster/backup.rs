@@ -17,7 +17,7 @@ use roadstead_proto::limits::BACKUP_SILENCE_MAX;
 use roadstead_proto::text::shell_word;
 use roadstead_rpc::pb::admin::v1::SnapshotRequest;
 
-use super::call::Admin;
+use super::call::NodeAdmin;
 use super::flags::Restore;
 use crate::startup::restore::{BackupSource, UNWRITABLE};
 
@@ -26,7 +26,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Downloads a snapshot of the cluster's metadata to the file `out`, or to standard output if `out` is `-`. The file
 /// gets its name only once it is complete.
-pub(super) async fn snapshot(admin: &Admin, out: &Path, local: bool) -> Result<String> {
+pub(super) async fn snapshot(admin: &NodeAdmin, out: &Path, local: bool) -> Result<String> {
     const ACTION: &str = "save the metadata";
     let mut client = admin.client()?;
     let mut chunks = admin.response(ACTION, BACKUP_SILENCE_MAX, client.snapshot(SnapshotRequest { local })).await?;

@@ -15,13 +15,13 @@ use tonic::{Code, Response, Status};
 
 /// Client of a node's administration service.
 #[derive(Debug)]
-pub(crate) struct Admin {
+pub(crate) struct NodeAdmin {
     node: HostPort,
     dialer: Dialer,
     has_identity: bool,
 }
 
-impl Admin {
+impl NodeAdmin {
     /// Creates a client for `node`. It uses mutual TLS with the certificates of `identity`, or no TLS if that is
     /// `None`.
     pub(crate) fn new(node: HostPort, identity: Option<Identity>) -> Self {

@@ -12,14 +12,14 @@ use roadstead_rpc::pb::admin::v1::{
 };
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::call::Admin;
+use super::call::NodeAdmin;
 
 /// Timeout for adding a node, which may first have to receive a full raft snapshot. It is longer than the raft leader's
 /// own time limit, so that the user sees the leader's error and not just a timeout.
 const ADD_TIMEOUT: Duration = Duration::from_mins(20);
 
 /// Initialises a cluster on the called node, unless that node or one of `others` is already in a cluster.
-pub(crate) async fn init(admin: &Admin, others: Vec<HostPort>) -> Result<String> {
+pub(crate) async fn init(admin: &NodeAdmin, others: Vec<HostPort>) -> Result<String> {
     let node = admin.node();
     // A node that is already in a cluster is not an error, so that setup jobs can run repeatedly.
     let cluster = admin.status().await?.cluster;
@@ -51,7 +51,7 @@ pub(crate) async fn init(admin: &Admin, others: Vec<HostPort>) -> Result<String>
 }
 
 /// Adds a node and reports its progress.
-pub(crate) async fn add(admin: &Admin, node: u64, address: &HostPort, voter: bool) -> Result<String> {
+pub(crate) async fn add(admin: &NodeAdmin, node: u64, address: &HostPort, voter: bool) -> Result<String> {
     let request = AddNodeRequest { node, address: address.to_string(), voter };
     let mut add_client = admin.client()?;
     let mut client = admin.client()?;
@@ -108,7 +108,7 @@ fn stage(cluster: &StatusResponse, node: u64) -> Option<String> {
     }
 }
 
-pub(super) async fn remove(admin: &Admin, node: u64) -> Result<String> {
+pub(super) async fn remove(admin: &NodeAdmin, node: u64) -> Result<String> {
     let mut client = admin.client()?;
     admin.response("remove the node", CALL_TIMEOUT, client.remove_node(RemoveNodeRequest { node })).await?;
     Ok(format!(
@@ -118,7 +118,7 @@ pub(super) async fn remove(admin: &Admin, node: u64) -> Result<String> {
 }
 
 /// Transfers the leadership to another node.
-pub(super) async fn transfer(admin: &Admin, to: Option<u64>) -> Result<String> {
+pub(super) async fn transfer(admin: &NodeAdmin, to: Option<u64>) -> Result<String> {
     let mut client = admin.client()?;
     let request = TransferLeaderRequest { to: to.unwrap_or(0) };
     let response = admin.response("transfer the leadership", CALL_TIMEOUT, client.transfer_leader(request)).await?;

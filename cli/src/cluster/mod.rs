@@ -15,7 +15,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 use backup::Origin;
-use call::Admin;
+use call::NodeAdmin;
 use flags::{Command, NodeAccess, NodeCommand, Restore};
 use roadstead_cli_common::arguments::Format;
 use roadstead_cli_common::exit::sentence;
@@ -39,7 +39,7 @@ const DEFAULT_NODE: &str = "127.0.0.1:7000";
 #[derive(Debug)]
 pub(crate) enum Plan {
     /// Calls a running node.
-    Call(Admin, NodeCommand),
+    Call(NodeAdmin, NodeCommand),
     /// Restores the metadata into a data directory, without calling a node.
     Restore(Restore, Origin),
 }
@@ -83,7 +83,7 @@ pub(crate) fn plan(flags: Flags, variable: impl Fn(&str) -> Option<OsString>) ->
         error.context(text)
     })?;
 
-    Ok(Plan::Call(Admin::new(node, identity), command))
+    Ok(Plan::Call(NodeAdmin::new(node, identity), command))
 }
 
 /// Executes the command and prints the result.
@@ -96,7 +96,7 @@ pub(crate) async fn run(plan: Plan) -> Result<()> {
     Ok(roadstead_cli_common::exit::print(&output)?)
 }
 
-async fn perform(admin: &Admin, command: NodeCommand) -> Result<String> {
+async fn perform(admin: &NodeAdmin, command: NodeCommand) -> Result<String> {
     match command {
         NodeCommand::Init { others, .. } => members::init(admin, others).await,
         NodeCommand::Status { output, json, .. } => {

@@ -19,14 +19,14 @@ const NODE: &str = "node";
 
 /// A data directory that this process has locked.
 #[derive(Debug)]
-pub(crate) struct Directory {
+pub(crate) struct DataDirectory {
     path: PathBuf,
     /// The open lock file. The operating system releases the lock when the process ends, so a crash leaves nothing to
     /// clean up.
     _lock: File,
 }
 
-impl Directory {
+impl DataDirectory {
     /// Opens and locks a data directory. Creates it if it does not exist.
     pub(crate) fn open(path: &Path) -> Result<Self> {
         if path.exists() && !path.is_dir() {
@@ -177,24 +177,24 @@ mod tests {
     fn only_one_process_can_open_a_directory() {
         let parent = tempfile::tempdir().unwrap();
         let path = parent.path().join("a/b");
-        let first = Directory::open(&path).unwrap();
-        let error = Directory::open(&path).unwrap_err().to_string();
+        let first = DataDirectory::open(&path).unwrap();
+        let error = DataDirectory::open(&path).unwrap_err().to_string();
         assert!(error.contains("is in use by another roadstead process"), "{error}");
         drop(first);
-        assert!(Directory::open(&path).is_ok());
+        assert!(DataDirectory::open(&path).is_ok());
     }
 
     #[test]
     fn a_file_is_rejected() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let error = Directory::open(file.path()).unwrap_err().to_string();
+        let error = DataDirectory::open(file.path()).unwrap_err().to_string();
         assert!(error.contains("is not a directory"), "{error}");
     }
 
     #[test]
     fn the_gateway_id_is_stable() {
         let parent = tempfile::tempdir().unwrap();
-        let directory = Directory::open(parent.path()).unwrap();
+        let directory = DataDirectory::open(parent.path()).unwrap();
         let name = directory.gateway_id().unwrap();
         assert_eq!(directory.gateway_id().unwrap(), name);
         std::fs::write(parent.path().join("gateway-id"), "").unwrap();

@@ -9,5 +9,5 @@ mod data;
 pub(crate) mod secret_key;
 
 pub(crate) use admin_token::{AdminToken, AdminTokenError, AdminTokenSource};
-pub(crate) use data::{Directory, is_plain_name, prepare};
+pub(crate) use data::{DataDirectory, is_plain_name, prepare};
 pub(crate) use secret_key::SecretKey;

@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use super::join::{self, JoinCredentials};
 use super::secrets;
 use super::settings::ClusterSettings;
-use crate::directory::Directory;
+use crate::directory::DataDirectory;
 use crate::settings::Settings;
 use crate::startup::banner::Banner;
 use crate::startup::bootstrap::Configured;
@@ -46,7 +46,7 @@ pub(crate) struct Started {
     pub(crate) admin: SharedListener,
     pub(crate) banner: Banner,
     /// Holds the lock on the data directory until the process ends.
-    pub(crate) directory: Directory,
+    pub(crate) directory: DataDirectory,
 }
 
 /// Starts the gateway, and waits until a metadata node answers. Returns `None` if `stop` is cancelled first.
@@ -55,7 +55,7 @@ pub(crate) async fn start(plan: Plan, stop: &CancellationToken) -> Result<Option
     let Listeners { pulls, pulls_at, admin, admin_at } = Listeners::bind(&settings).await?;
     let (peers, peers_at) = listen::bind(cluster.options.peer_listen, "--peer-listen").await?;
 
-    let directory = Directory::open(&settings.data_dir)?;
+    let directory = DataDirectory::open(&settings.data_dir)?;
     let gateway_id = match &cluster.gateway {
         Some(id) => id.clone(),
         None => directory.gateway_id()?,

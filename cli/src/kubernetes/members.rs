@@ -10,7 +10,7 @@ use roadstead_rpc::Identity;
 use roadstead_rpc::pb::admin::v1::{NodeRole, NodeStatus, StatusResponse};
 
 use super::flags::{Check, Member, Setup};
-use crate::cluster::call::Admin;
+use crate::cluster::call::NodeAdmin;
 use crate::cluster::members::{add, init};
 
 /// Initialises the raft cluster if there is none, and adds each node of `--member` that is not yet a member.
@@ -19,7 +19,7 @@ pub(super) async fn add_missing(identity: &Identity, flags: &Setup) -> Result<()
     let (admin, status) = match (found, flags.nodes.first()) {
         (Some(found), _) => found,
         (None, Some(first)) if !flags.learner => {
-            let admin = Admin::new(first.clone(), Some(identity.clone()));
+            let admin = NodeAdmin::new(first.clone(), Some(identity.clone()));
             init(&admin, Vec::new()).await?;
             progress(format_args!("initialized the cluster on {first}"));
             (admin, StatusResponse::default())
@@ -110,10 +110,10 @@ fn blocking_voter(status: &StatusResponse) -> Option<u64> {
 ///
 /// If no member is found and a node is unreachable, fails instead of returning `None`. The unreachable node may be a
 /// member, and the caller would then initialise a second cluster, for example on a node that has lost its volume.
-async fn find_cluster(identity: Option<&Identity>, nodes: &[HostPort]) -> Result<Option<(Admin, StatusResponse)>> {
+async fn find_cluster(identity: Option<&Identity>, nodes: &[HostPort]) -> Result<Option<(NodeAdmin, StatusResponse)>> {
     let mut failure = None;
     for node in nodes {
-        let admin = Admin::new(node.clone(), identity.cloned());
+        let admin = NodeAdmin::new(node.clone(), identity.cloned());
         match admin.status().await {
             Ok(status) if !status.cluster.is_empty() => return Ok(Some((admin, status))),
             Ok(_) => {}

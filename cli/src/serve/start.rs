@@ -20,7 +20,7 @@ use roadstead_ui::{SignInLink, WebInterface};
 use tokio_util::sync::CancellationToken;
 
 use super::sign_in_link;
-use crate::directory::{AdminToken, Directory, SecretKey, admin_token, secret_key};
+use crate::directory::{AdminToken, DataDirectory, SecretKey, admin_token, secret_key};
 use crate::settings::Settings;
 use crate::startup::admin_token::put_admin_token;
 use crate::startup::banner::Banner;
@@ -47,12 +47,12 @@ pub(crate) struct Started {
     pub(crate) gateway: Gateway,
     pub(crate) banner: Banner,
     /// Holds the lock on the data directory until the process ends.
-    pub(crate) directory: Directory,
+    pub(crate) directory: DataDirectory,
 }
 
 pub(crate) async fn start(plan: Plan, listeners: &Listeners, stop: &CancellationToken) -> Result<Started> {
     let Plan { settings, restore, clients } = plan;
-    let directory = Directory::open(&settings.data_dir)?.with_blobs()?;
+    let directory = DataDirectory::open(&settings.data_dir)?.with_blobs()?;
     let telemetry = Telemetry::new()?.with_token(settings.metrics_token.clone());
     process_metrics::observe(&telemetry.meter(), "serve");
     let clock = Arc::new(SystemClock);
@@ -147,7 +147,7 @@ async fn store_configuration(
     stored: &Configuration,
     key: &SecretKey,
     settings: &Settings,
-    directory: &Directory,
+    directory: &DataDirectory,
 ) -> Result<(Configured, AdminToken)> {
     let mut configured = configure(meta, stored, settings, &key.keyring, settings.admin_token.as_ref()).await?;
     let token = admin_token::obtain(&directory.admin_token(), settings.admin_token.as_ref())?;

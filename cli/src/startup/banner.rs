@@ -14,7 +14,7 @@ use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::text::shell_word;
 
 use super::seed::first_registry;
-use crate::directory::{AdminTokenSource, Directory};
+use crate::directory::{AdminTokenSource, DataDirectory};
 use crate::settings::anonymous_pull::anonymous_pull_at;
 use crate::settings::{ADMIN_TOKEN_VARIABLE, Settings};
 
@@ -53,7 +53,7 @@ impl Banner {
     pub(crate) fn new(
         settings: &Settings,
         configuration: &Configuration,
-        directory: &Directory,
+        directory: &DataDirectory,
         listen: SocketAddr,
         admin: SocketAddr,
     ) -> Self {

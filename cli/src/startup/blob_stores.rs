@@ -15,7 +15,7 @@ use roadstead_storage::config::{Backend, DiskConfig};
 use roadstead_storage::open::{OpenedStorage, open_for_reading};
 
 use super::default_blob_memory::default_blob_memory;
-use crate::directory::Directory;
+use crate::directory::DataDirectory;
 use crate::settings::Settings;
 
 /// Derives the keys with which the checksums of stored blobs are computed. These checksums are keyed hashes. The keys
@@ -26,7 +26,7 @@ pub(super) fn checksum_keys(keyring: &Keyring) -> ChecksumKeys {
 }
 
 /// The directory for blobs if there is no bucket: the shared directory of a cluster, or else a folder of `directory`.
-pub(super) fn local_directory(settings: &Settings, directory: &Directory) -> PathBuf {
+pub(super) fn local_directory(settings: &Settings, directory: &DataDirectory) -> PathBuf {
     let shared = settings.options.cluster.as_ref().and_then(|cluster| cluster.shared_directory.clone());
     shared.unwrap_or_else(|| directory.blobs())
 }
@@ -37,7 +37,7 @@ pub(super) fn local_directory(settings: &Settings, directory: &Directory) -> Pat
 /// Also opens the buckets of the other regions for reading, without sending a request to them.
 pub(crate) async fn open(
     settings: &Settings,
-    directory: &Directory,
+    directory: &DataDirectory,
     own: &RegionId,
     keyring: &Keyring,
     meter: &Meter,

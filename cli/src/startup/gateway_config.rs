@@ -10,11 +10,11 @@ use roadstead_proto::cache::lease::GatewayId;
 use roadstead_proto::configuration::registry::RegionId;
 
 use super::blob_stores::local_directory;
-use crate::directory::Directory;
+use crate::directory::DataDirectory;
 use crate::settings::Settings;
 use crate::settings::anonymous_pull::anonymous_pull_at;
 
-fn storage_limit(settings: &Settings, directory: &Directory) -> StorageLimit {
+fn storage_limit(settings: &Settings, directory: &DataDirectory) -> StorageLimit {
     match (settings.options.storage_budget, &settings.storage.bucket) {
         (Some(budget), _) => StorageLimit::Budget(budget.0),
         (None, None) => StorageLimit::Volume(local_directory(settings, directory)),
@@ -24,7 +24,7 @@ fn storage_limit(settings: &Settings, directory: &Directory) -> StorageLimit {
 
 /// Builds the configuration of the gateway, the component that serves pulls at `listen`. The result is for a single
 /// server: it has the default region, and no address for other gateways to connect to.
-pub(crate) fn config(settings: &Settings, directory: &Directory, gateway: GatewayId, listen: SocketAddr) -> Config {
+pub(crate) fn config(settings: &Settings, directory: &DataDirectory, gateway: GatewayId, listen: SocketAddr) -> Config {
     let options = &settings.options;
     Config {
         gateway,

@@ -16,7 +16,7 @@ use roadstead_storage::open::open_backups;
 use roadstead_upkeep::backups::{self, BackupError};
 
 use super::blob_stores::checksum_keys;
-use crate::directory::{Directory, SecretKey, secret_key};
+use crate::directory::{DataDirectory, SecretKey, secret_key};
 use crate::settings::{SECRET_KEY_VARIABLE, Settings};
 
 pub(crate) const UNWRITABLE: &str = "cannot write to the data directory";
@@ -126,7 +126,7 @@ impl BackupSource {
 pub(crate) async fn restore_if_new(
     wanted: BackupSelector,
     settings: &Settings,
-    directory: &Directory,
+    directory: &DataDirectory,
     node: &roadstead_node::Config,
 ) -> Result<Option<String>> {
     if !roadstead_node::is_unused(&node.data_dir).context(UNWRITABLE)? {
@@ -149,7 +149,7 @@ pub(crate) async fn restore_if_new(
 
 /// [`ensure_no_backup`] for a `serve` whose node has no files yet. This runs before the node creates them, because they
 /// would make a later `--restore` do nothing.
-pub(crate) async fn ensure_first_start(settings: &Settings, directory: &Directory) -> Result<()> {
+pub(crate) async fn ensure_first_start(settings: &Settings, directory: &DataDirectory) -> Result<()> {
     let Some(key) = secret_key::read(&directory.secret_key(), settings.secret_key.as_ref())? else {
         return Ok(());
     };

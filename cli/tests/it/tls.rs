@@ -6,7 +6,7 @@ use std::path::Path;
 
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_rpc::pb::raft::v1::raft_client::RaftClient;
-use roadstead_rpc::{Dialer, Guard, Identity, IdentityPem, ProcessRole, listen};
+use roadstead_rpc::{Dialer, Identity, IdentityPem, ProcessRole, RoleGuard, listen};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
@@ -106,7 +106,7 @@ fn an_authority_key_must_match_its_certificate() {
 
 /// Answers every call of the raft service with the result of the role check.
 #[derive(Clone)]
-struct RoleCheckService(Guard);
+struct RoleCheckService(RoleGuard);
 
 impl NamedService for RoleCheckService {
     const NAME: &'static str = "roadstead.raft.v1.Raft";
@@ -136,7 +136,7 @@ impl Service<http::Request<Body>> for RoleCheckService {
 async fn start_server(identity: Identity) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let router = listen::server().add_service(RoleCheckService(Guard::of(Some(&identity))));
+    let router = listen::server().add_service(RoleCheckService(RoleGuard::of(Some(&identity))));
     tokio::spawn(router.serve_with_incoming(listen::accept(
         TcpIncoming::from(listener),
         Some(identity),

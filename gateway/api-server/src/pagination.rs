@@ -130,15 +130,15 @@ mod tests {
     #[test]
     fn a_page_far_out_is_empty() {
         let page = PageParams { page: u64::MAX, per_page: 100 };
-        assert_eq!(page.cut([1, 2], |one| one), (vec![], ListExtent { has_next: false, total: Some(2) }));
+        assert_eq!(page.cut([1, 2], |number| number), (vec![], ListExtent { has_next: false, total: Some(2) }));
     }
 
     #[test]
     fn only_what_is_shown_is_rendered() {
         let rendered = std::cell::Cell::new(0);
-        let render = |one: u64| {
+        let render = |number: u64| {
             rendered.set(rendered.get() + 1);
-            one
+            number
         };
         let page = PageParams { page: 3, per_page: 2 };
         assert_eq!(page.cut(1..=1000, render), (vec![5, 6], ListExtent { has_next: true, total: Some(1000) }));

@@ -9,7 +9,7 @@ use futures::stream::BoxStream;
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use roadstead_proto::limits;
 use roadstead_rpc::pb::peer::v1::peer_server::PeerServer;
-use roadstead_rpc::{Connection, Guard, listen};
+use roadstead_rpc::{Connection, RoleGuard, listen};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -201,7 +201,7 @@ fn serve_peers(services: &Services, incoming: Incoming, stop: CancellationToken)
         downloads: Arc::clone(&services.blobs.downloads),
         session: Arc::clone(&services.fetch.session),
         tasks: services.fetch.tasks.clone(),
-        guard: Guard::of(identity),
+        guard: RoleGuard::of(identity),
     };
 
     let incoming = listen::accept(incoming, identity.cloned(), CancellationToken::new());

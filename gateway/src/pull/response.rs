@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::response::Response;
-use roadstead_access::authorization::{Candidate, Candidates, Replaced, RuleRefusal};
+use roadstead_access::authorization::{AppliedReplacement, Candidate, Candidates, RuleRefusal};
 use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::rule::Notice;
@@ -57,7 +57,7 @@ impl PullResponse {
 pub(super) struct OtherImage {
     repository: RepositoryName,
     reference: Option<Reference>,
-    pub(super) replaced: Option<Arc<Replaced>>,
+    pub(super) replaced: Option<Arc<AppliedReplacement>>,
     /// The full name, if the pull has failed.
     pub(super) name: Option<String>,
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::metrics::UpstreamMetrics;
-use crate::parallel_ranges::{Host, SpeedUp};
+use crate::parallel_ranges::{BlobHost, SpeedUpPermit};
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, Method, StatusCode};
 use roadstead_base::config::Timeouts;
@@ -80,7 +80,7 @@ pub struct UpstreamClient {
     /// The upstreams that get no parallel range requests for now, because they have ignored or refused one. The value
     /// is how long this lasts.
     pub(super) without_ranges: TtlCache<SourceId, Duration>,
-    hosts: Cache<Origin, Arc<Host>>,
+    hosts: Cache<Origin, Arc<BlobHost>>,
     /// For each upstream, the origin that served its last blob: the registry itself, or the target of its redirect.
     pub(super) blob_origins: Cache<SourceId, Origin>,
     pub(super) guard: Arc<CredentialGuard>,
@@ -293,13 +293,13 @@ impl UpstreamClient {
         }
     }
 
-    pub(super) fn host(&self, url: &Url) -> Arc<Host> {
+    pub(super) fn host(&self, url: &Url) -> Arc<BlobHost> {
         self.hosts.get_or_default(&Origin::of(url))
     }
 
     /// Reserves an extra connection for prefetching a blob. Returns `None` if the host of the upstream's blobs has
     /// recently reported overload, and its reduced limit on extra connections is reached.
-    pub fn speed_up(&self, view: &UpstreamView) -> Option<SpeedUp> {
+    pub fn speed_up(&self, view: &UpstreamView) -> Option<SpeedUpPermit> {
         let registry_origin = || Origin::of(&view.upstream.settings.url.api(""));
         let origin = self.blob_origins.get(&view.source).unwrap_or_else(registry_origin);
         self.hosts.get_or_default(&origin).speed_up()

@@ -143,7 +143,7 @@ impl UpstreamMetrics {
 mod tests {
     use std::ops::Range;
 
-    use roadstead_proto::configuration::upstream::{Base, CredentialId};
+    use roadstead_proto::configuration::upstream::{CredentialId, RegistryBaseUrl};
 
     use roadstead_base::telemetry::Telemetry;
 
@@ -158,7 +158,8 @@ mod tests {
 
     /// Sets upstreams of one group, which are named by `prefix` and their ID.
     fn set(metrics: &UpstreamMetrics, ids: Range<u64>, prefix: &str, address: &str) {
-        let source = SourceId { base: Base::from_stored(address.to_owned()), credential: CredentialId([0; 16]) };
+        let source =
+            SourceId { base: RegistryBaseUrl::from_stored(address.to_owned()), credential: CredentialId([0; 16]) };
         let label = |id| Arc::new(Label { group: "team".into(), name: format!("{prefix}{id}"), needs_group: false });
         let labels: Vec<_> = ids.map(|id| (UpstreamId(id), label(id))).collect();
         metrics.set_upstreams(labels.iter().map(|(id, label)| (*id, label, &source)));

@@ -18,7 +18,7 @@ use roadstead_proto::pb::meta::v1::leases_server::LeasesServer;
 use roadstead_proto::pb::meta::v1::meta_server::MetaServer;
 use roadstead_rpc::pb::admin::v1::admin_server::AdminServer;
 use roadstead_rpc::pb::raft::v1::raft_server::RaftServer;
-use roadstead_rpc::{Connection, Guard, Identity, listen};
+use roadstead_rpc::{Connection, Identity, RoleGuard, listen};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
@@ -32,7 +32,7 @@ use crate::local_metadata::LocalMeta;
 struct Service {
     node: Arc<Node>,
     meta: Arc<LocalMeta>,
-    guard: Guard,
+    guard: RoleGuard,
     /// Cancelled when the server closes. Ends streams that otherwise never end.
     closing: CancellationToken,
 }
@@ -64,7 +64,7 @@ pub async fn serve_through<IO: Connection>(
 ) -> Result<(), tonic::transport::Error> {
     let closing = CancellationToken::new();
     let close_connections = CancellationToken::new();
-    let guard = Guard::of(identity.as_ref());
+    let guard = RoleGuard::of(identity.as_ref());
     let service = Service { node: Arc::clone(&node), meta: node.meta(), guard, closing: closing.clone() };
 
     let meta = MetaServer::new(service.clone()).max_decoding_message_size(limits::RPC_MESSAGE_MAX);

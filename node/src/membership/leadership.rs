@@ -16,7 +16,7 @@ use super::error::{MembershipError, Result, no_quorum, not_leader, unavailable};
 use crate::Timing;
 use crate::raft::config::by_heartbeats;
 use crate::raft::group_name::GroupName;
-use crate::raft::{Group, Types};
+use crate::raft::{RaftHandle, Types};
 use crate::store::full_disk::Disk;
 
 /// Knows whether this member leads, and whether it hears from the leader.
@@ -24,7 +24,7 @@ pub(crate) struct Leadership {
     id: u64,
     name: Arc<GroupName>,
     timing: Timing,
-    group: Group,
+    group: RaftHandle,
     disk: Arc<Disk>,
     /// Whether this leader has asked another voter to take over because its disk is full.
     is_yielding: AtomicBool,
@@ -34,7 +34,7 @@ pub(crate) struct Leadership {
 }
 
 impl Leadership {
-    pub(crate) fn new(id: u64, name: Arc<GroupName>, timing: Timing, group: Group, disk: Arc<Disk>) -> Self {
+    pub(crate) fn new(id: u64, name: Arc<GroupName>, timing: Timing, group: RaftHandle, disk: Arc<Disk>) -> Self {
         Self { id, name, timing, group, disk, is_yielding: AtomicBool::new(false), leader_contact_at: Mutex::default() }
     }
 

@@ -50,7 +50,7 @@ use crate::Timing;
 use crate::blocking::blocking;
 use crate::raft::group_name::{AdoptError, GroupName, new_name};
 use crate::raft::network::raft_client;
-use crate::raft::{self, Group, LogId, Types};
+use crate::raft::{self, LogId, RaftHandle, Types};
 use crate::stop_reason::StopReason;
 
 /// Time limit for a new member to catch up. A snapshot of ten million entries over a slow link takes minutes.
@@ -76,7 +76,7 @@ pub struct MembershipChanges {
     pub(crate) name: Arc<GroupName>,
     pub(crate) dialer: Dialer,
     pub(crate) stop_reason: Arc<StopReason>,
-    pub(crate) group: Group,
+    pub(crate) group: RaftHandle,
     pub(crate) leadership: Leadership,
 }
 

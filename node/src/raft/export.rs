@@ -6,11 +6,11 @@ use futures::Stream;
 
 use super::snapshot::Export;
 use crate::blocking::blocking;
-use crate::store::state::View;
+use crate::store::state::StateView;
 
 /// Streams the metadata in `view` in the format of a raft snapshot file. Nothing is written to disk. A slow consumer
 /// does not block writes, but it keeps the database pages of `view` from being reused.
-pub(crate) fn pieces(view: View) -> impl Stream<Item = io::Result<Vec<u8>>> + Send {
+pub(crate) fn pieces(view: StateView) -> impl Stream<Item = io::Result<Vec<u8>>> + Send {
     let export = move || Export::new(view);
     futures::stream::try_unfold(ExportState::Pending(export), |state| async move {
         let step = blocking(move || {

@@ -29,7 +29,7 @@ use crate::blocking::blocking;
 use crate::store::files::{damaged, failed};
 use crate::store::full_disk::is_disk_full;
 use crate::store::rows::WriteRows;
-use crate::store::state::{AppliedState, StateFile, View};
+use crate::store::state::{AppliedState, StateFile, StateView};
 
 /// The most log entries that are applied in one transaction. This limits the memory of the transaction, and how long
 /// the first entry waits for its result.
@@ -199,7 +199,7 @@ fn install(state: &StateFile, snapshots: &Snapshots, meta: SnapshotMeta, snapsho
 
 /// Writes one snapshot in the background.
 pub(crate) struct SnapshotBuilder {
-    view: Option<io::Result<View>>,
+    view: Option<io::Result<StateView>>,
     state: Arc<StateFile>,
     snapshots: Arc<Snapshots>,
 }

@@ -50,7 +50,7 @@ impl fmt::Display for Write {
 pub(crate) struct ApplyAnswer(pub(crate) Option<Applied>);
 
 /// This member's handle on the group.
-pub(crate) type Group = openraft::Raft<Types, machine::Machine>;
+pub(crate) type RaftHandle = openraft::Raft<Types, machine::Machine>;
 pub(crate) type LogId = openraft::alias::LogIdOf<Types>;
 pub(crate) type Vote = openraft::alias::VoteOf<Types>;
 pub(crate) type Entry = openraft::alias::EntryOf<Types>;

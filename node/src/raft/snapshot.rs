@@ -22,7 +22,7 @@ use super::{LogId, Snapshot, SnapshotMeta, StoredMembership};
 use crate::store::files::{damaged, failed, replace};
 use crate::store::layout::{PART_SUFFIX, SNAPSHOT_FILE};
 use crate::store::rows::TABLE_ID_BYTES;
-use crate::store::state::{AppliedState, View};
+use crate::store::state::{AppliedState, StateView};
 
 /// The size limit of one record in a snapshot file. The largest records hold manifests, which stay below it.
 const RECORD_BYTES_MAX: u64 = 64 << 20;
@@ -38,7 +38,7 @@ impl Snapshots {
     /// Opens the current snapshot of a directory, if there is one.
     pub(crate) fn open(directory: &Path) -> io::Result<Self> {
         let path = directory.join(SNAPSHOT_FILE);
-        let current = if path.exists() { Some(Reader::open(File::open(path)?)?.meta()?) } else { None };
+        let current = if path.exists() { Some(SnapshotReader::open(File::open(path)?)?.meta()?) } else { None };
         Ok(Self { directory: directory.to_owned(), current: Mutex::new(current), part_count: AtomicU64::new(0) })
     }
 
@@ -62,8 +62,8 @@ impl Snapshots {
     }
 
     /// Creates a file for a snapshot that is being received.
-    pub(crate) fn receive(&self) -> io::Result<Incoming> {
-        Ok(Incoming { part: self.new_part()? })
+    pub(crate) fn receive(&self) -> io::Result<IncomingSnapshot> {
+        Ok(IncomingSnapshot { part: self.new_part()? })
     }
 
     fn new_part(&self) -> io::Result<SnapshotFile> {
@@ -75,7 +75,11 @@ impl Snapshots {
 
     /// Writes the rows of `view` as a snapshot. `before_offer` runs when the file is complete and before it becomes the
     /// current snapshot.
-    pub(crate) fn build(&self, view: &View, before_offer: impl FnOnce() -> io::Result<()>) -> io::Result<Snapshot> {
+    pub(crate) fn build(
+        &self,
+        view: &StateView,
+        before_offer: impl FnOnce() -> io::Result<()>,
+    ) -> io::Result<Snapshot> {
         let applied_state = view.applied_state()?;
         let part = self.new_part()?;
 
@@ -95,7 +99,7 @@ impl Snapshots {
     /// `None` to drop the row.
     pub(crate) fn rewrite(
         &self,
-        mut rows: Reader,
+        mut rows: SnapshotReader,
         applied_state: &AppliedState,
         map: impl Fn(&[u8], Vec<u8>) -> io::Result<Option<Vec<u8>>>,
     ) -> io::Result<()> {
@@ -148,8 +152,8 @@ pub(crate) struct SnapshotFile {
 }
 
 impl SnapshotFile {
-    pub(crate) fn reader(&self) -> io::Result<Reader> {
-        Reader::open(File::open(&self.path)?)
+    pub(crate) fn reader(&self) -> io::Result<SnapshotReader> {
+        SnapshotReader::open(File::open(&self.path)?)
     }
 }
 
@@ -170,11 +174,11 @@ impl Drop for SnapshotFile {
 
 /// A snapshot that is being received.
 #[derive(Debug)]
-pub(crate) struct Incoming {
+pub(crate) struct IncomingSnapshot {
     part: SnapshotFile,
 }
 
-impl Incoming {
+impl IncomingSnapshot {
     pub(crate) fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.part.file.write_all(bytes)
     }
@@ -245,7 +249,7 @@ impl<W: Write> RecordWriter<W> {
 /// Encodes a point-in-time view of the metadata as a snapshot file, piece by piece. Each piece is built on demand, in
 /// memory.
 pub(crate) struct Export {
-    view: View,
+    view: StateView,
     writer: RecordWriter<Vec<u8>>,
     /// Key of the last row that was exported.
     last: Option<Vec<u8>>,
@@ -256,7 +260,7 @@ impl Export {
     /// Approximate size of a piece in bytes.
     const PIECE: usize = 256 << 10;
 
-    pub(crate) fn new(view: View) -> io::Result<Box<Self>> {
+    pub(crate) fn new(view: StateView) -> io::Result<Box<Self>> {
         let mut writer = RecordWriter::new(Vec::new());
         writer.write(header_record(&view.applied_state()?))?;
         Ok(Box::new(Self { view, writer, last: None, is_finished: false }))
@@ -290,14 +294,14 @@ impl Export {
 
 /// Reads a snapshot file record by record. It reports the end only after it has verified the row count and the checksum
 /// in the last record.
-pub(crate) struct Reader {
+pub(crate) struct SnapshotReader {
     input: BufReader<File>,
     header: pb::SnapshotHeader,
     hash: Sha256,
     rows: u64,
 }
 
-impl Reader {
+impl SnapshotReader {
     pub(crate) fn open(file: File) -> io::Result<Self> {
         let mut input = BufReader::with_capacity(1 << 20, file);
         let mut hash = Sha256::new();

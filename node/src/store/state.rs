@@ -90,11 +90,11 @@ impl StateFile {
     }
 
     /// A view of the current rows. Later writes are not visible in it.
-    pub(crate) fn read(&self) -> io::Result<View> {
+    pub(crate) fn read(&self) -> io::Result<StateView> {
         let database = self.database()?;
         let transaction = database.begin_read().map_err(failed)?;
         let rows = TableRows(transaction.open_table(ROWS).map_err(failed)?);
-        Ok(View { rows, transaction, _database: database })
+        Ok(StateView { rows, transaction, _database: database })
     }
 
     /// Runs `change` in one transaction, together with the update of the applied log index. The result is visible at
@@ -186,13 +186,13 @@ impl StateFile {
 }
 
 /// A point-in-time view of the metadata. It keeps its database open, even after a snapshot has replaced the state file.
-pub(crate) struct View {
+pub(crate) struct StateView {
     rows: ReadRows,
     transaction: ReadTransaction,
     _database: Arc<OpenDatabase>,
 }
 
-impl View {
+impl StateView {
     pub(crate) fn rows(&self) -> &ReadRows {
         &self.rows
     }
@@ -202,7 +202,7 @@ impl View {
         applied_state(&self.transaction)
     }
 
-    /// The last applied entry. Like [`View::applied_state`] without the membership, which reads do not need.
+    /// The last applied entry. Like [`StateView::applied_state`] without the membership, which reads do not need.
     pub(crate) fn applied(&self) -> io::Result<Option<pb::LogId>> {
         applied(&self.transaction.open_table(FACTS).map_err(failed)?)
     }
@@ -230,7 +230,7 @@ impl View {
 }
 
 impl WriteRows<'_> {
-    /// Writes a row whose key already includes the table id, like the keys that [`View::for_each`] passes.
+    /// Writes a row whose key already includes the table id, like the keys that [`StateView::for_each`] passes.
     pub(crate) fn put_whole(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
         self.0.insert(key, value).map_err(failed)?;
         Ok(())

@@ -25,7 +25,7 @@ use super::power::Power;
 use crate::raft::codec::StoredValue;
 use crate::raft::network::MembershipWatch;
 use crate::raft::snapshot::{SnapshotFile, Snapshots};
-use crate::raft::{Entry, Group, Snapshot, Types, Vote};
+use crate::raft::{Entry, RaftHandle, Snapshot, Types, Vote};
 use crate::{Compaction, Components, Config, Formation, Node, Timing};
 
 /// How long a test waits for an event before it fails.
@@ -144,7 +144,7 @@ impl Cluster {
         &self.members[&id].node
     }
 
-    fn group(&self, id: u64) -> Group {
+    fn group(&self, id: u64) -> RaftHandle {
         self.node(id).meta().group.clone()
     }
 
@@ -236,7 +236,7 @@ struct Members {
 #[derive(Clone)]
 struct Peer {
     node: Weak<Node>,
-    group: Group,
+    group: RaftHandle,
     snapshots: Arc<Snapshots>,
 }
 

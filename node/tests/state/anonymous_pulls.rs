@@ -94,8 +94,8 @@ proptest! {
             let _ = world.propose(command.clone().within(QUOTA));
             let configuration = world.configuration();
             for link in &configuration.links {
-                let registry = configuration.registries.iter().find(|one| one.id == link.registry).unwrap();
-                let upstream = configuration.upstreams.iter().find(|one| one.id == link.upstream).unwrap();
+                let registry = configuration.registries.iter().find(|registry| registry.id == link.registry).unwrap();
+                let upstream = configuration.upstreams.iter().find(|upstream| upstream.id == link.upstream).unwrap();
                 prop_assert!(!registry.anonymous_pull || registry.group == upstream.group, "{command:?}");
             }
         }

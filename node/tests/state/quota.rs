@@ -108,8 +108,8 @@ fn every_row_counts_in_a_table_of_thousands() {
 
 #[test]
 fn a_full_configuration_accepts_no_new_object_of_any_kind() {
-    let (mut world, one, _) = two_groups();
-    let upstream = world.upstream(one, "a");
+    let (mut world, registry, _) = two_groups();
+    let upstream = world.upstream(registry, "a");
     let more = world.registry("1", "b");
     let link = Command::Link { registry: more, upstream, at_most: MANY, across_groups: false };
     world.propose(put_provider(None, "the rule's", MANY)).unwrap();
@@ -140,8 +140,8 @@ fn a_full_group_does_not_limit_other_groups() {
 
 #[test]
 fn a_full_configuration_can_be_reduced() {
-    let (mut world, one, _) = two_groups();
-    let id = match world.propose(large(one, "a")) {
+    let (mut world, registry, _) = two_groups();
+    let id = match world.propose(large(registry, "a")) {
         Ok(Outcome::UpstreamCreated { upstream, .. }) => upstream,
         other => panic!("expected an upstream, got {other:?}"),
     };
@@ -150,8 +150,10 @@ fn a_full_configuration_can_be_reduced() {
     settings.rules = Rules::new(settings.rules.as_slice()[1..].to_vec()).unwrap();
     world.propose(Command::UpdateUpstream { id, settings, if_updated_at: None }.within(exhausted)).unwrap();
     world.propose(Command::DeleteUpstream(id).within(exhausted)).unwrap();
-    world
-        .assert_refused(create_upstream(one, anonymous_upstream("b")).within(exhausted), Refusal::ConfigurationFull(0));
+    world.assert_refused(
+        create_upstream(registry, anonymous_upstream("b")).within(exhausted),
+        Refusal::ConfigurationFull(0),
+    );
 }
 
 #[test]

@@ -22,7 +22,7 @@ fn tagged_as(world: &StateFixture, upstream: UpstreamId, manifest: &[u8]) -> Vec
     let digest = Some(Digest::sha256(manifest));
     let query = DigestTagsQuery { upstreams: vec![upstream], repository: "app".parse().unwrap(), digest };
     let found = read::digest_tags(&world.rows, &query).unwrap().tags;
-    found.iter().filter(|one| one.tag.is_some()).map(|one| one.seen.digest).collect()
+    found.iter().filter(|relation| relation.tag.is_some()).map(|relation| relation.seen.digest).collect()
 }
 
 #[test]

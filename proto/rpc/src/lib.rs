@@ -23,4 +23,4 @@ pub mod unidentified_connections;
 pub use connection::Connection;
 pub use dial::{Connect, Dialer};
 pub use identity::{Identity, IdentityPem, ProcessRole};
-pub use role_authorization::{CallKind, Guard};
+pub use role_authorization::{CallKind, RoleGuard};

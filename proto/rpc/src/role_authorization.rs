@@ -38,11 +38,11 @@ impl CallKind {
 
 /// Authorises calls by the role in the client's certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Guard {
+pub struct RoleGuard {
     requires_certificate: bool,
 }
 
-impl Guard {
+impl RoleGuard {
     /// Creates a guard that checks clients only if this process has TLS certificates (`identity`). Without TLS, there
     /// is no client certificate to check.
     pub fn of(identity: Option<&Identity>) -> Self {

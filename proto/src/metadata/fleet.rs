@@ -236,10 +236,13 @@ impl MergedSources {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::configuration::upstream::{Base, CredentialId};
+    use crate::configuration::upstream::{CredentialId, RegistryBaseUrl};
 
     fn source() -> SourceId {
-        SourceId { base: Base::from_stored("https://a.example:443".to_owned()), credential: CredentialId([0; 16]) }
+        SourceId {
+            base: RegistryBaseUrl::from_stored("https://a.example:443".to_owned()),
+            credential: CredentialId([0; 16]),
+        }
     }
 
     fn pause(seconds: u64) -> RetryAfter {

@@ -26,7 +26,7 @@ use crate::configuration::team::TeamPattern;
 use crate::configuration::team::Teams;
 use crate::configuration::token::{Role, Token, TokenHash};
 use crate::configuration::upstream::{
-    AuthMethod, Base, CredentialId, OnError, OnNotFound, UpstreamSettings, UpstreamUrl,
+    AuthMethod, CredentialId, OnError, OnNotFound, RegistryBaseUrl, UpstreamSettings, UpstreamUrl,
 };
 use crate::configuration::verdict::VerdictKind;
 use crate::day::Day;
@@ -88,7 +88,7 @@ wire_fields! {
 
     GatewayId => String: |id| id.0.clone(), |text| Some(Self(text));
     Arc<str> => String: ToString::to_string, |text| Some(text.into());
-    Base => String: |base| base.as_str().to_owned(), |text| Some(Self::from_stored(text));
+    RegistryBaseUrl => String: |base| base.as_str().to_owned(), |text| Some(Self::from_stored(text));
     Cause => String: |cause| cause.name().to_owned(), |name| Some(Self::from_name(&name));
     SearchTerms => String: ToString::to_string, |text| Some(Self::of(&text));
     IpAddr, Namespace, Note, Prefix, ProtectedImages, Reference

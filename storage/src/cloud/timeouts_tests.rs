@@ -11,7 +11,7 @@ use crate::blob::BlobStore as _;
 use crate::cloud::client::connect_through;
 use crate::config::{Cloud, S3, S3Credentials, Service};
 use crate::error::StorageErrorKind;
-use crate::object::{ObjectTier, Options};
+use crate::object::{ObjectTier, ObjectTierOptions};
 use crate::testing::sample::{Sample, checksum_keys};
 
 const SIZE: usize = 1000;
@@ -117,7 +117,7 @@ async fn tier_over(behaviour: Behaviour) -> (Bucket, ObjectTier) {
     let cloud = Cloud { service, prefix, endpoint: None, public_endpoint: None, allow_http: false, certificates: None };
     let bucket = Bucket(Arc::new(Mutex::new(behaviour)));
     let client = connect_through(&cloud, Arc::new(bucket.clone())).unwrap();
-    (bucket, ObjectTier::of_bucket(client.bucket, &checksum_keys(), Options::cloud(1 << 20, 1 << 20)))
+    (bucket, ObjectTier::of_bucket(client.bucket, &checksum_keys(), ObjectTierOptions::cloud(1 << 20, 1 << 20)))
 }
 
 /// Reads the sample, which must fail. Returns how many seconds that took.

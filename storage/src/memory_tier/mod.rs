@@ -42,4 +42,4 @@ mod store;
 mod testing;
 mod window;
 
-pub use store::{Memory, TieredStore};
+pub use store::{ReadMemory, TieredStore};

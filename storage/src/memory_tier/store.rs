@@ -34,7 +34,7 @@ pub struct TieredStore {
 
 /// How much memory reads may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Memory {
+pub struct ReadMemory {
     /// Size of the chunk cache in bytes. Zero disables it.
     pub memory_bytes: u64,
     /// Memory for everything else that reads need, in bytes: loads in progress, chunks that readers hold, and blocks
@@ -49,7 +49,7 @@ impl TieredStore {
         slow: Arc<dyn BlobStore>,
         files: Arc<VerifiedFiles>,
         disk: Option<Arc<DiskTier>>,
-        memory: Memory,
+        memory: ReadMemory,
         meter: &Meter,
     ) -> Self {
         let files = match &disk {

@@ -12,7 +12,7 @@ use roadstead_proto::day::Day;
 
 use super::error::{failed_to, ignore_missing, without_object};
 use super::format_marker::check_present;
-use super::handle::Inner;
+use super::handle::ObjectStoreState;
 use super::tier::ObjectTier;
 use crate::error::{Operation, Result, StorageError};
 use crate::paths::{self, SegmentName};
@@ -47,7 +47,7 @@ pub enum SegmentError {
 
 /// Access to the files ("segments") of the audit log in an object store. Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct Segments(Arc<Inner>);
+pub struct Segments(Arc<ObjectStoreState>);
 
 impl ObjectTier {
     /// Access to the audit log segments in the same store.

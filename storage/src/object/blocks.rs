@@ -18,7 +18,7 @@ use roadstead_proto::image::digest::Verifier;
 use roadstead_proto::offload::offload;
 
 use super::error::translate;
-use super::handle::Inner;
+use super::handle::ObjectStoreState;
 use crate::checksums::{BLOCK_BYTES, ChecksumBuilder, ChecksumKeys, Checksums};
 use crate::error::{Damage, Operation, Result, StorageError, TaskAborted};
 use crate::local_files::verified_files::VerifiedFile;
@@ -53,7 +53,7 @@ enum ObjectSource {
 }
 
 impl Blocks {
-    pub(super) async fn open(inner: &Inner, key: &ObjectKey, size: u64, span: Range<u64>) -> Result<Self> {
+    pub(super) async fn open(inner: &ObjectStoreState, key: &ObjectKey, size: u64, span: Range<u64>) -> Result<Self> {
         // Another user of a shared directory may have replaced the file with a named pipe, on which a read would wait for ever.
         if let Some(local) = &inner.local
             && tokio::fs::metadata(local.object(key)).await.is_ok_and(|metadata| !metadata.is_file())

@@ -10,7 +10,7 @@ use futures::TryStreamExt as _;
 use object_store::{ObjectStore as _, ObjectStoreExt as _};
 
 use super::error::{failed_to, ignore_missing};
-use super::handle::Inner;
+use super::handle::ObjectStoreState;
 use super::tier::ObjectTier;
 use crate::error::{Operation, Result};
 use crate::paths::{self, BackupName, BackupPart};
@@ -20,7 +20,7 @@ const OWNER_MAX: u64 = 256;
 
 /// Access to a store's metadata backups and to its owner object, which names the owning cluster. Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct ClusterObjects(Arc<Inner>);
+pub struct ClusterObjects(Arc<ObjectStoreState>);
 
 /// The stored parts of a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]

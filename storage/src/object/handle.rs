@@ -14,7 +14,7 @@ use super::error::{from_file_error, ignore_missing, translate};
 use super::format_marker::check_present;
 use super::key_lock::Writers;
 use super::local::LocalDirectory;
-use super::upload_concurrency::Options;
+use super::upload_concurrency::ObjectTierOptions;
 use crate::checksums::ChecksumKeys;
 use crate::error::{Operation, Result, StorageError};
 use crate::local_files::verified_files::VerifiedFiles;
@@ -22,7 +22,7 @@ use crate::memory_use::buffer_pool::BufferPool;
 use crate::memory_use::caches::ChecksumMemory;
 use crate::paths;
 
-pub(super) struct Inner {
+pub(super) struct ObjectStoreState {
     pub(super) store: Arc<dyn ObjectStore>,
     /// The low-level multipart API, which exposes upload ids. With the id, another process can abort an upload after a
     /// crash. `None` if the store removes abandoned uploads itself.
@@ -33,7 +33,7 @@ pub(super) struct Inner {
     pub(super) local: Option<Arc<LocalDirectory>>,
     /// Whether this process only reads the store, for example because it belongs to another region.
     pub(super) is_read_only: bool,
-    pub(super) options: Options,
+    pub(super) options: ObjectTierOptions,
     pub(super) checksum_keys: ChecksumKeys,
     pub(super) checksums: ChecksumMemory,
     pub(super) verified_files: Arc<VerifiedFiles>,
@@ -43,14 +43,14 @@ pub(super) struct Inner {
     pub(super) writers: Arc<Writers>,
 }
 
-impl Inner {
+impl ObjectStoreState {
     pub(super) fn new(
         store: Arc<dyn ObjectStore>,
         uploads: Option<Arc<dyn MultipartStore>>,
         signer: Option<Arc<dyn Signer>>,
         local: Option<Arc<LocalDirectory>>,
         checksum_keys: ChecksumKeys,
-        options: Options,
+        options: ObjectTierOptions,
     ) -> Self {
         Self {
             store,
@@ -113,9 +113,9 @@ impl Inner {
     }
 }
 
-impl fmt::Debug for Inner {
+impl fmt::Debug for ObjectStoreState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Inner")
+        f.debug_struct("ObjectStoreState")
             // The store is printed with `Display`, because its `Debug` output may contain credentials.
             .field("store", &format_args!("{}", self.store))
             .field("options", &self.options)

@@ -9,13 +9,13 @@ use object_store::{ObjectStore as _, ObjectStoreExt as _};
 use roadstead_proto::offload::offload;
 use roadstead_proto::time::Timestamp;
 
-use super::handle::Inner;
+use super::handle::ObjectStoreState;
 use super::list::modified;
 use crate::paths;
 
 /// Removes the temporary files and test objects that killed processes have left, if they were last written before
 /// `before`. A failure is logged, and the next call tries again.
-pub(super) async fn remove(inner: &Inner, before: Timestamp) {
+pub(super) async fn remove(inner: &ObjectStoreState, before: Timestamp) {
     let removed = match &inner.local {
         Some(local) => {
             let root = local.root().to_owned();
@@ -31,7 +31,7 @@ pub(super) async fn remove(inner: &Inner, before: Timestamp) {
 
 /// Removes leftover test objects from the bucket. A gateway leaves them if it is killed while it tests the bucket's
 /// capabilities at start-up.
-async fn remove_probes(inner: &Inner, before: Timestamp) -> object_store::Result<()> {
+async fn remove_probes(inner: &ObjectStoreState, before: Timestamp) -> object_store::Result<()> {
     let probes: Vec<_> = inner.store.list(Some(&paths::PROBES.into())).try_collect().await?;
     for probe in probes.iter().filter(|probe| modified(probe) < before) {
         inner.store.delete(&probe.location).await?;

@@ -11,7 +11,7 @@ use roadstead_proto::time::Timestamp;
 
 use super::error::{failed_to, without_object};
 use super::format_marker::check_present;
-use super::handle::Inner;
+use super::handle::ObjectStoreState;
 use super::local::LocalDirectory;
 use crate::blob::{ListedObject, ListingScope};
 use crate::error::{Operation, StorageError};
@@ -19,7 +19,7 @@ use crate::paths;
 
 type ObjectListing = BoxStream<'static, Result<ListedObject, StorageError>>;
 
-pub(super) fn list(inner: Arc<Inner>, scope: ListingScope) -> ObjectListing {
+pub(super) fn list(inner: Arc<ObjectStoreState>, scope: ListingScope) -> ObjectListing {
     let objects = match (scope, &inner.local) {
         (ListingScope::Digest(digest), Some(local)) => {
             list_digest_in_directory(Arc::clone(&inner), Arc::clone(local), digest)
@@ -63,7 +63,7 @@ pub(super) fn modified(meta: &ObjectMeta) -> Timestamp {
 /// Lists the objects of one digest in a bucket. `object_store` cannot filter by the beginning of a file name, but it
 /// can list a folder in sorted order from a given name. So the listing starts at the digest, and stops at the first
 /// name with another digest.
-fn list_digest_in_bucket(inner: &Inner, digest: Digest) -> ObjectListing {
+fn list_digest_in_bucket(inner: &ObjectStoreState, digest: Digest) -> ObjectListing {
     let folder = Path::from(paths::folder(digest.algorithm()));
     let offset = folder.clone().join(digest.hex());
     let metas = inner.store.list_with_offset(Some(&folder), &offset);
@@ -82,7 +82,7 @@ fn list_digest_in_bucket(inner: &Inner, digest: Digest) -> ObjectListing {
     parse_all(within.boxed())
 }
 
-fn list_digest_in_directory(inner: Arc<Inner>, local: Arc<LocalDirectory>, digest: Digest) -> ObjectListing {
+fn list_digest_in_directory(inner: Arc<ObjectStoreState>, local: Arc<LocalDirectory>, digest: Digest) -> ObjectListing {
     let objects = async move {
         let names = local.names_of(digest).await.map_err(|error| StorageError::unavailable(Operation::List, error))?;
         let mut objects = Vec::with_capacity(names.len());

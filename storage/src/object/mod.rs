@@ -33,4 +33,4 @@ pub use plain_error::hop_limit_advice;
 pub(crate) use plain_error::plain_cause;
 pub(crate) use tier::Bucket;
 pub use tier::ObjectTier;
-pub use upload_concurrency::Options;
+pub use upload_concurrency::ObjectTierOptions;

@@ -28,7 +28,7 @@ use roadstead_proto::time::Timestamp;
 use tracing::{debug, warn};
 
 use super::error::{failed_to, ignore_missing};
-use super::handle::Inner;
+use super::handle::ObjectStoreState;
 use super::list::modified;
 use crate::error::{Operation, StorageError};
 use crate::paths;
@@ -43,7 +43,7 @@ const CONCURRENT_ABORTS_MAX: usize = 8;
 
 /// Begins the multipart upload of an object. If the store would keep the parts after a crash, the upload's id is
 /// recorded, so that any gateway can abort the upload later.
-pub(super) async fn begin(inner: &Inner, key: &ObjectKey) -> Result<Box<dyn MultipartUpload>> {
+pub(super) async fn begin(inner: &ObjectStoreState, key: &ObjectKey) -> Result<Box<dyn MultipartUpload>> {
     let path = paths::object_path(key);
     let Some(uploads) = &inner.uploads else { return inner.store.put_multipart(&path).await };
 
@@ -68,7 +68,7 @@ pub(super) async fn begin(inner: &Inner, key: &ObjectKey) -> Result<Box<dyn Mult
 
 /// Aborts the multipart uploads that began before `begun_before`, and returns their number. If an abort fails, the file
 /// that records the upload stays, so that a later call tries again.
-pub(super) async fn abort_unfinished(inner: &Inner, begun_before: Timestamp) -> Result<u64, StorageError> {
+pub(super) async fn abort_unfinished(inner: &ObjectStoreState, begun_before: Timestamp) -> Result<u64, StorageError> {
     let Some(uploads) = &inner.uploads else { return Ok(0) };
     let records = inner.store.list(Some(&paths::UPLOADS.into()));
     let due = records.try_filter(|record| std::future::ready(modified(record) < begun_before));

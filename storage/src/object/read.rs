@@ -17,14 +17,19 @@ use roadstead_proto::cache::entry::ObjectKey;
 use roadstead_proto::limits::CHUNK_BYTES;
 
 use super::blocks::Blocks;
-use super::handle::Inner;
+use super::handle::ObjectStoreState;
 use super::stored_checksums;
 use crate::blob::{BlobStream, check_range};
 use crate::checksums::BLOCK_BYTES;
 use crate::error::{Damage, Operation, Result, StorageError};
 use crate::paths;
 
-pub(super) async fn get(inner: &Arc<Inner>, key: &ObjectKey, size: u64, range: Range<u64>) -> Result<BlobStream> {
+pub(super) async fn get(
+    inner: &Arc<ObjectStoreState>,
+    key: &ObjectKey,
+    size: u64,
+    range: Range<u64>,
+) -> Result<BlobStream> {
     check_range(size, &range)?;
     if range.is_empty() {
         return read_nothing(inner, key, size).await;
@@ -45,7 +50,7 @@ pub(super) async fn get(inner: &Arc<Inner>, key: &ObjectKey, size: u64, range: R
 }
 
 /// Handles an empty range: reads nothing, but fails if the object does not exist.
-async fn read_nothing(inner: &Inner, key: &ObjectKey, size: u64) -> Result<BlobStream> {
+async fn read_nothing(inner: &ObjectStoreState, key: &ObjectKey, size: u64) -> Result<BlobStream> {
     match inner.store.head(&paths::object_path(key)).await {
         Ok(meta) if meta.size == size => Ok(stream::empty().boxed()),
         Ok(meta) => Err(StorageError::wrong_size(key, size, meta.size)),
@@ -55,7 +60,7 @@ async fn read_nothing(inner: &Inner, key: &ObjectKey, size: u64) -> Result<BlobS
 
 /// Reads an object of at most one chunk (4 MiB). It is verified as a whole against its digest, or block by block
 /// against checksums from an earlier read.
-async fn open_small(inner: &Arc<Inner>, key: &ObjectKey, size: u64, span: Range<u64>) -> Result<Blocks> {
+async fn open_small(inner: &Arc<ObjectStoreState>, key: &ObjectKey, size: u64, span: Range<u64>) -> Result<Blocks> {
     let in_parts = span != (0..size);
     if in_parts && let Some(checksums) = inner.checksums.get(key, size).await {
         let mut blocks = Blocks::open(inner, key, size, span).await?;
@@ -76,7 +81,7 @@ async fn open_small(inner: &Arc<Inner>, key: &ObjectKey, size: u64, span: Range<
 }
 
 /// Reads a large object, which is verified by block.
-async fn open_large(inner: &Arc<Inner>, key: &ObjectKey, size: u64, span: Range<u64>) -> Result<Blocks> {
+async fn open_large(inner: &Arc<ObjectStoreState>, key: &ObjectKey, size: u64, span: Range<u64>) -> Result<Blocks> {
     // The object and its checksums are requested concurrently. The object's error takes precedence: if the object is
     // missing, the error for its checksums is misleading.
     let opened = Blocks::open(inner, key, size, span.clone());

@@ -7,19 +7,19 @@ use roadstead_proto::cache::entry::ObjectKey;
 
 use super::blocks::Blocks;
 use super::error::translate;
-use super::handle::Inner;
+use super::handle::ObjectStoreState;
 use crate::checksums::{Checksums, ChecksumsError, encoded_len};
 use crate::error::{Damage, Operation, Result, StorageError, TaskAborted};
 use crate::paths;
 
 /// Returns the checksums of a large object, from memory or from the store.
-pub(super) async fn load(inner: &Inner, key: &ObjectKey, size: u64) -> Result<Arc<Checksums>> {
+pub(super) async fn load(inner: &ObjectStoreState, key: &ObjectKey, size: u64) -> Result<Arc<Checksums>> {
     let checksums = inner.checksums.get_or_load(key, read(inner, key, size)).await?;
     // The cache key does not include the size, so another caller may have cached checksums for a different size.
     if checksums.size() == size { Ok(checksums) } else { Err(StorageError::wrong_size(key, size, checksums.size())) }
 }
 
-async fn read(inner: &Inner, key: &ObjectKey, size: u64) -> Result<Arc<Checksums>> {
+async fn read(inner: &ObjectStoreState, key: &ObjectKey, size: u64) -> Result<Arc<Checksums>> {
     let unusable = |error: ChecksumsError| StorageError::corrupt(key, Damage::Checksums(error));
     let response = match inner.store.get(&paths::checksums_path(key)).await {
         Ok(response) => response,
@@ -43,7 +43,7 @@ async fn read(inner: &Inner, key: &ObjectKey, size: u64) -> Result<Arc<Checksums
 }
 
 /// Stores the checksums of a large object.
-pub(super) async fn store(inner: &Inner, key: &ObjectKey, checksums: &Checksums) -> Result<()> {
+pub(super) async fn store(inner: &ObjectStoreState, key: &ObjectKey, checksums: &Checksums) -> Result<()> {
     let stored = inner.store.put(&paths::checksums_path(key), checksums.encode(&key.digest).into()).await;
     stored.map(drop).map_err(|error| translate(Operation::Put, key, error))
 }
@@ -51,7 +51,7 @@ pub(super) async fn store(inner: &Inner, key: &ObjectKey, checksums: &Checksums)
 /// Reads a whole object, verifies it against its digest, and stores new checksums. `cause` says why the old checksums
 /// cannot be used: the secret key was replaced, or they were changed or deleted.
 pub(super) async fn recreate(
-    inner: &Arc<Inner>,
+    inner: &Arc<ObjectStoreState>,
     key: &ObjectKey,
     size: u64,
     cause: ChecksumsError,

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use object_store::ObjectStore;
 use object_store::multipart::MultipartStore;
 
-use super::handle::Inner;
-use super::{BackendError, ObjectTier, Options};
+use super::handle::ObjectStoreState;
+use super::{BackendError, ObjectTier, ObjectTierOptions};
 use crate::checksums::ChecksumKeys;
 
 impl ObjectTier {
@@ -16,9 +16,9 @@ impl ObjectTier {
         store: Arc<dyn ObjectStore>,
         uploads: Option<Arc<dyn MultipartStore>>,
         keys: &ChecksumKeys,
-        options: Options,
+        options: ObjectTierOptions,
     ) -> Result<Self, BackendError> {
-        let tier = Self { inner: Arc::new(Inner::new(store, uploads, None, None, keys.clone(), options)) };
+        let tier = Self { inner: Arc::new(ObjectStoreState::new(store, uploads, None, None, keys.clone(), options)) };
         tier.check_layout().await?;
         Ok(tier)
     }

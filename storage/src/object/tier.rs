@@ -17,9 +17,9 @@ use roadstead_proto::time::Timestamp;
 
 use super::error::failed_to;
 use super::format_marker::{BackendError, check_marker, check_marker_text, check_present, marker_text};
-use super::handle::Inner;
+use super::handle::ObjectStoreState;
 use super::local::LocalDirectory;
-use super::upload_concurrency::Options;
+use super::upload_concurrency::ObjectTierOptions;
 use super::{list, multipart_upload, read, write};
 use crate::blob::{BlobStore, BlobStream, ListedObject, ListingScope, ObjectStat, PutBody, SignedUrl};
 use crate::checksums::ChecksumKeys;
@@ -44,12 +44,16 @@ pub(crate) struct Bucket {
 /// Implements [`BlobStore`] over an object store.
 #[derive(Debug, Clone)]
 pub struct ObjectTier {
-    pub(super) inner: Arc<Inner>,
+    pub(super) inner: Arc<ObjectStoreState>,
 }
 
 impl ObjectTier {
     /// Opens a local directory, and creates it if missing. Removes leftovers of a killed process.
-    pub async fn open_local(path: &Path, keys: &ChecksumKeys, options: Options) -> Result<Self, BackendError> {
+    pub async fn open_local(
+        path: &Path,
+        keys: &ChecksumKeys,
+        options: ObjectTierOptions,
+    ) -> Result<Self, BackendError> {
         let path = path.to_owned();
         let open = move || {
             // The format is checked before leftovers are removed, so that a store of another format stays untouched.
@@ -61,15 +65,17 @@ impl ObjectTier {
         let opened = offload(open).await;
         let (directory, store) = opened.map_err(|_| StorageError::unavailable(Operation::Probe, TaskAborted))??;
 
-        let inner = Inner::new(Arc::new(store), None, None, Some(Arc::new(directory)), keys.clone(), options);
+        let inner =
+            ObjectStoreState::new(Arc::new(store), None, None, Some(Arc::new(directory)), keys.clone(), options);
         check_marker(&inner.store).await?;
         Ok(Self { inner: Arc::new(inner) })
     }
 
     /// Creates the store for a bucket, without sending a request. Nothing may be written before
     /// [`ObjectTier::check_layout`] has succeeded.
-    pub(crate) fn of_bucket(bucket: Bucket, keys: &ChecksumKeys, options: Options) -> Self {
-        let inner = Inner::new(bucket.objects, bucket.uploads, Some(bucket.signer), None, keys.clone(), options);
+    pub(crate) fn of_bucket(bucket: Bucket, keys: &ChecksumKeys, options: ObjectTierOptions) -> Self {
+        let inner =
+            ObjectStoreState::new(bucket.objects, bucket.uploads, Some(bucket.signer), None, keys.clone(), options);
         Self { inner: Arc::new(inner) }
     }
 
@@ -88,9 +94,9 @@ impl ObjectTier {
     ///
     /// In this mode, a large object without valid block checksums is reported as damaged. Verifying the whole object
     /// against its digest instead would delay the read for too long.
-    pub fn for_reading(store: Arc<dyn ObjectStore>, keys: &ChecksumKeys, options: Options) -> Self {
-        let inner = Inner::new(store, None, None, None, keys.clone(), options);
-        Self { inner: Arc::new(Inner { is_read_only: true, ..inner }) }
+    pub fn for_reading(store: Arc<dyn ObjectStore>, keys: &ChecksumKeys, options: ObjectTierOptions) -> Self {
+        let inner = ObjectStoreState::new(store, None, None, None, keys.clone(), options);
+        Self { inner: Arc::new(ObjectStoreState { is_read_only: true, ..inner }) }
     }
 
     pub(crate) fn checksum_keys(&self) -> &ChecksumKeys {

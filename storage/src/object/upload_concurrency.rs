@@ -6,7 +6,7 @@ use crate::part_sizes::BUCKET_PART_BYTES;
 
 /// The upload settings and the memory and size limits of a store (a directory or a bucket).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Options {
+pub struct ObjectTierOptions {
     /// Size of the smallest parts of a multipart upload, in bytes. Large bodies have [larger ones](crate::part_sizes).
     pub part_bytes: usize,
     /// Most parts of one upload that are sent concurrently.
@@ -21,7 +21,7 @@ pub struct Options {
     pub object_bytes: u64,
 }
 
-impl Options {
+impl ObjectTierOptions {
     /// Options for a local directory. The parts of a file are written one after another, so only one is in flight.
     /// Parts are small, because 1 MiB is already enough for an efficient disk write.
     pub fn local(upload_bytes: u64, checksum_bytes: u64) -> Self {

@@ -29,7 +29,7 @@ use tokio::task::JoinSet;
 use tracing::{debug, warn};
 
 use super::error::{from_file_error, translate};
-use super::handle::Inner;
+use super::handle::ObjectStoreState;
 use super::key_lock::KeyGuard;
 use super::{multipart_upload, stored_checksums};
 use crate::blob::{ObjectStat, PutBody};
@@ -43,7 +43,7 @@ use crate::paths;
 /// thousands of small slices, each of which keeps its whole network buffer in memory.
 const SMALL_PIECE: usize = 64 * 1024;
 
-pub(super) async fn put(inner: &Arc<Inner>, key: &ObjectKey, body: PutBody) -> Result<ObjectStat> {
+pub(super) async fn put(inner: &Arc<ObjectStoreState>, key: &ObjectKey, body: PutBody) -> Result<ObjectStat> {
     let mut object = UncommittedObject::begin(inner, key, body.size()).await;
     let mut body = body.into_stream();
     loop {
@@ -69,7 +69,7 @@ const UNCOUNTED_BYTES: usize = 64 * 1024;
 type WriteGuard = Box<dyn Any + Send>;
 
 /// Creates a file for the body of `key`, if the store is a directory.
-pub(super) async fn create_temp_file(inner: &Arc<Inner>, key: &ObjectKey) -> Result<Option<TempFile>> {
+pub(super) async fn create_temp_file(inner: &Arc<ObjectStoreState>, key: &ObjectKey) -> Result<Option<TempFile>> {
     let Some(local) = inner.local.clone() else { return Ok(None) };
     let key = *key;
     let guard = inner.writers.lock(key).await;
@@ -83,7 +83,7 @@ pub(super) async fn create_temp_file(inner: &Arc<Inner>, key: &ObjectKey) -> Res
 }
 
 /// Commits a temporary file in a separate task. If the caller is dropped, the commit is undone.
-pub(super) async fn commit(inner: &Arc<Inner>, mut temp_file: TempFile) -> Result<ObjectStat> {
+pub(super) async fn commit(inner: &Arc<ObjectStoreState>, mut temp_file: TempFile) -> Result<ObjectStat> {
     let inner = Arc::clone(inner);
     let key = *temp_file.key();
     commit_in_task(async move {
@@ -106,7 +106,7 @@ async fn commit_in_task(
 
 /// An uncommitted object. Dropping it removes everything that it has written.
 struct UncommittedObject {
-    inner: Arc<Inner>,
+    inner: Arc<ObjectStoreState>,
     /// The state of the upload. `commit`, `discard` or `drop` takes it, whichever runs first.
     work: Option<UploadWork>,
     /// The announced size of the body, which determines the part sizes. `None` if it is unknown, and for a local
@@ -128,7 +128,7 @@ struct Upload {
 }
 
 impl UncommittedObject {
-    async fn begin(inner: &Arc<Inner>, key: &ObjectKey, size: Option<u64>) -> Self {
+    async fn begin(inner: &Arc<ObjectStoreState>, key: &ObjectKey, size: Option<u64>) -> Self {
         let guard = inner.writers.lock(*key).await;
         let work = UploadWork {
             key: *key,
@@ -211,7 +211,7 @@ impl Drop for UncommittedObject {
 struct UnacknowledgedCommit {
     stat: ObjectStat,
     /// What is needed to remove the object. `None` once the caller has the result.
-    undo: Option<(Arc<Inner>, ObjectKey, WriteGuard)>,
+    undo: Option<(Arc<ObjectStoreState>, ObjectKey, WriteGuard)>,
 }
 
 impl UnacknowledgedCommit {
@@ -235,7 +235,7 @@ impl Drop for UnacknowledgedCommit {
 }
 
 impl UploadWork {
-    async fn send_part(&mut self, inner: &Inner) -> Result<()> {
+    async fn send_part(&mut self, inner: &ObjectStoreState) -> Result<()> {
         let failed = |error| translate(Operation::Put, &self.key, error);
         if self.upload.is_none() {
             let handle = multipart_upload::begin(inner, &self.key).await.map_err(failed)?;
@@ -295,7 +295,7 @@ impl Upload {
     }
 }
 
-impl Inner {
+impl ObjectStoreState {
     /// Writes the rest of the body and commits the object. After an error nothing is visible.
     async fn finish(
         &self,

@@ -24,7 +24,7 @@ use opentelemetry::metrics::Meter;
 use super::gate::Gate;
 use super::sample::checksum_keys;
 use crate::config::Config;
-use crate::object::{ObjectTier, Options};
+use crate::object::{ObjectTier, ObjectTierOptions};
 
 /// An injected fault.
 #[derive(Debug, Clone)]
@@ -123,7 +123,7 @@ impl FaultyStore {
 
     /// Builds the whole stack over this store, like [`crate::open()`]. Ignores the configured backend.
     pub async fn stack(self: &Arc<Self>, config: &Config, meter: &Meter) -> crate::open::OpenedStorage {
-        let options = Options::local(config.upload_bytes, config.checksum_bytes());
+        let options = ObjectTierOptions::local(config.upload_bytes, config.checksum_bytes());
         let uploads = self.uploads.is_some().then(|| Arc::clone(self) as _);
         let objects = ObjectTier::open(Arc::clone(self) as _, uploads, &checksum_keys(), options).await;
         crate::open::stack(objects.unwrap(), config, meter).await
@@ -131,7 +131,8 @@ impl FaultyStore {
 
     /// Access to the metadata backups in this store, and to the note that names its cluster.
     pub fn cluster_objects(self: &Arc<Self>) -> crate::object::ClusterObjects {
-        ObjectTier::for_reading(Arc::clone(self) as _, &checksum_keys(), Options::cloud(0, 0)).cluster_objects()
+        ObjectTier::for_reading(Arc::clone(self) as _, &checksum_keys(), ObjectTierOptions::cloud(0, 0))
+            .cluster_objects()
     }
 
     fn uploads(&self) -> &Uploads {

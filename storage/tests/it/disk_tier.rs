@@ -9,7 +9,7 @@ use roadstead_storage::blob::BlobStore as _;
 use roadstead_storage::config::DiskConfig;
 use roadstead_storage::disk_tier::DiskTier;
 use roadstead_storage::local_files::free_space::FreeSpaceFloor;
-use roadstead_storage::memory_tier::{Memory, TieredStore};
+use roadstead_storage::memory_tier::{ReadMemory, TieredStore};
 use roadstead_storage::testing::counting::CountingStore;
 use roadstead_storage::testing::sample::{Sample, checksum_keys, collect};
 use tempfile::TempDir;
@@ -36,7 +36,7 @@ impl DiskTierFixture {
             Arc::clone(&self.bucket) as _,
             Arc::default(),
             Some(disk),
-            Memory { memory_bytes: 0, reader_bytes: 64 * MIB },
+            ReadMemory { memory_bytes: 0, reader_bytes: 64 * MIB },
             &meter(),
         )
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use roadstead_storage::blob::BlobStore as _;
 use roadstead_storage::config::Config;
-use roadstead_storage::object::{ObjectTier, Options};
+use roadstead_storage::object::{ObjectTier, ObjectTierOptions};
 use roadstead_storage::open::stack;
 use roadstead_storage::testing::faulty::{FaultKind, FaultyStore, Op, When};
 use roadstead_storage::testing::sample::{Sample, checksum_keys};
@@ -17,7 +17,7 @@ const PART: usize = 8;
 #[tokio::test]
 async fn objects_of_more_than_ten_thousand_smallest_parts_are_stored() {
     let bucket = FaultyStore::in_memory_bucket();
-    let options = Options { part_bytes: PART, ..Options::cloud(64, MIB) };
+    let options = ObjectTierOptions { part_bytes: PART, ..ObjectTierOptions::cloud(64, MIB) };
     let tier = ObjectTier::open(Arc::clone(&bucket) as _, Some(bucket), &checksum_keys(), options).await.unwrap();
     let store = stack(tier, &Config::local("unused"), &meter()).await.store;
     for (length, is_stated) in [(80_001, true), (5_000_000, true), (524_288, false)] {
@@ -35,7 +35,7 @@ async fn checksums_that_exceed_their_memory_are_loaded_once() {
         Arc::clone(&bucket) as _,
         Some(Arc::clone(&bucket) as _),
         &checksum_keys(),
-        Options::cloud(MIB, 100),
+        ObjectTierOptions::cloud(MIB, 100),
     )
     .await
     .unwrap();

@@ -8,7 +8,7 @@ use object_store::ObjectStoreExt as _;
 use object_store::memory::InMemory;
 use roadstead_proto::clock::{Clock as _, SystemClock};
 use roadstead_storage::blob::BlobStore as _;
-use roadstead_storage::object::{ObjectTier, Options};
+use roadstead_storage::object::{ObjectTier, ObjectTierOptions};
 use roadstead_storage::testing::sample::checksum_keys;
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -17,8 +17,9 @@ const MEMORY: u64 = 64 << 20;
 #[tokio::test]
 async fn old_uncommitted_files_and_empty_days_are_removed_from_a_directory() {
     let directory = tempfile::tempdir().unwrap();
-    let store =
-        ObjectTier::open_local(directory.path(), &checksum_keys(), Options::local(MEMORY, MEMORY)).await.unwrap();
+    let store = ObjectTier::open_local(directory.path(), &checksum_keys(), ObjectTierOptions::local(MEMORY, MEMORY))
+        .await
+        .unwrap();
     let path = |name: &str| directory.path().join(name);
     let kept = ["sha256/ab.1", "audit/2026-01-02/a.gz"];
     let left = ["sha256/ab.2#0", "audit/2026-01-02/b.gz#1"];
@@ -41,7 +42,9 @@ async fn old_uncommitted_files_and_empty_days_are_removed_from_a_directory() {
 async fn old_probes_of_a_start_are_removed_from_a_bucket() {
     let bucket = Arc::new(InMemory::new());
     let probe = "roadstead-trials/00ff/created".into();
-    let store = ObjectTier::open(bucket.clone(), None, &checksum_keys(), Options::cloud(MEMORY, MEMORY)).await.unwrap();
+    let store = ObjectTier::open(bucket.clone(), None, &checksum_keys(), ObjectTierOptions::cloud(MEMORY, MEMORY))
+        .await
+        .unwrap();
     bucket.put(&probe, "probe".into()).await.unwrap();
     store.abort_uploads(SystemClock.now().before(HOUR)).await.unwrap();
     assert!(bucket.head(&probe).await.is_ok());

@@ -8,7 +8,7 @@ use object_store::memory::InMemory;
 use object_store::{ObjectStore, ObjectStoreExt as _};
 use roadstead_storage::blob::{BlobStore, ListedObject, ListingScope};
 use roadstead_storage::error::{StorageError, StorageErrorKind};
-use roadstead_storage::object::{ObjectTier, Options};
+use roadstead_storage::object::{ObjectTier, ObjectTierOptions};
 use roadstead_storage::testing::faulty::{FaultKind, Op, When};
 use roadstead_storage::testing::sample::{Sample, checksum_keys};
 use tempfile::TempDir;
@@ -161,7 +161,7 @@ async fn a_full_disk_refuses_writes_and_serves_reads() {
         let store = tier_at(folder.path()).await;
         stored.put(&store).await;
     }
-    let full = Options { min_free_bytes: u64::MAX, ..options() };
+    let full = ObjectTierOptions { min_free_bytes: u64::MAX, ..options() };
     let store = ObjectTier::open_local(folder.path(), &checksum_keys(), full).await.unwrap();
     assert!(stored.read(&store).await.unwrap() == stored.bytes);
     for (operation, error) in [

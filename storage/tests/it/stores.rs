@@ -10,8 +10,8 @@ use object_store::memory::InMemory;
 use opentelemetry::metrics::{Meter, MeterProvider as _, NoopMeterProvider};
 use roadstead_storage::blob::BlobStore;
 use roadstead_storage::config::Config;
-use roadstead_storage::memory_tier::{Memory, TieredStore};
-use roadstead_storage::object::{ObjectTier, Options};
+use roadstead_storage::memory_tier::{ReadMemory, TieredStore};
+use roadstead_storage::object::{ObjectTier, ObjectTierOptions};
 use roadstead_storage::open;
 use roadstead_storage::testing::faulty::FaultyStore;
 use roadstead_storage::testing::sample::checksum_keys;
@@ -24,8 +24,8 @@ pub(crate) fn meter() -> Meter {
     NoopMeterProvider::new().meter("test")
 }
 
-pub(crate) fn options() -> Options {
-    Options::local(8 * MIB, MIB)
+pub(crate) fn options() -> ObjectTierOptions {
+    ObjectTierOptions::local(8 * MIB, MIB)
 }
 
 /// The object tier alone over a directory.
@@ -40,12 +40,12 @@ pub(crate) async fn tier_over(store: Arc<dyn ObjectStore>) -> ObjectTier {
 
 /// A memory tier over `slow`.
 pub(crate) fn tiered(slow: Arc<dyn BlobStore>, memory_bytes: u64, reader_bytes: u64) -> Arc<TieredStore> {
-    Arc::new(TieredStore::new(slow, Arc::default(), None, Memory { memory_bytes, reader_bytes }, &meter()))
+    Arc::new(TieredStore::new(slow, Arc::default(), None, ReadMemory { memory_bytes, reader_bytes }, &meter()))
 }
 
 /// The part size is 5 MiB, so that three chunks exceed one part.
-pub(crate) fn cloud_options() -> Options {
-    Options { part_bytes: 5 << 20, ..Options::cloud(32 * MIB, MIB) }
+pub(crate) fn cloud_options() -> ObjectTierOptions {
+    ObjectTierOptions { part_bytes: 5 << 20, ..ObjectTierOptions::cloud(32 * MIB, MIB) }
 }
 
 /// The object tier alone over a bucket that keeps the parts of abandoned uploads.

@@ -11,7 +11,7 @@ use object_store::{ObjectStore as _, ObjectStoreExt as _};
 use roadstead_proto::time::Timestamp;
 use roadstead_storage::blob::{BlobStore as _, BodyStream, PutBody};
 use roadstead_storage::error::{Rejection, StorageError, StorageErrorKind};
-use roadstead_storage::object::{ObjectTier, Options};
+use roadstead_storage::object::{ObjectTier, ObjectTierOptions};
 use roadstead_storage::testing::faulty::{FaultKind, FaultyStore, Op, When};
 use roadstead_storage::testing::gate::Gate;
 use roadstead_storage::testing::sample::{Sample, checksum_keys};
@@ -216,7 +216,7 @@ async fn a_slow_store_limits_the_rate_of_the_body() {
 #[tokio::test]
 async fn all_uploads_share_one_memory_budget() {
     let faulty = FaultyStore::new(Arc::new(InMemory::new()));
-    let options = Options { upload_bytes: 2 * PART as u64, ..Options::local(0, MIB) };
+    let options = ObjectTierOptions { upload_bytes: 2 * PART as u64, ..ObjectTierOptions::local(0, MIB) };
     let tier = ObjectTier::open(Arc::clone(&faulty) as _, None, &checksum_keys(), options).await.unwrap();
     let gate = Gate::default();
     let bytes_read = Arc::new(AtomicUsize::new(0));
@@ -243,7 +243,7 @@ async fn all_uploads_share_one_memory_budget() {
 
 #[tokio::test]
 async fn bodies_that_have_only_begun_leave_the_memory_to_others() {
-    let options = Options { upload_bytes: PART as u64, ..Options::local(0, MIB) };
+    let options = ObjectTierOptions { upload_bytes: PART as u64, ..ObjectTierOptions::local(0, MIB) };
     let tier = ObjectTier::open(Arc::new(InMemory::new()), None, &checksum_keys(), options).await.unwrap();
     for seed in 0..4 {
         let tier = tier.clone();
@@ -257,7 +257,7 @@ async fn bodies_that_have_only_begun_leave_the_memory_to_others() {
 
 #[tokio::test]
 async fn an_endless_body_is_refused() {
-    let options = Options { object_bytes: 3 * MIB, ..Options::local(8 * MIB, MIB) };
+    let options = ObjectTierOptions { object_bytes: 3 * MIB, ..ObjectTierOptions::local(8 * MIB, MIB) };
     let tier = ObjectTier::open(Arc::new(InMemory::new()), None, &checksum_keys(), options).await.unwrap();
     let sample = Sample::new(3 << 20, 1);
     sample.put(&tier).await;

@@ -210,7 +210,10 @@ impl Registry {
         // A gateway cannot tell whether the denial of a firewall is about its password.
         let has_password = !is_for_token && header(&request.head.headers, "authorization").starts_with("Basic ");
         let page = |status| Injected::bare_status(status, "<html>not now").effect;
-        Some(match self.disturbance.filter(|_| !path.starts_with("/blobs/"))? {
+        if path.starts_with("/blobs/") {
+            return None;
+        }
+        Some(match self.disturbance? {
             Disturbance::ServerError => (page(503), Fault::Outage),
             Disturbance::ClosedConnection => (Effect::Disconnect, Fault::Outage),
             Disturbance::Silence => (Effect::Disconnect, Fault::Timeout),
@@ -276,10 +279,10 @@ impl Registry {
             (Target::Tags, Some(images)) => images.tags.keys().copied().chain([900 + self.number]).collect(),
             (Target::Referrers(_), _) => signatures,
         };
-        let budget =
-            self.product.budget.filter(|_| target != Target::Tags && !is_redirected).into_iter().flat_map(|left| {
-                [("ratelimit-limit", "100".to_owned()), ("ratelimit-remaining", format!("{left};w={BUDGET_WINDOW}"))]
-            });
+        let budget = if target != Target::Tags && !is_redirected { self.product.budget } else { None };
+        let budget = budget.into_iter().flat_map(|left| {
+            [("ratelimit-limit", "100".to_owned()), ("ratelimit-remaining", format!("{left};w={BUDGET_WINDOW}"))]
+        });
         (budget.map(|(name, value)| Injected::header(name, &value).effect).collect(), Meaning::Here(content))
     }
 

@@ -124,8 +124,9 @@ impl Rule {
         // A pin holds at once, for all teams and in all registries.
         let is_verdict = matches!(effect, Effect::Release(_) | Effect::Recall(_));
         let may_be_narrow = !is_verdict && !matches!(effect, Effect::Pin(_));
-        let team = pick(random, &[None, Some(TEAMS[0])]).filter(|_| may_be_narrow);
-        let registry = pick(random, &[None, None, Some(REGISTRIES[0])]).filter(|_| may_be_narrow);
+        let team = pick(random, &[None, Some(TEAMS[0])]);
+        let registry = pick(random, &[None, None, Some(REGISTRIES[0])]);
+        let (team, registry) = if may_be_narrow { (team, registry) } else { (None, None) };
         let from = (may_be_narrow && random.random_bool(0.3)).then_some(now + ROUND);
         let until = (!is_verdict && random.random_bool(0.3)).then_some(now + 3.0 * ROUND);
         Self { effect, repository, team, registry, from, until }

@@ -186,7 +186,7 @@ impl<C: Cluster> Run<'_, C> {
             (403, _) => Outcome::Refused,
             (status, _) => Outcome::Failed(status),
         };
-        let mut parent = image.filter(|_| digest.is_none());
+        let mut parent = if digest.is_none() { image } else { None };
         for kind in ["manifests", "blobs"] {
             parent = parent.and_then(|object| world.state().catalog.objects[object].children.last().copied());
             let Some(child) = parent else { break };

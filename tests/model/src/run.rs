@@ -151,7 +151,8 @@ impl<C: Cluster> Operator<'_, C> {
             let gateway = self.calls % GATEWAYS;
             for base in Base::ALL.repeat(PULLS_BY_NAME) {
                 let (spelling, is_of_other_group) = (Spelling::random(random, base), random.random_bool(0.1));
-                let token = other["token"].as_str().filter(|_| is_of_other_group).unwrap_or(ADMIN_TOKEN);
+                let token =
+                    if is_of_other_group { other["token"].as_str().unwrap_or(ADMIN_TOKEN) } else { ADMIN_TOKEN };
                 let uri = spelling.uri(&registries[spelling.virtual_registry], pick(random, &objects));
                 let request = Request::get(uri.as_str()).header("authorization", format!("Bearer {token}"));
                 let response = self.connections.send(gateway, request, String::new()).await?;

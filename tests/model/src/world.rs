@@ -70,7 +70,8 @@ impl World {
             let target = target(head.uri.path(), catalog);
             // The address of a redirect names no repository.
             let redirected = history.statements.iter().rfind(|said| said.registry == registry && said.target == target);
-            let redirected = redirected.filter(|_| url.starts_with("/blobs/")).and_then(|said| said.repository);
+            let redirected =
+                if url.starts_with("/blobs/") { redirected.and_then(|said| said.repository) } else { None };
             let repository = REPOSITORIES.into_iter().find(|repository| url.contains(repository)).or(redirected);
             let request = RegistryRequest { head, repository, target };
             let Reply { response, meanings, mut bytes } = registries.get_mut(registry)?.answer(&request, catalog);

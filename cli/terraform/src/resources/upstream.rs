@@ -175,7 +175,8 @@ mod tests {
     #[test]
     fn a_new_upstream_at_a_public_registry_must_set_host_only() {
         let block = |url: &str, host_only: Option<bool>| {
-            let mut known: Object = attributes().iter().map(|one| (one.name.to_owned(), Value::Null)).collect();
+            let mut known: Object =
+                attributes().iter().map(|attribute| (attribute.name.to_owned(), Value::Null)).collect();
             let set = json!({ "group_id": "1", "name": "new", "url": url, "host_only": host_only });
             known.extend(set.as_object().unwrap().clone());
             Values { known, ..Values::default() }

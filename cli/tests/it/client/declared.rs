@@ -111,7 +111,7 @@ async fn undeclared_resources_are_deleted_only_with_prune() {
     console.does(&["apply", "-f", "less.toml", "--prune", "--yes"]);
     let names = |noun: &str| {
         let listed = console.json(&[noun, "list"]);
-        listed.as_array().unwrap().iter().map(|one| one["name"].as_str().unwrap().to_owned()).collect::<Vec<_>>()
+        listed.as_array().unwrap().iter().map(|entry| entry["name"].as_str().unwrap().to_owned()).collect::<Vec<_>>()
     };
     assert_eq!(
         (names("registry"), names("upstream")),

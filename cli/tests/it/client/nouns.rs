@@ -49,7 +49,7 @@ async fn upstreams_are_added_ordered_and_linked() {
     ]);
     let names = || {
         let listed = console.json(&["upstream", "list", "--registry", "1"]);
-        listed.as_array().unwrap().iter().map(|one| one["name"].as_str().unwrap().to_owned()).collect::<Vec<_>>()
+        listed.as_array().unwrap().iter().map(|entry| entry["name"].as_str().unwrap().to_owned()).collect::<Vec<_>>()
     };
     assert_eq!(names(), ["local", "second"]);
     assert_eq!(

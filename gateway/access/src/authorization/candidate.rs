@@ -39,14 +39,14 @@ pub struct Candidate {
     /// The requested tag or digest, or the tag that a replacement names.
     pub reference: Option<Reference>,
     /// Set if the candidate is on the list because a rule replaces the requested image.
-    pub replaced: Option<Arc<Replaced>>,
+    pub replaced: Option<Arc<AppliedReplacement>>,
     /// The group's rules for the full name at each upstream of `permit`. Empty if the group has none.
     pub(super) rules: Vec<ImageRules>,
 }
 
 /// Describes how a rule replaces the requested image.
 #[derive(Debug)]
-pub struct Replaced {
+pub struct AppliedReplacement {
     /// The full name that the rule has matched.
     pub original: String,
     pub(super) notice: Notice,

@@ -14,7 +14,7 @@ mod routing;
 mod upstream_filter;
 
 pub use addressing::{request_for, split_host, split_prefix};
-pub use candidate::{Candidate, Candidates, ImageRequest, Replaced};
+pub use candidate::{AppliedReplacement, Candidate, Candidates, ImageRequest};
 pub use denial::{Denial, RuleRefusal};
 pub use ongoing_permit::OngoingPermit;
 pub use permit::Permit;

@@ -29,7 +29,7 @@ use roadstead_proto::limits;
 use roadstead_proto::policy::{ClientRules, ImageRules};
 use roadstead_proto::time::Timestamp;
 
-use super::candidate::{Candidate, Candidates, ImageRequest, Replaced};
+use super::candidate::{AppliedReplacement, Candidate, Candidates, ImageRequest};
 use super::denial::Denial;
 use super::permit::Permit;
 use super::registry_access::RegistryAccess;
@@ -307,7 +307,7 @@ fn replacement(
     Some(Candidate {
         permit: Permit::new(Arc::clone(view), repository),
         reference: other_tag.or_else(|| original.reference.clone()),
-        replaced: Some(Arc::new(Replaced { original: name.to_owned(), notice, rule: rule.number })),
+        replaced: Some(Arc::new(AppliedReplacement { original: name.to_owned(), notice, rule: rule.number })),
         rules: Vec::new(),
     })
 }

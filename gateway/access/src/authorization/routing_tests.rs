@@ -35,8 +35,9 @@ fn meanings(rules: &[&str], name: &str) -> String {
     let access = registry_access(&snapshot, &Principal::Anonymous, RegistryId(1), true).unwrap();
     let (_, request) = request_for(&snapshot, access.registry, name.trim_start_matches("mirror ").parse().unwrap());
     let request = ImageRequest { is_to_mirror: name.starts_with("mirror "), ..request };
-    let names = |one: &Candidate| {
-        let names = one.permit.registry().upstreams.iter().map(|view| view.full_name(one.permit.repository()));
+    let names = |candidate: &Candidate| {
+        let names =
+            candidate.permit.registry().upstreams.iter().map(|view| view.full_name(candidate.permit.repository()));
         names.collect::<Vec<_>>().join(" ")
     };
     match candidates(&access, request, Timestamp(0)) {

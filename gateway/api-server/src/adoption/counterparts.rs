@@ -219,9 +219,9 @@ mod tests {
             let (repository, tag) = name.split_once(':').unwrap_or((name, ""));
             let repository = repository.parse().unwrap();
             let image = PulledImage { group: GroupId(1), upstream: UpstreamId(9), repository, tag: tag.parse().ok() };
-            let text = |one: &Candidate| match &one.tag {
-                Some(tag) => format!("{}:{tag}", one.repository),
-                None => one.repository.to_string(),
+            let text = |candidate: &Candidate| match &candidate.tag {
+                Some(tag) => format!("{}:{tag}", candidate.repository),
+                None => candidate.repository.to_string(),
             };
             let candidates = group([hardened.clone(), owner.clone()]).candidates(&image, &source);
             assert_eq!(candidates.iter().map(text).collect::<Vec<_>>(), expected, "{name}");

@@ -376,7 +376,7 @@ impl SourceLimits {
 #[cfg(test)]
 mod tests {
     use futures::FutureExt as _;
-    use roadstead_proto::configuration::upstream::{Base, CredentialId};
+    use roadstead_proto::configuration::upstream::{CredentialId, RegistryBaseUrl};
 
     use super::*;
 
@@ -404,7 +404,7 @@ mod tests {
     async fn a_stalled_source_blocks_no_other_source_of_its_group() {
         let limits = SourceLimits::new(32, 12, 6);
         let take = |group, account, client: &str| {
-            let base = Base::from_stored("https://one:443".to_owned());
+            let base = RegistryBaseUrl::from_stored("https://one:443".to_owned());
             let source = SourceId { base, credential: CredentialId([account; 16]) };
             limits.take(requester(group, client), &source).now_or_never()
         };

@@ -4,7 +4,7 @@ use roadstead_proto::cache::entry::{ContentKind, ObjectKey};
 use roadstead_proto::cache::lease::FetchedContent;
 use roadstead_proto::clock::ManualClock;
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
-use roadstead_proto::configuration::upstream::{Base, CredentialId, SourceId, UpstreamSettings};
+use roadstead_proto::configuration::upstream::{CredentialId, RegistryBaseUrl, SourceId, UpstreamSettings};
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::media_type::MediaType;
@@ -68,7 +68,8 @@ fn digest() -> Digest {
 }
 
 fn key() -> LeaseKey {
-    let source = SourceId { base: Base::from_stored("https://one:443".into()), credential: CredentialId::default() };
+    let source =
+        SourceId { base: RegistryBaseUrl::from_stored("https://one:443".into()), credential: CredentialId::default() };
     LeaseKey::Blob { region: RegionId::default_region(), source, digest: digest() }
 }
 

@@ -7,7 +7,7 @@ use roadstead_base::limits::concurrency::Requester;
 use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::cache::entry::{ContentKind, EntryRef};
 use roadstead_proto::configuration::registry::UpstreamId;
-use roadstead_proto::configuration::upstream::{Base, SourceId};
+use roadstead_proto::configuration::upstream::{RegistryBaseUrl, SourceId};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, RepositoryName};
 
@@ -60,7 +60,7 @@ impl BlobTarget {
         if loop_detection::passed_clusters().is_some_and(|passed| passed.has_returned) {
             // The suffix `#returned` keeps a request that this cluster sent to itself from joining the download that
             // sent it. The result cannot equal the URL of a real upstream, because those never have a fragment.
-            source.base = Base::from_stored(format!("{}#returned", source.base.as_str()));
+            source.base = RegistryBaseUrl::from_stored(format!("{}#returned", source.base.as_str()));
         }
         source
     }

@@ -92,7 +92,7 @@ mod tests {
     use futures::FutureExt as _;
 
     use roadstead_proto::configuration::registry::GroupId;
-    use roadstead_proto::configuration::upstream::{Base, CredentialId};
+    use roadstead_proto::configuration::upstream::{CredentialId, RegistryBaseUrl};
 
     use super::*;
     use roadstead_base::limits::concurrency::{ClientKey, Requester};
@@ -102,7 +102,10 @@ mod tests {
     }
 
     fn source(number: u8) -> SourceId {
-        SourceId { base: Base::from_stored("https://one:443".to_owned()), credential: CredentialId([number; 16]) }
+        SourceId {
+            base: RegistryBaseUrl::from_stored("https://one:443".to_owned()),
+            credential: CredentialId([number; 16]),
+        }
     }
 
     #[tokio::test]

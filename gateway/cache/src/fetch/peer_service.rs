@@ -10,7 +10,7 @@ use roadstead_rpc::pb::peer::v1 as pb;
 use roadstead_rpc::pb::peer::v1::follow_event::Event as Pb;
 use roadstead_rpc::pb::peer::v1::peer_server::Peer;
 use roadstead_rpc::spans::{served, trace_of};
-use roadstead_rpc::{CallKind, Guard};
+use roadstead_rpc::{CallKind, RoleGuard};
 use tokio::sync::mpsc;
 use tokio_util::task::TaskTracker;
 use tonic::{Request, Response, Status};
@@ -34,7 +34,7 @@ pub struct PeerService {
     pub session: Arc<Session>,
     pub tasks: TaskTracker,
     /// Admits only gateways of the cluster.
-    pub guard: Guard,
+    pub guard: RoleGuard,
 }
 
 impl PeerService {

@@ -29,7 +29,7 @@ use roadstead_proto::metadata::command::{Bootstrap, Command};
 use roadstead_proto::time::Timestamp;
 use roadstead_state::memory::InMemoryMeta;
 use roadstead_storage::local_files::free_space::FreeSpaceFloor;
-use roadstead_storage::object::{ObjectTier, Options, SegmentName, Segments};
+use roadstead_storage::object::{ObjectTier, ObjectTierOptions, SegmentName, Segments};
 use roadstead_storage::testing::faulty::{FaultKind, FaultyStore, Op, When};
 use roadstead_storage::testing::gate::Gate;
 use roadstead_storage::testing::sample::checksum_keys;
@@ -95,9 +95,10 @@ async fn fixture_with(
     gateway: &str,
 ) -> Fixture {
     let telemetry = Telemetry::new().unwrap();
-    let tier = ObjectTier::open(Arc::clone(&store) as _, None, &checksum_keys(), Options::local(8 << 20, 1 << 20))
-        .await
-        .unwrap();
+    let tier =
+        ObjectTier::open(Arc::clone(&store) as _, None, &checksum_keys(), ObjectTierOptions::local(8 << 20, 1 << 20))
+            .await
+            .unwrap();
     let segments = tier.segments();
     let keyring = Arc::new(Keyring::from_hex(KEY).unwrap());
     let snapshots = Snapshots::load(Arc::clone(&meta) as Arc<_>, keyring, Arc::clone(&clock) as Arc<_>).await.unwrap();
@@ -654,7 +655,7 @@ async fn three_gateways(fixture: &Fixture) -> Vec<String> {
             put_unverified(fixture, &format!("{gateway}-{:015}-{minute:016x}", first.0), &text).await;
         }
     }
-    all.sort_unstable_by_key(|one| std::cmp::Reverse(one.0));
+    all.sort_unstable_by_key(|entry| std::cmp::Reverse(entry.0));
     all.into_iter().map(|(_, action)| action).collect()
 }
 

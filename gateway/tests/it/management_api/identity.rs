@@ -23,14 +23,14 @@ async fn providers_and_their_rules_are_managed() {
         ["audience", "created_at", "id", "issuer", "jwks_url", "kind", "name", "updated_at"]
     );
     assert_eq!((&created.body["kind"], &created.body["jwks_url"]), (&json!("gitlab"), &json!(null)));
-    let one = format!("{PROVIDERS}/{}", created.id());
+    let provider_path = format!("{PROVIDERS}/{}", created.id());
     admin.post(PROVIDERS, provider()).await.refused("name", "has already been taken");
     let mut other = provider();
     other["kind"] = json!("generic");
     other["jwks_url"] = json!("https://gitlab.example/keys");
-    let replaced = admin.put(&one, other).await;
+    let replaced = admin.put(&provider_path, other).await;
     assert_eq!((replaced.status, &replaced.body["jwks_url"]), (200, &json!("https://gitlab.example/keys")));
-    assert_eq!(admin.get(&one).await.body, replaced.body);
+    assert_eq!(admin.get(&provider_path).await.body, replaced.body);
     assert_eq!(admin.get(PROVIDERS).await.each("kind"), [json!("generic")]);
 
     let rule = json!({
@@ -50,11 +50,11 @@ async fn providers_and_their_rules_are_managed() {
     assert_eq!(admin.put(&path, wider).await.body["role"], "maintainer");
     assert_eq!(admin.get(RULES).await.each("role"), [json!("maintainer")]);
     // Deleting a provider deletes its rules.
-    assert_eq!(admin.delete(&one).await.status, 204);
+    assert_eq!(admin.delete(&provider_path).await.status, 204);
     admin.get(&path).await.not_found();
-    admin.get(&one).await.not_found();
-    admin.put(&one, provider()).await.not_found();
-    admin.delete(&one).await.not_found();
+    admin.get(&provider_path).await.not_found();
+    admin.put(&provider_path, provider()).await.not_found();
+    admin.delete(&provider_path).await.not_found();
     admin.delete(&path).await.not_found();
 }
 

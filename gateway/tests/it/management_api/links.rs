@@ -76,11 +76,11 @@ async fn an_admin_shares_an_upstream_with_another_group() {
     let other = office.other_maintainer();
     let listed = other.get(&v4("registries/2/upstreams")).await.body;
     let all = other.get("/api/v1/upstreams").await.body;
-    let one = other.get("/api/v1/upstreams/1").await.body;
-    for upstream in [&listed[0], &all[0], &one] {
+    let single_upstream = other.get("/api/v1/upstreams/1").await.body;
+    for upstream in [&listed[0], &all[0], &single_upstream] {
         assert_eq!((&upstream["id"], &upstream["username"]), (&json!(1), &json!(null)), "{upstream}");
     }
-    assert_eq!(one["registry_upstreams"].as_array().unwrap().len(), 1, "those of its own group");
+    assert_eq!(single_upstream["registry_upstreams"].as_array().unwrap().len(), 1, "those of its own group");
     assert_eq!(other.get("/api/v1/groups").await.each("path"), [json!("default"), json!("other")]);
     let open = other.patch("/api/v1/registries/2", json!({ "anonymous_pull": true })).await;
     let opens = "lets clients without a token pull every image of upstream `default/first`, which belongs to another group, with the password \

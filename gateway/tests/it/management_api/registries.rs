@@ -21,16 +21,16 @@ async fn a_registry_is_created_changed_and_deleted() {
     assert_eq!((listed.status, listed.each("id")), (200, vec![json!(1), json!(id)]));
     assert!(!listed.headers.contains_key("x-total"), "this list has no pages");
 
-    let one = v4(&format!("registries/{id}"));
-    let changed = maintainer.patch(&one, json!({ "name": "jobs", "description": null })).await;
+    let registry_path = v4(&format!("registries/{id}"));
+    let changed = maintainer.patch(&registry_path, json!({ "name": "jobs", "description": null })).await;
     assert_eq!((changed.status, &changed.body["name"]), (200, &json!("jobs")));
     assert_eq!(changed.body["description"], "for jobs", "null is absent");
-    assert_eq!(maintainer.patch(&one, json!({ "description": "" })).await.body["description"], json!(null));
+    assert_eq!(maintainer.patch(&registry_path, json!({ "description": "" })).await.body["description"], json!(null));
 
-    let shown = office.reader().get(&one).await;
+    let shown = office.reader().get(&registry_path).await;
     assert_eq!((shown.status, &shown.body["registry_upstreams"]), (200, &json!([])));
-    assert_eq!(maintainer.delete(&one).await.status, 204);
-    office.reader().get(&one).await.not_found();
+    assert_eq!(maintainer.delete(&registry_path).await.status, 204);
+    office.reader().get(&registry_path).await.not_found();
 }
 
 #[tokio::test]

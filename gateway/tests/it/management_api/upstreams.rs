@@ -61,12 +61,13 @@ async fn an_upstream_is_created_changed_and_deleted() {
     let listed = reader.get(&v4("registries/1/upstreams")).await;
     assert_eq!((listed.status, listed.each("id")), (200, vec![json!(1), json!(id)]));
     assert_eq!(listed.body[1]["registry_upstream"]["position"], 2);
-    let one = v4(&format!("upstreams/{id}"));
-    let shown = reader.get(&one).await;
+    let upstream_path = v4(&format!("upstreams/{id}"));
+    let shown = reader.get(&upstream_path).await;
     assert_eq!(shown.body["registry_upstreams"], json!([{ "id": 2, "registry_id": 1, "position": 2 }]));
 
-    let changed =
-        maintainer.patch(&one, json!({ "name": "b", "description": "d", "cache_validity_hours": "48" })).await;
+    let changed = maintainer
+        .patch(&upstream_path, json!({ "name": "b", "description": "d", "cache_validity_hours": "48" }))
+        .await;
     assert_eq!((changed.status, Reply::keys(&changed.body)), (200, UPSTREAM.to_vec()));
     assert_eq!((&changed.body["name"], &changed.body["description"]), (&json!("b"), &json!("d")));
     assert_eq!((&changed.body["cache_validity_hours"], &changed.body["username"]), (&json!(48), &json!("u")));
@@ -76,12 +77,12 @@ async fn an_upstream_is_created_changed_and_deleted() {
     }
 
     let epoch = office.row(id).await.epoch;
-    assert_eq!(maintainer.delete(&format!("{one}/cache")).await.status, 204);
+    assert_eq!(maintainer.delete(&format!("{upstream_path}/cache")).await.status, 204);
     assert!(office.row(id).await.epoch > epoch);
     // The following positions move up.
     let last = office.upstream("last").await;
-    assert_eq!(maintainer.delete(&one).await.status, 204);
-    reader.get(&one).await.not_found();
+    assert_eq!(maintainer.delete(&upstream_path).await.status, 204);
+    reader.get(&upstream_path).await.not_found();
     let listed = reader.get(&v4("registries/1/upstreams")).await;
     assert_eq!(
         (listed.each("id")[1].clone(), &listed.body[1]["registry_upstream"]["position"]),
@@ -155,9 +156,9 @@ async fn a_changed_address_drops_the_credentials() {
     let maintainer = office.maintainer();
     let body = json!({ "url": "http://127.0.0.1:1", "name": "a", "username": "u", "password": "p" });
     let id = maintainer.post(&v4("registries/1/upstreams"), body).await.id();
-    let one = v4(&format!("upstreams/{id}"));
+    let upstream_path = v4(&format!("upstreams/{id}"));
     let patch = async |body: Value| {
-        let reply = maintainer.patch(&one, body).await;
+        let reply = maintainer.patch(&upstream_path, body).await;
         assert_eq!(reply.status, 200, "{reply:?}");
         office.stored(id).await
     };
@@ -167,7 +168,7 @@ async fn a_changed_address_drops_the_credentials() {
     assert_eq!(patch(json!({ "username": "v" })).await, pair("v", "q"));
     assert_eq!(patch(json!({ "url": "http://127.0.0.1:2", "username": "v", "password": "r" })).await, pair("v", "r"));
     assert_eq!(patch(json!({ "url": "http://127.0.0.1:3" })).await, None);
-    maintainer.patch(&one, json!({ "password": "p" })).await.refused("username", "can't be blank");
+    maintainer.patch(&upstream_path, json!({ "password": "p" })).await.refused("username", "can't be blank");
     assert_eq!(patch(json!({ "username": "u", "password": "p" })).await, pair("u", "p"));
     assert_eq!(patch(json!({ "url": "http://127.0.0.1:4", "username": "u" })).await, None, "never the stored password");
     assert_eq!(patch(json!({ "username": "u", "password": "p" })).await, pair("u", "p"));
@@ -336,20 +337,20 @@ async fn address_and_rules_are_changed_in_one_step() {
     let office = ManagementWorld::open().await;
     let made = json!({ "url": "http://127.0.0.1:1", "name": "a", "username": "u", "password": "p" });
     let id = office.maintainer().post("/api/v1/registries/1/upstreams", made).await.id();
-    let one = format!("/api/v1/upstreams/{id}");
+    let upstream_path = format!("/api/v1/upstreams/{id}");
     let before = office.row(id).await;
     let moved = |image: &str| {
         json!({ "url": "http://127.0.0.1:2", "name": "b", "description": "d", "on_error": "next", "cache_validity_seconds": 90,
                 "rules": [{ "effect": "deny", "image": image }] })
     };
-    let refused = office.maintainer().patch(&one, moved("Secret")).await;
+    let refused = office.maintainer().patch(&upstream_path, moved("Secret")).await;
     refused.refused("rules", "rule 1: image contains a character that is not allowed");
     assert_eq!(office.row(id).await, before, "it did not move without its rules");
     let closed = with(moved("secret/**"), json!({ "url": "http://10.0.0.1" }));
-    let closed = office.maintainer().patch(&one, closed).await;
+    let closed = office.maintainer().patch(&upstream_path, closed).await;
     assert!(closed.status == 400 && closed.body["message"]["url"].is_array(), "{closed:?}");
 
-    let changed = office.maintainer().patch(&one, moved("secret/**")).await;
+    let changed = office.maintainer().patch(&upstream_path, moved("secret/**")).await;
     assert_eq!((changed.status, &changed.body["rules"][0]["image"]), (200, &json!("secret/**")), "{changed:?}");
     let moved_at = office.row(id).await.epoch;
     let routing = office.world.configuration().await.registries[0].routing;
@@ -359,7 +360,7 @@ async fn address_and_rules_are_changed_in_one_step() {
     }
     assert_eq!(office.stored(id).await, None, "credentials stay with the address that they were stored for");
     let signed = json!({ "url": "http://127.0.0.1:3", "username": "u", "password": "q" });
-    assert_eq!(office.maintainer().patch(&one, signed).await.body["rules"][0]["image"], "secret/**");
+    assert_eq!(office.maintainer().patch(&upstream_path, signed).await.body["rules"][0]["image"], "secret/**");
     assert_eq!(office.stored(id).await, pair("u", "q"));
 }
 

@@ -140,8 +140,12 @@ async fn several_ranges_get_a_multipart_response() {
         assert_eq!((counters.of(Kind::BlobGet), counters.of(Kind::BlobHead)), (1, 0));
         let refused = world.request(Method::GET, &path, &[("range", "bytes=0-,0-,0-")]).await;
         assert_eq!((refused.status, refused.code().as_str()), (StatusCode::RANGE_NOT_SATISFIABLE, "RANGE_INVALID"));
-        let one = world.request(Method::GET, &path, &[("range", "bytes=0-9,9000000-")]).await;
-        assert_eq!((one.header("content-range"), one.body.len()), ("bytes 0-9/9000000", 10), "one part needs no frame");
+        let single_part = world.request(Method::GET, &path, &[("range", "bytes=0-9,9000000-")]).await;
+        assert_eq!(
+            (single_part.header("content-range"), single_part.body.len()),
+            ("bytes 0-9/9000000", 10),
+            "one part needs no frame"
+        );
     }
 }
 

@@ -4,7 +4,7 @@ use futures::StreamExt as _;
 use reqwest::{Method, StatusCode};
 use roadstead_storage::ChecksumKeys;
 use roadstead_storage::blob::{BlobStore as _, PutBody};
-use roadstead_storage::object::{ObjectTier, Options};
+use roadstead_storage::object::{ObjectTier, ObjectTierOptions};
 use roadstead_synthetic::image::{Form, Image};
 use roadstead_synthetic::index::Index;
 use roadstead_synthetic::registry::{Config, Effect, Fault, Kind, Redirect};
@@ -329,7 +329,7 @@ async fn a_forged_layer_is_downloaded_again() {
     world.stop().await;
     let folder = world.folder.path().join("blobs");
     let keys = ChecksumKeys::new(&[66; 32], &[]);
-    let attacker = ObjectTier::open_local(&folder, &keys, Options::local(8 << 20, 1 << 20)).await.unwrap();
+    let attacker = ObjectTier::open_local(&folder, &keys, ObjectTierOptions::local(8 << 20, 1 << 20)).await.unwrap();
     let forged = futures::stream::iter([Ok(vec![b'!'; 9_000_000].into())]).boxed();
     attacker.put(&key, PutBody::verified(forged)).await.unwrap();
     drop(attacker);

@@ -42,8 +42,13 @@ async fn json_of(world: &GatewayFixture, path: &str) -> Option<Value> {
 async fn verify(world: &GatewayFixture, image: &Image) -> usize {
     let list = json_of(world, &format!("a/referrers/{}", image.digest())).await.unwrap();
     let mut references = vec![cosign_tag(image)];
-    references
-        .extend(list["manifests"].as_array().unwrap().iter().map(|one| one["digest"].as_str().unwrap().to_owned()));
+    references.extend(
+        list["manifests"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|descriptor| descriptor["digest"].as_str().unwrap().to_owned()),
+    );
     let mut found = 0;
     for reference in references {
         let Some(signature) = json_of(world, &manifest("a", &reference)).await else { continue };

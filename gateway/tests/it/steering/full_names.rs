@@ -110,9 +110,9 @@ async fn why_and_the_audit_log_keep_to_the_host_that_is_asked_about() {
     }
     for (host, name) in [("docker.io", "docker.io/team/store"), ("dhi.io", "dhi.io/team/store")] {
         let why = office.admin().get(&format!("/api/v1/why?text=cache.example.com/all/{name}:2")).await.body;
-        assert_eq!(Vec::from_iter(why["stories"].as_array().unwrap().iter().map(|one| &one["name"])), [name]);
+        assert_eq!(Vec::from_iter(why["stories"].as_array().unwrap().iter().map(|story| &story["name"])), [name]);
         assert_eq!(office.explained(&format!("{name}:2")).await["last_failure"]["name"], name);
         let records = office.audited(&format!("kind=pull&image={host}"), "status").await;
-        assert_eq!(Vec::from_iter(records.iter().map(|one| &one["name"])), [name]);
+        assert_eq!(Vec::from_iter(records.iter().map(|record| &record["name"])), [name]);
     }
 }

@@ -16,8 +16,9 @@ impl ManagementWorld {
     /// Each client as `team principal tags pulls`.
     async fn who(&self, query: &str) -> Vec<String> {
         let answer = self.maintainer().get(&format!("/api/v1/pullers?{query}")).await.body;
-        let line = |one: &Value| {
-            format!("{} {} {} {}", one["team"], one["principal"], one["tags"], one["pulls"]).replace('"', "")
+        let line = |puller: &Value| {
+            format!("{} {} {} {}", puller["team"], puller["principal"], puller["tags"], puller["pulls"])
+                .replace('"', "")
         };
         answer["pullers"].as_array().unwrap_or_else(|| panic!("{answer}")).iter().map(line).collect()
     }

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use roadstead_proto::clock::ManualClock;
-use roadstead_proto::configuration::upstream::{Base, CredentialId};
+use roadstead_proto::configuration::upstream::{CredentialId, RegistryBaseUrl};
 
 use super::*;
 
@@ -22,7 +22,7 @@ impl GuardFixture {
         let clock = Arc::new(ManualClock::at(Timestamp(1_000_000)));
         let metrics = UpstreamMetrics::default();
         let (guard, refusals) = CredentialGuard::new(Arc::clone(&clock) as Arc<_>, metrics);
-        let base = Base::from_stored("https://registry.example:443".to_owned());
+        let base = RegistryBaseUrl::from_stored("https://registry.example:443".to_owned());
         let account = UpstreamAccount {
             source: SourceId { base, credential: CredentialId([7; 16]) },
             upstream: UpstreamId(1),

@@ -46,7 +46,7 @@ impl Speeds {
 /// What is known about a server that sends blobs: its throughput, and its open connections. All downloads from the
 /// server share it.
 #[derive(Debug, Default)]
-pub struct Host {
+pub struct BlobHost {
     /// The bytes that all connections to this host have delivered.
     delivered: AtomicU64,
     state: Mutex<HostState>,
@@ -98,17 +98,17 @@ impl HostState {
     }
 }
 
-impl Host {
+impl BlobHost {
     /// Reserves an optional connection, which only makes a pull faster. Returns `None` if the host has recently
     /// reported overload, and the resulting limit on such connections is reached.
-    pub fn speed_up(self: &Arc<Self>) -> Option<SpeedUp> {
+    pub fn speed_up(self: &Arc<Self>) -> Option<SpeedUpPermit> {
         let mut state = self.state.lock();
         if state.room() == 0 {
             return None;
         }
 
         state.speed_ups += 1;
-        Some(SpeedUp { host: Arc::clone(self), withdrawal: state.withdrawal.clone() })
+        Some(SpeedUpPermit { host: Arc::clone(self), withdrawal: state.withdrawal.clone() })
     }
 
     /// Reduces the load on a host that has answered 429 or 503. Closes all optional connections (parallel ranges,
@@ -172,7 +172,7 @@ impl Host {
 
     /// Reserves `connections` connections for a probe, which tests whether more connections are faster. Returns `None`
     /// if the last probe was too recent, or if the host accepts too few connections.
-    pub(super) fn begin_probe(self: &Arc<Self>, connections: usize) -> Option<Vec<SpeedUp>> {
+    pub(super) fn begin_probe(self: &Arc<Self>, connections: usize) -> Option<Vec<SpeedUpPermit>> {
         let mut state = self.state.lock();
         if state.room() <= connections || state.probe.is_some_and(|(began, pause)| began.elapsed() < pause) {
             return None;
@@ -221,7 +221,7 @@ impl ThroughputMark {
     }
 }
 
-struct PlainConnection(Arc<Host>);
+struct PlainConnection(Arc<BlobHost>);
 
 impl PlainConnection {
     fn count(&self, bytes: usize) {
@@ -238,19 +238,19 @@ impl Drop for PlainConnection {
 /// The permission for an optional connection, which only saves time: a parallel range, a speed test or a prefetch. It
 /// is withdrawn if the host reports overload.
 #[derive(Debug)]
-pub struct SpeedUp {
-    host: Arc<Host>,
+pub struct SpeedUpPermit {
+    host: Arc<BlobHost>,
     withdrawal: CancellationToken,
 }
 
-impl SpeedUp {
+impl SpeedUpPermit {
     /// Runs `work` on the optional connection. Cancels it and returns `None` if the host reports overload first.
     pub async fn run<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         self.withdrawal.run_until_cancelled(work).await
     }
 }
 
-impl Drop for SpeedUp {
+impl Drop for SpeedUpPermit {
     fn drop(&mut self) {
         let mut state = self.host.state.lock();
         state.speed_ups -= 1;

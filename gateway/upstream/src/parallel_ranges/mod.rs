@@ -2,7 +2,7 @@
 //!
 //! Parallel requests help if the server limits the speed of each connection, or if packets are lost. On a saturated
 //! link they only add congestion. So [`ParallelRanges::split`] first reads on a single connection, until its speed
-//! stops growing (module `plateau`). It then switches to ranges only if the [`Host`] can deliver more. The evidence for
+//! stops growing (module `plateau`). It then switches to ranges only if the [`BlobHost`] can deliver more. The evidence for
 //! that is a speed test (module `probe`), or a higher speed earlier in the download.
 //!
 //! The range requests themselves are run by `roadstead_storage::read_ahead`.
@@ -14,6 +14,6 @@ mod split;
 #[cfg(test)]
 mod tests;
 
-pub use host::{Host, SpeedUp};
+pub use host::{BlobHost, SpeedUpPermit};
 pub use roadstead_storage::read_ahead::{ByteStream, RangeSource};
 pub use split::ParallelRanges;

@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::host::{Host, Speeds, ThroughputMark};
+use super::host::{BlobHost, Speeds, ThroughputMark};
 use roadstead_storage::read_ahead::speed;
 
 const SHORTEST_ROUND: Duration = Duration::from_millis(50);
@@ -62,7 +62,7 @@ pub(super) struct Rounds {
 }
 
 impl Rounds {
-    pub(super) fn new(host: &Host, round_bytes: u64) -> Self {
+    pub(super) fn new(host: &BlobHost, round_bytes: u64) -> Self {
         let began = host.mark();
         Self {
             opened_at: began.at,
@@ -88,7 +88,7 @@ impl Rounds {
 
     /// Records a chunk of `bytes` that arrived after a wait of `waited`. Returns the measured speeds if this ends a
     /// round, and the connection has stopped speeding up.
-    pub(super) fn add(&mut self, host: &Host, bytes: u64, waited: Duration) -> Option<Plateau> {
+    pub(super) fn add(&mut self, host: &BlobHost, bytes: u64, waited: Duration) -> Option<Plateau> {
         self.waited += waited;
         let plateau = self.detect_burst(host, bytes, waited).and_then(|start| self.end_round(start));
         self.received += bytes;
@@ -96,7 +96,7 @@ impl Rounds {
     }
 
     /// Records a chunk that arrived during a probe. The probe distorts the speeds, so no round ends.
-    pub(super) fn skip(&mut self, host: &Host, bytes: u64, waited: Duration) {
+    pub(super) fn skip(&mut self, host: &BlobHost, bytes: u64, waited: Duration) {
         if let Some(start) = self.detect_burst(host, bytes, waited) {
             self.restart(start);
         }
@@ -104,7 +104,7 @@ impl Rounds {
     }
 
     /// Returns the moment just before a chunk, unless the chunk followed its predecessor much sooner than usual.
-    fn detect_burst(&mut self, host: &Host, bytes: u64, waited: Duration) -> Option<ThroughputMark> {
+    fn detect_burst(&mut self, host: &BlobHost, bytes: u64, waited: Duration) -> Option<ThroughputMark> {
         self.chunks += 1;
         let mean_interval = self.opened_at.elapsed().div_f64(self.chunks as f64);
         // A stall inflates the mean, after which a smooth connection would look like one endless burst.

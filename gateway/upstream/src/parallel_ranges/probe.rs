@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::host::{Host, REMEMBERED_FOR, Speeds, ThroughputMark};
+use super::host::{BlobHost, REMEMBERED_FOR, Speeds, ThroughputMark};
 use super::plateau::Plateau;
 use roadstead_storage::read_ahead::{RangeSource, speed};
 
@@ -56,7 +56,7 @@ impl Probes {
     /// belongs to the download's own connection, which still has `rest` bytes to read.
     pub(super) fn start<E: Send + 'static>(
         &mut self,
-        host: &Arc<Host>,
+        host: &Arc<BlobHost>,
         source: &Arc<dyn RangeSource<E>>,
         plateau: Plateau,
         bursts: watch::Receiver<ThroughputMark>,
@@ -102,7 +102,7 @@ impl Probes {
 
 /// Reads `range` on each of `connections` new connections, and observes the effect on the host's total speed.
 struct Probe {
-    host: Arc<Host>,
+    host: Arc<BlobHost>,
     range: Range<u64>,
     connections: u64,
     bursts: watch::Receiver<ThroughputMark>,

@@ -21,7 +21,7 @@ use roadstead_proto::limits;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
 
-use super::host::{Host, ThroughputMark};
+use super::host::{BlobHost, ThroughputMark};
 use super::plateau::{Plateau, Rounds};
 use super::probe::Probes;
 use roadstead_storage::ReadBudget;
@@ -80,7 +80,7 @@ impl ParallelRanges {
         &self,
         body: ByteStream<E>,
         range: Range<u64>,
-        host: &Arc<Host>,
+        host: &Arc<BlobHost>,
         source: Arc<dyn RangeSource<E>>,
     ) -> ByteStream<E> {
         if range.end.saturating_sub(range.start) < SHORTEST_REST * self.unit {
@@ -112,7 +112,7 @@ struct Connection<E> {
 }
 
 impl<E: 'static> Connection<E> {
-    fn new(body: ByteStream<E>, host: &Arc<Host>, unit: u64) -> Self {
+    fn new(body: ByteStream<E>, host: &Arc<BlobHost>, unit: u64) -> Self {
         Self { body: host.counted(body), rounds: Rounds::new(host, unit / 4) }
     }
 }
@@ -130,7 +130,7 @@ struct Ranges<E> {
 
 struct SplitBody<E> {
     source: Arc<dyn RangeSource<E>>,
-    host: Arc<Host>,
+    host: Arc<BlobHost>,
     unit: u64,
     memory: [ReadBudget; 2],
     single: Option<Connection<E>>,
@@ -306,7 +306,7 @@ impl<E: Send + 'static> SplitBody<E> {
 /// caller falls back to one request for the rest of the object. A timeout is sent to `pieces` as an error instead,
 /// because the fallback could make the client wait through a second timeout.
 async fn read_range<E: Send>(
-    host: &Host,
+    host: &BlobHost,
     source: Arc<dyn RangeSource<E>>,
     mut rest: Range<u64>,
     read: Arc<RangeRead>,

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::parallel_ranges::{ByteStream, Host, ParallelRanges, RangeSource};
+use crate::parallel_ranges::{BlobHost, ByteStream, ParallelRanges, RangeSource};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -44,7 +44,7 @@ struct Source {
     open: Arc<()>,
     most_open: Mutex<usize>,
     readers: usize,
-    host: Arc<Host>,
+    host: Arc<BlobHost>,
     ranges: Arc<ParallelRanges>,
 }
 

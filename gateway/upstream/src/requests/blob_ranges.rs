@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::parallel_ranges::{ByteStream, Host, RangeSource};
+use crate::parallel_ranges::{BlobHost, ByteStream, RangeSource};
 use async_trait::async_trait;
 use futures::TryStreamExt as _;
 use http::header::{ACCEPT_ENCODING, CONTENT_RANGE, RANGE, RETRY_AFTER};
@@ -53,7 +53,7 @@ pub struct BlobRanges {
 }
 
 impl BlobRanges {
-    pub fn host(&self) -> Arc<Host> {
+    pub fn host(&self) -> Arc<BlobHost> {
         self.client.host(&self.at.chain.url)
     }
 

@@ -7,7 +7,7 @@ use roadstead_proto::cache::lease::{LeaseKey, SessionId};
 use roadstead_proto::cache::object::{EvictionPosition, StoredObject};
 use roadstead_proto::configuration::registry::{GroupId, RegionId, UpstreamId};
 use roadstead_proto::configuration::rule::{Rule, TagPattern};
-use roadstead_proto::configuration::upstream::Base;
+use roadstead_proto::configuration::upstream::RegistryBaseUrl;
 use roadstead_proto::configuration::verdict::Verdict;
 use roadstead_proto::epoch::{Epoch, FencingToken, Revision};
 use roadstead_proto::image::digest::{Algorithm, Digest};
@@ -350,7 +350,7 @@ pub fn entry_of_content_key(key: &[u8]) -> Option<EntryRef> {
 }
 
 /// Key of `Table::DigestOrigins`.
-pub fn digest_origin_key(base: &Base, digest: &Digest) -> Vec<u8> {
+pub fn digest_origin_key(base: &RegistryBaseUrl, digest: &Digest) -> Vec<u8> {
     Key::default().text(base.as_str()).digest(digest).0
 }
 

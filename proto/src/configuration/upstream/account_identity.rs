@@ -1,6 +1,6 @@
 //! The stored credentials of an upstream, and the identity of an account at a registry.
 
-use super::url::Base;
+use super::url::RegistryBaseUrl;
 use crate::configuration::secret::SealedSecret;
 use crate::epoch::Revision;
 use crate::time::Timestamp;
@@ -14,7 +14,7 @@ pub struct CredentialId(pub [u8; 16]);
 /// there. Several upstreams can have the same source.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SourceId {
-    pub base: Base,
+    pub base: RegistryBaseUrl,
     /// Identifies the credentials that are used at the registry.
     pub credential: CredentialId,
 }

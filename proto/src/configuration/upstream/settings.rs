@@ -295,13 +295,13 @@ mod tests {
             }),
             ..UpstreamSettings::new("name", url.parse().unwrap())
         };
-        let one = settings("https://docker.io", Some(1));
-        assert!(one.is_duplicate_of(&settings("https://registry-1.docker.io:443/", Some(1))));
-        assert!(!one.is_duplicate_of(&settings("https://docker.io", Some(2))));
-        assert!(!one.is_duplicate_of(&settings("https://docker.io", None)));
-        assert!(!one.is_duplicate_of(&settings("http://docker.io", Some(1))));
-        assert!(!one.is_duplicate_of(&settings("https://docker.io/v2/library", Some(1))));
-        assert!(!one.is_duplicate_of(&settings("https://docker.io/base", Some(1))));
+        let docker_hub = settings("https://docker.io", Some(1));
+        assert!(docker_hub.is_duplicate_of(&settings("https://registry-1.docker.io:443/", Some(1))));
+        assert!(!docker_hub.is_duplicate_of(&settings("https://docker.io", Some(2))));
+        assert!(!docker_hub.is_duplicate_of(&settings("https://docker.io", None)));
+        assert!(!docker_hub.is_duplicate_of(&settings("http://docker.io", Some(1))));
+        assert!(!docker_hub.is_duplicate_of(&settings("https://docker.io/v2/library", Some(1))));
+        assert!(!docker_hub.is_duplicate_of(&settings("https://docker.io/base", Some(1))));
     }
 
     #[test]

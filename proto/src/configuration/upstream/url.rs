@@ -52,16 +52,16 @@ impl UpstreamUrl {
     }
 
     /// The registry at this address: the origin, and the path before `/v2`.
-    pub fn base(&self) -> Base {
-        Base(format!("{}{}", self.origin().as_str(), self.url.path().trim_end_matches('/')))
+    pub fn base(&self) -> RegistryBaseUrl {
+        RegistryBaseUrl(format!("{}{}", self.origin().as_str(), self.url.path().trim_end_matches('/')))
     }
 
     /// The address including its repository prefix, such as `https://host:443/v2/project`. Without a prefix, this
     /// equals [`Self::base`].
-    pub(super) fn covered(&self) -> Base {
+    pub(super) fn covered(&self) -> RegistryBaseUrl {
         let base = self.base();
         match &self.repository_prefix {
-            Some(prefix) => Base(format!("{}/v2/{prefix}", base.as_str())),
+            Some(prefix) => RegistryBaseUrl(format!("{}/v2/{prefix}", base.as_str())),
             None => base,
         }
     }
@@ -201,15 +201,15 @@ impl Origin {
 /// The base URL of a registry: scheme, host, port, and any path before `/v2`. The path is included because one host may
 /// serve a separate registry under each path.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Base(String);
+pub struct RegistryBaseUrl(String);
 
-impl Base {
+impl RegistryBaseUrl {
     /// `scheme://host:port`, or `scheme://host:port/path`.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// Restores a value from the text that [`Base::as_str`] returned.
+    /// Restores a value from the text that [`RegistryBaseUrl::as_str`] returned.
     pub fn from_stored(text: String) -> Self {
         Self(text)
     }

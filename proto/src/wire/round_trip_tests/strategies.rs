@@ -28,8 +28,8 @@ use crate::configuration::rule::{Effect, GroupRules, OwnedImages, Rule, Rules};
 use crate::configuration::secret::SealedSecret;
 use crate::configuration::token::{Role, TokenHash, TokenUse};
 use crate::configuration::upstream::{
-    ApprovedSettings, Auth, AuthMethod, Base, CredentialId, Credentials, OnError, OnNotFound, Rotation, SourceId,
-    UpstreamSettings,
+    ApprovedSettings, Auth, AuthMethod, CredentialId, Credentials, OnError, OnNotFound, RegistryBaseUrl, Rotation,
+    SourceId, UpstreamSettings,
 };
 use crate::epoch::{Epoch, FencingToken, Revision};
 use crate::image::digest::{Algorithm, Digest};
@@ -96,7 +96,7 @@ pub(super) fn entry() -> impl Strategy<Value = EntryRef> {
 
 pub(super) fn lease_key() -> impl Strategy<Value = LeaseKey> {
     let blob = (region(), ".{0,20}", any::<[u8; 16]>(), digest()).prop_map(|(region, origin, credential, digest)| {
-        let source = SourceId { base: Base::from_stored(origin), credential: CredentialId(credential) };
+        let source = SourceId { base: RegistryBaseUrl::from_stored(origin), credential: CredentialId(credential) };
         LeaseKey::Blob { region, source, digest }
     });
     prop_oneof![blob, entry().prop_map(LeaseKey::Manifest)]
@@ -386,7 +386,7 @@ pub(super) fn configuration_command() -> impl Strategy<Value = Command> {
     let warm_up = option::of(option::of(warm_up()));
     let update = (any::<u64>(), option::of(name()), description, option::of(any::<bool>()), warm_up).prop_map(
         |(id, name, description, anonymous_pull, warm_up)| {
-            let prefix = anonymous_pull.map(|is_set| "ci".parse().ok().filter(|_| is_set));
+            let prefix = anonymous_pull.map(|is_set| if is_set { "ci".parse().ok() } else { None });
             Command::UpdateRegistry(UpdateRegistry {
                 id: RegistryId(id),
                 prefix,
@@ -650,7 +650,7 @@ pub(super) fn source_status() -> impl Strategy<Value = SourceStatus> {
             signed_in,
             recovered,
             group: GroupId(group),
-            source: SourceId { base: Base::from_stored(origin), credential: CredentialId(credential) },
+            source: SourceId { base: RegistryBaseUrl::from_stored(origin), credential: CredentialId(credential) },
             counted,
             rate,
             blobs,

@@ -69,7 +69,7 @@ impl Fleet {
 
     /// What one engine gets by mirror, or by prefix. `None` if the pull fails.
     fn pull(&self, engine: &str, by_prefix: bool, reference: &str) -> Option<String> {
-        let gateway = &self.gateways[ENGINES.iter().position(|one| *one == engine).unwrap()];
+        let gateway = &self.gateways[ENGINES.iter().position(|known| *known == engine).unwrap()];
         let host = if by_prefix {
             format!("{}/ci", gateway.url.trim_start_matches("http://"))
         } else {
@@ -124,7 +124,12 @@ async fn a_recall_stops_the_poison_at_all_gateways_and_names_who_got_it() {
     let recalled =
         fleet.sandbox.json(&format!("roadstead image recall {poison} --reason 'it steals credentials' --output json"));
     let clients = |answer: &serde_json::Value| -> BTreeSet<String> {
-        answer["pullers"].as_array().unwrap().iter().map(|one| one["principal"].as_str().unwrap().to_owned()).collect()
+        answer["pullers"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|puller| puller["principal"].as_str().unwrap().to_owned())
+            .collect()
     };
     let expected = BTreeSet::from(["token:podman", "token:containerd", "anonymous:127.0.0.1"].map(str::to_owned));
     assert_eq!(
@@ -162,9 +167,12 @@ async fn with_a_cooldown(is_strict: bool) {
     fleet.remove(&poison);
     let corrected = fleet.publish(3, &["latest"]).await;
     // The engines go on pulling while the cooldown of the poison ends, and then that of the correction.
-    let mut engines = ENGINES.into_iter().flat_map(|engine| [(engine, false), (engine, true)]).cycle();
+    let engines = ENGINES.into_iter().flat_map(|engine| [(engine, false), (engine, true)]).cycle();
     let end = std::time::Instant::now() + 3 * COOLDOWN;
-    while let Some((engine, by_prefix)) = engines.next().filter(|_| std::time::Instant::now() < end) {
+    for (engine, by_prefix) in engines {
+        if std::time::Instant::now() >= end {
+            break;
+        }
         match fleet.pull(engine, by_prefix, ":latest") {
             Some(digest) if digest == corrected => break,
             got => assert_eq!(got.as_ref(), Some(&good), "{engine}, by prefix: {by_prefix}"),

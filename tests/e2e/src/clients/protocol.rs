@@ -135,7 +135,9 @@ impl Repository {
 
     async fn send(&self, method: Method, path: &str, range: Option<&str>) -> Answer {
         let mut url = self.url.join(path).unwrap();
-        if let Some(namespace) = self.namespace.filter(|_| !path.contains("ns=")) {
+        if let Some(namespace) = self.namespace
+            && !path.contains("ns=")
+        {
             url.query_pairs_mut().append_pair("ns", namespace);
         }
         let mut request = self.client.request(method, url).header("accept", ACCEPT);

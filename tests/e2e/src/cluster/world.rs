@@ -149,7 +149,7 @@ impl ClusterFixture {
         }
         let mut gateways = Vec::new();
         for number in 1..=shape.gateways {
-            let region = shape.region.filter(|_| number == shape.gateways);
+            let region = if number == shape.gateways { shape.region } else { None };
             let nodes = if region.is_some() { &nodes[shape.nodes - 1..] } else { &nodes[..] };
             let config = GatewayConfig { number, region, other_region: shape.region };
             gateways.push(gateway(&network, &sandbox, &cluster, config, s3_address, &upstream, nodes).await);

@@ -147,10 +147,10 @@ impl TerraformFixture {
         let diagnostics = messages.flat_map(|message| {
             message["diagnostics"].as_array().cloned().unwrap_or(vec![message["diagnostic"].clone()])
         });
-        let error = |one: Value| {
+        let error = |diagnostic: Value| {
             Some((
-                one["snippet"]["code"].as_str().unwrap_or_default().trim().to_owned(),
-                one["detail"].as_str()?.to_owned(),
+                diagnostic["snippet"]["code"].as_str().unwrap_or_default().trim().to_owned(),
+                diagnostic["detail"].as_str()?.to_owned(),
             ))
         };
         diagnostics.filter_map(error).collect()

@@ -17,7 +17,7 @@ use roadstead_proto::metadata::{Leases, MetaStore};
 use roadstead_rpc::Dialer;
 use roadstead_storage::ChecksumKeys;
 use roadstead_storage::config::DiskConfig;
-use roadstead_storage::object::{ObjectTier, Options};
+use roadstead_storage::object::{ObjectTier, ObjectTierOptions};
 use roadstead_storage::open::OpenedStorage;
 use roadstead_storage::testing::faulty::FaultyStore;
 use tokio_util::sync::CancellationToken;
@@ -94,7 +94,8 @@ pub(crate) async fn components(
     // Most reads miss the memory. The disk evicts nothing, because its order after a restart depends on real times of files.
     storage.memory_bytes = 2 << 20;
     storage.disk = Some(DiskConfig { path: Path::new(name).join("cache"), max_bytes: Some(256 << 20) });
-    let options = Options { part_bytes: PART_BYTES, ..Options::cloud(storage.upload_bytes, CHECKSUM_BYTES) };
+    let options =
+        ObjectTierOptions { part_bytes: PART_BYTES, ..ObjectTierOptions::cloud(storage.upload_bytes, CHECKSUM_BYTES) };
     let keys = ChecksumKeys::new(&[1; 32], &[]);
     let objects = match ObjectTier::open(Arc::clone(bucket) as _, Some(Arc::clone(bucket) as _), &keys, options).await {
         Ok(objects) => objects,

@@ -73,7 +73,7 @@ fn any_actual() -> impl Strategy<Value = ServerState> {
                 .collect(),
         })
         .prop_map(|mut actual| {
-            let upstreams: Vec<u64> = actual.upstreams.iter().map(|one| one.id()).collect();
+            let upstreams: Vec<u64> = actual.upstreams.iter().map(|upstream| upstream.id()).collect();
             for registry in &mut actual.registries {
                 let id = registry.id();
                 let link = |(position, upstream_id): (u32, &u64)| RegistryUpstream {

@@ -31,7 +31,7 @@ use roadstead_proto::configuration::registry::RegionId;
 use roadstead_proto::limits;
 use roadstead_storage::blob::{BlobStore, BlobStream};
 use roadstead_storage::error::StorageError;
-use roadstead_upstream::parallel_ranges::{ByteStream, Host, ParallelRanges, RangeSource};
+use roadstead_upstream::parallel_ranges::{BlobHost, ByteStream, ParallelRanges, RangeSource};
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
@@ -53,7 +53,7 @@ pub struct Regions {
 struct OtherRegion {
     region: RegionId,
     store: Arc<dyn BlobStore>,
-    host: Arc<Host>,
+    host: Arc<BlobHost>,
     away_until: Mutex<Option<Instant>>,
 }
 

@@ -37,7 +37,7 @@ use roadstead_proto::time::{Monotonic, Timestamp};
 use roadstead_proto::{limits, trace};
 use roadstead_upstream::error::UpstreamAnswer;
 use roadstead_upstream::health::source::Circuit;
-use roadstead_upstream::parallel_ranges::SpeedUp;
+use roadstead_upstream::parallel_ranges::SpeedUpPermit;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::debug;
@@ -311,7 +311,7 @@ impl Prefetcher {
     }
 
     /// Waits until a prefetch download ends, or until a client requests the blob and so takes the download over.
-    async fn await_download(&self, download: &Arc<Download>, speed_up: SpeedUp) -> PrefetchOutcome {
+    async fn await_download(&self, download: &Arc<Download>, speed_up: SpeedUpPermit) -> PrefetchOutcome {
         let BlobTarget { view, repository, digest, .. } = &download.target;
 
         // `unused` lets a metric count the prefetched blobs that clients go on to request. The blob is added before its

@@ -73,7 +73,7 @@ async fn a_story_continues_the_steps_that_were_explained() {
     assert_eq!(texts(&explained), expected[..3]);
     assert_eq!((&story["summary"], &story["status"]), (&expected[5].into(), &502.into()));
     let stages: Vec<_> =
-        story["outline"].as_array().unwrap().iter().map(|one| [&one["fact"], &one["reasons"]]).collect();
+        story["outline"].as_array().unwrap().iter().map(|step| [&step["fact"], &step["reasons"]]).collect();
     let outline = json!([
         ["The client may use the registry", ["It needs no token for that."]],
         ["2 upstreams may answer", ["First `first`, then `second`."]],

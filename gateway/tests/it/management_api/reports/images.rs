@@ -48,7 +48,7 @@ async fn tags(office: &ManagementWorld) -> Vec<Value> {
 }
 
 fn each(list: &Value, field: &str) -> Vec<Value> {
-    list.as_array().unwrap().iter().map(|one| one[field].clone()).collect()
+    list.as_array().unwrap().iter().map(|row| row[field].clone()).collect()
 }
 
 #[tokio::test]

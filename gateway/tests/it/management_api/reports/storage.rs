@@ -224,7 +224,7 @@ fn object(world: &GatewayFixture, digest: &str) -> PathBuf {
 fn layers(storage: &Value) -> Vec<(u64, u64)> {
     let rounded = |value: &Value| value.as_u64().unwrap() / 10_000 * 10_000;
     let uses = storage["uses"].as_array().unwrap();
-    uses.iter().map(|one| (rounded(&one["bytes"]), rounded(&one["shared_bytes"]))).collect()
+    uses.iter().map(|usage| (rounded(&usage["bytes"]), rounded(&usage["shared_bytes"]))).collect()
 }
 
 #[tokio::test]

@@ -125,7 +125,7 @@ async fn pull_over_bad_links(mut world: ClusterFixture) {
     let network = &world.network;
     let lossy = NODES.iter().flat_map(|from| NODES.iter().map(move |to| (from, to))).filter(|(from, to)| from != to);
     let lossy: Vec<bool> = lossy.map(|(from, to)| network.lose(from, to, 5)).collect();
-    let lossy = lossy.into_iter().all(|one| one);
+    let lossy = lossy.into_iter().all(|is_lossy| is_lossy);
     let others = ["node1", "node2", "node3", "gateway2", "gateway3", "s3", "upstream"];
     let slow = network.slow("gateway1", &others, 2_000_000);
     let delayed = network.delay("gateway2", "node1", Duration::from_millis(20));
