@@ -160,5 +160,5 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The token {{ $labels.token }} of group {{ $labels.group }} expires in {{ $value }} days"
-          description: Give its clients a new token, then revoke this one.
+          description: Run `roadstead token rotate`, and give its clients the new secret.
           runbook: docs/fixing/runbook.md#roadsteadtokenexpires

@@ -452,7 +452,7 @@ pub struct Upstream {
     #[prost(uint64, tag = "6")]
     pub updated_at: u64,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Token {
     #[prost(uint64, tag = "1")]
     pub id: u64,
@@ -470,6 +470,27 @@ pub struct Token {
     pub expires_at: ::core::option::Option<u64>,
     #[prost(string, optional, tag = "8")]
     pub check: ::core::option::Option<::prost::alloc::string::String>,
+    /// absent: never rotated
+    #[prost(message, optional, tag = "9")]
+    pub rotation: ::core::option::Option<TokenRotation>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TokenRotation {
+    #[prost(uint64, tag = "1")]
+    pub generation: u64,
+    #[prost(uint64, tag = "2")]
+    pub at: u64,
+    #[prost(message, repeated, tag = "3")]
+    pub previous: ::prost::alloc::vec::Vec<PreviousSecret>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PreviousSecret {
+    #[prost(bytes = "vec", tag = "1")]
+    pub hash: ::prost::alloc::vec::Vec<u8>,
+    #[prost(uint64, tag = "2")]
+    pub generation: u64,
+    #[prost(uint64, tag = "3")]
+    pub expires_at: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SigningKey {
@@ -1396,6 +1417,9 @@ pub struct PullersPage {
     /// When a backup was last restored, which has lost the pulls since that backup; 0 if never.
     #[prost(uint64, tag = "5")]
     pub restored_at: u64,
+    /// The refusals of clients that may fall back to the origin.
+    #[prost(message, repeated, tag = "6")]
+    pub refusals: ::prost::alloc::vec::Vec<StatisticsRow>,
 }
 /// What the counts of a registry and an upstream are broken down by.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -1414,6 +1438,8 @@ pub enum Series {
     RefusedImages = 4,
     /// Answers with a manifest, by repository, digest, account and the requested tag. `pulls` counts GET requests, and
     /// `tag_lookups` HEAD requests. Stored in the table `pullers`, and not by day. A row without a digest reports a loss.
+    /// A row with a rule counts the refusals of a client that may fall back to the origin. Its digest is all zeros if the
+    /// request was refused before the digest was known.
     Digests = 5,
 }
 impl Series {
@@ -1491,7 +1517,7 @@ pub struct Proposal {
     pub open_shared_upstreams: bool,
     #[prost(
         oneof = "proposal::Command",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 58, 59, 60, 61, 62, 63, 64, 65, 66, 67, 68"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 58, 59, 60, 61, 62, 63, 64, 65, 66, 67, 68, 69"
     )]
     pub command: ::core::option::Option<proposal::Command>,
 }
@@ -1627,6 +1653,8 @@ pub mod proposal {
         ChangeWebhook(super::ChangeWebhook),
         #[prost(message, tag = "68")]
         PutOutbox(super::Outbox),
+        #[prost(message, tag = "69")]
+        RotateToken(super::RotateToken),
     }
 }
 /// Limits on the size of the configuration, in bytes of the message that carries it.
@@ -1912,6 +1940,18 @@ pub struct CreateToken {
     pub expires_at: ::core::option::Option<u64>,
     #[prost(string, optional, tag = "6")]
     pub check: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RotateToken {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(bytes = "vec", tag = "2")]
+    pub hash: ::prost::alloc::vec::Vec<u8>,
+    #[prost(uint64, optional, tag = "3")]
+    pub expires_at: ::core::option::Option<u64>,
+    /// milliseconds
+    #[prost(uint64, tag = "4")]
+    pub overlap: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RevokeToken {
@@ -2732,7 +2772,7 @@ pub struct TokensView {
     #[prost(message, repeated, tag = "1")]
     pub tokens: ::prost::alloc::vec::Vec<TokenView>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TokenView {
     #[prost(message, optional, tag = "1")]
     pub token: ::core::option::Option<Token>,

@@ -293,6 +293,9 @@ pub const META_RETRY_PAUSE_MAX: Duration = Duration::from_millis(400);
 pub const JWT_LIFETIME: Duration = Duration::from_mins(5);
 /// Days until a new token expires, unless its creator chooses otherwise. A forgotten token should not stay valid.
 pub const TOKEN_DAYS_DEFAULT: u32 = 90;
+/// For how long a token's earlier secrets stay valid after a rotation, by default and at most.
+pub const TOKEN_OVERLAP_DEFAULT: Duration = Duration::from_hours(7 * 24);
+pub const TOKEN_OVERLAP_MAX: Duration = Duration::from_hours(365 * 24);
 /// Lifetime of login tokens: JWTs that clients present as a password. Docker keeps a password until its pull ends.
 pub const LOGIN_TOKEN_LIFETIME: Duration = Duration::from_hours(1);
 /// How far an external clock may differ from the local one. This applies to the times in a JWT, and to checking the

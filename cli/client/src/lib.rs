@@ -73,7 +73,7 @@ pub enum Command {
     /// Show how many pulls use hardened images, and which teams and images are left
     #[command(long_about = adoption::LONG_ABOUT)]
     Adoption(WithFlags<adoption::Flags>),
-    /// Create, list and revoke tokens, and replace the admin token
+    /// Create, list, rotate and revoke tokens
     Token(WithSubcommand<token::Command>),
     /// Let CI jobs, pods and people sign in with their own identity
     SignIn(WithSubcommand<sign_in::Command>),

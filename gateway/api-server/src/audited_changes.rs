@@ -153,6 +153,7 @@ pub(super) fn described(command: &Command, outcome: Option<&Outcome>, snapshot: 
         }
         Command::CreateToken(create) => change("token.create", created, Some(create.name.as_str()), Some(create.group)),
         Command::SetAdminToken(_) => change("token.rotate", None, Some(ADMIN_TOKEN_NAME), None),
+        Command::RotateToken { id, .. } => change("token.rotate", Some(id.0), None, None),
         Command::RevokeToken(id) => change("token.revoke", Some(id.0), None, None),
         Command::AddSigningKey { .. } => change("signing_key.add", None, None, None),
         Command::RetireSigningKey(id) => change("signing_key.retire", Some(id.0), None, None),

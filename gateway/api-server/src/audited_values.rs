@@ -171,7 +171,8 @@ fn settings(change: &AuditedChange, all: &Configuration) -> Option<Value> {
         "token" => {
             let token = api::Token::new(all.tokens.iter().find(|token| Some(token.id.0) == id)?, None);
             let group = group_path(all, GroupId(token.group_id));
-            json!({ "name": token.name, "group": group, "role": token.role, "check": token.check, "expires_at": token.expires_at })
+            json!({ "name": token.name, "group": group, "role": token.role, "check": token.check, "expires_at": token.expires_at,
+                "previous_expires_at": token.previous_expires_at })
         }
         "identity_provider" => {
             let provider = all.identity_providers.iter().find(|provider| Some(provider.id.0) == id)?;

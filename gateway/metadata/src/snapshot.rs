@@ -63,6 +63,10 @@ impl FromIterator<Token> for TokenIndex {
     fn from_iter<I: IntoIterator<Item = Token>>(tokens: I) -> Self {
         let mut index = Self::default();
         for token in tokens {
+            for secret in token.previous_secrets() {
+                index.by_hash.insert(secret.hash, Arc::new(token.with_secret(secret)));
+            }
+
             let token = Arc::new(token);
             index.by_hash.insert(token.hash, Arc::clone(&token));
             index.by_id.insert(token.id, token);
@@ -72,13 +76,24 @@ impl FromIterator<Token> for TokenIndex {
 }
 
 impl TokenIndex {
-    /// Finds the token that a client presented.
+    /// Finds the token that a client presented. For a previous secret, the result has that secret's expiry time.
     pub fn presented(&self, hash: &TokenHash) -> Option<&Arc<Token>> {
         self.by_hash.get(hash)
     }
 
     pub fn of(&self, id: TokenId) -> Option<&Arc<Token>> {
         self.by_id.get(&id)
+    }
+
+    /// Finds a token with the secret of this [generation](Token::generation). `None` if that secret was discarded.
+    pub fn of_generation(&self, id: TokenId, generation: u64) -> Option<&Arc<Token>> {
+        let token = self.of(id)?;
+        if token.generation() == generation {
+            return Some(token);
+        }
+
+        let secret = token.previous_secrets().iter().find(|secret| secret.generation == generation)?;
+        self.presented(&secret.hash)
     }
 
     pub fn all(&self) -> impl Iterator<Item = &Arc<Token>> {

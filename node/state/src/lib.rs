@@ -200,6 +200,9 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
         Command::SetAdminToken(hash) => tokens::set_admin(context, *hash),
         Command::SignOut { owner, ends_at } => sign_outs::add(context, owner, *ends_at),
         Command::CreateToken(create) => tokens::create(context, create),
+        Command::RotateToken { id, hash, expires_at, overlap } => {
+            tokens::rotate(context, *id, *hash, *expires_at, *overlap)
+        }
         Command::RevokeToken(id) => tokens::revoke(context, *id),
         Command::RecordTokenUses(uses) => tokens::record_uses(context, uses),
         Command::AddSigningKey { sealed, public, newest } => signing_keys::add(context, sealed, *public, *newest),

@@ -216,7 +216,9 @@ impl Sweep {
             Table::StatisticsByDay | Table::StatisticsByHalfHour => true,
             Table::Tokens => {
                 let token = Token::decode(value)?;
-                let is_obsolete = token.expires_at.is_some_and(|at| self.confirmed.since(at) > EXPIRED_TOKEN_KEPT);
+                let is_long_past = |at| self.confirmed.since(at) > EXPIRED_TOKEN_KEPT;
+                let is_obsolete = token.expires_at.is_some_and(is_long_past)
+                    && token.previous_secrets().iter().all(|secret| is_long_past(secret.expires_at));
                 if is_obsolete {
                     tokens::revoke(context, token.id)?;
                 }

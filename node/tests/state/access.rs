@@ -65,6 +65,7 @@ fn a_created_token_has_the_requested_settings() {
     assert_eq!(applied.outcome, Ok(Outcome::TokenCreated(TokenId(1))));
     assert_eq!(applied.changes[0].kind, Changed::Configuration, "gateways are notified");
     let expected = Token {
+        rotation: None,
         check: None,
         id: TokenId(1),
         name: "ci".to_owned(),

@@ -51,6 +51,57 @@ pub struct Token {
     pub expires_at: Option<Timestamp>,
     /// Set for the token of a worker, which may do nothing but run this check.
     pub check: Option<CheckName>,
+    /// `None` if the token still has its first secret.
+    pub rotation: Option<TokenRotation>,
+}
+
+/// The latest rotation of a token's secret.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TokenRotation {
+    /// How often the token has been rotated.
+    pub generation: u64,
+    pub at: Timestamp,
+    /// Earlier secrets that were still valid after this rotation. They may have expired since.
+    pub previous: Vec<PreviousSecret>,
+}
+
+/// A secret that was replaced, and that stays valid until its clients have received the new one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PreviousSecret {
+    pub hash: TokenHash,
+    /// The token's [generation](Token::generation) while this was its current secret.
+    pub generation: u64,
+    pub expires_at: Timestamp,
+}
+
+impl Token {
+    /// The number of the current secret, starting at 0. A JWT records it, so that it expires with the secret that it
+    /// was issued for.
+    pub fn generation(&self) -> u64 {
+        self.rotation.as_ref().map_or(0, |rotation| rotation.generation)
+    }
+
+    /// When the current secret was issued.
+    pub fn issued_at(&self) -> Timestamp {
+        self.rotation.as_ref().map_or(self.created_at, |rotation| rotation.at)
+    }
+
+    pub fn previous_secrets(&self) -> &[PreviousSecret] {
+        self.rotation.as_ref().map_or(&[], |rotation| &rotation.previous)
+    }
+
+    /// Whether `hash` belongs to the current secret or to a previous one.
+    pub fn has_secret(&self, hash: &TokenHash) -> bool {
+        self.hash == *hash || self.previous_secrets().iter().any(|secret| secret.hash == *hash)
+    }
+
+    /// The token as it appears to a client that presents a previous secret: the same identity, with that secret's
+    /// expiry time.
+    #[must_use]
+    pub fn with_secret(&self, secret: &PreviousSecret) -> Self {
+        let rotation = TokenRotation { generation: secret.generation, at: self.issued_at(), previous: Vec::new() };
+        Self { hash: secret.hash, expires_at: Some(secret.expires_at), rotation: Some(rotation), ..self.clone() }
+    }
 }
 
 /// The latest use of an access token, which a gateway reports to the metadata nodes.

@@ -180,6 +180,15 @@ pub enum Command {
         ends_at: Timestamp,
     },
     CreateToken(CreateToken),
+    /// Gives a token a new secret. Its ID and name stay, and so do the rules and teams that refer to it.
+    RotateToken {
+        id: TokenId,
+        hash: TokenHash,
+        /// When the new secret expires; `None` means never.
+        expires_at: Option<Timestamp>,
+        /// For how long all earlier secrets stay valid at most. A rotation never extends their lifetime.
+        overlap: std::time::Duration,
+    },
     /// Removes an access token. Neither it nor the JWTs that were issued in exchange for it are accepted any longer.
     RevokeToken(TokenId),
     /// Records when tokens were last used. Unknown tokens are ignored.

@@ -46,6 +46,7 @@ variant_by_variant! {
             PutToken { name, hash, group, role, expires_at },
         [Command::SetAdminToken(hash)] = SetAdminToken { hash },
         [Command::SignOut { owner, ends_at }] = SignOut { owner, ends_at },
+        [Command::RotateToken { id, hash, expires_at, overlap }] = RotateToken { id, hash, expires_at, overlap },
         [Command::RevokeToken(id)] = RevokeToken { id },
         [Command::RecordTokenUses(uses)] = RecordTokenUses { uses },
         [Command::AddSigningKey { sealed, public, newest }] = AddSigningKey { sealed, public, newest },

@@ -15,7 +15,7 @@ use crate::configuration::registry::{Group, Link, PrefixClaim, Registry};
 use crate::configuration::rule::Rule;
 use crate::configuration::secret::SealedSecret;
 use crate::configuration::team::Team;
-use crate::configuration::token::{SigningKey, Token, TokenUse};
+use crate::configuration::token::{PreviousSecret, SigningKey, Token, TokenRotation, TokenUse};
 use crate::configuration::upstream::{Credentials, Rotation, Upstream};
 use crate::configuration::verdict::Verdict;
 use crate::configuration::webhook::Webhook;
@@ -97,7 +97,9 @@ field_by_field! {
     Credentials { username, password, id, former_ids, rotation }
     Rotation { at, revision }
     SealedSecret { key_id, nonce, ciphertext }
-    Token { id, name, hash, group, role, created_at, expires_at, check }
+    Token { id, name, hash, group, role, created_at, expires_at, check, rotation }
+    TokenRotation { generation, at, previous }
+    PreviousSecret { hash, generation, expires_at }
     CreateToken { name, hash, group, role, expires_at, check }
     TokenView { token, last_used_at }
     TokenUse { token, used_at }

@@ -1,22 +1,23 @@
-//! `roadstead token`: creates, lists and revokes access tokens, and replaces the admin token.
+//! `roadstead token`: creates, lists, rotates and revokes access tokens.
 
 use std::fs::{File, OpenOptions, Permissions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-use anyhow::Context as _;
+use anyhow::{Context as _, bail};
 use roadstead_api::endpoints::Endpoint;
-use roadstead_api::{GroupName, GroupQuery, Role, Token, TokenSpec, admin_of_all, v1};
+use roadstead_api::{GroupName, GroupQuery, Role, RotateToken, Token, TokenSpec, admin_of_all, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::arguments::{named, seconds};
 use roadstead_cli_common::exit::progress;
 use roadstead_cli_common::text_forms::DurationText;
+use roadstead_proto::configuration::token::ADMIN_TOKEN_NAME;
 use roadstead_proto::text::shell_word;
 use serde_json::json;
 
 use crate::consent::Consent;
-use crate::error::Result;
+use crate::error::{InputError, Result};
 use crate::find::{Named, identify};
 use crate::names::{NamedColumn, Names};
 use crate::output::{CommandOutput, cell, properties, time, time_or};
@@ -73,12 +74,26 @@ pub enum Command {
         /// Its number or name
         token: String,
     },
-    /// Replace the admin token; the previous one is never accepted again
-    Rotate {
-        /// Write the new token to this file instead of showing it
-        #[arg(long, value_name = "FILE")]
-        out: Option<PathBuf>,
-    },
+    /// Give a token a new secret; it keeps its name, role, rules and team
+    ///
+    /// Earlier secrets keep working during the overlap, so that you can distribute the new one without failing pulls.
+    /// The token `admin` has no overlap: its previous secret is never accepted again.
+    Rotate(RotateFlags),
+}
+
+#[derive(Debug, clap::Args)]
+pub struct RotateFlags {
+    /// Its number or name
+    token: String,
+    /// How long earlier secrets keep working; use 0s after a leak [default: 7d]
+    #[arg(long, value_name = "DURATION")]
+    overlap: Option<DurationText>,
+    /// Time until the new secret expires, or `never` [default: the lifetime of the current secret]
+    #[arg(long, value_name = "DURATION", value_parser = lifetime)]
+    expires_in: Option<Lifetime>,
+    /// Write the new secret to this file instead of showing it
+    #[arg(long, value_name = "FILE")]
+    out: Option<PathBuf>,
 }
 
 /// How long a new token is valid.
@@ -86,6 +101,15 @@ pub enum Command {
 pub enum Lifetime {
     Limited(DurationText),
     Unlimited,
+}
+
+impl Lifetime {
+    fn seconds(self) -> Option<i64> {
+        match self {
+            Self::Limited(duration) => Some(seconds(duration)),
+            Self::Unlimited => None,
+        }
+    }
 }
 
 fn lifetime(text: &str) -> Result<Lifetime, String> {
@@ -115,10 +139,7 @@ pub async fn run(api: &Api, command: Command) -> Result {
                 role,
                 check,
                 expires_at: None,
-                expires_in_seconds: match expires_in {
-                    Some(Lifetime::Limited(duration)) => Some(seconds(duration)),
-                    Some(Lifetime::Unlimited) | None => None,
-                },
+                expires_in_seconds: expires_in.and_then(Lifetime::seconds),
                 never_expires: Some(matches!(expires_in, Some(Lifetime::Unlimited))),
             };
 
@@ -145,38 +166,55 @@ pub async fn run(api: &Api, command: Command) -> Result {
             api.call(format!("revoke token {token}"), v1::REVOKE_TOKEN.id(token.id)).await?;
             CommandOutput::new(format!("Revoked token {token}.\n"), json!({"revoked": token.id}))
         }
-        Command::Rotate { out } => rotate(api, out.as_deref()).await?,
+        Command::Rotate(flags) => rotate(api, flags).await?,
     })
 }
 
-async fn rotate(api: &Api, out: Option<&Path>) -> Result {
-    // The output file is opened before the admin token is replaced, so that the old token stays valid if the file is
-    // not writable.
+async fn rotate(api: &Api, RotateFlags { token, overlap, expires_in, out }: RotateFlags) -> Result {
+    let request = if token == ADMIN_TOKEN_NAME {
+        if overlap.is_some() || expires_in.is_some() {
+            bail!(InputError::Invalid("the admin token has no overlap and never expires".to_owned()));
+        }
+        v1::ROTATE_ADMIN_TOKEN
+    } else {
+        let fields = RotateToken {
+            overlap_seconds: overlap.map(|overlap| seconds(overlap).unsigned_abs()),
+            expires_in_seconds: expires_in.and_then(Lifetime::seconds),
+            never_expires: Some(matches!(expires_in, Some(Lifetime::Unlimited))),
+        };
+        v1::ROTATE_TOKEN.id(identify::<Token>(api, &token).await?.id).fields(&fields)
+    };
+
+    // The server returns the secret only once, so everything that can fail is done first.
     let open = |path: &Path| {
         open_token_file(path)
-            .with_context(|| format!("cannot open {} for the new token; the admin token is unchanged", path.display()))
+            .with_context(|| format!("cannot open {} for the new secret; the token is unchanged", path.display()))
     };
-    let file = out.map(open).transpose()?;
-
+    let file = out.as_deref().map(open).transpose()?;
     let names = Names::of_groups(api).await?;
-    let created = api.call("replace the admin token", v1::ROTATE_ADMIN_TOKEN).await?;
+    let rotated = api.call("rotate the token", request).await?;
+
+    let previous = match &rotated.common.previous_expires_at {
+        Some(end) => format!("The previous secret works until {} UTC.", time(end)),
+        None => "The previous secret no longer works.".to_owned(),
+    };
+    let summary = format!("Rotated token `{}`. {previous}\n", cell(&rotated.common.name));
+
     if let Some(path) = out
         && let Some(file) = file
     {
-        match overwrite(file, &created.token) {
+        match overwrite(file, &rotated.token) {
             Ok(()) => {
-                let text = format!("Replaced the admin token. The new one is in {}.\n", path.display());
-                return Ok(CommandOutput::new(
-                    text,
-                    json!({"id": created.common.id, "file": path.display().to_string()}),
-                ));
+                let text = format!("{summary}The new secret is in {}.\n", path.display());
+                let json = json!({"id": rotated.common.id, "file": path.display().to_string()});
+                return Ok(CommandOutput::new(text, json));
             }
-            Err(error) => progress(format_args!("cannot write {}: {error}; store the token yourself", path.display())),
+            Err(error) => progress(format_args!("cannot write {}: {error}; store the secret yourself", path.display())),
         }
     }
 
-    let text = format!("\nThe new admin token, which is not shown again:\n\n{}\n", cell(&created.token));
-    Ok(CommandOutput::new(properties(&names.columns(&COLUMNS), &created.common), created.into_json()).and(&text))
+    let text = format!("\n{summary}\nThe new secret, which is not shown again:\n\n{}\n", cell(&rotated.token));
+    Ok(CommandOutput::new(properties(&names.columns(&COLUMNS), &rotated.common), rotated.into_json()).and(&text))
 }
 
 /// Opens the file to overwrite it in place, so that its owner does not change.

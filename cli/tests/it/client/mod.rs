@@ -15,4 +15,5 @@ mod refusals;
 mod rules;
 mod sign_in;
 mod teams;
+mod tokens;
 mod usage;

@@ -92,7 +92,7 @@ async fn a_gateway_with_the_previous_admin_token_starts_and_does_not_bring_it_ba
     let first = start("gw-a");
     world.write("token", ADMIN);
     let rotate = |out| {
-        let args = ["token", "rotate", "--url", &first.url, "--token-file", "token", "--out", out];
+        let args = ["token", "rotate", "admin", "--url", &first.url, "--token-file", "token", "--out", out];
         command(&world.path(""), &args).output().unwrap()
     };
     assert!(!rotate("absent/token").status.success());

@@ -37,6 +37,7 @@ const NOW: Timestamp = Timestamp(1_000_000);
 
 fn token() -> Token {
     Token {
+        rotation: None,
         check: None,
         id: TokenId(1),
         name: "ci".into(),
@@ -85,6 +86,23 @@ fn bearer_jwt(snapshot: &Snapshot, subject: Subject, now: Timestamp) -> String {
     let scopes = Scopes::requested(["repository:virtual_registries/container/7/a/b:pull"].into_iter(), None);
     let grant = JwtGrant { subject, admission: None, name: "ci".into(), scopes: Some(scopes) };
     format!("Bearer {}", jwt::issue(&snapshot.signing, &grant, limits::JWT_LIFETIME, now).unwrap().expose())
+}
+
+#[test]
+fn a_jwt_expires_with_the_secret_that_it_was_issued_for() {
+    use roadstead_proto::configuration::token::{PreviousSecret, TokenRotation};
+
+    let end_of_overlap = NOW.after(limits::JWT_LIFETIME / 2);
+    let previous = vec![PreviousSecret { hash: token().hash, generation: 0, expires_at: end_of_overlap }];
+    let rotation = Some(TokenRotation { generation: 1, at: NOW, previous });
+    let snapshot = snapshot(&[1], vec![Token { hash: TokenHash::of("rst_new"), rotation, ..token() }]);
+    let jwt_of_first_secret = bearer_jwt(&snapshot, Subject::Token(1), NOW);
+
+    for credentials in ["Bearer rst_good", &jwt_of_first_secret] {
+        assert!(authenticate(&snapshot, credentials, NOW).is_ok());
+        assert_eq!(authenticate(&snapshot, credentials, end_of_overlap).err(), Some(AuthError::Unknown));
+    }
+    assert!(authenticate(&snapshot, "Bearer rst_new", end_of_overlap).is_ok());
 }
 
 #[test]

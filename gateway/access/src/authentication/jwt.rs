@@ -52,7 +52,7 @@ pub struct SignInSettingsVersion(pub u64);
 pub struct JwtGrant {
     pub subject: Subject,
     /// The version of the sign-in settings under which the CI job or person signed in. The JWT is refused once these
-    /// settings change. `None` if the JWT was issued for a stored access token.
+    /// settings change. For a stored access token, it is the generation of the secret. `None` for an anonymous client.
     pub admission: Option<SignInSettingsVersion>,
     /// The principal's name in logs and audit records.
     pub name: String,

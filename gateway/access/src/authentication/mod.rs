@@ -166,7 +166,8 @@ fn of_jwt(jwt: Arc<VerifiedJwt>, snapshot: &Snapshot, now: Timestamp) -> Result<
     let principal = match &jwt.grant.subject {
         Subject::Anonymous => return Ok(Principal::Anonymous),
         Subject::Token(id) => {
-            let token = snapshot.tokens.of(TokenId(*id)).ok_or(AuthError::Unknown)?;
+            let generation = jwt.grant.admission.map_or(0, |version| version.0);
+            let token = snapshot.tokens.of_generation(TokenId(*id), generation).ok_or(AuthError::Unknown)?;
             AuthenticatedPrincipal::of_token(unexpired(token, now)?)
         }
         _ => AuthenticatedPrincipal::of_grant(&jwt, snapshot).ok_or(AuthError::Unknown)?,

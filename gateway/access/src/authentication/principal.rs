@@ -147,7 +147,7 @@ impl AuthenticatedPrincipal {
     pub fn renewed(&self, snapshot: &Snapshot) -> Option<Self> {
         match &self.source {
             PrincipalSource::Token(token) => {
-                snapshot.tokens.of(token.id).filter(|current| current.hash == token.hash).map(Self::of_token)
+                snapshot.tokens.presented(&token.hash).filter(|current| current.id == token.id).map(Self::of_token)
             }
             PrincipalSource::External(identity, admission) => {
                 Self::of_identity(identity.clone(), Some(*admission), snapshot)
@@ -196,11 +196,11 @@ impl AuthenticatedPrincipal {
         self.token()?.check.as_ref()
     }
 
-    /// The version of the sign-in settings under which the CI job or person signed in. `None` for a stored access
-    /// token.
+    /// The version of the sign-in settings under which the CI job or person signed in, or the generation of a token's
+    /// secret.
     pub fn admission(&self) -> Option<SignInSettingsVersion> {
         match &self.source {
-            PrincipalSource::Token(_) => None,
+            PrincipalSource::Token(token) => Some(SignInSettingsVersion(token.generation())),
             PrincipalSource::External(_, admission) => Some(*admission),
         }
     }

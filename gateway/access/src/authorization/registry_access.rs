@@ -102,6 +102,7 @@ mod tests {
             id: TokenId(1),
             name: "t".into(),
             hash: TokenHash([0; 32]),
+            rotation: None,
             group: GroupId(group),
             role,
             created_at: Timestamp(0),

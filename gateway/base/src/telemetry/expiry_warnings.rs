@@ -56,7 +56,7 @@ impl Expiring {
                 token = name,
                 group = group_path,
                 days_left,
-                "the token {state}: give its clients a new one from `roadstead token create`, then revoke it"
+                "the token {state}: renew it with `roadstead token rotate`, and give its clients the new secret"
             ),
         }
     }

@@ -134,6 +134,7 @@ async fn fixture_with(
 
 pub(super) fn ci() -> Principal {
     let token = Token {
+        rotation: None,
         check: None,
         id: TokenId(3),
         name: "ci".to_owned(),

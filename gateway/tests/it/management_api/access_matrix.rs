@@ -235,6 +235,10 @@ impl ManagementWorld {
             "K2" | "S2" | "ST2" | "T5" => admins(plain, Some(json!({}))),
             "T2" => admins(plain, Some(token(number, group))),
             "T3" | "T6" => admins(filled(&self.made("/api/v1/tokens", token(number, group)).await.to_string()), None),
+            "T7" => {
+                let made = self.made("/api/v1/tokens", token(number, group)).await;
+                admins(filled(&made.to_string()), Some(json!({})))
+            }
             "K3" => admins(filled(&self.made("/api/v1/signing_keys", json!({})).await.to_string()), None),
             "I1-create" => admins(plain, Some(provider(number))),
             "I1-show" | "I1-delete" => admins(filled(&self.provider(number).await.to_string()), None),

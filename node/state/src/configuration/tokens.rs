@@ -1,4 +1,4 @@
-//! Creates, replaces and revokes access tokens.
+//! Creates, rotates and revokes access tokens.
 //!
 //! The hash of every past admin token is remembered. At its start, each gateway tries to set the admin token from its
 //! own settings, and only this record can tell a new token from an outdated one.
@@ -6,12 +6,17 @@
 //! A token's last use has a table of its own. If it were part of the configuration, every sign-in would make each
 //! gateway reload the configuration.
 
+use std::time::Duration;
+
 use roadstead_proto::configuration::registry::{Group, GroupId, TokenId};
-use roadstead_proto::configuration::token::{ADMIN_TOKEN_NAME, Role, Token, TokenHash, TokenUse};
+use roadstead_proto::configuration::token::{
+    ADMIN_TOKEN_NAME, PreviousSecret, Role, Token, TokenHash, TokenRotation, TokenUse,
+};
 use roadstead_proto::metadata::command::{CreateToken, PutToken};
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::metadata::row::LastUse;
+use roadstead_proto::time::Timestamp;
 
 use super::size_limit;
 use crate::rows::{load, store};
@@ -25,12 +30,7 @@ pub(crate) fn create(context: &mut Context<'_>, create: &CreateToken) -> Result<
         return Err(Refusal::NameTaken.into());
     }
 
-    // Tokens are looked up by their hash, so a hash must be unique. A former admin token is refused too, because it may
-    // have been replaced after a leak.
-    let was_admin_token = context.rows.contains(Table::AdminTokens, &create.hash.0)?;
-    if was_admin_token || tokens.iter().any(|token| token.hash == create.hash) {
-        return Err(Refusal::TokenTaken.into());
-    }
+    ensure_unused(context, &tokens, &create.hash)?;
 
     context.counters.last_token += 1;
     let token = Token {
@@ -42,10 +42,56 @@ pub(crate) fn create(context: &mut Context<'_>, create: &CreateToken) -> Result<
         created_at: context.counters.now,
         expires_at: create.expires_at,
         check: create.check.clone(),
+        rotation: None,
     };
     size_limit::check(context, None, None, &token)?;
     context.store_change(&token)?;
     Ok(Outcome::TokenCreated(token.id))
+}
+
+/// Tokens are looked up by their hash, so a hash must be unique. A former admin token is refused too, because it may
+/// have been replaced after a leak.
+fn ensure_unused(context: &Context<'_>, tokens: &[Token], hash: &TokenHash) -> Result<(), ApplyError> {
+    let was_admin_token = context.rows.contains(Table::AdminTokens, &hash.0)?;
+    if was_admin_token || tokens.iter().any(|token| token.has_secret(hash)) {
+        return Err(Refusal::TokenTaken.into());
+    }
+    Ok(())
+}
+
+/// Gives a token a new secret.
+///
+/// All earlier secrets that are still valid get the overlap, not only the latest. Otherwise, repeating a rotation whose
+/// response was lost would invalidate the secret that the clients still use.
+pub(crate) fn rotate(
+    context: &mut Context<'_>,
+    id: TokenId,
+    hash: TokenHash,
+    expires_at: Option<Timestamp>,
+    overlap: Duration,
+) -> Result<Outcome, ApplyError> {
+    let tokens: Vec<Token> = context.all()?;
+    let before = tokens.iter().find(|token| token.id == id).ok_or(Refusal::NoToken(id))?;
+    ensure_unused(context, &tokens, &hash)?;
+
+    let now = context.counters.now;
+    let end_of_overlap = now.after(overlap);
+    let mut previous = before.previous_secrets().to_vec();
+    previous.push(PreviousSecret {
+        hash: before.hash,
+        generation: before.generation(),
+        expires_at: before.expires_at.unwrap_or(end_of_overlap),
+    });
+    for secret in &mut previous {
+        secret.expires_at = secret.expires_at.min(end_of_overlap);
+    }
+    previous.retain(|secret| secret.expires_at > now);
+
+    let rotation = TokenRotation { generation: before.generation() + 1, at: now, previous };
+    let token = Token { hash, expires_at, rotation: Some(rotation), ..before.clone() };
+    size_limit::check(context, None, Some(before), &token)?;
+    context.store_change(&token)?;
+    Ok(Outcome::Done)
 }
 
 /// Replaces the admin token. A former admin token cannot be set again: the hash of every admin token is recorded
@@ -64,7 +110,7 @@ pub(crate) fn set_admin(context: &mut Context<'_>, hash: TokenHash) -> Result<Ou
     if context.rows.contains(Table::AdminTokens, &hash.0)? {
         return Err(Refusal::FormerAdminToken.into());
     }
-    if tokens.iter().any(|token| token.hash == hash) {
+    if tokens.iter().any(|token| token.has_secret(&hash)) {
         return Err(Refusal::TokenTaken.into());
     }
 
@@ -133,6 +179,7 @@ pub(crate) fn put(context: &mut Context<'_>, put: &PutToken) -> Result<Outcome, 
         created_at,
         expires_at: put.expires_at,
         check: None,
+        rotation: None,
     };
     context.store_change(&token)?;
     Ok(Outcome::Done)

@@ -10,11 +10,11 @@ use crate::{
     FullUpstream, Garbage, GarbageFields, GitLab, GitLabChange, Group, GroupName, GroupQuery, GroupSpec,
     IdentityProvider, IdentityProviderSpec, ImageDetails, ImageDetailsQuery, ImagePurgeFields, ImageQuery, Images,
     Link, LoginToken, NewToken, PullLimitUse, Pulled, PulledQuery, Pullers, PullersQuery, PurgedImage, Record,
-    Refusals, Resealed, Rule, RuleChange, RuleList, RuleTrial, RuleTrialQuery, Savings, SavingsQuery, ScheduledWarmUp,
-    Scrub, Secrets, SharedLinkFields, SigningKey, Storage, StorageQuery, Teams, Token, TokenSpec, Traffic,
-    TrafficFilter, TrafficQuery, UnlinkedUpstreamFields, UpstreamOrder, UpstreamSpec, Usage, UsageQuery, VerdictChange,
-    VerdictEffects, WarmUpFields, WarmUpSpec, WarmedImage, Webhook, WebhookName, WebhookSecret, WebhookSpec, Why,
-    WhyQuery,
+    Refusals, Resealed, RotateToken, Rule, RuleChange, RuleList, RuleTrial, RuleTrialQuery, Savings, SavingsQuery,
+    ScheduledWarmUp, Scrub, Secrets, SharedLinkFields, SigningKey, Storage, StorageQuery, Teams, Token, TokenSpec,
+    Traffic, TrafficFilter, TrafficQuery, UnlinkedUpstreamFields, UpstreamOrder, UpstreamSpec, Usage, UsageQuery,
+    VerdictChange, VerdictEffects, WarmUpFields, WarmUpSpec, WarmedImage, Webhook, WebhookName, WebhookSecret,
+    WebhookSpec, Why, WhyQuery,
 };
 
 // Groups, and the caller.
@@ -130,6 +130,9 @@ pub const CREATE_TOKEN: Endpoint<(), TokenSpec, NewToken> =
         .may_be_missing();
 pub const SHOW_TOKEN: Endpoint<u64, (), Token> =
     Endpoint::get("T6", "/api/v1/tokens/{id}", "Show a token").role(Role::Admin);
+pub const ROTATE_TOKEN: Endpoint<u64, RotateToken, NewToken> =
+    Endpoint::post("T7", "/api/v1/tokens/{id}/rotate", "Give a token a new secret, which is shown only once")
+        .role(Role::Admin);
 pub const REVOKE_TOKEN: Endpoint<u64, (), ()> =
     Endpoint::delete("T3", "/api/v1/tokens/{id}", "Revoke a token").role(Role::Admin);
 pub const CREATE_LOGIN_TOKEN: Endpoint<(), (), LoginToken> =

@@ -47,9 +47,25 @@ pub struct Token {
     pub expires_at: Option<Time>,
     /// When the token was last used, to within a few seconds; null if never.
     pub last_used_at: Option<Time>,
+    /// When the secrets from before the last rotation expire or have expired. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub previous_expires_at: Option<Time>,
 }
 
-/// A token that was just created.
+/// Gives a token a new secret.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct RotateToken {
+    /// For how many seconds the earlier secrets stay valid, unless they expire sooner. 0 invalidates them at once.
+    /// Default: 7 days.
+    #[schemars(range(max = limits::TOKEN_OVERLAP_MAX.as_secs()))]
+    pub overlap_seconds: Option<u64>,
+    /// Seconds until the new secret expires. Default: the lifetime of the current secret.
+    pub expires_in_seconds: Option<i64>,
+    /// Whether the new secret stays valid until it is revoked. Cannot be combined with an expiry time.
+    pub never_expires: Option<bool>,
+}
+
+/// A token that was just created or rotated.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 pub struct NewToken {
     #[serde(flatten)]
@@ -184,6 +200,7 @@ impl Token {
             created_at: token.created_at.into(),
             expires_at: token.expires_at.map(Time::from),
             last_used_at: last_used_at.map(Time::from),
+            previous_expires_at: token.previous_secrets().iter().map(|secret| secret.expires_at).max().map(Time::from),
         }
     }
 }

@@ -140,7 +140,7 @@ proptest! {
         assert_round_trip(&Registry { description, anonymous_pull, warm_up, updated_at, prefix: "ci".parse().ok(), ..new });
         assert_round_trip(&Upstream { id: UpstreamId(a), group, settings, epoch: Epoch(d), created_at, updated_at });
         let PutToken { name, hash, group, role, expires_at } = token;
-        assert_round_trip(&Token { check: None, id: TokenId(a), name, hash, group, role, created_at, expires_at });
+        assert_round_trip(&Token { check: None, rotation: None, id: TokenId(a), name, hash, group, role, created_at, expires_at });
         assert_round_trip(&Counters {
             now: created_at,
             last_group: a,
@@ -260,7 +260,7 @@ proptest! {
         assert_round_trip(&key);
         assert_round_trip(&LastUse { at: created_at });
         let PutToken { name, hash, group, role, expires_at } = token;
-        let token = Token { check: None, id: TokenId(a), name, hash, group, role, created_at, expires_at };
+        let token = Token { check: None, rotation: None, id: TokenId(a), name, hash, group, role, created_at, expires_at };
         let tokens = vec![TokenView { token, last_used_at: maybe }];
         assert_round_trip(&QueryResponse::Tokens(tokens));
         assert_query_round_trip(Query::Tokens(maybe.map(|at| GroupId(at.0))));

@@ -269,7 +269,7 @@ async fn expiries(api: &Api, names: &Names) -> Vec<Check> {
     let check = |Expiry { kind, name, group_id, days_left, .. }: &Expiry| {
         let group = group_id.map(|group| format!(" of group `{}`", names.group(group))).unwrap_or_default();
         let when = if *days_left < 0 { "has expired".to_owned() } else { format!("expires in {days_left} days") };
-        let remedy = if kind == "token" { "create a new one for its clients, and revoke it" } else { "replace it" };
+        let remedy = if kind == "token" { "renew it with `roadstead token rotate`" } else { "replace it" };
         let says = format!("the {kind} `{}`{group} {when}: {remedy}", cell(name));
         let outcome = if *days_left < DAYS_LEFT_MIN { Failed } else { Info };
         Check::new("expiry", outcome, says)

@@ -1,10 +1,11 @@
-//! The handlers that list, create, show and revoke tokens, issue short-lived login tokens, and rotate the admin token.
+//! The handlers that list, create, show, rotate and revoke tokens, issue short-lived login tokens, and rotate the admin token.
 
 use std::time::Duration;
 
 use roadstead_access::authentication::jwt::{self, JwtGrant};
 use roadstead_api::spec::name;
-use roadstead_api::{GroupQuery, LoginToken, NewToken, Token, TokenSpec, iso8601, v1};
+use roadstead_api::{GroupQuery, LoginToken, NewToken, RotateToken, Token, TokenSpec, iso8601, v1};
+use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::TokenId;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::token::{TOKEN_PREFIX, TokenHash};
@@ -24,6 +25,7 @@ pub(super) fn routes() -> Vec<Route> {
         Route::with(v1::LIST_TOKENS, list),
         Route::with(v1::CREATE_TOKEN, create),
         Route::new(v1::SHOW_TOKEN, show),
+        Route::with(v1::ROTATE_TOKEN, rotate),
         Route::new(v1::REVOKE_TOKEN, revoke),
         Route::new(v1::CREATE_LOGIN_TOKEN, create_for_login),
         Route::new(v1::ROTATE_ADMIN_TOKEN, rotate_admin),
@@ -56,12 +58,14 @@ fn expiry(fields: &TokenSpec, now: Timestamp) -> Result<Option<Timestamp>, ApiEr
             let at = iso8601::parse(text).ok_or_else(|| ApiError::invalid("expires_at"))?;
             if at <= now { Err(ApiError::field("expires_at", "must be in the future")) } else { Ok(Some(at)) }
         }
-        (None, Some(seconds)) => {
-            let seconds = u64::try_from(seconds).ok().filter(|seconds| *seconds > 0);
-            let seconds = seconds.ok_or_else(|| ApiError::field("expires_in_seconds", "must be 1 or more"))?;
-            Ok(Some(now.after(Duration::from_secs(seconds))))
-        }
+        (None, Some(seconds)) => expiry_after(seconds, now).map(Some),
     }
+}
+
+fn expiry_after(seconds: i64, now: Timestamp) -> Result<Timestamp, ApiError> {
+    let seconds = u64::try_from(seconds).ok().filter(|seconds| *seconds > 0);
+    let seconds = seconds.ok_or_else(|| ApiError::field("expires_in_seconds", "must be 1 or more"))?;
+    Ok(now.after(Duration::from_secs(seconds)))
 }
 
 fn generate_secret() -> Result<Secret, ApiError> {
@@ -106,6 +110,34 @@ async fn create(call: Call, fields: TokenSpec) -> Result<Reply, ApiError> {
     store(&call, Command::CreateToken(create), &secret).await
 }
 
+async fn rotate(call: Call, fields: RotateToken) -> Result<Reply, ApiError> {
+    let configuration = call.configuration().await?;
+    let id = TokenId(call.id());
+    let token = configuration.tokens.iter().find(|token| token.id == id).ok_or(ApiError::NotFound)?;
+    if configuration.admin_token() == Some(token) {
+        let reason = "the admin token is rotated without an overlap; use `roadstead token rotate admin`";
+        return Err(ApiError::field("base", reason));
+    }
+
+    let overlap = fields.overlap_seconds.map_or(limits::TOKEN_OVERLAP_DEFAULT, Duration::from_secs);
+    if overlap > limits::TOKEN_OVERLAP_MAX {
+        return Err(ApiError::field("overlap_seconds", "must be at most 365 days"));
+    }
+
+    let now = call.now();
+    let expires_at = match (fields.never_expires.unwrap_or(false), fields.expires_in_seconds) {
+        (true, Some(_)) => return Err(ApiError::field("never_expires", "cannot be combined with an expiry time")),
+        (true, None) => None,
+        (false, Some(seconds)) => Some(expiry_after(seconds, now)?),
+        (false, None) => token.expires_at.map(|at| now.after(at.since(token.issued_at()))),
+    };
+
+    let secret = generate_secret()?;
+    let hash = TokenHash::of(secret.expose());
+    let (_, configuration) = call.change(Command::RotateToken { id, hash, expires_at, overlap }).await?;
+    reply_with_secret(&configuration, id, &secret)
+}
+
 async fn rotate_admin(call: Call) -> Result<Reply, ApiError> {
     let secret = generate_secret()?;
     store(&call, Command::SetAdminToken(TokenHash::of(secret.expose())), &secret).await
@@ -114,8 +146,12 @@ async fn rotate_admin(call: Call) -> Result<Reply, ApiError> {
 /// Applies a command that creates a token, and answers with the token and its value.
 async fn store(call: &Call, command: Command, secret: &Secret) -> Result<Reply, ApiError> {
     let (id, configuration) = call.save(command).await?;
-    // Another admin may already have revoked the new token.
-    let token = configuration.tokens.iter().find(|token| token.id.0 == id).ok_or(ApiError::NotFound)?;
+    reply_with_secret(&configuration, TokenId(id), secret)
+}
+
+fn reply_with_secret(configuration: &Configuration, id: TokenId, secret: &Secret) -> Result<Reply, ApiError> {
+    // Another admin may already have revoked the token.
+    let token = configuration.tokens.iter().find(|token| token.id == id).ok_or(ApiError::NotFound)?;
     Reply::json(&NewToken { common: Token::new(token, None), token: secret.expose().to_owned() })
 }
 

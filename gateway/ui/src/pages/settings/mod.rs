@@ -23,6 +23,7 @@ pub fn routes() -> Router {
         .route("/ui/settings", get(|_: Visit| async { Redirect::to(TOKENS.path) }))
         .route(TOKENS.path, get(tokens::show).post(tokens::create))
         .route("/ui/settings/tokens/{id}/revoke", post(tokens::revoke))
+        .route("/ui/settings/tokens/{id}/rotate", post(tokens::rotate))
         .route("/ui/settings/tokens/admin", post(tokens::replace_admin))
         .route("/ui/settings/tokens/login", post(tokens::create_login))
         .route(GROUPS.path, get(groups::show).post(groups::create))

@@ -1,10 +1,10 @@
-//! The pages that list, create, revoke and replace tokens. A token's secret value is shown only once, in the response
+//! The pages that list, create, rotate and revoke tokens. A token's secret value is shown only once, in the response
 //! to the form that creates it.
 
 use askama::Template;
 use axum::extract::Path;
 use http::header::SET_COOKIE;
-use roadstead_api::{GroupName, GroupQuery, NewToken, Token, TokenSpec, v1};
+use roadstead_api::{GroupName, GroupQuery, NewToken, RotateToken, Token, TokenSpec, v1};
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::token::ADMIN_TOKEN_NAME;
 use roadstead_proto::image::name::RepositoryName;
@@ -50,6 +50,11 @@ impl TokensPage<'_> {
 
     fn is_own(&self, token: &Token) -> bool {
         self.visit.caller.token_id == Some(token.id)
+    }
+
+    /// The admin token has a form of its own.
+    fn can_rotate(&self, token: &Token) -> bool {
+        token.name != ADMIN_TOKEN_NAME
     }
 }
 
@@ -191,6 +196,30 @@ pub async fn revoke(visit: Visit, Path(id): Path<u64>) -> Result {
     visit.ask_and_call(question, v1::REVOKE_TOKEN.id(id), TOKENS.path, &notice).await
 }
 
+pub async fn rotate(visit: Visit, Path(id): Path<u64>) -> Result {
+    let token = visit.api.call(v1::SHOW_TOKEN.id(id)).await?;
+    let question = Question::new(
+        format!("Rotate “{}”?", token.name),
+        "The token gets a new secret, and keeps its name, rules and team. The current secret works for up to 7 more \
+         days. If it has leaked, revoke the token instead.",
+        TOKENS.path,
+    );
+    if let Some(page) = visit.ask(question)? {
+        return Ok(page);
+    }
+
+    let rotated = visit.api.call(v1::ROTATE_TOKEN.id(id).fields(&RotateToken::default())).await?;
+    let detail = match &rotated.common.previous_expires_at {
+        Some(end) => format!(
+            "It is not shown again. The previous secret works until {}.",
+            visit.clock.format(timestamp(end), "%-d %B %Y at %H:%M")
+        ),
+        None => "It is not shown again. The previous secret has expired.".to_owned(),
+    };
+    let headline = Headline::new(format!("The token “{}” has a new secret. Copy it now.", token.name), detail);
+    value_page(&visit, headline, &rotated.token)
+}
+
 pub async fn replace_admin(visit: Visit) -> Result {
     visit.check_admin()?;
     let question = Question::new(
@@ -234,6 +263,7 @@ mod tests {
             created_at: Time::default(),
             expires_at: end.map(|end| day(end).into()),
             last_used_at: None,
+            previous_expires_at: None,
         };
         for (ends, expected) in [
             (&[Some(100)][..], "No token is valid."),

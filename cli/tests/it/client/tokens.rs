@@ -1,0 +1,63 @@
+//! `roadstead token rotate`.
+
+use super::console::{Console, said};
+
+impl Console {
+    /// Runs a `token` command that prints a secret, and returns the secret.
+    pub(super) fn secret(&self, args: &[&str]) -> String {
+        self.json(&[&["token"], args].concat())["token"].as_str().unwrap().to_owned()
+    }
+
+    fn accepts(&self, secret: &str) -> bool {
+        let mut command = self.command(&["registry", "list"]);
+        command.env("ROADSTEAD_TOKEN", secret);
+        said(command).code == Some(0)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rotated_token_keeps_its_identity_and_accepts_all_secrets_during_the_overlap() {
+    let console = Console::new().await;
+    let first = console.secret(&["create", "shop", "--expires-in", "never"]);
+    let before = console.json(&["token", "list"]);
+
+    // The second rotation repeats one whose output was lost, while the clients still use the first secret.
+    let lost = console.secret(&["rotate", "shop"]);
+    let latest = console.secret(&["rotate", "shop"]);
+
+    assert!([&first, &lost, &latest].iter().all(|secret| console.accepts(secret)));
+    let after = console.json(&["token", "list"]);
+    for field in ["id", "name", "role", "expires_at"] {
+        assert_eq!(after[1][field], before[1][field], "{field}");
+    }
+    assert!(after[1]["previous_expires_at"].is_string(), "{after}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rotation_without_an_overlap_ends_all_earlier_secrets() {
+    let console = Console::new().await;
+    let first = console.secret(&["create", "shop"]);
+    let second = console.secret(&["rotate", "shop"]);
+
+    let latest = console.secret(&["rotate", "shop", "--overlap", "0s"]);
+
+    assert_eq!([&first, &second, &latest].map(|secret| console.accepts(secret)), [false, false, true]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn revoking_a_token_also_ends_its_previous_secret() {
+    let console = Console::new().await;
+    let first = console.secret(&["create", "shop"]);
+    console.secret(&["rotate", "shop"]);
+
+    console.does(&["token", "revoke", "shop"]);
+
+    assert!(!console.accepts(&first));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_admin_token_has_no_overlap() {
+    let console = Console::new().await;
+    assert!(console.fails(64, &["token", "rotate", "admin", "--overlap", "1h"]).contains("no overlap"));
+    assert!(console.fails(1, &["token", "rotate", "1"]).contains("roadstead token rotate admin"));
+}
