@@ -13,7 +13,7 @@ pub enum CredentialKind {
 
 impl CredentialKind {
     pub fn of(text: &str) -> Self {
-        if text.starts_with("glcbt-") {
+        if is_job_token(text) {
             Self::GitLabJob
         } else if text.starts_with("eyJ") {
             Self::Jwt
@@ -21,6 +21,19 @@ impl CredentialKind {
             Self::Token
         }
     }
+}
+
+/// A GitLab instance can put a prefix of up to 20 letters and digits before all its tokens, as in `acme-glcbt-…`.
+fn is_job_token(text: &str) -> bool {
+    const JOB_TOKEN_PREFIX: &str = "glcbt-";
+    const INSTANCE_PREFIX_MAX: usize = 20;
+
+    if text.starts_with(JOB_TOKEN_PREFIX) {
+        return true;
+    }
+
+    let length = text.bytes().take(INSTANCE_PREFIX_MAX).take_while(u8::is_ascii_alphanumeric).count();
+    length > 0 && text[length..].strip_prefix('-').is_some_and(|rest| rest.starts_with(JOB_TOKEN_PREFIX))
 }
 
 #[cfg(test)]
@@ -34,6 +47,9 @@ mod tests {
             ("chosen by hand", CredentialKind::Token),
             ("glcbt-64_x", CredentialKind::GitLabJob),
             ("glcbt-eyJhbGciOiJ", CredentialKind::GitLabJob),
+            ("acme-glcbt-eyJhbGciOiJ", CredentialKind::GitLabJob),
+            ("rst_a-glcbt-x", CredentialKind::Token),
+            ("eyJhbGciOiJFZERTQSJ9.a-glcbt-x", CredentialKind::Jwt),
             ("eyJhbGciOiJ", CredentialKind::Jwt),
             ("", CredentialKind::Token),
         ] {
