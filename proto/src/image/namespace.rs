@@ -10,9 +10,9 @@ use crate::limits;
 /// The host of Docker Hub in full names.
 pub const HUB: &str = "docker.io";
 /// Names of Docker Hub in image references and in the configuration of container engines.
-const DOCKER_HUB: [&str; 3] = [HUB, "index.docker.io", "registry-1.docker.io"];
+const DOCKER_HUB: [&str; 4] = [HUB, "index.docker.io", "registry-1.docker.io", "registry.hub.docker.com"];
 /// Well-known public registries besides Docker Hub.
-const PUBLIC: [&str; 16] = [
+const PUBLIC: [&str; 15] = [
     "cgr.dev",
     "dhi.io",
     "docker.elastic.co",
@@ -26,7 +26,6 @@ const PUBLIC: [&str; 16] = [
     "quay.io",
     "registry.access.redhat.com",
     "registry.gitlab.com",
-    "registry.hub.docker.com",
     "registry.k8s.io",
     "registry.redhat.io",
 ];

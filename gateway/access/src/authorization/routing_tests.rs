@@ -56,6 +56,7 @@ fn each_form_of_a_name_has_its_candidates() {
         ("mirror platform/tool", "inner.example:5050/platform/tool"),
         ("platform/tool", "inner.example:5050/platform/tool"),
         ("index.docker.io/python", "docker.io/library/python"),
+        ("registry.hub.docker.com/library/python", "docker.io/library/python"),
         ("ghcr.io/acme/app", "ghcr.io/acme/app"),
         ("inner.example:5050/platform/tool", "inner.example:5050/platform/tool"),
         ("inner.example/platform/tool", "inner.example:5050/platform/tool"),
