@@ -24,7 +24,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::response::Response;
-use http::{HeaderName, HeaderValue};
+use http::{HeaderMap, HeaderName, HeaderValue};
+use roadstead_api::NO_FALLBACK_HEADER;
 use roadstead_base::headers::content_headers::DOCKER_CONTENT_DIGEST;
 use roadstead_base::http_server::Authentication;
 use tokio::time::timeout;
@@ -85,6 +86,14 @@ fn awaits_check(answer: &Answer) -> bool {
     denial.unchecked.as_ref().is_some_and(|check| check.is_imminent)
 }
 
+/// Whether the client may answer a refusal by pulling from the origin.
+///
+/// A request for an unchanged image name either has no prefix or names the origin's host. Only the client knows whether
+/// it has a fallback, so this assumes one unless the client's configuration says otherwise.
+fn may_fall_back(pull: &Pull, headers: &HeaderMap) -> bool {
+    (pull.is_to_mirror || pull.namespace.is_some()) && !headers.contains_key(NO_FALLBACK_HEADER)
+}
+
 /// Whether the `renewed` candidates would also give `response`, which came from `used`, a candidate of an older list.
 fn is_still_allowed(response: &PullResponse, used: &Candidate, renewed: &Candidates) -> bool {
     if !renewed.includes(used, response.upstream) {
@@ -143,6 +152,9 @@ impl PullHandler {
                 PullResponse { other_image, ..Box::pin(self.refuse(&error, request)).await }
             }
         };
+        if let Some(refusal) = &mut response.refusal {
+            refusal.may_fall_back = may_fall_back(&pull, &request.head.headers);
+        }
         if is_authorized
             && let Some(namespace) = &pull.namespace
             && let Ok(host) = HeaderValue::from_str(namespace.as_str())

@@ -15,6 +15,9 @@ use crate::time::Timestamp;
 const HALF_HOUR_MS: u64 = 30 * 60 * 1000;
 pub const HALF_HOURS_PER_DAY: u8 = 48;
 
+/// The digest in the row of a request that was refused before its digest was known.
+pub const UNKNOWN_DIGEST: &str = "sha256:0000000000000000000000000000000000000000000000000000000000000000";
+
 /// Longest account name, in characters. Most are project paths.
 const ACCOUNT_NAME_MAX: usize = 128;
 
@@ -149,6 +152,11 @@ impl Series {
 impl StatisticsRow {
     pub fn counts(&self) -> Counts {
         self.counts.unwrap_or_default()
+    }
+
+    /// Whether a row of the series of digests counts refused requests instead of served ones.
+    pub fn is_refusal(&self) -> bool {
+        !self.rule.is_empty()
     }
 }
 

@@ -73,7 +73,7 @@ async function story({ newPage, inspect, step }) {
     await click(/^Make a rule for/);
     await page.getByLabel(/^Refuse/).check();
     await click("Show whom it would hit");
-    await text("falls back to the original");
+    await text("pulls a refused image from its origin");
     await inspect(page, "rule-refuse");
     await page.getByLabel(/^Replace/).check();
     await page.getByLabel("From when").fill(new Date(Date.now() + 3 * 86_400_000).toISOString().slice(0, 10));

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use anyhow::{Context as _, anyhow, bail};
-use roadstead_api::{Effect, GroupName, MIRRORS_GO_PAST, Rule, RuleChange, RuleTrial, RuleTrialQuery, v1};
+use roadstead_api::{Effect, GroupName, MIRROR_FALLBACK_WARNING, Rule, RuleChange, RuleTrial, RuleTrialQuery, v1};
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_proto::configuration::rule as domain;
 use roadstead_proto::text::Note;
@@ -279,8 +279,8 @@ fn list(rules: &[Rule], registry: Option<&str>) -> String {
 
 fn summary(trial: &RuleTrial, rule: &domain::Rule) -> String {
     let mut text = format!("{}.\n", trial.summary(rule.effect.into()));
-    if rule.effect == domain::Effect::Deny {
-        let _ = writeln!(text, "{}", MIRRORS_GO_PAST.replace(". ", ".\n"));
+    if rule.may_refuse() {
+        let _ = writeln!(text, "{}", MIRROR_FALLBACK_WARNING.replace(". ", ".\n"));
     }
     if trial.has_other_groups {
         text.push_str(

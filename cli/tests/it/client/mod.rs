@@ -7,6 +7,7 @@ mod console;
 mod declared;
 mod doctor;
 mod everyday;
+mod fallback;
 mod frozen;
 mod image_names;
 mod login;

@@ -52,6 +52,10 @@ pub struct RuleRefusal {
     pub upstream: Option<UpstreamId>,
     /// The text of the rule, such as `deny library/python`.
     pub rule: String,
+    /// The digest that was refused, if the denial is about one.
+    pub digest: Option<Digest>,
+    /// Whether the client may answer the refusal by pulling from the origin, as clients of a mirror do by default.
+    pub may_fall_back: bool,
 }
 
 impl Denial {
@@ -118,7 +122,13 @@ impl From<&Denial> for RuleRefusal {
             (Some((_, rule)), Some(_)) => rule.to_string(),
             (Some((_, rule)), None) => format!("{REFUSED_BY_GROUP}{rule}"),
         };
-        Self { upstream: denial.source, rule: rule.chars().take(COUNTED_RULE_MAX).collect() }
+        let unchecked = denial.unchecked.as_ref().map(|unchecked| unchecked.digest);
+        Self {
+            upstream: denial.source,
+            rule: rule.chars().take(COUNTED_RULE_MAX).collect(),
+            digest: denial.verdict.as_ref().map(|verdict| verdict.digest).or(unchecked),
+            may_fall_back: false,
+        }
     }
 }
 

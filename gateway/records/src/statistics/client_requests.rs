@@ -1,15 +1,17 @@
 //! Adds the requests of clients to the statistics and to the metrics of registries.
 
 use std::collections::HashMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 
-use http::Method;
+use http::{HeaderValue, Method};
 use roadstead_access::authentication::Principal;
 use roadstead_base::memory::hasher::SeededHasher;
 use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
+use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{RepositoryName, Tag};
-use roadstead_proto::records::statistics::{Counts, HalfHour, Series, StatisticsRow, account_label};
+use roadstead_proto::records::statistics::{Counts, HalfHour, Series, StatisticsRow, UNKNOWN_DIGEST, account_label};
 
 use super::pull_definition::{CountedRequest, OpenLookups};
 use super::store::Statistics;
@@ -55,6 +57,76 @@ impl<'a> RequestLabels<'a> {
     }
 }
 
+/// The labels of a row in the series of digests.
+#[derive(PartialEq, Eq, Hash)]
+struct DigestLabels<'a> {
+    registry: RegistryId,
+    upstream: Option<UpstreamId>,
+    repository: &'a RepositoryName,
+    tag: Option<&'a Tag>,
+    account: (&'a str, &'a str),
+    /// An anonymous client is known by its address.
+    address: Option<IpAddr>,
+    outcome: DigestOutcome<'a>,
+}
+
+#[derive(PartialEq, Eq, Hash)]
+enum DigestOutcome<'a> {
+    Served(&'a HeaderValue),
+    Refused { rule: &'a str, digest: Option<&'a Digest> },
+}
+
+impl<'a> DigestLabels<'a> {
+    /// `None` unless the client has received a manifest, or may have fallen back to the origin for it.
+    fn of(record: &'a PullRecord) -> Option<Self> {
+        let PullRecord { pull, outcome, is_partial, .. } = record;
+        let tag = pull.reference.tag();
+        if pull.operation != "manifest" || *is_partial || tag.and_then(Tag::subject).is_some() {
+            return None;
+        }
+
+        let (upstream, outcome) = match outcome.refusal.as_deref() {
+            Some(refusal) if refusal.may_fall_back => {
+                let digest = pull.reference.digest().or(refusal.digest.as_ref());
+                (refusal.upstream, DigestOutcome::Refused { rule: &refusal.rule, digest })
+            }
+            None if outcome.status < 400 => (outcome.upstream, DigestOutcome::Served(outcome.digest.as_ref()?)),
+            _ => return None,
+        };
+
+        let principal = pull.principal.name();
+        Some(Self {
+            registry: pull.registry,
+            upstream,
+            repository: &pull.repository,
+            tag,
+            account: (principal.kind.label(), principal.account),
+            address: matches!(pull.principal, Principal::Anonymous).then_some(pull.client),
+            outcome,
+        })
+    }
+
+    fn row(self, counts: Counts) -> StatisticsRow {
+        let (kind, account) = self.account;
+        let client = self.address.map_or_else(|| account.to_owned(), |address| address.to_string());
+        let (digest, rule) = match self.outcome {
+            DigestOutcome::Served(digest) => (digest.to_str().unwrap_or_default().to_owned(), ""),
+            DigestOutcome::Refused { rule, digest: Some(digest) } => (digest.to_string(), rule),
+            DigestOutcome::Refused { rule, digest: None } => (UNKNOWN_DIGEST.to_owned(), rule),
+        };
+
+        StatisticsRow {
+            upstream: self.upstream.map(|id| id.0),
+            repository: self.repository.to_string(),
+            digest,
+            tag: self.tag.map(Tag::to_string).unwrap_or_default(),
+            account: account_label(kind, &client),
+            rule: rule.to_owned(),
+            ..digest_row(self.registry, counts)
+        }
+    }
+}
+
 fn digest_row(registry: RegistryId, counts: Counts) -> StatisticsRow {
     StatisticsRow {
         series: Series::Digests.into(),
@@ -69,48 +141,23 @@ impl ClientRequestCounter {
         Self { lookups: OpenLookups::default(), statistics, metrics }
     }
 
-    /// Counts who has got which digest. An anonymous client is known by its address. Signatures are left out.
+    /// Counts who has received which digest, and who may have pulled it from the origin after a refusal. Signatures are
+    /// left out.
     fn add_digests<'a>(&self, records: impl Iterator<Item = &'a PullRecord>) {
         let mut sums: HashMap<_, Counts, SeededHasher> = HashMap::default();
-        for PullRecord { pull, outcome, at, is_partial, .. } in records {
-            let tag = pull.reference.tag();
-            let is_answer = pull.operation == "manifest" && outcome.status < 400 && !is_partial;
-            let Some(digest) = outcome.digest.as_ref() else { continue };
-            if !is_answer || tag.and_then(Tag::subject).is_some() {
-                continue;
-            }
-
-            let principal = pull.principal.name();
-            let address = matches!(pull.principal, Principal::Anonymous).then_some(pull.client);
-            let key = (
-                pull.registry,
-                outcome.upstream,
-                &pull.repository,
-                digest,
-                tag,
-                principal.kind.label(),
-                principal.account,
-                address,
-            );
-
-            let is_head = pull.method == Method::HEAD;
-            let times = Counts { first_pulled_at: at.0, last_pulled_at: at.0, ..Counts::default() };
-            sums.entry(key).or_default().add(Counts { pulls: (!is_head).into(), tag_lookups: is_head.into(), ..times });
+        for record in records {
+            let Some(labels) = DigestLabels::of(record) else { continue };
+            let is_head = record.pull.method == Method::HEAD;
+            let times = Counts { first_pulled_at: record.at.0, last_pulled_at: record.at.0, ..Counts::default() };
+            sums.entry(labels).or_default().add(Counts {
+                pulls: (!is_head).into(),
+                tag_lookups: is_head.into(),
+                ..times
+            });
         }
 
-        for ((registry, upstream, repository, digest, tag, kind, account, address), counts) in sums {
-            let client = match address {
-                Some(address) => address.to_string(),
-                None => account.to_owned(),
-            };
-            self.statistics.add(StatisticsRow {
-                upstream: upstream.map(|id| id.0),
-                repository: repository.to_string(),
-                digest: digest.to_str().unwrap_or_default().to_owned(),
-                tag: tag.map(Tag::to_string).unwrap_or_default(),
-                account: account_label(kind, &client),
-                ..digest_row(registry, counts)
-            });
+        for (labels, counts) in sums {
+            self.statistics.add(labels.row(counts));
         }
     }
 

@@ -7,7 +7,7 @@ use roadstead_api::{Puller, Pullers, Time};
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::configuration::verdict::VerdictKind;
-use roadstead_proto::records::statistics::{Counts, StatisticsRow};
+use roadstead_proto::records::statistics::{Counts, StatisticsRow, UNKNOWN_DIGEST};
 use roadstead_proto::time::Timestamp;
 
 /// One entry for each client, full name and digest, sorted by team.
@@ -47,7 +47,7 @@ pub fn sum(rows: Vec<StatisticsRow>, configuration: &Configuration) -> Vec<Pulle
             name,
             tags,
             is_recalled: digest.parse().is_ok_and(|digest| is_recalled(digest, group)),
-            digest,
+            digest: if digest == UNKNOWN_DIGEST { String::new() } else { digest },
             first_at: Time::from(Timestamp(counts.first_pulled_at)),
             last_at: Time::from(Timestamp(counts.last_pulled_at)),
             // A pull is a HEAD, a GET, or one of each.

@@ -6,7 +6,7 @@ use axum::Router;
 use axum::extract::Path;
 use axum::routing::{get, post};
 use roadstead_api::{
-    Effect, FullRegistry, GroupName, MIRRORS_GO_PAST, Rule, RuleChange, RuleTrial, RuleTrialQuery, v1,
+    Effect, FullRegistry, GroupName, MIRROR_FALLBACK_WARNING, Rule, RuleChange, RuleTrial, RuleTrialQuery, v1,
 };
 use roadstead_proto::configuration::rule::{self as domain, RuleFields};
 
@@ -151,8 +151,8 @@ async fn render_form(
         {
             notes.push(State::new(Sign::Warn, format!("It takes the place of “{}”.", short(&former))));
         }
-        if rule.effect == domain::Effect::Deny {
-            notes.push(State::new(Sign::Warn, MIRRORS_GO_PAST));
+        if rule.may_refuse() {
+            notes.push(State::new(Sign::Warn, MIRROR_FALLBACK_WARNING));
         }
     }
 

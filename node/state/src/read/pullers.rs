@@ -66,9 +66,11 @@ pub(crate) fn search(rows: &dyn Rows, query: &PullersQuery) -> Result<PullersPag
                     && (query.team.is_empty() || *is_in_team.entry(row.account.clone()).or_insert_with(is_member))
             });
 
+            page.refusals.extend(found.extract_if(.., |row| row.is_refusal()));
             page.rows.extend(without_platforms(&related, found)?);
-            if room == 0 || page.rows.len() > FOUND_MAX {
+            if room == 0 || page.rows.len() + page.refusals.len() > FOUND_MAX {
                 page.rows.truncate(FOUND_MAX);
+                page.refusals.truncate(FOUND_MAX - page.rows.len());
                 return Ok(PullersPage { is_cut: true, ..page });
             }
         }

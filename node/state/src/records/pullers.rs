@@ -33,8 +33,9 @@ pub(super) fn record(context: &mut Context<'_>, group: u64, row: &StatisticsRow)
     let known: Option<Counts> = load(context.rows, Table::Pullers, &key)?;
     if known.is_none() {
         let free = limits::PULLER_ROWS_MAX.saturating_sub(count(context.rows, 0)?.rows);
-        // Anonymous clients can have any number of addresses, and must not displace the others.
-        let limit = if row.account.starts_with(ANONYMOUS) { free / 2 } else { free };
+        // Anonymous clients can have any number of addresses, and refused requests any number of names. Neither may
+        // displace the other rows.
+        let limit = if row.account.starts_with(ANONYMOUS) || row.is_refusal() { free / 2 } else { free };
         if count(context.rows, group)?.rows >= limit {
             return dropped(context);
         }

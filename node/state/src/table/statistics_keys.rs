@@ -77,7 +77,9 @@ pub fn puller_prefix(group: u64, repository: &str, digest: Option<&Digest>) -> V
 }
 
 pub fn puller_key(group: u64, digest: &Digest, row: &StatisticsRow) -> Vec<u8> {
-    Key(puller_prefix(group, &row.repository, Some(digest))).id(row.upstream()).text(&row.account).text(&row.tag).0
+    let key =
+        Key(puller_prefix(group, &row.repository, Some(digest))).id(row.upstream()).text(&row.account).text(&row.tag);
+    if row.is_refusal() { key.text(&row.rule).0 } else { key.0 }
 }
 
 /// The labels in a [`puller_key`]. `None` for a [`puller_count_key`].
@@ -90,6 +92,7 @@ pub fn puller_of_key(key: &[u8]) -> Option<StatisticsRow> {
         upstream: Some(parts.id()?),
         account: parts.text()?,
         tag: parts.text()?,
+        rule: parts.text().unwrap_or_default(),
         ..StatisticsRow::default()
     })
 }

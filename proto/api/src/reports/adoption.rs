@@ -279,5 +279,6 @@ impl RuleTrial {
     }
 }
 
-/// The warning that is shown when a user adds a `deny` rule.
-pub const MIRRORS_GO_PAST: &str = "A client that uses Roadstead as a mirror falls back to the original registry after a refusal. To keep the image from such clients, replace it instead.";
+/// The warning that is shown with every change that makes Roadstead refuse pulls.
+pub const MIRROR_FALLBACK_WARNING: &str = "A client that uses Roadstead as a mirror with a fallback pulls a refused image from its origin. \
+     To prevent that, configure it with `roadstead client-config install --mode enforce`.";

@@ -8,6 +8,10 @@ use serde::{Deserialize, Serialize};
 use super::usage::TIME_MAX;
 use crate::{DigestVerdict, GroupName, Time, UsageFormat, csv};
 
+/// A request header with which a client declares that it never falls back to the origin. `roadstead client-config` sets
+/// it in the mode `enforce`. It only affects reports: the refusals of such a client are not listed as possible pulls.
+pub const NO_FALLBACK_HEADER: &str = "roadstead-no-fallback";
+
 /// Asks who has got which digest.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct PullersQuery {
@@ -38,6 +42,10 @@ pub struct Pullers {
     pub verdict: Option<DigestVerdict>,
     /// The clients, sorted by team.
     pub pullers: Vec<Puller>,
+    /// The clients that were refused, and that may have pulled the image from its origin instead. Their `digest` is
+    /// empty if the request was refused before it was known.
+    #[serde(default)]
+    pub refused: Vec<Puller>,
 }
 
 /// The pulls of one digest by one client.
@@ -88,11 +96,14 @@ impl Pullers {
     }
 
     pub fn to_csv(&self) -> String {
-        let mut text = "group_id,team,principal,name,tags,digest,first_at,last_at,pulls\r\n".to_owned();
-        for puller in &self.pullers {
+        let served = self.pullers.iter().map(|puller| (puller, "served"));
+        let refused = self.refused.iter().map(|puller| (puller, "refused"));
+
+        let mut text = "group_id,team,principal,name,tags,digest,first_at,last_at,pulls,outcome\r\n".to_owned();
+        for (puller, outcome) in served.chain(refused) {
             let Puller { group_id, team, principal, name, tags, digest, first_at, last_at, pulls, .. } = puller;
             let tags = Vec::from_iter(tags.iter().cloned()).join(" ");
-            text += &csv::line(&[group_id, team, principal, name, &tags, digest, first_at, last_at, pulls]);
+            text += &csv::line(&[group_id, team, principal, name, &tags, digest, first_at, last_at, pulls, &outcome]);
         }
         text
     }

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{bail, ensure};
-use roadstead_api::{DigestVerdict, GroupName, VerdictChange, VerdictEffects, v1};
+use roadstead_api::{DigestVerdict, GroupName, MIRROR_FALLBACK_WARNING, VerdictChange, VerdictEffects, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::limits;
@@ -165,5 +165,5 @@ fn report(effects: &VerdictEffects) -> String {
         };
         let _ = writeln!(text, "  {} {}", cell(&tag.image), cell(now));
     }
-    format!("{text}\n{}", who::text(&effects.pulled))
+    format!("{text}\n{}\n{}\n", who::text(&effects.pulled), MIRROR_FALLBACK_WARNING.replace(". ", ".\n"))
 }

@@ -127,11 +127,21 @@ fn incomplete(answer: &Pullers) -> String {
 }
 
 pub(super) fn text(answer: &Pullers) -> String {
+    let mut text = incomplete(answer);
     if answer.pullers.is_empty() {
-        return incomplete(answer) + "No client has got it. Pulls are remembered for 90 days.\n";
+        text += "No pulls recorded in the last 90 days.\n";
+    } else {
+        text += &format!("Pulled by {}:\n\n{}", answer.summary(), table(&answer.pullers));
     }
 
-    let is_one_group = answer.pullers.iter().all(|puller| puller.group_id == answer.pullers[0].group_id);
-    let table = rows(if is_one_group { &COLUMNS[1..] } else { &COLUMNS }, &answer.pullers);
-    format!("{}Pulled by {}:\n\n{table}", incomplete(answer), answer.summary())
+    if !answer.refused.is_empty() {
+        text += "\nThese mirror clients were refused, and may have pulled the image from its origin:\n\n";
+        text += &table(&answer.refused);
+    }
+    text
+}
+
+fn table(pullers: &[Puller]) -> String {
+    let is_one_group = pullers.iter().all(|puller| puller.group_id == pullers[0].group_id);
+    rows(if is_one_group { &COLUMNS[1..] } else { &COLUMNS }, pullers)
 }

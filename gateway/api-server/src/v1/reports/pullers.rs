@@ -63,6 +63,7 @@ async fn show(call: ReportCall, query: api::PullersQuery) -> Result<Reply, ApiEr
     };
     if let Some(image) = &image {
         answer.pullers.retain(is_of(image));
+        answer.refused.retain(is_of(image));
     }
 
     let verdicts = verdicts(&configuration, group).filter(|verdict| Some(verdict.digest) == digest);
@@ -184,7 +185,8 @@ pub(crate) async fn pullers(
     };
     let until = digests.iter().map(recalled_at).max().unwrap_or(search.to);
     let missing = reasons_for_gaps(call, &page, search.from, until);
-    Ok(Pullers { missing, verdict: None, pullers: sum(page.rows, configuration) })
+    let (pullers, refused) = (sum(page.rows, configuration), sum(page.refusals, configuration));
+    Ok(Pullers { missing, verdict: None, pullers, refused })
 }
 
 /// The reasons why pulls between the times `from` and `until` may be missing.

@@ -10,6 +10,8 @@ use crate::format::{self, short_id};
 use crate::visit::Visit;
 
 pub(super) const PATH: &str = "/ui/who";
+/// The most refused clients that the page lists.
+const REFUSED_SHOWN: usize = 100;
 
 #[derive(Template)]
 #[template(path = "images/who.html")]

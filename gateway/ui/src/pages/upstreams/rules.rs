@@ -1,7 +1,7 @@
 //! Adds and deletes the rules of an upstream.
 
 use axum::extract::Path;
-use roadstead_api::{Effect, FullUpstream, MIRRORS_GO_PAST, Rule, RuleList, RuleTrialQuery, v1};
+use roadstead_api::{Effect, FullUpstream, MIRROR_FALLBACK_WARNING, Rule, RuleList, RuleTrialQuery, v1};
 use roadstead_proto::configuration::rule as domain;
 
 use super::address;
@@ -87,7 +87,7 @@ async fn consequence(visit: &Visit, upstream: &FullUpstream, rule: &Rule) -> Str
     let others = if is_first_allow { " Images that no rule allows are refused then." } else { "" };
 
     format!(
-        "{past}{scope}It applies at once in every registry that asks “{}”, also to cached images.{others} {MIRRORS_GO_PAST}",
+        "{past}{scope}It applies at once in every registry that asks “{}”, also to cached images.{others} {MIRROR_FALLBACK_WARNING}",
         upstream.common.name
     )
 }

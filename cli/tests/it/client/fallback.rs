@@ -1,0 +1,63 @@
+//! A refusal is not reported as protection if the client may have fallen back to the origin.
+
+use roadstead_api::NO_FALLBACK_HEADER;
+
+use super::console::Console;
+use crate::world::{REPOSITORY, TAG};
+
+const WARNING: &str = "pulls a refused image from its origin";
+
+impl Console {
+    /// Sends a request for the image that must be refused, with a new token of this name.
+    async fn is_refused(&self, token: &str, prefix: &str, header: Option<&str>) {
+        let url = format!("{}/v2/{prefix}{REPOSITORY}/manifests/{TAG}", self.roadstead.url);
+        let mut request = self.world.client.get(url).bearer_auth(self.secret(&["create", token]));
+        if let Some(header) = header {
+            request = request.header(header, "true");
+        }
+        assert_eq!(request.send().await.unwrap().status(), 403);
+    }
+
+    /// The refused clients in the answer of `image who`, once it includes `last`.
+    async fn refused_clients(&self, image: &str, last: &str) -> Vec<String> {
+        self.until(|| self.does(&["image", "who", image]).contains(last)).await;
+        let answer = self.json(&["image", "who", image]);
+        let refused = answer["refused"].as_array().unwrap();
+        refused.iter().map(|client| client["principal"].as_str().unwrap().to_owned()).collect()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn who_and_recall_list_the_refused_clients_that_may_have_a_fallback() {
+    let console = Console::new().await;
+    let digest = console.world.image.digest();
+    let recall = ["image", "recall", digest, "--reason", "malware"];
+    assert!(console.does(&recall).contains(WARNING));
+
+    console.is_refused("prefixed", "all/", None).await;
+    console.is_refused("enforced", "", Some(NO_FALLBACK_HEADER)).await;
+    console.is_refused("mirrored", "", None).await;
+
+    assert_eq!(console.refused_clients(digest, "token:mirrored").await, ["token:mirrored"]);
+    assert!(console.does(&recall).contains("token:mirrored"));
+    assert!(console.does(&["image", "who", digest, "--csv"]).trim_end().ends_with(",refused"));
+    assert_eq!(console.does(&["image", "list", "--pulled"]), "", "a refused image is not in use");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn who_lists_the_mirror_clients_of_a_denied_tag() {
+    let console = Console::new().await;
+    console.does(&["rule", "add", &format!("deny {REPOSITORY}"), "--yes"]);
+
+    console.is_refused("mirrored", "", None).await;
+
+    assert_eq!(console.refused_clients(REPOSITORY, "token:mirrored").await, ["token:mirrored"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_rule_that_refuses_pulls_warns_about_the_fallback() {
+    let console = Console::new().await;
+    for (rule, is_warned) in [("require ** passes signed", true), ("deny a/b", true), ("warn a/b", false)] {
+        assert_eq!(console.does(&["rule", "try", rule]).contains(WARNING), is_warned, "{rule}");
+    }
+}
