@@ -316,3 +316,19 @@ async fn the_history_of_a_short_name_that_only_mirrors_pull_is_that_of_docker_hu
         ["docker.io/library/demo", console.world.image.digest()]
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn why_names_the_image_of_a_digest_that_was_pinned_under_a_replacement() {
+    let console = Console::new().await;
+    let (original, replacement) = (console.world.full_name("library/old"), console.world.full_name("library/demo"));
+    let digest = console.world.image.digest();
+    let url = |reference: &str| format!("{}/v2/all/library/old/manifests/{reference}", console.roadstead.url);
+    console.does(&["rule", "add", &format!("replace {original} with {replacement}"), "--yes"]);
+    assert_eq!(console.world.status(&url("1")).await, 200);
+    console.does(&["rule", "remove", "1"]);
+
+    assert_eq!(console.world.status(&url(digest)).await, 404);
+
+    let advice = format!("{replacement}@{digest}");
+    console.until(|| console.types(&["why", &format!("library/old@{digest}")]).out.contains(&advice)).await;
+}

@@ -13,9 +13,12 @@ use std::time::Duration;
 use roadstead_access::authentication::{AuthenticatedPrincipal, Principal};
 use roadstead_access::authorization;
 use roadstead_api::{self as api, CauseCount, Step, Story, Why, WhyQuery, v1};
+use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::configuration::team::ANONYMOUS;
 use roadstead_proto::configuration::token::Role;
+use roadstead_proto::image::digest::Digest;
 use roadstead_proto::limits;
+use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::records::story::search::{FoundStories, STORIES_FOUND_MAX, StoryQuery};
 use roadstead_proto::records::story::search_terms::SearchTerms;
 use roadstead_proto::records::story::{self, Cause};
@@ -75,8 +78,37 @@ pub(super) async fn search(call: &DiagnosisCall, mut query: StoryQuery) -> (Foun
 
 async fn why(call: DiagnosisCall, query: WhyQuery) -> Result<Reply, ApiError> {
     let query = parse_query(&call.common, query)?;
-    let why = find_cause(query, Some(&call.caller), |query| search(&call, query)).await;
+    let mut why = find_cause(query, Some(&call.caller), |query| search(&call, query)).await;
+    if let Some(advice) = digest_of_another_image(&call, &why).await {
+        why.advice = advice;
+    }
     Reply::json(&why)
+}
+
+/// Explains a digest that was not found under the requested name, but is cached under another one.
+///
+/// Under a `replace` rule, tools such as Renovate pin the original name to the replacement's digest. That pair exists
+/// only while the rule applies.
+async fn digest_of_another_image(call: &DiagnosisCall, why: &Why) -> Option<String> {
+    let story =
+        why.stories.first().filter(|story| story.cause == api::Cause::NotFound && story.operation == "manifest")?;
+    let digests = [story.reference.as_ref()?.parse::<Digest>().ok()?];
+    let snapshot = call.snapshot();
+    let registry = snapshot.registries.get(&RegistryId(story.registry_id?))?;
+    let group = Some(registry.registry.group);
+    let images = call.common.meta.images(group, &digests, Consistency::Local).await.ok()?;
+
+    let other = images.tags.iter().find_map(|tag| {
+        // The cache of a shared upstream would reveal what other groups pull.
+        let upstream = registry.upstream(tag.entry.upstream).filter(|view| call.caller.can_see(view.upstream.group))?;
+        let name = upstream.full_name(&tag.entry.repository);
+        (Some(&name) != story.name.as_ref()).then_some(name)
+    })?;
+    Some(format!(
+        "This digest belongs to {other}. It was probably pinned while a `replace` rule served that image under the \
+         requested name, and the rule no longer applies to this client. Pull {other}@{} instead, or pin the tag again.",
+        digests[0]
+    ))
 }
 
 async fn why_without_token(call: AnonymousCall, query: WhyQuery) -> Result<Reply, ApiError> {
