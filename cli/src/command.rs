@@ -208,7 +208,7 @@ mod tests {
             (&["upstream", "rules"], "The most specific rule that matches decides"),
             (&["upstream", "add"], "--password-stdin"),
             (&["apply"], "Prints a line for each difference"),
-            (&["doctor"], "prints the missing settings"),
+            (&["doctor"], "whether it falls back to the origin"),
             (&["healthcheck"], "Requests /readyz"),
         ] {
             let words = [&["roadstead", "help"], words].concat();

@@ -27,7 +27,7 @@ use output::CommandOutput;
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::connection::{CA_VARIABLE, Connection, ServerAccess};
 use roadstead_cli_common::exit::print;
-pub use runtimes::containerd::hosts_toml;
+pub use runtimes::hosts_toml::HostsToml;
 
 /// The end of the help text of every command.
 const AFTER_HELP: &str = "\
@@ -94,7 +94,7 @@ pub enum Command {
     Apply(WithFlags<apply::Flags>),
     /// Print registries and upstreams as a file for `apply`, or everything as Terraform code
     Export(WithFlags<export::Flags>),
-    /// Print the configuration of a client, such as docker or containerd, for pulls through the server
+    /// Configure Docker, containerd, podman or another client to pull through the server
     #[command(long_about = client_config::LONG_ABOUT)]
     ClientConfig(WithFlags<client_config::Flags>),
     /// Sign in to the server, so that docker, podman, buildah and skopeo can pull from it
@@ -168,6 +168,8 @@ impl Command {
 pub async fn run(command: Command, variable: impl Fn(&str) -> Option<OsString>) -> anyhow::Result<()> {
     let access = command.access().clone();
     let api = || -> anyhow::Result<Api> { Ok(Api::new(Connection::find(access.clone(), &variable)?)?) };
+    let authorities =
+        access.ca.clone().or_else(|| variable(CA_VARIABLE).filter(|path| !path.is_empty()).map(Into::into));
     let unprinted = Cell::new(None);
     let say = |output: CommandOutput| {
         if let Err(error) = print(&output.shown(access.output)) {
@@ -189,7 +191,6 @@ pub async fn run(command: Command, variable: impl Fn(&str) -> Option<OsString>) 
         }
         Command::Rule(WithSubcommand { command, .. }) => say(rule::run(&api()?, command).await?),
         Command::Check(WithSubcommand { command, .. }) => {
-            let authorities = access.ca.clone().or_else(|| variable(CA_VARIABLE).map(Into::into));
             say(check::run(&api()?, command, authorities.as_deref()).await?);
         }
         Command::Webhook(WithSubcommand { command, .. }) => say(webhook::run(&api()?, command).await?),
@@ -204,7 +205,9 @@ pub async fn run(command: Command, variable: impl Fn(&str) -> Option<OsString>) 
         Command::Usage(WithSubcommand { command, .. }) => say(usage::run(&api()?, command).await?),
         Command::Apply(WithFlags { flags, .. }) => apply::run(&api()?, flags, &variable, say).await?,
         Command::Export(WithFlags { flags, .. }) => say(export::run(&api()?, &flags).await?),
-        Command::ClientConfig(WithFlags { flags, .. }) => say(client_config::run(&api()?, flags).await?),
+        Command::ClientConfig(WithFlags { flags, .. }) => {
+            say(client_config::run(api, flags, authorities.as_deref(), &variable).await?);
+        }
         Command::Login(_) => say(login::run(&access, &variable).await?),
         Command::Logout(_) => say(login::logout(&access, &variable)?),
         Command::Doctor(WithFlags { flags, .. }) => doctor::run(&api()?, flags, &variable, say).await?,

@@ -10,6 +10,7 @@ use std::path::Path;
 use anyhow::{Context as _, Result, bail};
 use reqwest::Url;
 use roadstead_cli_common::exit::progress;
+use roadstead_client::HostsToml;
 use tokio_util::sync::CancellationToken;
 
 use super::flags::Mirror;
@@ -52,8 +53,8 @@ fn write_hosts_files(directory: &Path, registries: &[String], url: &Url) -> Resu
         );
     }
 
-    let content = MARK.to_owned() + &roadstead_client::hosts_toml(url.as_str());
     for registry in registries {
+        let content = format!("{MARK}{}", HostsToml::enforced(registry, url.as_str()));
         let folder = directory.join(registry);
         replace(&folder, &content).context(cannot_change(&folder))?;
     }

@@ -1,54 +1,68 @@
-//! Reads and generates containerd's mirror configuration, which is one `hosts.toml` file for each registry host.
+//! Finds out whether containerd reads the `hosts.toml` files.
 
-use std::io;
+use std::process::Command;
 
-use super::{Address, ConfigurationSnippet, Machine, MirrorPath, MirrorState, entries, read_toml};
+use super::{FileSupport, Machine};
 
-/// containerd's configuration folder, relative to `/etc`. It contains a folder for each registry host.
-pub(super) const FOLDER: &str = "containerd/certs.d";
-/// The fallback folder in `certs.d`. containerd uses its `hosts.toml` for every registry without a folder of its own.
-pub(crate) const ANY: &str = "_default";
+/// The folder with the `hosts.toml` files, relative to `/etc`.
+pub(crate) const CERTS_DIR: &str = "containerd/certs.d";
 
-/// Reads all `hosts.toml` files. Returns each with the name of its folder, which is the registry host.
-pub(super) fn files(machine: &Machine) -> io::Result<Vec<(String, toml::Table)>> {
-    let mut files = Vec::new();
-    for folder in entries(&machine.etc.join(FOLDER))? {
-        let name = folder.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        if let Some(file) = read_toml(&folder.join("hosts.toml"))? {
-            files.push((name, file));
+/// The ID of the plugin that serves Kubernetes, and the table with its registry settings in containerd 2 and 1.
+const CRI_PLUGIN: &str = "io.containerd.grpc.v1.cri";
+const CRI_REGISTRY_TABLES: [&str; 2] = ["io.containerd.cri.v1.images", CRI_PLUGIN];
+
+/// Asks containerd for its effective configuration.
+pub(super) fn file_support(machine: &Machine) -> FileSupport {
+    let output =
+        machine.program("containerd").and_then(|program| Command::new(program).args(["config", "dump"]).output().ok());
+    let settings =
+        output.filter(|output| output.status.success()).and_then(|output| String::from_utf8(output.stdout).ok());
+    match settings.and_then(|text| text.parse().ok()) {
+        Some(settings) => support_in(&settings),
+        None => FileSupport::Unknown("`containerd config dump` does not work".to_owned()),
+    }
+}
+
+fn support_in(settings: &toml::Table) -> FileSupport {
+    let disabled = settings.get("disabled_plugins").and_then(toml::Value::as_array);
+    let is_cri = |plugin: &toml::Value| matches!(plugin.as_str(), Some("cri" | CRI_PLUGIN));
+    if disabled.is_some_and(|plugins| plugins.iter().any(is_cri)) {
+        return FileSupport::Supported;
+    }
+
+    let registry_settings = |table: &'static str| Some((table, settings.get("plugins")?.get(table)?.get("registry")?));
+    let Some((table, registry)) = CRI_REGISTRY_TABLES.into_iter().find_map(registry_settings) else {
+        return FileSupport::Supported;
+    };
+
+    let folder = format!("/etc/{CERTS_DIR}");
+    let config_path = registry.get("config_path").and_then(toml::Value::as_str).unwrap_or_default();
+    if config_path.split(':').any(|path| path.trim_end_matches('/') == folder) {
+        return FileSupport::Supported;
+    }
+
+    FileSupport::Ignored(format!(
+        "containerd is not configured to read {folder} for Kubernetes. In /etc/containerd/config.toml, set \
+         `config_path = \"{folder}\"` under `[plugins.\"{table}\".registry]`, and restart containerd"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn kubernetes_needs_the_config_path() {
+        let version_1 = "[plugins.'io.containerd.grpc.v1.cri'.registry]\nconfig_path";
+        let version_2 = "[plugins.'io.containerd.cri.v1.images'.registry]\nconfig_path";
+        for (settings, is_supported) in [
+            (format!("{version_1} = ''"), false),
+            (format!("{version_1} = '/etc/containerd/certs.d'"), true),
+            (format!("disabled_plugins = ['cri']\n{version_1} = ''"), true),
+            (format!("{version_2} = '/var/lib/rancher/k3s/agent/etc/containerd/certs.d'"), false),
+            (format!("{version_2} = '/etc/containerd/certs.d:/etc/docker/certs.d'"), true),
+        ] {
+            assert_eq!(support_in(&settings.parse().unwrap()) == FileSupport::Supported, is_supported, "{settings}");
         }
     }
-    Ok(files)
-}
-
-pub(super) fn leads(files: &[(String, toml::Table)], address: &Address) -> MirrorState {
-    let path_in = |file: &toml::Table| {
-        let hosts = file.get("host").and_then(toml::Value::as_table)?;
-        hosts.keys().find_map(|host| address.mirror_path(host))
-    };
-    let (names, paths): (Vec<String>, Vec<MirrorPath>) =
-        files.iter().filter_map(|(name, file)| Some((name.clone(), path_in(file)?))).unzip();
-    if names.is_empty() {
-        return MirrorState::Elsewhere(format!("no hosts.toml under /etc/containerd/certs.d has {}", address.url));
-    }
-
-    let path = if paths.contains(&MirrorPath::Root) { MirrorPath::Root } else { MirrorPath::Prefix };
-    MirrorState::Here { names, by: "hosts.toml", path }
-}
-
-pub(super) fn paste(address: &Address) -> ConfigurationSnippet {
-    ConfigurationSnippet {
-        path: "/etc/containerd/certs.d/docker.io/hosts.toml",
-        content: hosts_toml(&address.mirror()),
-    }
-}
-
-/// Generates a `hosts.toml` that makes containerd pull through the virtual registry at `url`, and never from the
-/// original registry.
-///
-/// If the mirror in the `[host]` table fails, even for a missing token, containerd falls back to the URL in the
-/// `server` key. Both are therefore set to `url`. `server` alone would not be enough, because containerd 1.6 reads the
-/// keys `ca` and `header` only in a `[host]` table.
-pub fn hosts_toml(url: &str) -> String {
-    format!("server = \"{url}\"\n\n[host.\"{url}\"]\n  capabilities = [\"pull\", \"resolve\"]\n")
 }

@@ -1,80 +1,141 @@
-//! Reads and generates the Docker engine's mirror configuration, which is in `daemon.json`.
+//! What a Docker engine supports, and its `registry-mirrors` setting in `daemon.json`.
 
 use std::io;
 use std::path::Path;
 use std::process::Command;
 
+use roadstead_proto::image::namespace::HUB;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Address, ConfigurationSnippet, HUB, Machine, MirrorState, read_json};
+use super::{Address, ConfigurationSnippet, FileSupport, HostRoute, Machine, Mode, read_json};
 
-/// The first major version of Docker that accepts a mirror URL with a path. Earlier engines refuse to start with one.
-pub(super) const MIRROR_PATH_SINCE: u32 = 25;
-/// The first major version of Docker that by default adds `?ns=docker.io` to its requests to a mirror. Earlier versions
-/// add the parameter only if they are configured to use containerd's image store.
-pub(super) const NAMES_REGISTRY_SINCE: u32 = 29;
+/// The folder with the `hosts.toml` files, relative to `/etc`.
+pub(crate) const CERTS_DIR: &str = "docker/certs.d";
+pub(crate) const MIRRORS_SETTING: &str = "registry-mirrors";
 
-/// Whether the engine belongs to Docker Desktop. Returns `false` if the engine is stopped.
-pub(super) fn is_desktop(program: &Path) -> bool {
-    let output = Command::new(program).args(["info", "--format", "{{.OperatingSystem}}"]).output();
-    output.is_ok_and(|output| output.stdout.starts_with(b"Docker Desktop"))
+/// The first major version that accepts a mirror URL with a path. Earlier engines refuse to start with one.
+const MIRROR_PATH_SINCE: u32 = 25;
+/// The first major version that reads `hosts.toml`, provided that it uses the containerd image store.
+const HOSTS_TOML_SINCE: u32 = 28;
+
+const USE_CONTAINERD_STORE: &str =
+    "Add `\"features\": {\"containerd-snapshotter\": true}` to /etc/docker/daemon.json, and restart Docker";
+const USE_MIRROR_OR_PREFIX: &str = "use `roadstead client-config docker-mirror` or image names with the prefix";
+
+/// A running Docker engine, as `docker info` describes it.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(crate) struct DockerEngine {
+    server_version: String,
+    operating_system: String,
+    driver_status: Option<Vec<Vec<String>>>,
+    security_options: Option<Vec<String>>,
 }
 
-/// Reads the engine's `daemon.json`; `None` if it does not exist.
-pub(super) fn settings(machine: &Machine, address: &Address) -> io::Result<Option<Value>> {
-    match &machine.home {
-        Some(home) if address.for_docker_desktop => read_json(&home.join(".docker/daemon.json")),
-        _ => read_json(&machine.etc.join("docker/daemon.json")),
+impl DockerEngine {
+    /// Asks the engine through the `docker` command at `program`. `None` if it is stopped or the user may not reach it.
+    pub(super) fn inspect(program: &Path) -> Option<Self> {
+        let output = Command::new(program).args(["info", "--format", "{{json .}}"]).output().ok()?;
+        let engine: Self = serde_json::from_slice(&output.stdout).ok()?;
+        (!engine.server_version.is_empty()).then_some(engine)
+    }
+
+    fn is_at_least(&self, version: u32) -> bool {
+        let major = self.server_version.split('.').next().and_then(|major| major.parse::<u32>().ok());
+        major.is_none_or(|major| major >= version)
+    }
+
+    fn has_containerd_store(&self) -> bool {
+        self.driver_status.iter().flatten().flatten().any(|value| value == "io.containerd.snapshotter.v1")
+    }
+
+    fn has_security_option(&self, name: &str) -> bool {
+        self.security_options.iter().flatten().any(|option| option.strip_prefix("name=") == Some(name))
+    }
+
+    /// Whether the engine belongs to Docker Desktop, and so runs in a virtual machine.
+    pub(super) fn is_desktop(&self) -> bool {
+        self.operating_system.starts_with("Docker Desktop")
+    }
+
+    /// The version and the image store, such as `Docker 28.5.2 with the containerd image store`.
+    pub(crate) fn description(&self) -> String {
+        let store = if self.has_containerd_store() { "containerd" } else { "classic" };
+        format!("Docker {} with the {store} image store", self.server_version)
+    }
+
+    pub(super) fn file_support(&self) -> FileSupport {
+        let version = &self.server_version;
+        let reason = if self.is_desktop() || self.has_security_option("rootless") {
+            format!("Docker Desktop and rootless Docker do not read /etc/{CERTS_DIR}. Instead, {USE_MIRROR_OR_PREFIX}")
+        } else if !self.is_at_least(HOSTS_TOML_SINCE) {
+            format!(
+                "Docker {version} ignores hosts.toml. Upgrade to Docker {HOSTS_TOML_SINCE} or later, or {USE_MIRROR_OR_PREFIX}"
+            )
+        } else if self.has_containerd_store() {
+            return FileSupport::Supported;
+        } else if self.has_security_option("userns") {
+            format!("Docker cannot use hosts.toml together with `userns-remap`. Instead, {USE_MIRROR_OR_PREFIX}")
+        } else {
+            format!("Docker {version} ignores hosts.toml while it uses the classic image store. {USE_CONTAINERD_STORE}")
+        };
+        FileSupport::Ignored(reason)
     }
 }
 
-/// The path of `daemon.json` as it is shown to the user.
-fn settings_path(address: &Address) -> &'static str {
-    if address.for_docker_desktop { "~/.docker/daemon.json" } else { "/etc/docker/daemon.json" }
+/// What the `daemon.json` of a machine image says about its support for `hosts.toml`.
+pub(crate) fn file_support_of_image(etc: &Path) -> io::Result<FileSupport> {
+    let settings: Value = read_json(&etc.join("docker/daemon.json"))?.unwrap_or_default();
+    if settings["userns-remap"].as_str().is_some_and(|user| !user.is_empty()) {
+        let reason =
+            format!("Docker cannot use hosts.toml together with `userns-remap`. Instead, {USE_MIRROR_OR_PREFIX}");
+        return Ok(FileSupport::Ignored(reason));
+    }
+
+    Ok(match settings["features"]["containerd-snapshotter"].as_bool() {
+        Some(false) => {
+            FileSupport::Ignored(format!("the containerd image store is turned off. {USE_CONTAINERD_STORE}"))
+        }
+        _ => FileSupport::Unknown(format!(
+            "it must be version {HOSTS_TOML_SINCE} or later, with the containerd image store"
+        )),
+    })
 }
 
-pub(super) fn leads(settings: Option<&Value>, address: &Address) -> MirrorState {
-    let Some(settings) = settings else {
-        return MirrorState::Elsewhere(format!("it has no {}", settings_path(address)));
+/// The route that `registry-mirrors` gives Docker Hub, if it leads to the server at `address`.
+pub(super) fn mirror_route(
+    machine: &Machine,
+    engine: Option<&DockerEngine>,
+    address: &Address,
+) -> io::Result<Option<HostRoute>> {
+    let path = match &machine.home {
+        Some(home) if engine.is_some_and(DockerEngine::is_desktop) => home.join(".docker/daemon.json"),
+        _ => machine.etc.join("docker/daemon.json"),
     };
+    let settings: Value = read_json(&path)?.unwrap_or_default();
 
-    let listed =
-        |name: &str| settings[name].as_array().into_iter().flatten().filter_map(Value::as_str).collect::<Vec<_>>();
-    if let Some(path) = listed("registry-mirrors").iter().find_map(|mirror| address.mirror_path(mirror)) {
-        return MirrorState::Here { names: vec![HUB.to_owned()], by: "registry-mirrors", path };
-    }
-
-    let trusted = address.loopback || !address.plain || listed("insecure-registries").contains(&&*address.host);
-    let mut reason = format!("its `registry-mirrors` does not have {}", address.url);
-    if !trusted {
-        reason += &format!(", and its `insecure-registries` not {}", address.host);
-    }
-    MirrorState::Elsewhere(reason)
+    let mut mirrors = settings[MIRRORS_SETTING].as_array().into_iter().flatten().filter_map(Value::as_str);
+    Ok(mirrors.find_map(|mirror| address.path_in(mirror)).map(|path| HostRoute {
+        host: HUB.to_owned(),
+        path,
+        mode: Mode::Fallback,
+        token: None,
+        setting: MIRRORS_SETTING,
+        sends_host: engine.is_none_or(DockerEngine::has_containerd_store),
+    }))
 }
 
-/// Whether the installed Docker engine has at least this major version. Returns `true` if the version cannot be
-/// determined.
-pub(super) fn is_at_least(program: &Path, version: u32) -> bool {
-    // The engine is asked first, because the docker CLI may be newer than the engine. The CLI's own version is the
-    // fallback while the engine is stopped.
-    let queries = [&["version", "--format", "Docker version {{.Server.Version}}"][..], &["--version"]];
-    let ask = |arguments| {
-        let output = Command::new(program).args(arguments).output().ok()?;
-        major_version(&String::from_utf8_lossy(&output.stdout))
-    };
-    queries.into_iter().find_map(ask).is_none_or(|major| major >= version)
-}
-
-/// Extracts the major version from a text such as `Docker version 20.10.24+dfsg1, build 297e128`.
-pub(super) fn major_version(said: &str) -> Option<u32> {
-    said.strip_prefix("Docker version ")?.split('.').next()?.parse().ok()
-}
-
-pub(super) fn paste(address: &Address, with_path: bool) -> ConfigurationSnippet {
-    let mirror = if with_path { address.mirror() } else { address.url.clone() };
-    let mut settings = json!({ "registry-mirrors": [mirror] });
+/// The `daemon.json` that makes Roadstead the engine's mirror of Docker Hub.
+pub(crate) fn mirror_snippet(address: &Address, engine: Option<&DockerEngine>) -> ConfigurationSnippet {
+    let accepts_path = engine.is_none_or(|engine| engine.is_at_least(MIRROR_PATH_SINCE));
+    let mirror = if accepts_path { address.mirror() } else { address.url.clone() };
+    let mut settings = json!({ MIRRORS_SETTING: [mirror] });
     if address.plain && !address.loopback {
         settings["insecure-registries"] = json!([address.host]);
     }
-    ConfigurationSnippet { path: settings_path(address), content: format!("{settings:#}\n") }
+
+    let path =
+        if engine.is_some_and(DockerEngine::is_desktop) { "~/.docker/daemon.json" } else { "/etc/docker/daemon.json" };
+    ConfigurationSnippet { path, content: format!("{settings:#}\n") }
 }

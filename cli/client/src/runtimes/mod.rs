@@ -1,13 +1,12 @@
-//! Support for the container clients on this machine: docker, podman and containerd. This module checks whether a
-//! client pulls through Roadstead, generates the configuration that makes it do so, and builds the command line for the
-//! test pull of `roadstead doctor`.
-//!
-//! The generated configuration matches the examples in `docs/guides/clients.md`.
+//! The container clients on this machine: Docker, podman and containerd. This module reads where they send their pulls,
+//! and generates the configuration that sends them to Roadstead.
 
 pub(crate) mod containerd;
-mod docker;
-mod podman;
+pub(crate) mod docker;
+pub(crate) mod hosts_toml;
+pub(crate) mod podman;
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -15,14 +14,20 @@ use roadstead_api::FullRegistry;
 use roadstead_cli_common::connection::is_loopback;
 use roadstead_cli_common::saved_logins::host_of;
 use roadstead_proto::configuration::prefix::{BY_NUMBER, FIRST};
+use roadstead_proto::configuration::secret::Secret;
+pub(crate) use roadstead_proto::image::namespace::HUB;
+use roadstead_proto::image::namespace::Namespace;
+use serde::de::DeserializeOwned;
 use url::Url;
 
-/// The host that stands for Docker Hub in image names.
-pub(super) const HUB: &str = "docker.io";
+use self::docker::DockerEngine;
+
+/// Tests set this environment variable to make `doctor` read another directory instead of `/etc`.
+const ETC_VARIABLE: &str = "ROADSTEAD_DOCTOR_ETC";
 
 /// A client that pulls images.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub(super) enum Runtime {
+pub(crate) enum Runtime {
     /// The Docker engine
     Docker,
     /// podman; buildah and skopeo share its configuration
@@ -33,76 +38,106 @@ pub(super) enum Runtime {
 
 /// Address at which clients reach Roadstead.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Address {
+pub(crate) struct Address {
     /// The server's host as it is written in image names, with the port unless it is the default.
-    pub(super) host: String,
+    pub(crate) host: String,
     /// The scheme and the host, such as `https://cache.example`.
-    pub(super) url: String,
+    pub(crate) url: String,
     /// Whether the server uses plain HTTP instead of HTTPS.
-    pub(super) plain: bool,
+    pub(crate) plain: bool,
     /// Whether the server has a loopback address. Clients then accept plain HTTP without configuration.
-    pub(super) loopback: bool,
+    pub(crate) loopback: bool,
     /// The ID of the virtual registry that clients pull through.
-    pub(super) registry: u64,
+    pub(crate) registry: u64,
     /// The path prefix of that virtual registry, such as `all`.
-    pub(super) path: String,
-    /// Whether the client is Docker Desktop, which keeps its settings in the user's home directory.
-    for_docker_desktop: bool,
+    pub(crate) path: String,
 }
 
-/// Whether a client is configured to use Roadstead.
+/// What a client does when Roadstead refuses a pull or is unreachable.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum, serde::Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Mode {
+    /// The pull fails: rules and recalls hold, and pulls depend on Roadstead
+    Enforce,
+    /// The client pulls from the origin: pulls survive an outage, and rules and recalls can be bypassed
+    Fallback,
+}
+
+/// A registry host whose pulls a client sends to Roadstead.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct HostRoute {
+    /// The host in image names, or [`hosts_toml::ANY_HOST`].
+    pub(crate) host: String,
+    /// What follows the server's address in the configured URL. It begins with the prefix of a virtual registry, unless
+    /// the server's default registry is meant.
+    pub(crate) path: String,
+    pub(crate) mode: Mode,
+    /// The token in the client's configuration.
+    pub(crate) token: Option<Secret>,
+    /// The name of the file or setting, for messages.
+    pub(crate) setting: &'static str,
+    /// Whether the client's requests name the host, as in `?ns=docker.io`.
+    pub(crate) sends_host: bool,
+}
+
+/// Whether a client reads the files that `client-config install` writes.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum MirrorState {
-    Here {
-        /// Registries whose images are requested from Roadstead.
-        names: Vec<String>,
-        /// The name of the client's setting that points to Roadstead, for messages.
-        by: &'static str,
-        path: MirrorPath,
-    },
-    /// The client does not pull through Roadstead. The text says which setting is missing.
-    Elsewhere(String),
+pub(crate) enum FileSupport {
+    Supported,
+    /// The text says why, and what to do about it.
+    Ignored(String),
+    /// The client could not be asked. The text says why, or what it requires.
+    Unknown(String),
 }
 
-/// Whether the mirror URL in a client's configuration selects a virtual registry by its path.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum MirrorPath {
-    /// The URL has no path, as in `https://cache.example`. The server then uses its default virtual registry (the
-    /// `mirror_registry` setting).
-    Root,
-    /// The URL ends with the prefix of the virtual registry.
-    Prefix,
-}
-
-impl MirrorState {
-    /// Whether images of Docker Hub are requested from Roadstead.
-    pub(super) fn hub(&self) -> bool {
-        matches!(self, Self::Here { names, .. } if names.iter().any(|name| name == HUB))
-    }
+/// A container client that is installed on this machine.
+#[derive(Debug)]
+pub(crate) struct InstalledClient {
+    pub(crate) runtime: Runtime,
+    pub(crate) program: PathBuf,
+    /// Set for Docker, if its engine is running.
+    pub(crate) engine: Option<DockerEngine>,
 }
 
 /// Suggested configuration for a container client: the text, and the path of the file that the user should paste it
 /// into.
 #[derive(Debug, PartialEq, Eq, serde::Serialize)]
-pub(super) struct ConfigurationSnippet {
-    pub(super) path: &'static str,
-    pub(super) content: String,
+pub(crate) struct ConfigurationSnippet {
+    pub(crate) path: &'static str,
+    pub(crate) content: String,
 }
 
-/// The places on this machine where `doctor` looks for container clients and their configuration files.
+/// The places on this machine with container clients and their configuration files.
 #[derive(Debug)]
-pub(super) struct Machine {
-    pub(super) etc: PathBuf,
+pub(crate) struct Machine {
+    pub(crate) etc: PathBuf,
     /// The user's home directory.
-    pub(super) home: Option<PathBuf>,
+    pub(crate) home: Option<PathBuf>,
     /// The value of `CONTAINERS_REGISTRIES_CONF`.
-    pub(super) registries_conf: Option<PathBuf>,
+    pub(crate) registries_conf: Option<PathBuf>,
     /// Directories to search for programs.
-    pub(super) search: Vec<PathBuf>,
+    pub(crate) search: Vec<PathBuf>,
+}
+
+impl Machine {
+    pub(crate) fn from_environment(variable: &impl Fn(&str) -> Option<OsString>) -> Self {
+        let path = |name| variable(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+        Self {
+            etc: path(ETC_VARIABLE).unwrap_or_else(|| PathBuf::from("/etc")),
+            home: path("HOME"),
+            registries_conf: path("CONTAINERS_REGISTRIES_CONF"),
+            search: variable("PATH").map(|paths| std::env::split_paths(&paths).collect()).unwrap_or_default(),
+        }
+    }
+
+    /// Searches `PATH` for an executable.
+    pub(crate) fn program(&self, name: &str) -> Option<PathBuf> {
+        self.search.iter().map(|folder| folder.join(name)).find(|path| path.is_file())
+    }
 }
 
 impl Address {
-    pub(super) fn of(url: &Url, registry: u64) -> Self {
+    pub(crate) fn of(url: &Url, registry: u64) -> Self {
         let host = host_of(url);
         Self {
             url: format!("{}://{host}", url.scheme()),
@@ -111,58 +146,103 @@ impl Address {
             host,
             registry,
             path: if registry == 1 { FIRST.to_owned() } else { format!("{BY_NUMBER}{registry}") },
-            for_docker_desktop: false,
         }
     }
 
     /// Builds the address of a virtual registry on the server at `url`, with the path prefix that is configured for the
     /// registry, such as `all`. If only the registry's ID is known, use `Self::of`.
-    pub(super) fn of_registry(url: &Url, registry: &FullRegistry) -> Self {
+    pub(crate) fn of_registry(url: &Url, registry: &FullRegistry) -> Self {
         Self { path: registry.pull_prefix.clone(), ..Self::of(url, registry.common.id) }
     }
 
-    /// The address at which an installed client reaches the server at `url`. The engine of Docker Desktop runs in a
-    /// virtual machine, where a loopback address does not lead to this machine.
-    pub(super) fn for_client(&self, url: &Url, runtime: Runtime, program: &Path) -> Self {
-        if runtime != Runtime::Docker || !docker::is_desktop(program) {
-            return self.clone();
-        }
-
-        let mut url = url.clone();
-        if self.loopback {
-            url.set_host(Some("host.docker.internal")).expect("an HTTP URL accepts a host name");
-        }
-        Self { path: self.path.clone(), for_docker_desktop: true, ..Self::of(&url, self.registry) }
-    }
-
     /// The text to put before an image name to pull it through this virtual registry, such as `cache.example/all`.
-    pub(super) fn prefix(&self) -> String {
+    pub(crate) fn prefix(&self) -> String {
         format!("{}/{}", self.host, self.path)
     }
 
     /// The URL to configure as a registry mirror in a container client, such as `https://cache.example/all`.
-    fn mirror(&self) -> String {
+    pub(crate) fn mirror(&self) -> String {
         format!("{}/{}", self.url, self.path)
     }
 
-    /// Classifies a mirror URL from a client's configuration. `None` if it leads to another server or registry.
-    fn mirror_path(&self, mirror: &str) -> Option<MirrorPath> {
-        let mirror = mirror.trim_end_matches('/');
-        let by_number = format!("{}/{BY_NUMBER}{}", self.url, self.registry);
-        if mirror == self.url {
-            Some(MirrorPath::Root)
-        } else if mirror == self.mirror() || mirror == by_number {
-            Some(MirrorPath::Prefix)
-        } else {
-            None
+    fn scheme(&self) -> &'static str {
+        if self.plain { "http" } else { "https" }
+    }
+
+    /// The path of a URL from a client's configuration, without `/v2`. `None` if the URL leads to another server.
+    fn path_in(&self, url: &str) -> Option<String> {
+        let url = Url::parse(&if url.contains("://") { url.to_owned() } else { format!("https://{url}") }).ok()?;
+        if url.scheme() != self.scheme() || host_of(&url) != self.host {
+            return None;
         }
+
+        let segments: Vec<_> = url.path().split('/').filter(|segment| !["", "v2"].contains(segment)).collect();
+        Some(segments.join("/"))
+    }
+}
+
+impl HostRoute {
+    /// The virtual registry that serves this route. `None` if it is not among `registries`.
+    pub(crate) fn registry<'a>(&self, registries: &'a [FullRegistry]) -> Option<&'a FullRegistry> {
+        if self.path.is_empty() || self.path == self.host {
+            return registries.iter().find(|registry| registry.default_mirror);
+        }
+
+        let path = Path::new(&self.path);
+        registries.iter().find(|registry| {
+            path.starts_with(&registry.pull_prefix) || path.starts_with(format!("{BY_NUMBER}{}", registry.common.id))
+        })
+    }
+}
+
+impl InstalledClient {
+    pub(crate) fn find(runtime: Runtime, machine: &Machine) -> Option<Self> {
+        let program = runtime.find(machine)?;
+        let engine = if runtime == Runtime::Docker { DockerEngine::inspect(&program) } else { None };
+        Some(Self { runtime, program, engine })
+    }
+
+    /// The address at which this client reaches the server at `url`. The engine of Docker Desktop runs in a virtual
+    /// machine, where a loopback address does not lead to this machine.
+    pub(crate) fn address(&self, url: &Url, address: &Address) -> Address {
+        let mut url = url.clone();
+        if address.loopback && self.engine.as_ref().is_some_and(DockerEngine::is_desktop) {
+            url.set_host(Some("host.docker.internal")).expect("an HTTP URL accepts a host name");
+        }
+        Address { path: address.path.clone(), ..Address::of(&url, address.registry) }
+    }
+
+    pub(crate) fn file_support(&self, machine: &Machine) -> FileSupport {
+        match (self.runtime, &self.engine) {
+            (Runtime::Docker, Some(engine)) => engine.file_support(),
+            (Runtime::Docker, None) => FileSupport::Unknown("`docker info` does not reach the engine".to_owned()),
+            (Runtime::Containerd, _) => containerd::file_support(machine),
+            (Runtime::Podman, _) => FileSupport::Supported,
+        }
+    }
+
+    /// The routes to the server at `address` in the kind of files that `client-config install` writes.
+    pub(crate) fn routes_in_files(&self, machine: &Machine, address: &Address) -> io::Result<Vec<HostRoute>> {
+        match self.runtime {
+            Runtime::Docker => hosts_toml::routes(&machine.etc.join(docker::CERTS_DIR), address),
+            Runtime::Containerd => hosts_toml::routes(&machine.etc.join(containerd::CERTS_DIR), address),
+            Runtime::Podman => podman::routes(machine, address),
+        }
+    }
+
+    /// The route to the server at `address` in Docker's `registry-mirrors`.
+    pub(crate) fn mirror_route(&self, machine: &Machine, address: &Address) -> io::Result<Option<HostRoute>> {
+        if self.runtime != Runtime::Docker {
+            return Ok(None);
+        }
+        docker::mirror_route(machine, self.engine.as_ref(), address)
     }
 }
 
 impl Runtime {
-    pub(super) const ALL: [Self; 3] = [Self::Docker, Self::Podman, Self::Containerd];
+    pub(crate) const ALL: [Self; 3] = [Self::Docker, Self::Podman, Self::Containerd];
 
-    pub(super) fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Docker => "docker",
             Self::Podman => "podman",
@@ -171,57 +251,27 @@ impl Runtime {
     }
 
     /// Path of the executable on this machine.
-    pub(super) fn find(self, machine: &Machine) -> Option<PathBuf> {
-        let program = if self == Self::Containerd { "ctr" } else { self.name() };
-        machine.search.iter().map(|folder| folder.join(program)).find(|path| path.is_file())
+    pub(crate) fn find(self, machine: &Machine) -> Option<PathBuf> {
+        machine.program(if self == Self::Containerd { "ctr" } else { self.name() })
     }
 
-    /// Reads whether the client is configured to use Roadstead.
-    pub(super) fn leads(self, machine: &Machine, address: &Address) -> io::Result<MirrorState> {
-        match self {
-            Self::Docker => Ok(docker::leads(docker::settings(machine, address)?.as_ref(), address)),
-            Self::Podman => Ok(podman::leads(&podman::files(machine)?, address)),
-            Self::Containerd => Ok(containerd::leads(&containerd::files(machine)?, address)),
-        }
-    }
-
-    /// Whether the client sends the original registry's host, as in `?ns=docker.io`. podman sends it as a part of the
-    /// name, if it has the generated configuration.
-    pub(super) fn names_registry(self, program: &Path) -> bool {
-        self != Self::Docker || docker::is_at_least(program, docker::NAMES_REGISTRY_SINCE)
-    }
-
-    /// Generates the configuration that makes this client pull through Roadstead. `program` is the client's executable.
-    /// It is used to find Docker's version, because old engines accept no path in a mirror URL.
-    pub(super) fn paste(self, address: &Address, program: Option<&Path>) -> ConfigurationSnippet {
-        match self {
-            Self::Docker => {
-                let accepts_path =
-                    program.is_none_or(|program| docker::is_at_least(program, docker::MIRROR_PATH_SINCE));
-                docker::paste(address, accepts_path)
-            }
-            Self::Podman => podman::paste(address),
-            Self::Containerd => containerd::paste(address),
-        }
-    }
-
-    /// The client's arguments for pulling `image` by its ordinary Docker Hub name. Such a pull reaches Roadstead only
-    /// if the client has it configured as a mirror.
-    pub(super) fn pull_of_hub(self, machine: &Machine, image: &str) -> Vec<String> {
+    /// The client's arguments for pulling an image by its ordinary name, such as `docker.io/library/alpine`. Such a pull
+    /// reaches Roadstead only if the client is configured to send it there.
+    pub(crate) fn pull_by_name(self, machine: &Machine, name: &str) -> Vec<String> {
         let mut words = match self {
             Self::Docker | Self::Podman => vec!["pull".to_owned()],
             Self::Containerd => {
-                let folder = machine.etc.join(containerd::FOLDER).display().to_string();
+                let folder = machine.etc.join(containerd::CERTS_DIR).display().to_string();
                 vec!["images".to_owned(), "pull".to_owned(), "--hosts-dir".to_owned(), folder]
             }
         };
-        words.push(format!("{HUB}/{image}"));
+        words.push(name.to_owned());
         words
     }
 
     /// The client's arguments for pulling `image` by a name that begins with Roadstead's host, such as
     /// `cache.example/all/library/alpine`. Such a pull needs no mirror configuration.
-    pub(super) fn pull_by_prefix(self, address: &Address, image: &str) -> Vec<String> {
+    pub(crate) fn pull_by_prefix(self, address: &Address, image: &str) -> Vec<String> {
         let image = format!("{}/{image}", address.prefix());
         let words: &[&str] = match self {
             Self::Podman if address.plain => &["pull", "--tls-verify=false"],
@@ -233,8 +283,14 @@ impl Runtime {
     }
 }
 
+/// The hosts that a registry serves. A loopback address would mean another machine on each runner, so it is left out.
+pub(crate) fn remote_hosts(registry: &FullRegistry) -> Vec<Namespace> {
+    let is_local = |host: &&String| Url::parse(&format!("http://{host}")).is_ok_and(|url| is_loopback(&url));
+    registry.mirrors.iter().filter(|host| !is_local(host)).filter_map(|host| host.parse().ok()).collect()
+}
+
 /// Turns the error for a missing `path` into `None`, and adds the path to other errors.
-fn if_exists<T>(path: &Path, result: io::Result<T>) -> io::Result<Option<T>> {
+pub(crate) fn if_exists<T>(path: &Path, result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Ok(found) => Ok(Some(found)),
         Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Ok(None),
@@ -250,20 +306,20 @@ fn broken(path: &Path, why: &str) -> io::Error {
 /// Reads a JSON file; `None` if it does not exist.
 fn read_json(path: &Path) -> io::Result<Option<serde_json::Value>> {
     let Some(text) = if_exists(path, fs::read_to_string(path))? else { return Ok(None) };
-    serde_json::from_str(&text).map(Some).map_err(|error| broken(path, &format!("it is no JSON: {error}")))
+    serde_json::from_str(&text).map(Some).map_err(|error| broken(path, &format!("invalid JSON: {error}")))
 }
 
 /// Reads a TOML file; `None` if it does not exist.
-fn read_toml(path: &Path) -> io::Result<Option<toml::Table>> {
+fn read_toml<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
     let Some(text) = if_exists(path, fs::read_to_string(path))? else { return Ok(None) };
-    text.parse().map(Some).map_err(|error: toml::de::Error| {
+    toml::from_str(&text).map(Some).map_err(|error: toml::de::Error| {
         let line = error.span().map_or(1, |span| text[..span.start].matches('\n').count() + 1);
-        broken(path, &format!("it is no TOML: {} at line {line}", error.message()))
+        broken(path, &format!("invalid TOML: {} at line {line}", error.message()))
     })
 }
 
 /// Entries of a folder, sorted by name; empty if it does not exist.
-fn entries(folder: &Path) -> io::Result<Vec<PathBuf>> {
+pub(crate) fn entries(folder: &Path) -> io::Result<Vec<PathBuf>> {
     let listed = if_exists(folder, fs::read_dir(folder))?.into_iter().flatten();
     let mut paths = listed.map(|entry| entry.map(|entry| entry.path())).collect::<io::Result<Vec<_>>>()?;
     paths.sort();

@@ -1,12 +1,24 @@
 //! Reads and generates `registries.conf`, the mirror configuration of podman, buildah and skopeo.
 
+use std::collections::BTreeMap;
 use std::io;
+use std::path::{Path, PathBuf};
 
+use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::image::namespace::{HUB, Namespace};
 use serde::Deserialize;
+use serde_json::Value;
 
-use super::{Address, ConfigurationSnippet, Machine, MirrorPath, MirrorState, entries, read_toml};
+use super::hosts_toml::decode_login;
+use super::{Address, HostRoute, Machine, Mode, entries, read_json, read_toml};
 
-#[derive(Debug, Default, Deserialize)]
+pub(crate) const FILE_NAME: &str = "registries.conf";
+/// The folder with a user's own configuration, relative to the home directory.
+pub(crate) const USER_DIR: &str = ".config/containers";
+/// The file in [`USER_DIR`] with logins that survive a reboot. `podman login` writes to another one.
+pub(crate) const AUTH_FILE: &str = "auth.json";
+
+#[derive(Debug, Deserialize)]
 struct RegistriesConf {
     #[serde(default, rename = "registry")]
     registries: Vec<PodmanRegistry>,
@@ -27,63 +39,83 @@ struct PodmanMirror {
     location: String,
 }
 
-/// Reads the `registries.conf` files that podman uses. The user's own file replaces the one in `/etc`.
-pub(super) fn files(machine: &Machine) -> io::Result<Vec<toml::Table>> {
-    let own = match (&machine.registries_conf, &machine.home) {
-        (Some(named), _) => read_toml(named)?,
-        (None, Some(home)) => read_toml(&home.join(".config/containers/registries.conf"))?,
-        (None, None) => None,
-    };
-    let first = match own {
-        Some(own) => Some(own),
-        None => read_toml(&machine.etc.join("containers/registries.conf"))?,
-    };
+/// Whether the user has a `registries.conf`, which makes podman ignore everything in `/etc/containers`.
+pub(crate) fn ignores_system_files(machine: &Machine) -> bool {
+    let has_own_file = machine.home.as_ref().is_some_and(|home| home.join(USER_DIR).join(FILE_NAME).exists());
+    has_own_file && machine.registries_conf.is_none()
+}
 
-    let mut files: Vec<toml::Table> = first.into_iter().collect();
-    for path in entries(&machine.etc.join("containers/registries.conf.d"))? {
-        if path.extension().is_some_and(|extension| extension == "conf") {
-            files.extend(read_toml(&path)?);
-        }
+/// The files that podman reads, in order. A later file overrides an earlier one.
+fn files(machine: &Machine) -> io::Result<Vec<PathBuf>> {
+    let system = (!ignores_system_files(machine)).then(|| machine.etc.join("containers"));
+    let user = machine.home.as_ref().map(|home| home.join(USER_DIR));
+    let folders: Vec<_> = system.into_iter().chain(user).collect();
+
+    let main = machine.registries_conf.clone().or_else(|| Some(folders.first()?.join(FILE_NAME)));
+    let mut files = Vec::from_iter(main);
+    for folder in folders {
+        let drop_ins = entries(&folder.join("registries.conf.d"))?;
+        files.extend(drop_ins.into_iter().filter(|path| path.extension().is_some_and(|extension| extension == "conf")));
     }
     Ok(files)
 }
 
-pub(super) fn leads(files: &[toml::Table], address: &Address) -> MirrorState {
-    let here = |location: &str| {
-        location.strip_prefix(&address.host).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-    };
-
-    let mut names = Vec::new();
-    for file in files {
-        // A `registries.conf` that does not match the expected version of the format is treated as empty.
-        let file: RegistriesConf = file.clone().try_into().unwrap_or_default();
-        for registry in file.registries {
-            let is_redirected =
-                here(&registry.location) && registry.prefix.as_deref().is_some_and(|prefix| !here(prefix));
-            let is_mirrored = registry.mirrors.iter().any(|mirror| here(&mirror.location));
-            if is_redirected || is_mirrored {
-                names.push(registry.prefix.unwrap_or(registry.location));
-            }
+/// Reads the routes to the server at `address`.
+pub(super) fn routes(machine: &Machine, address: &Address) -> io::Result<Vec<HostRoute>> {
+    let mut registries = BTreeMap::new();
+    for path in files(machine)? {
+        for registry in read_toml::<RegistriesConf>(&path)?.into_iter().flat_map(|file| file.registries) {
+            registries.insert(registry.prefix.clone().unwrap_or_else(|| registry.location.clone()), registry);
         }
     }
 
-    if names.is_empty() {
-        return MirrorState::Elsewhere(format!("no registry of its registries.conf has a mirror at {}", address.host));
+    let token = match &machine.home {
+        Some(home) => stored_token(&home.join(USER_DIR).join(AUTH_FILE), address)?,
+        None => None,
+    };
+    let path_in = |location: &str| address.path_in(&format!("{}://{location}", address.scheme()));
+
+    let mut routes = Vec::new();
+    for (host, registry) in registries {
+        let mirrors = registry.mirrors.iter().map(|mirror| &mirror.location);
+        let paths: Vec<_> = mirrors.chain([&registry.location]).map(|location| path_in(location)).collect();
+        let is_roadstead_itself = path_in(&host).is_some();
+        if !is_roadstead_itself && let Some(path) = paths.iter().flatten().next() {
+            let mode = if paths.contains(&None) { Mode::Fallback } else { Mode::Enforce };
+            routes.push(HostRoute {
+                host,
+                path: path.clone(),
+                mode,
+                token: token.clone(),
+                setting: FILE_NAME,
+                sends_host: true,
+            });
+        }
     }
-    MirrorState::Here { names, by: "registries.conf", path: MirrorPath::Prefix }
+    Ok(routes)
 }
 
-pub(super) fn paste(address: &Address) -> ConfigurationSnippet {
-    let host = &address.host;
-    let prefix = address.prefix();
-    let insecure = if address.plain { "insecure = true\n" } else { "" };
-    let itself =
-        if address.plain { format!("[[registry]]\nlocation = \"{host}\"\n{insecure}\n") } else { String::new() };
+fn stored_token(auth_file: &Path, address: &Address) -> io::Result<Option<Secret>> {
+    let logins: Value = read_json(auth_file)?.unwrap_or_default();
+    Ok(logins["auths"][&address.host]["auth"].as_str().and_then(decode_login))
+}
 
-    // The snippet redirects `docker.io` with `location`, so that every pull goes through Roadstead. With a
-    // `[[registry.mirror]]` table, podman, buildah and skopeo would silently fall back to Docker Hub after a failure.
-    // They send no `ns`, so the location ends with the host. Otherwise any upstream could answer for Docker Hub.
-    let content =
-        format!("{itself}[[registry]]\nprefix = \"docker.io\"\nlocation = \"{prefix}/docker.io\"\n{insecure}");
-    ConfigurationSnippet { path: "/etc/containers/registries.conf", content }
+/// Generates a `registries.conf` that sends the pulls from `hosts` to the virtual registry at `address`.
+pub(crate) fn registries_conf(address: &Address, hosts: &[Namespace], mode: Mode) -> String {
+    let insecure = if address.plain { "insecure = true\n" } else { "" };
+    let mut tables = Vec::new();
+    if address.plain {
+        tables.push(format!("[[registry]]\nlocation = \"{}\"\n{insecure}", address.host));
+    }
+
+    for host in hosts {
+        // These clients send no `ns`, so the location ends with the host. Otherwise any upstream could answer for it.
+        let in_name = if host.is_docker_hub() { HUB } else { host.without_port() };
+        let location = format!("location = \"{}/{in_name}\"\n{insecure}", address.prefix());
+        tables.push(match mode {
+            Mode::Enforce => format!("[[registry]]\nprefix = \"{host}\"\n{location}"),
+            Mode::Fallback => format!("[[registry]]\nlocation = \"{host}\"\n\n[[registry.mirror]]\n{location}"),
+        });
+    }
+    tables.join("\n")
 }

@@ -14,6 +14,7 @@ use roadstead_api::client::{Client, PER_PAGE_MAX, Page, ResponseError};
 use roadstead_api::endpoints::{Lines, Request};
 use roadstead_https::{HttpVersion, Proxies, client_builder};
 use roadstead_proto::certificate_expiry::expiry;
+use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::image_reference::without_command;
 use roadstead_proto::time::Timestamp;
 use serde::de::DeserializeOwned;
@@ -25,6 +26,7 @@ use self::error::error_message;
 pub use self::response::Received;
 use self::transport::{Http, HttpError};
 use crate::connection::{Connection, TokenSource, is_loopback};
+use crate::own_secrets::is_token;
 use crate::saved_logins::host_of;
 use crate::text_forms::shown;
 use crate::time_limits::QUERY_TIMEOUT;
@@ -95,6 +97,21 @@ impl Api {
 
     pub fn has_token(&self) -> bool {
         self.client.transport.token.is_some()
+    }
+
+    pub fn token(&self) -> Option<&Secret> {
+        self.client.transport.token.as_ref()
+    }
+
+    /// A client of the same server that presents another token. `None` if the text cannot be a token.
+    pub fn with_token(&self, token: Secret) -> Option<Self> {
+        if !is_token(&token) {
+            return None;
+        }
+
+        let Http { client, url, .. } = &self.client.transport;
+        let transport = Http { client: client.clone(), url: url.clone(), token: Some(token) };
+        Some(Self { client: Client { transport }, origin: TokenSource::None, ..*self })
     }
 
     /// Whether an additional certificate authority is configured for the server. Container clients then probably need

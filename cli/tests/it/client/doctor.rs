@@ -11,7 +11,7 @@ use roadstead_testkit::command;
 
 impl Console {
     /// Installs a script as a client program.
-    fn install(&self, name: &str, script: &str) {
+    pub(super) fn install(&self, name: &str, script: &str) {
         let folder = self.world.path("bin");
         std::fs::create_dir_all(&folder).unwrap();
         std::fs::write(folder.join(name), format!("#!/bin/sh\n{script}\n")).unwrap();
@@ -19,18 +19,22 @@ impl Console {
     }
 
     /// Runs `doctor` with the installed scripts, and with `etc` as `/etc`.
-    fn doctor(&self, args: &[&str]) -> CommandOutput {
+    pub(super) fn doctor(&self, args: &[&str]) -> CommandOutput {
         said(self.with_test_environment(self.command(&[&["doctor"], args].concat())))
     }
 
-    fn with_test_environment(&self, mut command: Command) -> Command {
+    pub(super) fn with_test_environment(&self, mut command: Command) -> Command {
         command.env("PATH", self.world.path("bin")).env("HOME", self.world.path("home"));
         command.env("ROADSTEAD_DOCTOR_ETC", "etc");
         command
     }
 
+    fn docker_mirror_settings(&self) -> String {
+        said(self.with_test_environment(self.command(&["client-config", "docker-mirror"]))).out
+    }
+
     /// Writes a configuration file below `etc`.
-    fn configure(&self, name: &str, content: &str) {
+    pub(super) fn configure(&self, name: &str, content: &str) {
         let path = self.world.path("etc").join(name);
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(path, content).unwrap();
@@ -62,7 +66,7 @@ async fn doctor_warns_about_a_private_upstream_until_it_owns_its_names() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn doctor_prints_missing_configuration() {
+async fn doctor_says_how_to_configure_a_client() {
     let console = Console::new().await;
     console.install("docker", "exit 1");
     let told = console.doctor(&[]);
@@ -72,17 +76,17 @@ async fn doctor_prints_missing_configuration() {
         "ok  token",
         "ok  registry  registry `default` has 1 upstream; pulls need no token",
         "--  docker",
-        "For docker, add to /etc/docker/daemon.json:",
+        "run `roadstead client-config install docker`",
     ] {
         assert!(told.out.contains(part), "{part}: {told:?}");
     }
     assert!(!told.out.contains("podman"), "it is not installed: {told:?}");
 
-    let (_, paste) = told.out.split_once("daemon.json:\n\n").unwrap();
-    console.configure("docker/daemon.json", paste);
+    console.configure("docker/daemon.json", &console.docker_mirror_settings());
     console.does(&["upstream", "update", "local", "--stands-for", "docker.io"]);
     let told = console.doctor(&[]);
     assert!(told.out.contains("ok  docker    configured to pull images of docker.io"), "{told:?}");
+    assert!(told.out.contains("refusals do not hold for docker.io"), "{told:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -100,11 +104,11 @@ async fn doctor_does_not_claim_that_an_untested_pull_works() {
 async fn doctor_uses_the_address_and_the_settings_of_docker_desktop() {
     let console = Console::new().await;
     console.does(&["upstream", "update", "local", "--stands-for", "docker.io"]);
-    console.install("docker", "[ \"$1\" = info ] && echo 'Docker Desktop'");
+    console.install("docker", r#"echo '{"ServerVersion": "28.5.2", "OperatingSystem": "Docker Desktop"}'"#);
 
     let report = console.doctor(&["--pull", "library/alpine:3.20"]).out;
     assert!(report.contains("docker pull host.docker.internal:"), "{report}");
-    let (_, settings) = report.split_once("add to ~/.docker/daemon.json:\n\n").unwrap();
+    let settings = console.docker_mirror_settings();
     assert!(settings.contains("insecure-registries") && !settings.contains("127.0.0.1"), "{settings}");
 
     std::fs::create_dir_all(console.world.path("home/.docker")).unwrap();
@@ -176,12 +180,7 @@ async fn doctor_detects_a_mirror_without_a_matching_upstream() {
     assert!(told.out.contains("ok  containerd  configured to pull images of docker.io"), "{told:?}");
     console.does(&["registry", "create", "ci"]);
     let told = console.doctor(&["--registry", "ci"]);
-    assert!(
-        told.out.contains(
-            "--  containerd  its `hosts.toml` uses the registry of `serve --mirror-registry`, which is not `ci`"
-        ),
-        "{told:?}"
-    );
+    assert!(told.out.contains("docker.io through registry `default`"), "{told:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,6 +2,7 @@
 
 mod adoption;
 mod audit;
+mod client_config;
 mod confirmations;
 mod console;
 mod declared;

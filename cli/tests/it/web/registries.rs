@@ -5,7 +5,7 @@ use tokio::task::JoinSet;
 
 use super::Visitor;
 use crate::world::{ServerFixture, TAG};
-use roadstead_testkit::{TIMEOUT, command};
+use roadstead_testkit::TIMEOUT;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upstream_whose_test_fails_is_added_only_on_request() {
@@ -68,15 +68,14 @@ async fn each_of_simultaneous_rules_is_saved_or_reported_as_not_saved() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_page_of_a_registry_has_the_files_that_client_config_prints() {
+async fn the_page_of_a_registry_has_the_command_that_configures_a_runner() {
     let world = ServerFixture::new().await;
     let roadstead = world.start();
-    let page = Visitor::admin(&world, &roadstead).await.open("/ui/registries/1").await.html.replace("&#34;", "\"");
+    let page = Visitor::admin(&world, &roadstead).await.open("/ui/registries/1").await.html;
 
-    for client in ["containerd", "podman"] {
-        let args = ["client-config", client, "--url", &roadstead.url, "--registry", "1"];
-        let file = String::from_utf8(command(&world.path(""), &args).output().unwrap().stdout).unwrap();
-        assert!(!file.is_empty() && page.contains(&format!("<pre>{}", file.trim_end())), "{file}\n{page}");
+    for client in ["docker", "containerd", "podman"] {
+        let command = format!("client-config install {client} --mode enforce --url {} --registry 1", roadstead.url);
+        assert!(page.contains(&command), "{page}");
     }
 }
 

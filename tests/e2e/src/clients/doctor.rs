@@ -19,7 +19,7 @@ fn says(sandbox: &Sandbox, options: &str, code: i32, beginning: &str, text: &str
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn doctor_knows_whether_an_engine_pulls_through_roadstead_and_prints_what_makes_it() {
+async fn doctor_knows_whether_an_engine_pulls_through_roadstead() {
     let sandbox = Sandbox::new();
     let registry = Distribution::start(&sandbox);
     registry.push_image("library/multi", &["amd64", "arm64"]).await;
@@ -43,10 +43,9 @@ async fn doctor_knows_whether_an_engine_pulls_through_roadstead_and_prints_what_
         says(&sandbox, &pull_with(engine), 0, "ok  pull ", &by_prefix);
     }
 
-    let checks = sandbox.json("roadstead doctor --output json");
-    for engine in ENGINES {
-        let paste = &checks.as_array().unwrap().iter().find(|check| check["check"] == engine).unwrap()["paste"];
-        sandbox.write(paste["path"].as_str().unwrap(), paste["content"].as_str().unwrap());
+    for client in ["docker-mirror", "podman", "containerd"] {
+        let file = sandbox.json(&format!("roadstead client-config {client} --output json"));
+        sandbox.write(file["path"].as_str().unwrap(), file["content"].as_str().unwrap());
     }
     until_docker_has_mirror(GATEWAY);
     for engine in ENGINES {

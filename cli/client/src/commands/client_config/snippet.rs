@@ -1,35 +1,23 @@
-//! `roadstead client-config`: prints the configuration that makes a container client, such as docker or containerd,
-//! pull Docker Hub images through this server.
+//! `roadstead client-config CLIENT`: prints the configuration for Docker Hub, to be installed by hand.
 
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::exit::progress;
+use roadstead_proto::image::namespace::Namespace;
 use serde_json::json;
 
 use crate::error::Result;
 use crate::find;
 use crate::output::CommandOutput;
-use crate::runtimes::{Address, ConfigurationSnippet, Runtime};
-
-pub(crate) const LONG_ABOUT: &str = "\
-Print the configuration with which a client pulls images of Docker Hub through the server.
-
-The configuration goes to standard output, and the file that it belongs to goes to standard error. The address is that
-of --url. Configure it on each machine that runs the client. All of these clients can also pull by names with the prefix
-of the registry.";
-
-#[derive(Debug, clap::Args)]
-pub struct Flags {
-    #[arg(value_enum)]
-    client: ConfiguredClient,
-    /// The registry that the client uses, by number or name [default: number 1, or the only one that the token can read]
-    #[arg(long)]
-    registry: Option<String>,
-}
+use crate::runtimes::docker::{self, DockerEngine};
+use crate::runtimes::hosts_toml::HostsToml;
+use crate::runtimes::{Address, ConfigurationSnippet, HUB, InstalledClient, Machine, Mode, Runtime, podman};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-enum ConfiguredClient {
-    /// The Docker engine
+pub(super) enum ConfiguredClient {
+    /// Docker 28 or later with the containerd image store
     Docker,
+    /// Other versions of Docker, with `registry-mirrors`
+    DockerMirror,
     /// containerd, also of Kubernetes
     Containerd,
     /// podman, buildah and skopeo
@@ -43,13 +31,19 @@ enum ConfiguredClient {
 }
 
 impl ConfiguredClient {
-    fn configuration(self, address: &Address) -> ConfigurationSnippet {
+    fn configuration(self, address: &Address, engine: Option<&DockerEngine>) -> ConfigurationSnippet {
         let Address { host, url, plain, path, .. } = address;
         let prefix = address.prefix();
+        let hosts_toml =
+            || HostsToml { declares_mode: false, ..HostsToml::enforced(HUB, &address.mirror()) }.to_string();
         let (path, content) = match self {
-            Self::Docker => return Runtime::Docker.paste(address, None),
-            Self::Containerd => return Runtime::Containerd.paste(address, None),
-            Self::Podman => return Runtime::Podman.paste(address, None),
+            Self::Docker => ("/etc/docker/certs.d/docker.io/hosts.toml", hosts_toml()),
+            Self::DockerMirror => return docker::mirror_snippet(address, engine),
+            Self::Containerd => ("/etc/containerd/certs.d/docker.io/hosts.toml", hosts_toml()),
+            Self::Podman => {
+                let content = podman::registries_conf(address, &[Namespace::docker_hub()], Mode::Enforce);
+                ("/etc/containers/registries.conf", content)
+            }
             Self::Buildkit => {
                 let http = if *plain { format!("\n[registry.\"{host}\"]\n  http = true\n") } else { String::new() };
                 let content = format!("[registry.\"docker.io\"]\n  mirrors = [\"{prefix}\"]\n{http}");
@@ -77,9 +71,11 @@ impl ConfiguredClient {
         let Address { host, url, .. } = address;
         let mut advice = Vec::new();
         let without_fallback = match self {
-            Self::Docker | Self::Buildkit => Some(format!("use names such as {}/library/alpine", address.prefix())),
+            Self::DockerMirror | Self::Buildkit => {
+                Some(format!("use names such as {}/library/alpine", address.prefix()))
+            }
             Self::K3s => Some("start it with --disable-default-registry-endpoint".to_owned()),
-            Self::Containerd | Self::Podman | Self::Kaniko => None,
+            Self::Docker | Self::Containerd | Self::Podman | Self::Kaniko => None,
         };
         if let Some(remedy) = without_fallback {
             advice.push(format!(
@@ -88,22 +84,35 @@ impl ConfiguredClient {
             ));
         }
 
-        if self == Self::Docker {
+        if self == Self::DockerMirror {
             advice.push(format!("Before version 25, Docker needs the address without the path: {url}"));
             advice.push(
                 "Docker sends a mirror only its login for Docker Hub, so this works only if pulls need no token"
                     .to_owned(),
             );
         }
-        if self == Self::Containerd {
-            advice.push("If pulls need a token, add [host.\"…\".header] with authorization = \"Basic \" and the base64 of ci:TOKEN".to_owned());
+        if matches!(self, Self::Docker | Self::Containerd | Self::Podman) {
+            advice.push(
+                "This covers only docker.io, and has no token. `roadstead client-config install` writes the files for all \
+                 hosts, with a token"
+                    .to_owned(),
+            );
+        }
+        if self == Self::Docker {
+            advice.push(
+                "Only Docker 28 or later with the containerd image store reads hosts.toml. For other versions, see \
+                 `roadstead client-config docker-mirror`"
+                    .to_owned(),
+            );
         }
 
         if has_private_authority {
             advice.push(match self {
-                Self::Docker => format!("Copy the certificate authority to /etc/docker/certs.d/{host}/ca.crt"),
+                Self::DockerMirror => format!("Copy the certificate authority to /etc/docker/certs.d/{host}/ca.crt"),
                 Self::Podman => format!("Copy the certificate authority to /etc/containers/certs.d/{host}/ca.crt"),
-                Self::Containerd => "Add the certificate authority below [host.…]: ca = \"/path/to/ca.pem\"".to_owned(),
+                Self::Docker | Self::Containerd => {
+                    "Add the certificate authority below [host.…]: ca = \"/path/to/ca.pem\"".to_owned()
+                }
                 Self::Buildkit => {
                     format!("Add the certificate authority: [registry.\"{host}\"] with ca = [\"/path/to/ca.pem\"]")
                 }
@@ -119,19 +128,28 @@ impl ConfiguredClient {
     }
 }
 
-pub async fn run(api: &Api, flags: Flags) -> Result {
+pub(super) async fn run(api: &Api, client: ConfiguredClient, registry: Option<&str>, machine: &Machine) -> Result {
     // The printed configuration needs the registry's path prefix. Asking the server for it requires an API token. If
     // there is no token and the registry is given by ID, the prefix is derived from that ID.
-    let address = match flags.registry.as_deref().map_or(Ok(1), str::parse) {
+    let mut address = match registry.map_or(Ok(1), str::parse) {
         Ok(number) if !api.has_token() => Address::of(api.address(), number),
         _ => {
-            let registry = find::registry(api, flags.registry.as_deref()).await?;
+            let registry = find::registry(api, registry).await?;
             Address::of_registry(api.address(), &registry)
         }
     };
 
-    let snippet = flags.client.configuration(&address);
-    for line in flags.client.advice(&address, api.has_private_authority()) {
+    // The form of Docker's mirror setting depends on the engine.
+    let mut engine = None;
+    if client == ConfiguredClient::DockerMirror
+        && let Some(docker) = InstalledClient::find(Runtime::Docker, machine)
+    {
+        address = docker.address(api.address(), &address);
+        engine = docker.engine;
+    }
+
+    let snippet = client.configuration(&address, engine.as_ref());
+    for line in client.advice(&address, api.has_private_authority()) {
         progress(format_args!("{line}"));
     }
     progress(format_args!("For {}:", snippet.path));
@@ -149,9 +167,9 @@ mod tests {
     fn each_client_has_no_fallback_or_a_warning() {
         let address = Address::of(&Url::parse("https://roadstead.example").unwrap(), 1);
         for client in ConfiguredClient::value_variants() {
-            let content = client.configuration(&address).content;
+            let content = client.configuration(&address, None).content;
             let has_no_fallback = [
-                "server = \"https://roadstead.example/all\"",
+                "capabilities = [\"push\"]",
                 "prefix = \"docker.io\"\nlocation = \"roadstead.example/all/docker.io\"",
                 "--skip-default-registry-fallback",
             ]
@@ -163,9 +181,19 @@ mod tests {
     }
 
     #[test]
+    fn the_documentation_shows_the_printed_files() {
+        let documentation = include_str!("../../../../../docs/guides/clients.md");
+        let address = Address::of(&"http://roadstead.example:8080".parse().unwrap(), 1);
+        for client in [ConfiguredClient::Podman, ConfiguredClient::Containerd] {
+            let ConfigurationSnippet { path, content } = client.configuration(&address, None);
+            assert!(documentation.contains(&format!("`{path}`:\n\n```toml\n{content}```")), "{client:?}\n{content}");
+        }
+    }
+
+    #[test]
     fn each_client_has_the_prefix_and_accepts_plain_http_only_if_needed() {
         let configuration = |client: ConfiguredClient, url: &str| {
-            client.configuration(&Address::of(&Url::parse(url).unwrap(), 7)).content
+            client.configuration(&Address::of(&Url::parse(url).unwrap(), 7), None).content
         };
         for client in ConfiguredClient::value_variants() {
             let plain = configuration(*client, "http://roadstead.example:8080");

@@ -1,26 +1,22 @@
 //! The checks of `roadstead doctor` that concern public registry hosts such as `docker.io`. They report a host that no
 //! upstream mirrors, although clients request its images or an upstream's image patterns refer to it.
 
-use anyhow::bail;
 use roadstead_api::{
     AuditQuery, FullRegistry, FullUpstream, GroupName, RecordBody, Time, UNKNOWN_NAMESPACE, WITHOUT_PATH, v1,
 };
 use roadstead_cli_common::api::{Api, ApiError};
 use roadstead_proto::clock::{Clock as _, SystemClock};
-use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::configuration::rule::ImagePattern;
 use roadstead_proto::configuration::upstream::UpstreamSettings;
 use roadstead_proto::image::namespace::Namespace;
-use roadstead_proto::image_reference::{ImageReference, without_registry};
 use roadstead_proto::limits;
 use roadstead_proto::text::shell_word;
 
 use super::Check;
 use super::Outcome::{Failed, Info};
-use crate::error::{ClientError, Result};
 use crate::find::Named as _;
 use crate::output::{cell, seconds};
-use crate::runtimes::{Address, HUB};
+use crate::runtimes::HUB;
 
 /// Maximum number of refused requests to read from the audit log, newest first.
 const REFUSALS_READ: usize = 100;
@@ -109,24 +105,4 @@ pub(super) async fn rules_without_upstream(api: &Api, group: u64, upstreams: &[F
     unmatched
         .map(|rule| Check::new("rules", Info, format!("warning: no upstream stands for the host in `{}`", cell(rule))))
         .collect()
-}
-
-/// Converts the image name of `--pull` to the name that is requested from the virtual registry, without the server's
-/// host and the registry's path prefix. Also returns whether the image may come from Docker Hub, which is the case
-/// unless its name has another host.
-pub(super) fn pulled(name: &str, address: &Address, upstreams: &[UpstreamSettings]) -> Result<(String, bool)> {
-    let image: ImageReference = name.parse().map_err(|_| ClientError::NoImage(name.to_owned()))?;
-    let image =
-        image.with_prefix(|prefix| (prefix == address.path).then_some(RegistryId(address.registry))).unwrap_or(image);
-
-    let other_host = image.namespace.as_ref().filter(|host| !host.is_docker_hub());
-    if let Some(host) = other_host.filter(|host| !upstreams.iter().any(|upstream| upstream.serves(host))) {
-        bail!(roadstead_api::unknown_host(host, address.registry));
-    }
-
-    // A host with a port is left out, because a repository path cannot contain a colon.
-    let host =
-        other_host.filter(|host| !host.as_str().contains(':')).map(|host| format!("{host}/")).unwrap_or_default();
-    let suffix = without_registry(name).trim_start_matches(|char| !matches!(char, ':' | '@'));
-    Ok((format!("{host}{}{suffix}", image.repository), other_host.is_none()))
 }

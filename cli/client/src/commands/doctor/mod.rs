@@ -1,12 +1,12 @@
 //! `roadstead doctor`: checks a server, and whether the container clients of this machine pull through it.
 
+mod clients;
 mod hazards;
 mod mirror_hosts;
 mod pull;
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal as _};
-use std::path::{Path, PathBuf};
 
 use anyhow::ensure;
 use roadstead_api::{Backups, Expiry, FullRegistry, FullUpstream, Region, Role, v1};
@@ -16,16 +16,18 @@ use roadstead_cli_common::exit::sentence;
 use roadstead_cli_common::text_forms::{LINE_WIDTH, shown, wrapped};
 use roadstead_proto::clock::{Clock as _, SystemClock};
 use roadstead_proto::limits::EXPIRY_WARNING_DAYS;
-use roadstead_proto::text::{counted, shell_word};
+use roadstead_proto::text::counted;
 use roadstead_proto::time::Timestamp;
 use serde_json::json;
 
 use self::Outcome::{Failed, Info, Passed};
+use self::clients::ClientState;
+use self::pull::TestPull;
 use crate::error::Result;
 use crate::find::{Named as _, registry};
 use crate::names::{self, Names};
 use crate::output::{CommandOutput, cell, time};
-use crate::runtimes::{Address, ConfigurationSnippet, HUB, Machine, MirrorPath, MirrorState, Runtime, containerd};
+use crate::runtimes::{Address, InstalledClient, Machine, Runtime};
 use crate::upstream_failure;
 
 pub(crate) const LONG_ABOUT: &str = "\
@@ -33,20 +35,28 @@ Check a server, and whether this machine pulls through it.
 
 Checks that the server responds, that the token is valid, that the metadata has a recent backup, that nothing expires soon, and that the registry has
 upstreams, none of which fails at any gateway.
-Then checks the configuration of each installed client (docker, podman, containerd), and prints the missing settings.
-Changes nothing. With --pull, pulls an image and verifies that the server has served it: by its name at Docker Hub if the client's
-configuration uses Roadstead as a mirror, else with the prefix.";
+
+Then checks each installed client (docker, podman, containerd): whether it reads its configuration, which hosts it sends
+to Roadstead, whether its token is valid, and whether it falls back to the origin after a refusal.
+
+Changes no settings. With --pull, pulls an image and verifies that the server has served it: by its usual name if the
+client sends that host to Roadstead, and otherwise with the prefix. With --refused, tries to pull an image that a rule
+refuses, and verifies that the client does not get it elsewhere.";
 
 #[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("test").multiple(true))]
 pub struct Flags {
     /// The registry that clients should use, by number or name [default: number 1, or the only one that the token sees]
     #[arg(long)]
     registry: Option<String>,
     /// Pull this image, named as for `docker pull`, and verify that the server has served it
-    #[arg(long, value_name = "IMAGE")]
+    #[arg(long, value_name = "IMAGE", group = "test")]
     pull: Option<String>,
-    /// The client that pulls it [default: the first installed one]
-    #[arg(long, value_enum, value_name = "CLIENT", requires = "pull")]
+    /// Try to pull this image, which a rule must refuse, and verify that the refusal holds
+    #[arg(long, value_name = "IMAGE", group = "test")]
+    refused: Option<String>,
+    /// The client that pulls [default: the first installed one]
+    #[arg(long, value_enum, value_name = "CLIENT", requires = "test")]
     with: Option<Runtime>,
 }
 
@@ -54,16 +64,6 @@ pub struct Flags {
 const DAYS_LEFT_MIN: i64 = 14;
 /// Maximum number of expiring certificates and tokens that `doctor` reports.
 const EXPIRIES_MAX: usize = 100;
-
-/// Tests set this environment variable to make `doctor` read another directory instead of `/etc`.
-const ETC_VARIABLE: &str = "ROADSTEAD_DOCTOR_ETC";
-
-fn this_machine(variable: &impl Fn(&str) -> Option<OsString>) -> Machine {
-    let search = variable("PATH").map(|paths| std::env::split_paths(&paths).collect()).unwrap_or_default();
-    let etc = variable(ETC_VARIABLE).map_or_else(|| PathBuf::from("/etc"), PathBuf::from);
-    let registries_conf = variable("CONTAINERS_REGISTRIES_CONF").filter(|path| !path.is_empty()).map(PathBuf::from);
-    Machine { etc, home: variable("HOME").map(PathBuf::from), registries_conf, search }
-}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Outcome {
@@ -79,12 +79,11 @@ struct Check {
     what: String,
     outcome: Outcome,
     says: String,
-    paste: Option<ConfigurationSnippet>,
 }
 
 impl Check {
     fn new(what: impl Into<String>, outcome: Outcome, says: impl Into<String>) -> Self {
-        Self { what: what.into(), outcome, says: says.into(), paste: None }
+        Self { what: what.into(), outcome, says: says.into() }
     }
 
     fn failed(what: impl Into<String>, error: &(dyn std::error::Error + 'static)) -> Self {
@@ -98,7 +97,7 @@ pub async fn run(
     variable: &impl Fn(&str) -> Option<OsString>,
     say: impl Fn(CommandOutput),
 ) -> Result<()> {
-    let machine = this_machine(variable);
+    let machine = Machine::from_environment(variable);
     let mut checks = Vec::new();
     let (registry, names) = match server(api, flags.registry.as_deref(), &mut checks).await {
         Ok((registry, names)) => (Some(registry), names),
@@ -119,20 +118,25 @@ pub async fn run(
         }
     };
 
-    let mut installed: Vec<(Runtime, PathBuf, Address, io::Result<MirrorState>)> = Vec::new();
-    for runtime in Runtime::ALL {
-        let Some(program) = runtime.find(&machine) else { continue };
-        let address = address.for_client(api.address(), runtime, &program);
-        let leads = runtime.leads(&machine, &address);
-        installed.push((runtime, program, address, leads));
+    let clients = Runtime::ALL.into_iter().filter_map(|runtime| InstalledClient::find(runtime, &machine));
+    let installed: Vec<ClientState> = clients
+        .map(|client| {
+            let address = client.address(api.address(), &address);
+            ClientState::read(client, &machine, address)
+        })
+        .collect();
+
+    // A client may use any virtual registry. If they cannot be listed, an earlier check has already failed.
+    let mut registries = Vec::new();
+    if registry.is_some() {
+        registries = api.list("list registries", v1::LIST_REGISTRIES.unfiltered()).await?.into_value();
     }
 
-    let mut upstreams = Vec::new();
     if let Some(registry) = &registry {
         match api.list("list upstreams", v1::LIST_UPSTREAMS.unfiltered()).await {
             Ok(all) => {
                 let linked = all.iter().filter(|upstream| registry.link_to(upstream.id()).is_some());
-                upstreams = linked.filter_map(FullUpstream::naming).collect();
+                let upstreams: Vec<_> = linked.filter_map(FullUpstream::naming).collect();
                 checks.extend(upstream_checks(&all, registry, flags.registry.is_none(), &names));
                 checks.extend(hazards::published_accounts(api, &all).await);
                 checks.extend(hazards::endless_pins(api, registry.group()).await);
@@ -144,36 +148,28 @@ pub async fn run(
         checks.extend(mirror_hosts::refused_mirror_requests(api, registry).await);
     }
 
-    for (runtime, program, address, leads) in &installed {
-        checks.push(client(*runtime, program, leads, address, registry.as_ref(), &names));
+    for client in &installed {
+        checks.extend(client.checks(api, &registries, &names).await);
     }
     checks.extend(hazards::slow_unpacking(&machine));
     if installed.is_empty() {
         checks.push(Check::new("clients", Info, "docker, podman and ctr are not installed"));
     }
 
-    if let Some(name) = &flags.pull {
-        let (image, may_be_of_hub) = &mirror_hosts::pulled(api.without_own_host(name), &address, &upstreams)?;
-        let chosen = installed.iter().find(|(runtime, ..)| flags.with.is_none_or(|with| with == *runtime));
-        let check = match chosen {
-            Some((runtime, program, address, leads)) => {
-                let by_hub = leads.as_ref().is_ok_and(|leads| {
-                    let MirrorState::Here { path, .. } = leads else { return false };
-                    *may_be_of_hub
-                        && leads.hub()
-                        && registry
-                            .as_ref()
-                            .is_none_or(|registry| mirrors(registry, runtime.names_registry(program), *path, HUB))
-                });
-                let words =
-                    if by_hub { runtime.pull_of_hub(&machine, image) } else { runtime.pull_by_prefix(address, image) };
-                pull::pull(api, address.registry, image, program, &words, by_hub).await
+    let chosen = installed.iter().find(|state| flags.with.is_none_or(|with| with == state.client.runtime));
+    let test_pull = |name: &str, client| TestPull::new(api.without_own_host(name), client, &machine, &registries);
+    match chosen {
+        None if flags.pull.is_none() && flags.refused.is_none() => {}
+        None => checks.push(Check::new("pull", Failed, "the selected client is not installed")),
+        Some(client) => {
+            checks.push(match &flags.pull {
+                Some(name) => test_pull(name, client)?.expect_success(api).await,
+                None => Check::new("pull", Info, "not tested; add `--pull IMAGE` to check that a client can pull"),
+            });
+            if let Some(name) = &flags.refused {
+                checks.push(test_pull(name, client)?.expect_refusal(api).await);
             }
-            None => Check::new("pull", Failed, "the selected client is not installed"),
-        };
-        checks.push(check);
-    } else if !installed.is_empty() {
-        checks.push(Check::new("pull", Info, "not tested; add `--pull IMAGE` to check that a client can pull"));
+        }
     }
 
     let failed = checks.iter().filter(|check| check.outcome == Failed).count();
@@ -305,72 +301,6 @@ fn upstream_checks(all: &[FullUpstream], registry: &FullRegistry, of_all: bool, 
     failing.chain(dependency_confusion::warnings(ordered).into_iter().map(check)).collect()
 }
 
-/// Whether `registry` serves a client's mirror requests for `host`, such as `docker.io`. `sends_host` is true if the
-/// client passes that host in the `?ns=` query parameter. A request without a registry prefix in its path is served by
-/// the server's default registry (the `mirror_registry` setting).
-fn mirrors(registry: &FullRegistry, sends_host: bool, path: MirrorPath, host: &str) -> bool {
-    let has_host = host == containerd::ANY || registry.mirrors.iter().any(|known| known == host);
-    (path == MirrorPath::Prefix || registry.default_mirror) && (!sends_host || has_host)
-}
-
-/// Checks whether a container client on this machine is configured to pull through Roadstead. If it is not, the check
-/// does not fail, because that may be intended.
-fn client(
-    runtime: Runtime,
-    program: &Path,
-    leads: &io::Result<MirrorState>,
-    address: &Address,
-    mirror: Option<&FullRegistry>,
-    names: &Names,
-) -> Check {
-    if runtime == Runtime::Docker && leads.is_ok() && mirror.is_some_and(|mirror| mirror.needs_token) {
-        let says = format!(
-            "it sends no token of Roadstead to a mirror, and pulls need a token: use names such as {}/library/alpine after `roadstead login`",
-            address.prefix()
-        );
-        return Check::new(runtime.name(), Info, says);
-    }
-
-    match leads {
-        Ok(MirrorState::Here { names: hosts, by, path }) => {
-            let says = format!("configured to pull images of {} through Roadstead, in `{by}`", hosts.join(", "));
-            let here = Check::new(runtime.name(), Passed, says);
-            let Some(mirror) = mirror else { return here };
-
-            let sends_host = runtime.names_registry(program);
-            let missing: Vec<&str> =
-                hosts.iter().map(String::as_str).filter(|host| !mirrors(mirror, sends_host, *path, host)).collect();
-            if missing.is_empty() {
-                return here;
-            }
-
-            let (registry, missing) = (names.registry(mirror.id()), missing.join(", "));
-            if *path == MirrorPath::Root && !mirror.default_mirror {
-                let says =
-                    format!("its `{by}` uses the registry of `serve --mirror-registry`, which is not `{registry}`");
-                return Check::new(runtime.name(), Info, says);
-            }
-            let says = format!(
-                "its `{by}` sends pulls of {missing} to Roadstead, but registry `{registry}` has no such upstream, so the client \
-                 pulls from elsewhere; add one with `roadstead upstream add NAME URL --registry {}`, or mark a mirror \
-                 with `roadstead upstream update NAME --stands-for REGISTRY`",
-                shell_word(&registry)
-            );
-            Check::new(runtime.name(), Failed, says)
-        }
-        Ok(MirrorState::Elsewhere(why)) => {
-            let paste = Some(runtime.paste(address, Some(program)));
-            Check { paste, ..Check::new(runtime.name(), Info, format!("no mirror configuration found: {why}")) }
-        }
-        Err(error) => {
-            // An invalid file fails the check, because the client cannot parse it either. Other errors, such as a
-            // missing permission, do not show that the file is wrong.
-            let outcome = if error.kind() == io::ErrorKind::InvalidData { Failed } else { Info };
-            Check::new(runtime.name(), outcome, format!("its configuration cannot be read: {error}"))
-        }
-    }
-}
-
 fn report(checks: &[Check], line_width: usize) -> CommandOutput {
     let width = checks.iter().map(|check| check.what.len()).max().unwrap_or(0);
     let mut text = String::new();
@@ -386,15 +316,9 @@ fn report(checks: &[Check], line_width: usize) -> CommandOutput {
         text.push_str(&format!("{start}{}\n", lines.join(&line_break)));
     }
 
-    for check in checks {
-        if let Some(ConfigurationSnippet { path, content }) = &check.paste {
-            text.push_str(&format!("\nFor {}, add to {path}:\n\n{content}", check.what));
-        }
-    }
-
     let json = checks.iter().map(|check| {
         let well = (check.outcome != Info).then_some(check.outcome == Passed);
-        json!({"check": check.what, "well": well, "says": check.says, "paste": check.paste})
+        json!({"check": check.what, "well": well, "says": check.says})
     });
     CommandOutput::new(text, json.collect())
 }
@@ -427,20 +351,16 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_stands_out_and_what_to_paste_comes_last() {
+    fn failed_checks_stand_out() {
         let checks = [
             Check::new("server", Passed, "http://127.0.0.1:8080 lives"),
-            Check {
-                paste: Some(ConfigurationSnippet { path: "/etc/docker/daemon.json", content: "{}\n".to_owned() }),
-                ..Check::new("docker", Info, "it does not")
-            },
+            Check::new("docker", Info, "it does not"),
             Check::new("pull", Failed, "it fails"),
         ];
-        let text = "ok  server  http://127.0.0.1:8080 lives\n--  docker  it does not\nNO  pull    it fails\n\
-                    \nFor docker, add to /etc/docker/daemon.json:\n\n{}\n";
+        let text = "ok  server  http://127.0.0.1:8080 lives\n--  docker  it does not\nNO  pull    it fails\n";
         assert_eq!(report(&checks, LINE_WIDTH).shown(Format::Table), text);
         assert!(report(&checks, 35).shown(Format::Table).contains(":8080\n            lives\n"));
         let json: Value = serde_json::from_str(&report(&checks, LINE_WIDTH).shown(Format::Json)).unwrap();
-        assert_eq!(json[2], json!({"check": "pull", "well": false, "says": "it fails", "paste": null}));
+        assert_eq!(json[2], json!({"check": "pull", "well": false, "says": "it fails"}));
     }
 }

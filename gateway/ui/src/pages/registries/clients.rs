@@ -1,8 +1,8 @@
 //! The commands and files that set up each client, as in `docs/guides/clients.md` and `docs/guides/ci-fleet.md`.
-//! A test compares the files with those of `roadstead client-config`.
 
 use askama::Template;
 use roadstead_api::FullRegistry;
+use roadstead_proto::text::shell_word;
 
 use crate::components::{Command, Prose};
 use crate::visit::Visit;
@@ -26,30 +26,18 @@ struct Tab {
 
 impl Clients {
     pub fn of(visit: &Visit, registry: &FullRegistry) -> Self {
-        let host = visit.host();
         let word = visit.quoted_host();
         let base_url = &visit.base_url;
         let path = registry.pull_prefix.trim_matches('/');
         let pull = format!("docker pull {word}/{path}/library/alpine:3.20");
         let login = |client| registry.needs_token.then(|| format!("{client} login {word} --username ci"));
-        let insecure = if base_url.starts_with("http:") { "\ninsecure = true" } else { "" };
-
-        let mirror = format!("host.\"{base_url}/{path}\"");
-        let mut hosts =
-            format!("server = \"{base_url}/{path}\"\n\n[{mirror}]\n  capabilities = [\"pull\", \"resolve\"]");
-        if registry.needs_token {
-            hosts += &format!(
-                "\n\n[{mirror}.header]\n  # printf 'ci:%s' TOKEN | base64 -w0\n  authorization = \"Basic BASE64\""
-            );
-        }
-
-        let itself = if insecure.is_empty() {
-            String::new()
-        } else {
-            format!("[[registry]]\nlocation = \"{host}\"{insecure}\n\n")
+        let install = |client| {
+            let id = registry.common.id;
+            format!(
+                "sudo roadstead client-config install {client} --mode enforce --url {} --registry {id} --token-file token",
+                shell_word(base_url)
+            )
         };
-        let podman =
-            format!("{itself}[[registry]]\nprefix = \"docker.io\"\nlocation = \"{host}/{path}/docker.io\"{insecure}");
 
         let gitlab = format!(
             "build:\n  image: docker:28\n  services: [docker:28-dind]\n  script:\n    \
@@ -71,8 +59,9 @@ impl Clients {
             text: Prose::new(text),
             commands: commands.into_iter().flatten().map(Command::new).collect(),
         };
-        let hosts_text = "Images of Docker Hub keep their names. Save this as `/etc/containerd/certs.d/docker.io/hosts.toml`; it applies without a restart.";
-        let podman_text = "Images of Docker Hub keep their names. Add this to `/etc/containers/registries.conf`.";
+        let install_text = "Run this on each machine, with a reader token in the file `token`. Images keep their names, \
+                            and are pulled only through Roadstead.";
+        let docker_text = format!("{install_text} It needs Docker 28 or later with the containerd image store.");
         let gitlab_text =
             "Jobs sign in with their own job token, once an admin has added the GitLab instance in the settings.";
         let github_text =
@@ -80,8 +69,9 @@ impl Clients {
         let secret_text = "Nodes pull through containerd: see there. For single pods, create a pull secret.";
         let tabs = vec![
             tab("docker", "docker", example_advice(registry), [login("docker"), Some(pull)]),
-            tab("containerd", "containerd", hosts_text, [Some(hosts), None]),
-            tab("podman", "podman", podman_text, [Some(podman), login("podman")]),
+            tab("runner", "Docker runner", &docker_text, [Some(install("docker")), None]),
+            tab("containerd", "containerd", install_text, [Some(install("containerd")), None]),
+            tab("podman", "podman", install_text, [Some(install("podman")), None]),
             tab("gitlab", "GitLab CI", gitlab_text, [Some(gitlab), None]),
             tab("github", "GitHub Actions", github_text, [Some(github), None]),
             tab("kubernetes", "Kubernetes", secret_text, [Some(secret), None]),

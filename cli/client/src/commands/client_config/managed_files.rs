@@ -1,0 +1,186 @@
+//! Brings a set of files to a desired state, and touches only files that this command has written.
+
+use std::fs::{self, Permissions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, bail};
+use serde::Serialize;
+
+use crate::error::Result;
+use crate::runtimes::if_exists;
+
+/// The text by which a managed file is recognised. It is in the file's first two lines.
+pub(super) const MARKER: &str = "Written by `roadstead client-config install`. Changes will be overwritten.";
+
+const OWNER_ONLY: u32 = 0o600;
+const WORLD_READABLE: u32 = 0o644;
+
+/// A file as it should be.
+pub(super) struct ManagedFile {
+    path: PathBuf,
+    content: String,
+    mode: u32,
+}
+
+impl ManagedFile {
+    /// A file in a format that ignores a leading line with `#`, such as TOML or PEM.
+    pub(super) fn commented(path: PathBuf, body: &str) -> Self {
+        Self::verbatim(path, format!("# {MARKER}\n{body}"))
+    }
+
+    /// A file whose content already has the [`MARKER`].
+    pub(super) fn verbatim(path: PathBuf, content: String) -> Self {
+        Self { path, content, mode: WORLD_READABLE }
+    }
+
+    /// Makes the file readable only by its owner.
+    pub(super) fn secret(self) -> Self {
+        Self { mode: OWNER_ONLY, ..self }
+    }
+
+    /// Replaces the file atomically, because clients read it for every pull. It is never readable by others before it
+    /// has its final mode.
+    fn write(&self) -> io::Result<()> {
+        let folder = self.path.parent().unwrap_or(Path::new("."));
+        fs::create_dir_all(folder)?;
+
+        let mut file = tempfile::NamedTempFile::new_in(folder)?;
+        file.write_all(self.content.as_bytes())?;
+        file.as_file().set_permissions(Permissions::from_mode(self.mode))?;
+        file.as_file().sync_all()?;
+        file.persist(&self.path)?;
+        Ok(())
+    }
+}
+
+/// What is at a path now.
+enum Existing {
+    Nothing,
+    Managed { content: String, mode: u32 },
+    Foreign,
+}
+
+impl Existing {
+    fn at(path: &Path) -> io::Result<Self> {
+        let Some(metadata) = if_exists(path, fs::symlink_metadata(path))? else { return Ok(Self::Nothing) };
+        if !metadata.is_file() {
+            return Ok(Self::Foreign);
+        }
+
+        let Some(bytes) = if_exists(path, fs::read(path))? else { return Ok(Self::Nothing) };
+        let content = String::from_utf8_lossy(&bytes).into_owned();
+        if !content.lines().take(2).any(|line| line.contains(MARKER)) {
+            return Ok(Self::Foreign);
+        }
+        Ok(Self::Managed { content, mode: metadata.permissions().mode() & 0o777 })
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Action {
+    Create,
+    Update,
+    Remove,
+    Keep,
+}
+
+#[derive(Serialize)]
+struct Change {
+    action: Action,
+    path: PathBuf,
+    #[serde(skip)]
+    file: Option<ManagedFile>,
+}
+
+/// The changes that bring the files to their desired state, in the order in which they are made.
+#[derive(Serialize)]
+pub(super) struct FilePlan(Vec<Change>);
+
+impl FilePlan {
+    /// Plans to write `desired`, and to remove the managed files among `candidates` that are no longer desired.
+    ///
+    /// # Errors
+    /// If a desired file exists but was written by someone else, or if a file cannot be read.
+    pub(super) fn new(desired: Vec<ManagedFile>, candidates: Vec<PathBuf>) -> Result<Self> {
+        let inspect = |path: &Path| Existing::at(path).context("cannot read the client's configuration");
+        let mut changes = Vec::new();
+        let mut foreign = Vec::new();
+        for file in desired {
+            let action = match inspect(&file.path)? {
+                Existing::Nothing => Action::Create,
+                Existing::Managed { content, mode } if content == file.content && mode == file.mode => Action::Keep,
+                Existing::Managed { .. } => Action::Update,
+                Existing::Foreign => {
+                    foreign.push(file.path.display().to_string());
+                    continue;
+                }
+            };
+            changes.push(Change { action, path: file.path.clone(), file: Some(file) });
+        }
+        if !foreign.is_empty() {
+            bail!(
+                "nothing was changed, because this command did not write {}. Move these files away, or leave their hosts \
+                 out with --exclude",
+                foreign.join(", ")
+            );
+        }
+
+        for path in candidates {
+            let is_desired = changes.iter().any(|change| change.path == path);
+            if !is_desired && matches!(inspect(&path)?, Existing::Managed { .. }) {
+                changes.push(Change { action: Action::Remove, path, file: None });
+            }
+        }
+        Ok(Self(changes))
+    }
+
+    pub(super) fn includes(&self, path: &Path) -> bool {
+        self.0.iter().any(|change| change.path == path)
+    }
+
+    pub(super) fn apply(&self) -> Result<()> {
+        for Change { action, path, file } in &self.0 {
+            let result = match (action, file) {
+                (Action::Keep, _) => Ok(()),
+                (_, Some(file)) => file.write(),
+                (_, None) => remove_with_empty_folder(path),
+            };
+            result.with_context(|| {
+                format!(
+                    "cannot change {}; correct that, for example with sudo, and run the command again",
+                    path.display()
+                )
+            })?;
+        }
+        Ok(())
+    }
+
+    /// One line for each file that changes.
+    pub(super) fn describe(&self, is_dry_run: bool) -> String {
+        let mut text = String::new();
+        for Change { action, path, .. } in &self.0 {
+            let (planned, done) = match action {
+                Action::Create => ("Would create", "Created"),
+                Action::Update => ("Would update", "Updated"),
+                Action::Remove => ("Would remove", "Removed"),
+                Action::Keep => continue,
+            };
+            text += &format!("{} {}\n", if is_dry_run { planned } else { done }, path.display());
+        }
+
+        if text.is_empty() { "No files need to change.\n".to_owned() } else { text }
+    }
+}
+
+fn remove_with_empty_folder(path: &Path) -> io::Result<()> {
+    fs::remove_file(path)?;
+
+    // As long as a host's folder exists, clients do not apply `_default` to it. This fails if it has other files.
+    if let Some(folder) = path.parent() {
+        drop(fs::remove_dir(folder));
+    }
+    Ok(())
+}

@@ -1,0 +1,63 @@
+//! `roadstead client-config`: makes a container client pull through this server, without changing image names.
+
+mod install;
+mod managed_files;
+mod snippet;
+
+use std::ffi::OsString;
+use std::path::Path;
+
+use roadstead_cli_common::api::Api;
+
+use self::snippet::ConfiguredClient;
+use crate::error::Result;
+use crate::runtimes::Machine;
+
+pub(crate) const LONG_ABOUT: &str = "\
+Configure a container client to pull through the server, without changing image names.
+
+`client-config install` writes the files for Docker, containerd or podman on this machine.
+
+`client-config CLIENT` changes nothing. It prints the configuration for Docker Hub to standard output, and the name of
+its file to standard error. Use it for the other clients, or to maintain the files yourself.";
+
+#[derive(Debug, clap::Args)]
+#[command(subcommand_negates_reqs = true)]
+pub struct Flags {
+    #[command(subcommand)]
+    command: Option<Command>,
+    /// The client whose configuration is printed
+    #[arg(value_enum, required = true)]
+    client: Option<ConfiguredClient>,
+    /// The registry that the client uses, by number or name [default: number 1, or the only one that the token can read]
+    #[arg(long, global = true)]
+    registry: Option<String>,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Command {
+    /// Write the files with which Docker, containerd or podman pulls through the server
+    #[command(long_about = install::LONG_ABOUT)]
+    Install(install::InstallFlags),
+    /// Remove the files that `install` has written; this needs no server
+    Remove(install::Target),
+}
+
+/// Runs the command. `authorities` is the file with the CA of the server's certificate, if that is a private one.
+pub async fn run(
+    api: impl Fn() -> Result<Api>,
+    Flags { command, client, registry }: Flags,
+    authorities: Option<&Path>,
+    variable: &impl Fn(&str) -> Option<OsString>,
+) -> Result {
+    let machine = Machine::from_environment(variable);
+    let registry = registry.as_deref();
+    match command {
+        Some(Command::Install(flags)) => install::install(&api()?, &flags, registry, authorities, &machine).await,
+        Some(Command::Remove(target)) => install::remove(&target, &machine),
+        None => {
+            let client = client.expect("clap requires a client if there is no subcommand");
+            snippet::run(&api()?, client, registry, &machine).await
+        }
+    }
+}

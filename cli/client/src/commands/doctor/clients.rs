@@ -1,0 +1,260 @@
+//! The checks of `roadstead doctor` for a container client: which of its pulls reach Roadstead, with which token, and
+//! whether a refusal holds.
+
+use std::io;
+
+use roadstead_api::{FullRegistry, Time, v1};
+use roadstead_cli_common::api::{Api, ApiError};
+use roadstead_proto::clock::{Clock as _, SystemClock};
+use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::image::namespace::Namespace;
+use roadstead_proto::text::{counted, shell_word};
+
+use super::Outcome::{self, Failed, Info, Passed};
+use super::{Check, DAYS_LEFT_MIN};
+use crate::find::Named as _;
+use crate::names::Names;
+use crate::output::cell;
+use crate::runtimes::hosts_toml::ANY_HOST;
+use crate::runtimes::{
+    Address, FileSupport, HUB, HostRoute, InstalledClient, Machine, Mode, Runtime, docker, remote_hosts,
+};
+
+/// An installed client, and where it sends its pulls.
+pub(super) struct ClientState {
+    pub(super) client: InstalledClient,
+    /// The address of the selected virtual registry, as this client reaches it.
+    pub(super) address: Address,
+    support: FileSupport,
+    /// Whether the client has files that point to Roadstead, but does not read them.
+    has_ignored_files: bool,
+    routes: io::Result<Vec<HostRoute>>,
+}
+
+impl ClientState {
+    pub(super) fn read(client: InstalledClient, machine: &Machine, address: Address) -> Self {
+        let support = client.file_support(machine);
+        let mut has_ignored_files = false;
+        let routes = client.routes_in_files(machine, &address).and_then(|mut routes| {
+            if matches!(support, FileSupport::Ignored(_)) {
+                has_ignored_files = !routes.is_empty();
+                routes.clear();
+            }
+
+            let mirror = client.mirror_route(machine, &address)?;
+            if routes.iter().all(|route| route.host != HUB) {
+                routes.extend(mirror);
+            }
+            Ok(routes)
+        });
+        Self { client, address, support, has_ignored_files, routes }
+    }
+
+    /// The route that the pulls from `host` take.
+    pub(super) fn route(&self, host: &str) -> Option<&HostRoute> {
+        let routes = self.routes.as_ref().ok()?;
+        routes.iter().find(|route| route.host == host).or_else(|| routes.iter().find(|route| route.host == ANY_HOST))
+    }
+
+    fn check(&self, outcome: Outcome, says: impl Into<String>) -> Check {
+        Check::new(self.client.runtime.name(), outcome, says)
+    }
+
+    fn install_command(&self) -> String {
+        format!("`roadstead client-config install {}`", self.client.runtime.name())
+    }
+
+    /// Checks the client. `registries` are those that the caller can see. A client that does not use Roadstead fails no
+    /// check, because that may be intended.
+    pub(super) async fn checks(&self, api: &Api, registries: &[FullRegistry], names: &Names) -> Vec<Check> {
+        let mut checks = Vec::new();
+        if let Some(engine) = &self.client.engine {
+            checks.push(self.check(Info, engine.description()));
+        }
+
+        let routes = match &self.routes {
+            Ok(routes) => routes,
+            Err(error) => {
+                checks.push(self.unreadable(error));
+                return checks;
+            }
+        };
+        checks.extend(self.support_check(routes));
+
+        let mut groups: Vec<(Option<&FullRegistry>, Vec<&HostRoute>)> = Vec::new();
+        for route in routes {
+            let registry = route.registry(registries);
+            let id = registry.map(FullRegistry::id);
+            match groups.iter_mut().find(|(other, _)| other.map(FullRegistry::id) == id) {
+                Some((_, group)) => group.push(route),
+                None => groups.push((registry, vec![route])),
+            }
+        }
+        for (registry, routes) in groups {
+            match registry {
+                Some(registry) => checks.extend(self.registry_checks(registry, &routes, names)),
+                None => {
+                    let says = format!(
+                        "sends pulls from {} to a virtual registry that does not exist, or that this token cannot see",
+                        hosts(&routes)
+                    );
+                    checks.push(self.check(Info, says));
+                }
+            }
+        }
+
+        checks.extend(self.refusal_check(routes));
+        let mut tokens: Vec<&Secret> = Vec::new();
+        for token in routes.iter().filter_map(|route| route.token.as_ref()) {
+            if !tokens.contains(&token) {
+                tokens.push(token);
+                checks.push(self.token_check(api, token).await);
+            }
+        }
+        checks
+    }
+
+    fn unreadable(&self, error: &io::Error) -> Check {
+        match error.kind() {
+            // Docker and containerd only log a broken hosts.toml, and pull from the origin.
+            io::ErrorKind::InvalidData => self.check(Failed, format!("cannot use its configuration: {error}")),
+            io::ErrorKind::PermissionDenied => self.check(Info, format!("not checked: {error}; run doctor with sudo")),
+            _ => self.check(Info, format!("not checked: {error}")),
+        }
+    }
+
+    /// Says whether the client reads its files, and how to configure it if it does not use Roadstead.
+    fn support_check(&self, routes: &[HostRoute]) -> Option<Check> {
+        match &self.support {
+            FileSupport::Ignored(reason) if self.has_ignored_files => Some(self.check(Failed, reason)),
+            FileSupport::Ignored(reason) if routes.is_empty() => {
+                Some(self.check(Info, format!("no mirror configuration found. {reason}")))
+            }
+            _ if routes.is_empty() => {
+                Some(self.check(Info, format!("no mirror configuration found; run {}", self.install_command())))
+            }
+            FileSupport::Unknown(reason) => {
+                Some(self.check(Info, format!("cannot tell whether it reads its configuration, because {reason}")))
+            }
+            FileSupport::Ignored(_) | FileSupport::Supported => None,
+        }
+    }
+
+    /// Compares the hosts that the client sends to a virtual registry with those that the registry serves.
+    fn registry_checks(&self, registry: &FullRegistry, routes: &[&HostRoute], names: &Names) -> Vec<Check> {
+        let name = names.registry(registry.id());
+        let mut checks = Vec::new();
+
+        let (served, unserved): (Vec<&HostRoute>, Vec<&HostRoute>) =
+            routes.iter().partition(|route| serves(registry, route));
+        if !unserved.is_empty() {
+            let says = format!(
+                "its `{}` sends pulls of {} to Roadstead, but registry `{name}` has no such upstream; add one with \
+                 `roadstead upstream add NAME URL --registry {}`, or mark a mirror with `roadstead upstream update NAME \
+                 --stands-for REGISTRY`",
+                unserved[0].setting,
+                hosts(&unserved),
+                shell_word(&name)
+            );
+            checks.push(self.check(Failed, says));
+        }
+
+        // containerd and podman can also get a token from the kubelet or from a login, which Docker cannot.
+        let (without_token, working): (Vec<&HostRoute>, Vec<&HostRoute>) =
+            served.iter().partition(|route| registry.needs_token && route.token.is_none());
+        if let Some(route) = without_token.first() {
+            let outcome = if self.client.runtime == Runtime::Docker { Failed } else { Info };
+            let remedy = if route.setting == docker::MIRRORS_SETTING {
+                format!(
+                    "Docker never sends one there, so it pulls from Docker Hub. Run {}, or use the prefix",
+                    self.install_command()
+                )
+            } else {
+                format!("Unless the client gets one elsewhere, run {}", self.install_command())
+            };
+            let says = format!(
+                "registry `{name}` needs a token, and `{}` has none for {}. {remedy}",
+                route.setting,
+                hosts(&without_token)
+            );
+            checks.push(self.check(outcome, says));
+        }
+
+        if let Some(route) = working.first() {
+            let says = format!(
+                "configured to pull images of {} through registry `{name}`, in `{}`",
+                hosts(&working),
+                route.setting
+            );
+            checks.push(self.check(Passed, says));
+        }
+
+        let hosts = remote_hosts(registry);
+        let bypassed: Vec<&str> =
+            hosts.iter().map(Namespace::as_str).filter(|host| self.route(host).is_none()).collect();
+        if !bypassed.is_empty() {
+            let says = format!(
+                "warning: pulls from {} bypass Roadstead; unless that is intended, run {}",
+                bypassed.join(", "),
+                self.install_command()
+            );
+            checks.push(self.check(Info, says));
+        }
+        checks
+    }
+
+    fn refusal_check(&self, routes: &[HostRoute]) -> Option<Check> {
+        if routes.is_empty() {
+            return None;
+        }
+
+        let with_fallback: Vec<_> = routes.iter().filter(|route| route.mode == Mode::Fallback).collect();
+        if with_fallback.is_empty() {
+            return Some(self.check(Passed, "has no fallback for these hosts, so refusals hold"));
+        }
+        let says = format!(
+            "warning: refusals do not hold for {}, because it falls back to another registry",
+            hosts(&with_fallback)
+        );
+        Some(self.check(Info, says))
+    }
+
+    /// Asks the server about the token in the client's files.
+    async fn token_check(&self, api: &Api, token: &Secret) -> Check {
+        let renew = format!("run {} with the pool's current token", self.install_command());
+        let Some(api) = api.with_token(token.clone()) else {
+            return self.check(Failed, format!("its token is malformed; {renew}"));
+        };
+        let caller = match api.call("check the client's token", v1::WHOAMI).await {
+            Ok(caller) => caller.into_value(),
+            Err(ApiError::Unauthorized { .. }) => {
+                return self.check(Failed, format!("its token has expired or was revoked; {renew}"));
+            }
+            Err(error) => return Check::failed(self.client.runtime.name(), &error),
+        };
+
+        let name = cell(&caller.name);
+        let Some(expires_at) = caller.expires_at.and_then(|at| Time::parse(at.as_str())) else {
+            return self.check(Passed, format!("uses the token `{name}`, which never expires"));
+        };
+        let days_left = SystemClock.now().days_until(expires_at);
+        let says =
+            format!("uses the token `{name}`, which expires in {}", counted(days_left.max(0).unsigned_abs(), "day"));
+        if days_left < DAYS_LEFT_MIN {
+            return self.check(Failed, format!("{says}; rotate it if nobody has yet, and {renew}"));
+        }
+        self.check(Passed, says)
+    }
+}
+
+/// Whether `registry` has an upstream for the requests of this route.
+pub(super) fn serves(registry: &FullRegistry, route: &HostRoute) -> bool {
+    let host = route.host.split('/').next().unwrap_or_default();
+    !route.sends_host || host == ANY_HOST || registry.mirrors.iter().any(|served| served == host)
+}
+
+fn hosts(routes: &[&HostRoute]) -> String {
+    let names: Vec<_> =
+        routes.iter().map(|route| if route.host == ANY_HOST { "all other hosts" } else { &route.host }).collect();
+    names.join(", ")
+}

@@ -1,0 +1,218 @@
+//! Reads and generates `hosts.toml`, with which containerd and Docker choose where to send the requests for a registry
+//! host. Both look for it in `certs.d/HOST/`, and read it again for every pull.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::io;
+use std::path::Path;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use roadstead_api::NO_FALLBACK_HEADER;
+use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::image::namespace::HUB;
+use serde::Deserialize;
+
+use super::{Address, HostRoute, Mode, entries, read_toml};
+
+pub(crate) const FILE_NAME: &str = "hosts.toml";
+/// The folder whose `hosts.toml` applies to every host without a folder of its own.
+pub(crate) const ANY_HOST: &str = "_default";
+
+/// The content of a `hosts.toml` that sends pulls to Roadstead, and pushes to the origin.
+#[derive(Debug, Clone)]
+pub struct HostsToml {
+    /// The URL of the origin.
+    pub(crate) origin: String,
+    /// The files with which the client verifies the origin and identifies itself there.
+    pub(crate) origin_tls: OriginTls,
+    /// The URL of the virtual registry.
+    pub(crate) mirror: String,
+    /// The file with the CA of Roadstead's certificate, relative to the `hosts.toml`.
+    pub(crate) mirror_ca: Option<&'static str>,
+    pub(crate) token: Option<Secret>,
+    pub(crate) mode: Mode,
+    /// Whether the client tells Roadstead that it has no fallback. Only managed files do, because a copy that is
+    /// maintained by hand may gain a fallback and keep the claim.
+    pub(crate) declares_mode: bool,
+}
+
+/// The certificate files in a host's folder. Clients use them by their extension, but only until the folder has a
+/// `hosts.toml`, which must then name them.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct OriginTls {
+    authorities: Vec<String>,
+    /// Pairs of a certificate and its key.
+    client_certificates: Vec<Vec<String>>,
+}
+
+impl OriginTls {
+    pub(crate) fn in_folder(folder: &Path) -> io::Result<Self> {
+        let mut tls = Self::default();
+        for path in entries(folder)? {
+            let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+            if name.ends_with(".crt") {
+                tls.authorities.push(name);
+            } else if let Some(stem) = name.strip_suffix(".cert") {
+                tls.client_certificates.push(vec![name.clone(), format!("{stem}.key")]);
+            }
+        }
+        Ok(tls)
+    }
+}
+
+impl HostsToml {
+    /// The file for `host`, such as `docker.io`, whose pulls go only to the virtual registry at `mirror`.
+    pub fn enforced(host: &str, mirror: &str) -> Self {
+        Self {
+            origin: format!("https://{}", if host == HUB { "registry-1.docker.io" } else { host }),
+            origin_tls: OriginTls::default(),
+            mirror: mirror.to_owned(),
+            mirror_ca: None,
+            token: None,
+            mode: Mode::Enforce,
+            declares_mode: true,
+        }
+    }
+}
+
+impl fmt::Display for HostsToml {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // The top-level keys describe the origin, which clients try after all `[host]` tables. Without `server`, they
+        // would ignore `capabilities` and fall back to the origin.
+        writeln!(f, "server = \"{}\"", self.origin)?;
+        if self.mode == Mode::Enforce {
+            writeln!(f, "capabilities = [\"push\"]")?;
+        }
+        let OriginTls { authorities, client_certificates } = &self.origin_tls;
+        if !authorities.is_empty() {
+            writeln!(f, "ca = {}", toml::Value::from(authorities.clone()))?;
+        }
+        if !client_certificates.is_empty() {
+            writeln!(f, "client = {}", toml::Value::from(client_certificates.clone()))?;
+        }
+
+        writeln!(f, "\n[host.\"{}\"]", self.mirror)?;
+        writeln!(f, "capabilities = [\"pull\", \"resolve\"]")?;
+        if let Some(file) = self.mirror_ca {
+            writeln!(f, "ca = \"{file}\"")?;
+        }
+        if let Some(token) = &self.token {
+            writeln!(f, "header.authorization = \"Basic {}\"", encode_login(token))?;
+        }
+        if self.declares_mode && self.mode == Mode::Enforce {
+            writeln!(f, "header.{NO_FALLBACK_HEADER} = \"true\"")?;
+        }
+        Ok(())
+    }
+}
+
+/// Encodes a token as the credentials of HTTP basic authentication. Roadstead accepts any user name.
+pub(crate) fn encode_login(token: &Secret) -> String {
+    STANDARD.encode(format!("ci:{}", token.expose()))
+}
+
+/// The token in the credentials of HTTP basic authentication.
+pub(super) fn decode_login(encoded: &str) -> Option<Secret> {
+    let login = String::from_utf8(STANDARD.decode(encoded).ok()?).ok()?;
+    Some(Secret::new(login.split_once(':')?.1))
+}
+
+/// The parts of a `hosts.toml` that decide where pulls go.
+#[derive(Debug, Deserialize)]
+struct HostsFile {
+    server: Option<String>,
+    #[serde(default)]
+    capabilities: Vec<Capability>,
+    #[serde(default)]
+    header: BTreeMap<String, toml::Value>,
+    #[serde(default)]
+    host: BTreeMap<String, Endpoint>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Endpoint {
+    #[serde(default)]
+    capabilities: Vec<Capability>,
+    #[serde(default)]
+    header: BTreeMap<String, toml::Value>,
+}
+
+#[derive(Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Capability {
+    Pull,
+    Resolve,
+    Push,
+    Referrers,
+}
+
+impl Endpoint {
+    /// Whether pulls are sent there. An empty list means all capabilities.
+    fn serves_pulls(&self) -> bool {
+        let capabilities = &self.capabilities;
+        capabilities.is_empty()
+            || capabilities.contains(&Capability::Pull)
+            || capabilities.contains(&Capability::Resolve)
+    }
+
+    fn token(&self) -> Option<Secret> {
+        let (_, value) = self.header.iter().find(|(name, _)| name.eq_ignore_ascii_case("authorization"))?;
+        let value = value.as_array().and_then(|values| values.first()).unwrap_or(value);
+        match value.as_str()?.split_once(' ')? {
+            ("Basic", login) => decode_login(login),
+            (_, token) => Some(Secret::new(token)),
+        }
+    }
+}
+
+impl HostsFile {
+    /// `None` if the file sends no pulls to the server at `address`.
+    fn route(self, host: String, address: &Address) -> Option<HostRoute> {
+        let root = match self.server {
+            Some(url) => (url, Endpoint { capabilities: self.capabilities, header: self.header }),
+            None => (host.clone(), Endpoint { capabilities: Vec::new(), header: BTreeMap::new() }),
+        };
+        let endpoints: Vec<_> =
+            self.host.into_iter().chain([root]).filter(|(_, endpoint)| endpoint.serves_pulls()).collect();
+
+        let (path, endpoint) = endpoints.iter().find_map(|(url, endpoint)| Some((address.path_in(url)?, endpoint)))?;
+        let has_fallback = endpoints.iter().any(|(url, _)| address.path_in(url).is_none());
+        Some(HostRoute {
+            host,
+            path,
+            mode: if has_fallback { Mode::Fallback } else { Mode::Enforce },
+            token: endpoint.token(),
+            setting: FILE_NAME,
+            sends_host: true,
+        })
+    }
+}
+
+/// The name of the folder that clients try first for a host with a port: `registry.example_5000_`.
+pub(crate) fn portable_folder_name(host: &str) -> Option<String> {
+    let (name, port) = host.rsplit_once(':')?;
+    Some(format!("{name}_{port}_"))
+}
+
+fn host_of_folder(name: &str) -> String {
+    match name.strip_suffix('_').and_then(|rest| rest.rsplit_once('_')) {
+        Some((host, port)) => format!("{host}:{port}"),
+        None => name.to_owned(),
+    }
+}
+
+/// Reads the routes to the server at `address` from all `hosts.toml` files below `certs_dir`.
+///
+/// # Errors
+/// If a file cannot be read or is invalid. Clients ignore such a file, and pull from the origin.
+pub(super) fn routes(certs_dir: &Path, address: &Address) -> io::Result<Vec<HostRoute>> {
+    let mut routes = Vec::new();
+    for folder in entries(certs_dir)? {
+        let host = host_of_folder(&folder.file_name().unwrap_or_default().to_string_lossy());
+        if let Some(file) = read_toml::<HostsFile>(&folder.join(FILE_NAME))? {
+            routes.extend(file.route(host, address));
+        }
+    }
+    Ok(routes)
+}
