@@ -10,6 +10,7 @@ use roadstead_access::authentication::error::AuthError;
 use roadstead_access::authentication::grace_period::is_disconnected_too_long;
 use roadstead_access::authentication::{Authenticator, Principal};
 use roadstead_access::authorization::{self, AccessError, Candidates, NoCandidate, OngoingPermit, Permit};
+use roadstead_api::NO_FALLBACK_HEADER;
 use roadstead_base::config::AnonymousPull;
 use roadstead_base::http_server::Authentication;
 use roadstead_base::oci::pull_path::{ApiBase, NO_REGISTRY, RepositoryAddress};
@@ -57,6 +58,12 @@ impl PullAuthorizer {
             Err(error) if error.is_about_credentials() => (None, error),
             Err(error) => return (None, Err(error)),
         };
+
+        // A runner that enforces policy sends the token of its pool. If that has expired, an anonymous pull would
+        // silently evade the pool's rules.
+        if head.headers.contains_key(NO_FALLBACK_HEADER) {
+            return (principal, Err(refusal));
+        }
 
         // The credentials were refused, so the pull is tried anonymously. A client may have sent credentials that are
         // meant for another registry.

@@ -47,11 +47,25 @@ async fn who_and_recall_list_the_refused_clients_that_may_have_a_fallback() {
 #[tokio::test(flavor = "multi_thread")]
 async fn who_lists_the_mirror_clients_of_a_denied_tag() {
     let console = Console::new().await;
+    console.does(&["image", "warm", &format!("{REPOSITORY}:{TAG}")]);
     console.does(&["rule", "add", &format!("deny {REPOSITORY}"), "--yes"]);
 
     console.is_refused("mirrored", "", None).await;
 
-    assert_eq!(console.refused_clients(REPOSITORY, "token:mirrored").await, ["token:mirrored"]);
+    for image in [REPOSITORY, console.world.image.digest()] {
+        assert_eq!(console.refused_clients(image, "token:mirrored").await, ["token:mirrored"], "{image}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_enforcing_runner_with_an_invalid_token_does_not_pull_anonymously() {
+    let console = Console::new().await;
+    console.does(&["registry", "update", "1", "--anonymous-pull", "true", "--yes"]);
+    let url = format!("{}/v2/{REPOSITORY}/manifests/{TAG}", console.roadstead.url);
+    let request = || console.world.client.get(&url).bearer_auth("rst_expired");
+
+    assert_eq!(request().send().await.unwrap().status(), 200);
+    assert_eq!(request().header(NO_FALLBACK_HEADER, "true").send().await.unwrap().status(), 401);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -10,7 +10,7 @@ use roadstead_proto::cache::entry::EntryRef;
 use roadstead_proto::configuration::registry::{Group, GroupId, UpstreamId};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::Reference;
-use roadstead_proto::records::statistics::{Counts, PullersPage, PullersQuery, StatisticsRow};
+use roadstead_proto::records::statistics::{Counts, PullersPage, PullersQuery, StatisticsRow, UNKNOWN_DIGEST};
 use roadstead_proto::wire::Record as _;
 
 use super::related_manifests::RelatedManifests;
@@ -37,10 +37,13 @@ pub(crate) fn search(rows: &dyn Rows, query: &PullersQuery) -> Result<PullersPag
     let parse =
         |digests: &[String]| -> BTreeSet<Digest> { digests.iter().filter_map(|digest| digest.parse().ok()).collect() };
     let (named, mut others) = (parse(&query.digests), parse(&query.recalled_too));
+    let unknown = parse(&[UNKNOWN_DIGEST.to_owned()]);
 
     // A runner that only checks a tag gets the digest of the index, and runs the platform.
+    let mut with_named = BTreeSet::new();
     for digest in &named {
         for place in related.places(digest)? {
+            with_named.insert(place.repository.to_string());
             others.extend(related.indexes(&place, digest)?.into_iter().filter(|index| !named.contains(index)));
         }
     }
@@ -58,6 +61,10 @@ pub(crate) fn search(rows: &dyn Rows, query: &PullersQuery) -> Result<PullersPag
             let mut found = read_repository(rows, group, &repository, &named, &mut room)?;
             if !others.is_empty() && (!found.is_empty() || with_others.contains(&repository)) {
                 found.extend(read_repository(rows, group, &repository, &others, &mut room)?);
+            }
+            // A client that was refused by name may have pulled any digest of the repository from the origin.
+            if with_named.contains(&repository) {
+                found.extend(read_repository(rows, group, &repository, &unknown, &mut room)?);
             }
             found.retain(|row| {
                 let is_member = || group.teams.of(&row.account) == query.team;
