@@ -190,7 +190,7 @@ async fn doctor_fails_until_the_runner_has_the_rotated_secret() {
     let runner = RunnerFixture::new().await;
     runner.install("");
 
-    for (overlap, problem) in [("3d", "expires in 2 days"), ("0s", "has expired or was revoked")] {
+    for (overlap, problem) in [("30d", "a previous secret"), ("0s", "has expired or was revoked")] {
         runner.console.does(&["token", "rotate", "pool", "--overlap", overlap, "--out", "pool.token"]);
         let doctor = runner.console.doctor(&[]);
         assert!(doctor.code == Some(1) && doctor.out.contains(problem), "{doctor:?}");

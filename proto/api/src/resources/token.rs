@@ -128,6 +128,9 @@ pub struct Caller {
     pub role: Role,
     /// When the token expires; null if never, and for a job.
     pub expires_at: Option<Time>,
+    /// Whether the token has been rotated, and the caller has presented a previous secret.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_previous_secret: bool,
 }
 
 impl Caller {

@@ -234,6 +234,10 @@ impl ClientState {
         };
 
         let name = cell(&caller.name);
+        if caller.has_previous_secret {
+            return self
+                .check(Failed, format!("uses a previous secret of the token `{name}`, which was rotated; {renew}"));
+        }
         let Some(expires_at) = caller.expires_at.and_then(|at| Time::parse(at.as_str())) else {
             return self.check(Passed, format!("uses the token `{name}`, which never expires"));
         };

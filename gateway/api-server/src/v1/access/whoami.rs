@@ -1,6 +1,7 @@
 //! The handler that tells callers which token, CI job or person they are authenticated as.
 
 use roadstead_api::{Caller, Time, v1};
+use roadstead_proto::metadata::query::Consistency;
 
 use crate::call::Call;
 use crate::error::ApiError;
@@ -14,6 +15,14 @@ pub(super) fn routes() -> Vec<Route> {
 async fn show(call: Call) -> Result<Reply, ApiError> {
     let who = call.caller.name();
     let expires_at = call.caller.token().and_then(|token| token.expires_at);
+    let has_previous_secret = match call.caller.token() {
+        Some(presented) => {
+            let tokens = call.common.meta.tokens(Some(presented.group), Consistency::Local).await.unwrap_or_default();
+            tokens.iter().any(|view| view.token.id == presented.id && view.token.generation() > presented.generation())
+        }
+        None => false,
+    };
+
     Reply::json(&Caller {
         kind: who.kind.label().to_owned(),
         name: who.name.to_owned(),
@@ -22,5 +31,6 @@ async fn show(call: Call) -> Result<Reply, ApiError> {
         group_id: call.caller.group.0,
         role: call.caller.role.into(),
         expires_at: expires_at.map(Time::from),
+        has_previous_secret,
     })
 }
