@@ -47,3 +47,22 @@ install_packages() ( # PACKAGE...
     if ((status != 0)); then tail -n 40 <<<"$output"; fi
     exit $status
 )
+
+# Unpacks packages of Debian unstable into a directory, for programs that are too old in stable. The system's package
+# lists and packages stay as they are.
+unpack_from_sid() ( # DIRECTORY PACKAGE...
+    directory=$1 work=$(mktemp -d)
+    shift
+    trap 'rm -rf "$work"' EXIT
+    cd "$work" || exit
+    mkdir -p lists/partial cache
+    echo 'deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian sid main' >sid.list
+    options=(
+        -qq -o "Dir::Etc::SourceList=$work/sid.list" -o Dir::Etc::SourceParts=/dev/null -o "Dir::State::Lists=$work/lists"
+        -o "Dir::Cache=$work/cache" -o Dir::State::status=/dev/null -o APT::Sandbox::User=root
+    )
+    apt-get "${options[@]}" update
+    apt-get "${options[@]}" download "$@"
+    rm -rf "$directory"
+    for package in *.deb; do dpkg --extract "$package" "$directory"; done
+)

@@ -19,6 +19,8 @@ mod object_stores;
 mod pictures;
 mod provider;
 mod random_histories;
+mod renovate;
+mod runners;
 mod signatures;
 mod support;
 mod unusual_registries;

@@ -64,7 +64,7 @@ pub const JOBS: &[Job] = &[
     ]),
     job("tests", Gate, "the tests that need nothing but cargo", &["cargo test --workspace --locked \"$@\""]),
     job("clients", Gate, "real clients, the guides, the web interface, disks, S3, the simulation, the chief trials of a cluster", &[TOOLS, BUILD, e2e!(
-        "not test(/^(cluster::trials|gitea|load_|monitoring|pictures|provider|unusual_|year)|emulated|minio|storage_suite|podman_gets|buildah|act_runs|replace_each_other|real_processes_keep/) \
+        "not test(/^(cluster::trials|gitea|load_|monitoring|pictures|provider|renovate|runners|unusual_|year)|emulated|minio|storage_suite|podman_gets|buildah|act_runs|replace_each_other|real_processes_keep/) \
          or test(/trials::(handover|quorum|leader)::|herd::concurrent|leader_is_partitioned/)"
     )]),
 
@@ -84,6 +84,10 @@ pub const JOBS: &[Job] = &[
     ]),
     job("engines", Guards(&["gateway/src/pull/", "docs/guides/clients.md", "tests/e2e/src/clients/"]),
         "podman and buildah, which pull with the library of skopeo", &[TOOLS, BUILD, e2e!("test(/podman_gets|buildah/)")]),
+    job("runners", Guards(&["cli/client/src/runtimes/", "cli/client/src/commands/client_config/", "cli/client/src/commands/doctor/", "gateway/access/", "gateway/src/pull/", "docs/guides/ci-fleet.md", "tests/e2e/src/runners/"]),
+        "Docker 28, containerd, podman and a GitLab pipeline with unchanged image names", &[".ci/tools e2e docker gitlab", BUILD, e2e!("test(/^runners::/)")]),
+    job("renovate", Guards(&["gateway/src/pull/tag_list.rs", "docs/guides/other-tools.md", "tests/e2e/src/renovate.rs"]),
+        "the documented configuration of Renovate", &[".ci/tools e2e renovate", BUILD, e2e!("test(/^renovate::/)")]),
     job("github-actions", Guards(&["gateway/src/", "docs/guides/ci-fleet.md", "tests/e2e/src/guides/"]),
         "the workflow of the fleet guide, run by act", &[".ci/tools e2e act", BUILD, e2e!("test(act_runs)")]),
     job("object-stores", Guards(&["Cargo.lock", "storage/", "cli/src/settings/storage", "tests/e2e/src/object_stores.rs", "tests/e2e/gcs_proxy.py"]),
@@ -166,7 +170,7 @@ pub const JOBS: &[Job] = &[
     job("arm64", Long, "builds the program for arm64 Linux, and pulls an image through it under qemu", &[".ci/cross arm64"]),
     job("advisories", Long, "known vulnerabilities of crates; needs the internet", &[".ci/tools linters", "cargo deny --workspace --locked check advisories"]),
 
-    job("e2e", Task, "the end-to-end tests whose names contain an argument", &[".ci/tools e2e terraform", BUILD, e2e!("not test(/^gitea::|^year::|emulated|minio|act_runs|replace_each_other/)")]),
+    job("e2e", Task, "the end-to-end tests whose names contain an argument", &[".ci/tools e2e terraform", BUILD, e2e!("not test(/^gitea::|^renovate::|^runners::|^year::|emulated|minio|act_runs|replace_each_other/)")]),
     job("bench", Task, "a benchmark by name: scale, fleet_week, latency, tiered, failover or collection", &[r#"cargo bench --workspace --locked --bench "$1" -- "${@:2}""#]),
     job("first-pulls", Task, "first pulls over real TCP; the arguments are those of loadtest/first-pulls", &["loadtest/first-pulls \"$@\""]),
     job("compare", Task, "Roadstead against other caches; the arguments are those of loadtest/compare", &["loadtest/compare \"$@\""]),

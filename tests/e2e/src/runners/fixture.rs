@@ -1,0 +1,130 @@
+//! A runner with Docker 28, containerd and podman, a server, and two origins under their real names.
+
+use roadstead_testkit::{Process, Roadstead, Sandbox};
+
+use crate::support::distribution::{ADDRESS, Distribution};
+use crate::support::engines::{DOCKER_SETTINGS, start_containerd};
+
+/// Engines skip certificate checks for loopback addresses, so the servers get other ones.
+pub const ORIGINS_ADDRESS: &str = "10.77.0.2";
+pub const SERVER_ADDRESS: &str = "10.77.0.3";
+const ORIGIN_HOSTS: [&str; 5] =
+    ["docker.io", "index.docker.io", "registry-1.docker.io", "registry.hub.docker.com", "ghcr.io"];
+pub const CONTAINERD_STORE: &str = r#"{"features": {"containerd-snapshotter": true}}"#;
+
+/// The account that may push to the origins, and pull their private images below `acme/`.
+pub const USER: &str = "acme";
+pub const PASSWORD: &str = "secret";
+
+/// nginx gives the registry TLS and access control, and logs who has sent which credentials.
+const ORIGINS_CONF: &str = r#"
+    daemon off;
+    user root;
+    events {}
+    http {
+        log_format requests '$request_method $uri "$http_user_agent" "$http_authorization"';
+        access_log DIRECTORY/origins.log requests;
+        map $request_method$uri $realm {
+            ~^(GET|HEAD)/v2/(?!acme/). off;
+            default registry;
+        }
+        server {
+            listen ORIGINS_ADDRESS:443 ssl;
+            ssl_certificate DIRECTORY/origins.pem;
+            ssl_certificate_key DIRECTORY/origins.key;
+            client_max_body_size 0;
+            auth_basic $realm;
+            auth_basic_user_file DIRECTORY/htpasswd;
+            location / {
+                proxy_pass http://REGISTRY_ADDRESS;
+                proxy_set_header Host $host;
+                proxy_set_header X-Forwarded-Proto https;
+            }
+        }
+    }"#;
+
+pub struct RunnerFixture<'a> {
+    pub sandbox: &'a Sandbox,
+    /// The registry behind both origins.
+    pub registry: Distribution<'a>,
+    _roadstead: Roadstead,
+    _processes: [Process; 3],
+}
+
+impl<'a> RunnerFixture<'a> {
+    /// Starts everything. No engine is configured yet, and `ROADSTEAD_TOKEN` is the admin token.
+    pub fn start(sandbox: &'a Sandbox) -> Self {
+        sandbox.run("ip address add 10.77.0.1/24 dev lo");
+        sandbox.hosts(&format!("{ORIGINS_ADDRESS} {}\n{SERVER_ADDRESS} images.example.com", ORIGIN_HOSTS.join(" ")));
+        create_certificate(sandbox, "origins", &ORIGIN_HOSTS);
+        create_certificate(sandbox, "server", &["images.example.com"]);
+        // The engines trust the origins, but learn of the server's CA only through `client-config`.
+        sandbox.set("SSL_CERT_FILE", sandbox.path("origins.pem"));
+        sandbox.set("ROADSTEAD_CA", sandbox.path("server.pem"));
+
+        let registry = Distribution::start(sandbox);
+        let origins = start_origins(sandbox);
+        let roadstead = sandbox.serve(&format!(
+            "--listen {SERVER_ADDRESS}:443 --tls-certificate server.pem --tls-key server.key \
+             --upstream-ca origins.pem --allow-upstream-network {ORIGINS_ADDRESS}"
+        ));
+        sandbox.set("ROADSTEAD_URL", "https://images.example.com");
+        sandbox.set("ROADSTEAD_TOKEN", sandbox.read("roadstead-data/admin-token"));
+
+        let containerd = start_containerd(sandbox);
+        let docker = start_docker_28(sandbox);
+        Self { sandbox, registry, _roadstead: roadstead, _processes: [origins, containerd, docker] }
+    }
+
+    /// Creates the token `pool`, and configures all engines with it.
+    pub fn enforce(&self) {
+        self.sandbox.run("roadstead token create pool --output json | jq -r .token >pool.token");
+        self.install("enforce");
+    }
+
+    pub fn install(&self, mode: &str) {
+        for engine in ["docker", "containerd", "podman"] {
+            self.sandbox
+                .run(&format!("roadstead client-config install {engine} --mode {mode} --token-file pool.token"));
+        }
+    }
+
+    /// The log lines of the requests that the origins have received from anyone but Roadstead.
+    pub fn direct_requests(&self) -> Vec<String> {
+        let log = self.sandbox.read("origins.log");
+        log.lines().filter(|line| !line.to_lowercase().contains("\"roadstead/")).map(str::to_owned).collect()
+    }
+}
+
+fn create_certificate(sandbox: &Sandbox, name: &str, hosts: &[&str]) {
+    sandbox.run(&format!(
+        "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN={name} \
+         -addext subjectAltName=DNS:{} -keyout {name}.key -out {name}.pem",
+        hosts.join(",DNS:")
+    ));
+}
+
+fn start_origins(sandbox: &Sandbox) -> Process {
+    let settings = ORIGINS_CONF
+        .replace("DIRECTORY", &sandbox.path("").display().to_string())
+        .replace("ORIGINS_ADDRESS", ORIGINS_ADDRESS)
+        .replace("REGISTRY_ADDRESS", ADDRESS);
+    sandbox.write("origins.conf", &settings);
+    sandbox.write("htpasswd", &format!("{USER}:{{PLAIN}}{PASSWORD}\n"));
+
+    let nginx = sandbox.start("origins", "nginx -e stderr -c $PWD/origins.conf");
+    sandbox
+        .until(&format!("curl -fsS --cacert origins.pem -A roadstead/probe -u {USER}:{PASSWORD} https://ghcr.io/v2/"));
+    nginx
+}
+
+fn start_docker_28(sandbox: &Sandbox) -> Process {
+    sandbox.run(
+        "ln -s $TOOLS/docker/usr/{bin,sbin}/* bin/
+         mkdir .docker; ln -s $TOOLS/docker/usr/libexec/docker/cli-plugins .docker/",
+    );
+    sandbox.write(DOCKER_SETTINGS, CONTAINERD_STORE);
+    let engine = sandbox.start("dockerd", "dockerd");
+    sandbox.until("docker version");
+    engine
+}

@@ -1,0 +1,80 @@
+//! gitlab-ci-local runs the pipeline of the fleet guide, as it is written, on a runner in enforce mode. The build runs
+//! in a second, real Docker engine, which is the pipeline's `docker:28-dind` service.
+
+use roadstead_testkit::Sandbox;
+use roadstead_testkit::documentation::page;
+
+use super::fixture::{CONTAINERD_STORE, ORIGINS_ADDRESS, RunnerFixture, SERVER_ADDRESS};
+use crate::support::distribution::ADDRESS;
+use crate::support::engines::remove_images;
+
+/// Shell functions that assemble an image in `root/` from installed programs. Docker keeps a layer that is already
+/// compressed, and `gzip -1` is faster than its own compression.
+const FUNCTIONS: &str = r#"
+    start_image() {
+        rm -rf root; mkdir -p root/{bin,tmp,usr/bin}; cp $(command -v busybox) root/bin
+        for applet in $(busybox --list | grep -vx busybox); do ln -s busybox root/bin/$applet; done
+    }
+    add_programs() {
+        cp "$@" root/usr/bin
+        for library in $(ldd "$@" | grep -o '\s/[^ ]*' | sort -u); do install -D $library root$library; done
+    }
+    import() { tar -C root -c . | gzip -1 | docker import --change 'ENV PATH=/bin:/usr/bin' "${@:2}" - $1; }
+    publish() { import $HUB/library/$1 "${@:2}"; docker push $HUB/library/$1; }"#;
+
+/// Pushes stand-ins for the pipeline's images, and for the base image of its build.
+const STAND_INS: &str = r#"
+    start_image
+    publish alpine:3.20
+    publish nginx:1.29 --change 'EXPOSE 80' --change 'CMD ["sh", "-c", "echo welcome >index.html; exec httpd -f"]'
+    touch root/base; publish debian:12
+
+    start_image; add_programs $TOOLS/docker/usr/bin/docker
+    install -D {$TOOLS/docker,root}/usr/libexec/docker/cli-plugins/docker-buildx
+    publish docker:28
+
+    start_image; add_programs $TOOLS/docker/usr/sbin/{dockerd,docker-proxy} $(command -v containerd{,-shim-runc-v2} runc)
+    publish docker:28-dind --change 'EXPOSE 2375' --change 'VOLUME /var/lib/docker' \
+        --change 'CMD dockerd --host tcp://0.0.0.0:2375 --tls=false --bridge=none --iptables=false --ip6tables=false'"#;
+
+/// Builds gitlab-ci-local's own images. One prepares a job's volumes, and the other waits for a service's `HOST:PORT`.
+const HELPERS: &str = r#"
+    start_image
+    import helper:local
+    echo 'for _ in $(seq 60); do nc ${1%:*} ${1#*:} </dev/null && exit; sleep 1; done; exit 1' >root/wait.sh
+    import wait:local --change 'ENTRYPOINT ["sh", "/wait.sh"]'"#;
+
+#[test]
+fn an_ordinary_pipeline_pulls_its_job_service_and_base_images_through_the_cache() {
+    let sandbox = Sandbox::new();
+    let runner = RunnerFixture::start(&sandbox);
+    sandbox.set("HUB", ADDRESS);
+    sandbox.run(&format!("{FUNCTIONS}; {STAND_INS}; {}; {HELPERS}", remove_images("docker")));
+    runner.enforce();
+
+    let pipeline = page("guides/ci-fleet").block_after("<!-- pipeline -->").0;
+    assert!(!pipeline.to_lowercase().contains("roadstead") && !pipeline.contains("images.example.com"), "{pipeline}");
+    sandbox.write("repository/.gitlab-ci.yml", &pipeline);
+    sandbox.write("repository/Dockerfile", "FROM debian:12\nCOPY Dockerfile /\n");
+    sandbox.run("cd repository; git init -q; git add .");
+    sandbox.write("dind/daemon.json", CONTAINERD_STORE);
+
+    // The volumes are the guide's. The service can also reach and trust Docker Hub, so a bypass would be logged there.
+    let printed = sandbox.run(&format!(
+        "cd repository; node $TOOLS/node_modules/.bin/gitlab-ci-local --no-color --privileged \
+         --helper-image helper:local --wait-image wait:local \
+         --volume /etc/docker/certs.d:/etc/docker/certs.d:ro --volume $HOME/dind/daemon.json:/etc/docker/daemon.json:ro \
+         --extra-host images.example.com:{SERVER_ADDRESS} \
+         --extra-host registry-1.docker.io:{ORIGINS_ADDRESS} --ca-file ../origins.pem"
+    ));
+    for expected in ["PASS  test", "PASS  build", "> welcome"] {
+        assert!(printed.contains(expected), "{printed}");
+    }
+
+    for image in ["alpine:3.20", "nginx:1.29", "docker:28", "docker:28-dind", "debian:12"] {
+        sandbox.until(&format!("roadstead image who library/{image} | grep token:pool"));
+    }
+    // The runner's engine does not have the base image, so it was the service that pulled it.
+    assert_eq!(sandbox.run("docker image ls -q debian"), "");
+    assert_eq!(runner.direct_requests(), [""; 0]);
+}
