@@ -26,7 +26,7 @@ fn pull(engine: &str, image: &str) -> String {
 fn run(engine: &str, image: &str) -> String {
     match engine {
         "containerd" => format!("{}; ctr run --rm {image} job", pull(engine, image)),
-        "podman" => format!("podman run --rm --network none --cgroups disabled {image}"),
+        "podman" => format!("podman run --rm --network none {image}"),
         _ => format!("docker run --rm --network none {image}"),
     }
 }
@@ -59,7 +59,8 @@ async fn pulls_and_builds_go_through_the_cache_and_pushes_to_the_origin() {
     assert_eq!(runner.direct_requests(), [""; 0]);
 
     for host in ["docker.io", "ghcr.io"] {
-        for engine in ["docker", "podman"] {
+        // podman goes first, because it also uses the logins of Docker.
+        for engine in ["podman", "docker"] {
             let target = format!("{host}/acme/{engine}:{host}");
             sandbox.fails(&format!("{engine} tag built {target}; {engine} push {target}"));
             sandbox.run(&format!("{engine} login -u {USER} -p {PASSWORD} {host}; {engine} push {target}"));
