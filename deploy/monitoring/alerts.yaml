@@ -148,6 +148,21 @@ groups:
         annotations:
           summary: "Digests wait for {{ $value }} checks that no worker runs"
           runbook: docs/fixing/runbook.md#roadsteadcheckwithoutworker
+      - alert: RoadsteadDigestQuota
+        expr: roadstead_digest_quota_used_percent >= 90
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A group has used {{ $value }}% of its digest quota"
+          description: At 100%, new digests that need a check get 503. Raise `entries_per_group`.
+          runbook: docs/fixing/runbook.md#roadsteaddigestquota
+      - alert: RoadsteadIncompleteRecall
+        expr: roadstead_incomplete_recalls > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "The platforms of {{ $value }} recalled indexes are still served"
+          description: The configuration had no room for them. Run `roadstead image recall` to list the incomplete recalls, and repeat them.
+          runbook: docs/fixing/runbook.md#roadsteadincompleterecall
       - alert: RoadsteadCertificateExpires
         expr: roadstead_certificate_days_left < 21
         labels: { severity: warning }

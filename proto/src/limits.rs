@@ -91,7 +91,7 @@ pub const SERIES_ROWS_MAX: u64 = 5000;
 /// third. A pull adds about three rows, unless the account has pulled the same digest before.
 pub const PULLER_ROWS_MAX: u64 = 1_000_000;
 /// How long after an account's last pull of a digest that is remembered.
-pub const PULLERS_KEPT: Duration = Duration::from_hours(90 * 24);
+pub const PULLERS_KEPT: Duration = crate::records::facts::IN_USE;
 /// Most digests in one recall, or in one question about who pulled them.
 pub const DIGESTS_MAX: usize = 1000;
 /// How many days the daily statistics are kept. More than a year, so that an image that is pulled once a year still

@@ -49,6 +49,8 @@ pub struct Snapshot {
     pub gitlab: Option<GitLabInstance>,
     /// Changes whenever someone recalls a digest or undoes a recall, in any group.
     pub recalls_fingerprint: u64,
+    /// The number of recalls that could not be extended to the platforms of their index.
+    pub incomplete_recalls: u64,
 }
 
 /// Tokens issued by Roadstead. The index by hash finds a token presented by a client. The index by ID finds the token
@@ -307,6 +309,7 @@ impl Snapshot {
         }
 
         let recalls_fingerprint = recalls_fingerprint(&configuration.verdicts);
+        let incomplete_recalls = configuration.verdicts.iter().filter(|verdict| verdict.is_incomplete).count() as u64;
         let verdicts_of = Verdicts::by_group(configuration.verdicts);
         let mut registry_views: HashMap<RegistryId, Arc<RegistryView>, SeededHasher> = HashMap::default();
         for (id, (registry, linked)) in registries {
@@ -328,6 +331,7 @@ impl Snapshot {
             claim_rules: configuration.claim_rules.into_iter().map(|rule| (rule.id, rule)).collect(),
             gitlab: configuration.gitlab,
             recalls_fingerprint,
+            incomplete_recalls,
         }
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use roadstead_access::authentication::first_signing_key;
+use roadstead_cache::admission::facts::FactsCache;
 use roadstead_cache::cluster::keep_alive_reports::FleetReporter;
 use roadstead_cache::listing::Lister;
 use roadstead_cache::metadata_cache::MetadataCache;
@@ -14,6 +15,7 @@ use roadstead_proto::metadata::outcome::Changed;
 use roadstead_records::audit::{AuditRetention, AuditTasks};
 use roadstead_upkeep::cleanup::AgeLimits;
 use roadstead_upkeep::entry_quota::EntryQuota;
+use roadstead_upkeep::facts_quota::FactsQuota;
 use roadstead_upkeep::images_in_use::ImagesInUse;
 use roadstead_upkeep::store_space::SpaceManager;
 use roadstead_upkeep::warm_up_schedule::WarmUpSchedule;
@@ -48,7 +50,9 @@ pub(super) fn start(
     // Tasks that keep the gateway registered with the cluster, follow changes of the metadata, and renew the passwords
     // of upstreams.
     spawn(Box::pin(Arc::clone(session).keep_alive(Arc::new(fleet_reporter(services)), stop.clone())));
-    spawn(until(stop, Arc::clone(snapshots).watch(update_caches(Arc::clone(snapshots), Arc::clone(metadata), lister))));
+    let facts = Arc::clone(&services.warm_up.admission.facts);
+    let update_caches = update_caches(Arc::clone(snapshots), Arc::clone(metadata), facts, lister);
+    spawn(until(stop, Arc::clone(snapshots).watch(update_caches)));
     spawn(until(stop, renew_passwords(Arc::clone(client), Arc::clone(snapshots))));
 
     // One-off tasks at start-up.
@@ -68,6 +72,7 @@ pub(super) fn start(
     spawn(until(stop, sweep::run(Arc::clone(meta), Arc::clone(clock_check))));
     spawn(until(stop, age_limits(services).run()));
     spawn(until(stop, entry_quota(services).run()));
+    spawn(until(stop, facts_quota(services).run()));
     spawn(until(stop, space_manager(services, inputs.audit_retention).run()));
     spawn(until(stop, warm_up_schedule(services).run()));
     spawn(until(stop, images_in_use(services).run()));
@@ -96,6 +101,7 @@ fn recording_tasks(services: &Services, audit: AuditTasks, stop: &CancellationTo
 fn update_caches(
     snapshots: Arc<Snapshots>,
     metadata: Arc<MetadataCache>,
+    facts: Arc<FactsCache>,
     lister: Arc<Lister>,
 ) -> impl Fn(Option<Changed>) + Send + Sync {
     move |changed| {
@@ -109,8 +115,16 @@ fn update_caches(
                 metadata.forget_evicted(&entries, |id| snapshots.current().upstream(id));
                 return;
             }
+            Some(Changed::Passes(change)) => {
+                lister.passes_changed(&change.key);
+                facts.passes_changed(change);
+                return;
+            }
             Some(Changed::Purged(entry)) => Some(entry.upstream),
-            _ => None,
+            Some(Changed::Configuration) | None => {
+                facts.forget();
+                None
+            }
         };
 
         metadata.forget();
@@ -165,6 +179,12 @@ fn entry_quota(services: &Services) -> EntryQuota {
         objects: Arc::clone(&services.fetch.objects),
         entries_per_group: services.config.limits.entries_per_group,
     }
+}
+
+fn facts_quota(services: &Services) -> FactsQuota {
+    let FetchServices { session, snapshots, metrics, .. } = services.fetch.clone();
+    let limit = services.config.limits.entries_per_group;
+    FactsQuota { meta: Arc::clone(&services.meta), session, snapshots, metrics: metrics.upkeep, limit }
 }
 
 fn space_manager(services: &Services, audit: AuditRetention) -> SpaceManager {

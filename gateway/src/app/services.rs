@@ -12,9 +12,6 @@ use roadstead_base::reference_clock::ReferenceClock;
 use roadstead_base::secrets::encryption::Keyring;
 use roadstead_base::telemetry::expiry_warnings::Expiries;
 use roadstead_cache::admission::Admission;
-use roadstead_cache::admission::checks::CheckRequests;
-use roadstead_cache::admission::history::CooldownHistory;
-use roadstead_cache::admission::withdrawal::WithdrawalProbe;
 use roadstead_cache::cluster::clock_check::ClockCheck;
 use roadstead_cache::cluster::keep_alive_reports::stagger;
 use roadstead_cache::cluster::session::Session;
@@ -116,19 +113,7 @@ impl Services {
 
         let usage = Arc::new(UsageLog::new(&meta, Arc::clone(&fetch.clock), config.region.clone()));
         let warm_up = Arc::new(WarmUp {
-            admission: Arc::new(Admission {
-                resolver: Arc::clone(&resolver),
-                recorder: Arc::clone(&fetch.recorder),
-                history: CooldownHistory::new(Arc::clone(&meta), Arc::clone(&fetch.metadata), Arc::clone(&fetch.clock)),
-                confirmations: Arc::new(WithdrawalProbe::new(
-                    Arc::clone(&fetch.client),
-                    Arc::clone(&meta),
-                    Arc::clone(&fetch.metadata),
-                    Arc::clone(&fetch.clock),
-                    config.timeouts.stale,
-                )),
-                checks: CheckRequests::new(Arc::clone(&meta), Arc::clone(&fetch.clock), config.timeouts.stale),
-            }),
+            admission: Arc::new(Admission::new(Arc::clone(&resolver), Arc::clone(&meta), config.timeouts.stale)),
             clock: Arc::clone(&fetch.clock),
             resolver: Arc::clone(&resolver),
             blobs: Arc::clone(&blobs),

@@ -386,6 +386,10 @@ fn describe_fetch_error(
         return failed(StatusCode::SERVICE_UNAVAILABLE, OciCode::Unavailable, &reason);
     }
 
+    if matches!(error, FetchError::FactsUnavailable | FetchError::TooManyDigests(_)) {
+        return failed(StatusCode::SERVICE_UNAVAILABLE, OciCode::Unavailable, &error.to_string());
+    }
+
     if let FetchError::Upstream { fault: fault @ UpstreamFault::ForeignRealm(_), .. } = error {
         return failed(StatusCode::BAD_GATEWAY, OciCode::Unavailable, &format!("an upstream fails: {fault}"));
     }

@@ -36,7 +36,7 @@ impl ManifestResponder {
         &self,
         candidates: &Candidates,
         candidate: &Candidate,
-        Served { resolved, is_selected, notice, previous }: Served,
+        Served { resolved, is_selected, notice, previous, .. }: Served,
         Parts { method, headers, .. }: &Parts,
     ) -> Result<PullResponse, ServeError> {
         let candidate = previous.as_deref().unwrap_or(candidate);

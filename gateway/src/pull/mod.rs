@@ -83,7 +83,7 @@ pub struct PullHandler {
 fn awaits_check(answer: &Answer) -> bool {
     let Err(failure) = answer else { return false };
     let (PullError::Denied { denial, .. }, _) = &**failure else { return false };
-    denial.unchecked.as_ref().is_some_and(|check| check.is_imminent)
+    denial.unchecked().is_some_and(|check| check.is_imminent)
 }
 
 /// Whether the client may answer a refusal by pulling from the origin.
@@ -102,7 +102,7 @@ fn is_still_allowed(response: &PullResponse, used: &Candidate, renewed: &Candida
 
     let header = response.response.headers().get(DOCKER_CONTENT_DIGEST);
     let digest = header.and_then(|value| value.to_str().ok()?.parse().ok());
-    digest.is_none_or(|digest| renewed.rules().all(|rules| rules.blocking(digest).is_none()))
+    digest.is_none_or(|digest| renewed.rules().all(|rules| rules.recall(digest).is_none()))
 }
 
 impl PullHandler {
@@ -231,16 +231,15 @@ impl PullHandler {
         };
 
         let end_of_wait = tokio::time::Instant::now() + CHECK_WAIT;
+        let mut passes = self.admission.facts.subscribe();
         let (used, answer) = loop {
             let (used, answer) = self.try_candidates(pull, principal, &candidates, request).await;
-            let revision = candidates.revision;
             if !awaits_check(&answer) || tokio::time::Instant::now() >= end_of_wait {
                 break (used, answer);
             }
 
-            // A pass changes the configuration. A failure does not, and is noticed by the next attempt.
-            let changed = snapshots.wait_until(|snapshot| snapshot.revision != revision);
-            let _ = timeout(Duration::from_secs(1), changed).await;
+            // Only passes are announced. A failure or a release is noticed by the next attempt.
+            let _ = timeout(Duration::from_secs(1), passes.changed()).await;
             candidates = for_client(renew().await?);
         };
 

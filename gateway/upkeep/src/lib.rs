@@ -6,6 +6,7 @@ pub mod cleanup;
 pub mod credential_alerts;
 pub mod entry_quota;
 pub mod expiry_watch;
+pub mod facts_quota;
 pub mod images_in_use;
 pub mod metrics;
 pub mod store_space;

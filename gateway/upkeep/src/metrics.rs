@@ -17,6 +17,14 @@ roadstead_base::metrics_table!(UpkeepMetrics {
     evicted_objects: Counter("roadstead_evicted_objects", "Objects that this gateway evicted, for space or by age"),
     evicted_bytes: Counter("roadstead_evicted_bytes", "Size of the objects that this gateway evicted"),
     groups_over_quota: Gauge("roadstead_groups_over_quota", "Groups with more cache entries than `entries_per_group`"),
+    digest_quota_used: Gauge(
+        "roadstead_digest_quota_used_percent",
+        "Digests with facts in the fullest group, as a percentage of `entries_per_group`. At 100, new digests cannot be checked",
+    ),
+    incomplete_recalls: Gauge(
+        "roadstead_incomplete_recalls",
+        "Recalled indexes whose platforms are still served, because the configuration had no room for them",
+    ),
     checks_without_worker: Gauge(
         "roadstead_checks_without_worker",
         "Checks whose digests have waited for 5 minutes without a worker asking. One gateway reports it",

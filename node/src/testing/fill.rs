@@ -15,13 +15,16 @@ use roadstead_proto::cache::entry::{
 use roadstead_proto::cache::object::{GroupUsage, StoreUsage, StoredObject};
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::{RegionId, Registry};
+use roadstead_proto::configuration::rule::CheckName;
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::epoch::{FencingToken, Revision};
 use roadstead_proto::image::digest::{Algorithm, Digest};
 use roadstead_proto::image::media_type::{MediaType, OCI_MANIFEST};
 use roadstead_proto::image::name::{Reference, RepositoryName};
 use roadstead_proto::metadata::row::{EntryCount, Indexed, LastUse};
-use roadstead_proto::time::Timestamp;
+use roadstead_proto::records::checks::CheckRun;
+use roadstead_proto::records::facts::{DigestRecord, FactsCount, FactsKey};
+use roadstead_proto::time::{DAY, Timestamp};
 use roadstead_proto::wire::Record;
 use roadstead_state::read;
 use roadstead_state::rows::{RowsError, RowsMut as _};
@@ -54,6 +57,24 @@ pub fn fill(directory: &Path, entries: u64) -> io::Result<u64> {
         old.applied_state()
     })?;
     Ok(rows)
+}
+
+/// Adds `digests` digests to the state of a stopped member. Each was pulled and passed all `checks` at `now`, and is due
+/// again a day later. Their manifests are not cached, as after an eviction. The state must have one registry with one
+/// upstream, and no facts.
+///
+/// # Errors
+/// Returns an error if the state cannot be read or written, or has no upstream.
+pub fn fill_passes(directory: &Path, digests: u64, checks: &[CheckName], now: Timestamp) -> io::Result<()> {
+    let state = StateFile::open(Disk::plain(), directory)?;
+    let old = state.read()?;
+    let configuration = read::configuration(old.rows(), Revision(0)).map_err(failed)?;
+    let images = Images::new(&configuration, digests * ENTRIES_PER_IMAGE)?;
+    state.replace(|new| {
+        old.for_each(|key, value| new.put_whole(key, value))?;
+        images.write_passes(new, checks, now).map_err(failed)?;
+        old.applied_state()
+    })
 }
 
 /// The number of rows, and the bytes of their keys and values, in each table of a stopped member that has rows.
@@ -139,6 +160,43 @@ impl<'a> Images<'a> {
             ContentKind::Manifest => OCI_MANIFEST.parse().expect("a media type"),
             ContentKind::Blob => "application/vnd.oci.image.layer.v1.tar+gzip".parse().expect("a media type"),
         }
+    }
+
+    /// Writes the facts about each image's manifest, with a passed run of each check and its place in the queue.
+    fn write_passes(&self, rows: &mut WriteRows<'_>, checks: &[CheckName], now: Timestamp) -> Result<(), RowsError> {
+        let group = self.registry.group;
+        let host = self.upstream.naming_for(group).host();
+        let count = FactsCount { rows: self.images, ..FactsCount::default() };
+        rows.put(Table::DigestFacts, &table::id_key(group.0), &count.encode())?;
+
+        for image in 0..self.images {
+            let digest = self.digest(image * ENTRIES_PER_IMAGE);
+            let TagKey { repository, tag, .. } = tag_of(self.registry, image);
+            for check in checks {
+                let run = CheckRun {
+                    queued_at: now.0,
+                    wanted_at: now.0,
+                    claimed_at: now.0,
+                    checked_at: now.0,
+                    due_at: now.after(DAY).0,
+                    has_passed: true,
+                    ..CheckRun::wanted(self.registry, &host, &repository, Some(&tag), (digest, check))
+                };
+                let key = table::check_key(run.group, &digest, &run.name, &run.check);
+                rows.put(Table::CheckQueue, &table::queue_key(&run, &key), &[])?;
+                rows.put(Table::Checks, &key, &run.encode())?;
+            }
+
+            let key = FactsKey { group, name: format!("{host}/{repository}").into(), digest };
+            let record = DigestRecord {
+                confirmed_at: now,
+                last_used_at: now,
+                passed: checks.to_vec(),
+                ..DigestRecord::new(self.upstream.id, repository, now)
+            };
+            rows.put(Table::DigestFacts, &table::facts_key(&key), &record.encode())?;
+        }
+        Ok(())
     }
 
     fn write(&self, rows: &mut WriteRows<'_>) -> Result<u64, RowsError> {

@@ -14,10 +14,10 @@ use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_proto::metadata::outcome::{Changed, Outcome};
-use roadstead_proto::policy::ImageRules;
 use roadstead_proto::time::Timestamp;
 
-use crate::cache::images::{self, KeepingRules, RepositoryImages};
+use crate::cache::images::{self, RepositoryImages};
+use crate::cache::retention::{KeepingRules, RepositoryRules};
 use crate::cache::{entries, last_used, removal};
 use crate::configuration::{cleanup_policies, links};
 use crate::stored::eviction_order::{EvictionGoal, EvictionOrder};
@@ -306,18 +306,23 @@ impl<'a> EvictionBatch<'a> {
 
         let mut protected = HashSet::new();
         let mut is_protected = false;
-        let mut protect = |images: &RepositoryImages, patterns: &[&ProtectedImages], rules: &[ImageRules]| {
+        let mut protect = |images: &RepositoryImages, patterns: &[&ProtectedImages], rules: &[RepositoryRules]| {
             let is_protected_tag = |tag: &Tag| patterns.iter().any(|pattern| pattern.includes_tag(tag));
-            let kept: Vec<_> = rules.iter().flat_map(|rules| rules.kept_digests(&images.histories)).collect();
+            let mut kept = Vec::new();
+            for of_group in rules {
+                kept.extend(of_group.kept_digests(context.rows, &images.histories)?);
+            }
+
             protected.extend(images.content_of_images(is_protected_tag, &kept));
             is_protected |= images.is_cut && !(patterns.is_empty() && kept.is_empty());
+            Ok::<_, ApplyError>(())
         };
 
-        protect(&images, &self.patterns(upstream, repository), &self.rules.of(upstream, repository));
+        protect(&images, &self.patterns(upstream, repository), &self.rules.of(upstream, repository))?;
         for other in links::upstreams_beside(self.links, upstream) {
             let patterns = self.patterns(other, repository);
             let images = RepositoryImages::load(context, other, repository, content_max)?;
-            protect(&images, &patterns, &self.rules.of(other, repository));
+            protect(&images, &patterns, &self.rules.of(other, repository))?;
             self.read += images.examined;
             self.work += 1;
         }

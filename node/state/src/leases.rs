@@ -47,8 +47,9 @@ pub(super) fn open_session(context: &mut Context<'_>, registration: &Registratio
 
 pub(super) fn expire_sessions(context: &mut Context<'_>, ids: &[SessionId]) -> Result<Outcome, ApplyError> {
     for id in ids {
-        if let Some(Session { gateway, .. }) = load(context.rows, Table::Sessions, &id_key(id.0))? {
-            let lost = LostGateway { gateway, at: context.counters.now.0, is_back: false };
+        if let Some(Session { gateway, region, .. }) = load(context.rows, Table::Sessions, &id_key(id.0))? {
+            let lost =
+                LostGateway { gateway, at: context.counters.now.0, is_back: false, region: region.as_str().to_owned() };
             store(context.rows, Table::LostGateways, lost.gateway.as_bytes(), &lost)?;
         }
     }

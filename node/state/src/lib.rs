@@ -166,7 +166,8 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
         }
         Command::ChangeTeams { group, teams } => groups::change_teams(context, *group, teams),
         Command::ChangeVerdicts { group, add, remove } => verdicts::change(context, *group, add, remove),
-        Command::ConfirmDigest { tag, digest } => cache::tags::confirm_digest(context, tag, *digest),
+        Command::ConfirmDigest { group, entry, digest } => cache::tags::confirm_digest(context, *group, entry, *digest),
+        Command::LimitFacts { group, limit, after } => records::facts::limit(context, *group, *limit, after.as_deref()),
         Command::QueueChecks(runs) => records::checks::queue(context, runs),
         Command::ClaimCheck { group, check } => records::checks::claim(context, *group, check),
         Command::ReportCheck(report) => records::checks::report(context, report),

@@ -17,7 +17,12 @@ pub fn run(rows: &dyn Rows, query: &Query, revision: Revision) -> Result<QueryRe
         Query::TagEntry { upstream, repository, tag } => {
             QueryResponse::TagEntry(read::tag_entry(rows, *upstream, repository, tag)?)
         }
-        Query::DigestTags(query) => QueryResponse::DigestTags(read::digest_tags(rows, query)?),
+        Query::NewestTags { upstream, repository } => {
+            QueryResponse::NewestTags(read::facts::newest_tags(rows, *upstream, repository)?)
+        }
+        Query::Facts(query) => QueryResponse::Facts(read::facts::search(rows, query, revision)?),
+        Query::FactsCount(group) => QueryResponse::FactsCount(read::facts::count(rows, *group)?),
+        Query::InUse(query) => QueryResponse::InUse(read::facts::in_use(rows, query)?),
         Query::Images { group, digests } => {
             QueryResponse::Images(read::related_manifests::images(rows, *group, digests)?)
         }

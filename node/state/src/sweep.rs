@@ -14,13 +14,13 @@ use std::time::Duration;
 use roadstead_proto::cache::entry::{EntryRef, Route, TagEntry, TagKey, Usage};
 use roadstead_proto::configuration::registry::{Link, UpstreamId};
 use roadstead_proto::configuration::token::Token;
-use roadstead_proto::configuration::verdict::{Verdict, VerdictKind};
 use roadstead_proto::day::Day;
 use roadstead_proto::epoch::Epoch;
 use roadstead_proto::image::name::{Reference, Tag};
 use roadstead_proto::limits;
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::row::{EntryUse, Purge, SweepProgress};
+use roadstead_proto::records::facts::IN_USE;
 use roadstead_proto::records::statistics::LostGateway;
 use roadstead_proto::records::story::{STORY_KEPT, Story};
 use roadstead_proto::time::Timestamp;
@@ -29,7 +29,7 @@ use roadstead_proto::wire::Record;
 use crate::cache::tags;
 use crate::cache::{last_used, removal};
 use crate::configuration::tokens;
-use crate::records::{checks, pullers, stories};
+use crate::records::{facts, pullers, stories};
 use crate::rows::{InvalidKey, RowsError, load, store};
 use crate::table::{self, Table, id_key};
 use crate::{ApplyError, Context, read};
@@ -43,7 +43,9 @@ const PURGE_KEPT: Duration = Duration::from_hours(7 * 24);
 /// How long an unused tag is kept after its manifest has left the cache, if no other upstream is asked after the tag's
 /// upstream. The tag is not removed at once, because an upstream with a lower priority may be added. The stored tag
 /// would then keep that upstream from serving another image under the same name.
-const EMPTY_TAG_KEPT: Duration = Duration::from_hours(30 * 24);
+///
+/// The tag is kept for as long as its image counts as in use, because cooldowns and checks depend on its history.
+const EMPTY_TAG_KEPT: Duration = IN_USE;
 /// How long an unused tag is kept after its upstream's cache was invalidated. While the tag is stored, upstreams with a
 /// lower priority cannot serve another image under its name. Such tags must expire, because no quota limits their
 /// number.
@@ -54,7 +56,7 @@ const UNCACHED_USE_KEPT: Duration = Duration::from_hours(24);
 
 /// The tables that the daily sweep examines, in order. `Routes`, `Usage` and `EntryUses` come after `Tags`, because
 /// their rows become obsolete when their tag is removed.
-const TABLES: [Table; 17] = [
+const TABLES: [Table; 16] = [
     Table::StatisticsByDay,
     Table::StatisticsByHalfHour,
     Table::Tokens,
@@ -70,8 +72,7 @@ const TABLES: [Table; 17] = [
     Table::MissingSignatures,
     Table::Pullers,
     Table::LostGateways,
-    Table::Verdicts,
-    Table::Checks,
+    Table::DigestFacts,
 ];
 
 /// The key of the one row of `Table::Sweep`.
@@ -267,18 +268,8 @@ impl Sweep {
                 context.rows.scan(Table::Locations, digest, None, 1)?.is_empty()
             }
             Table::Pullers => pullers::expires(context, key, value, self.confirmed)?,
-            Table::Checks => checks::expires(context, value, self.confirmed)?,
+            Table::DigestFacts => return Ok(facts::remove_if_expired(context, key, value, self.confirmed)?),
             Table::LostGateways => is_older(Timestamp(LostGateway::decode(value)?.at), limits::PULLERS_KEPT),
-            Table::Verdicts => {
-                let verdict = Verdict::decode(value)?;
-                let is_obsolete = matches!(verdict.kind, VerdictKind::Released | VerdictKind::Withdrawn)
-                    && self.confirmed.since(verdict.at) > limits::COOLDOWN_MAX
-                    && read::references(context.rows, &verdict.digest, 1)?.is_empty();
-                if is_obsolete {
-                    context.configuration_changed();
-                }
-                is_obsolete
-            }
             Table::Stories => {
                 let has_expired = |story: &Story| self.confirmed.since(story.at).max(story.at.since(now)) > STORY_KEPT;
                 return Ok(stories::remove_if(context, key, value, has_expired)?);

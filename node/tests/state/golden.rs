@@ -36,6 +36,7 @@ use roadstead_proto::metadata::command::{
     Command, CreateRegistry, CreateToken, Proposal, UpdateCleanupPolicy, UpdateRegistry,
 };
 use roadstead_proto::metadata::row::{Children, EntryCount, EntryUse, Indexed, LastUse};
+use roadstead_proto::records::facts::{DigestRecord, FactsCount};
 use roadstead_proto::records::statistics::{Counts, HalfHourCounts, RowCount, Series, StatisticsRow};
 use roadstead_proto::records::statistics::{LostGateway, PullerCount};
 use roadstead_proto::records::story::Story;
@@ -214,7 +215,16 @@ fn rows() {
     golden.add(&Route { served: tag_entry(), previous, not_here: vec![absence], routing: Revision(6) });
     golden.add(&verdict());
     golden.add(&PullerCount { rows: 1, dropped_at: 2 });
-    golden.add(&LostGateway { gateway: "g".to_owned(), at: 1, is_back: true });
+    golden.add(&LostGateway { gateway: "g".to_owned(), at: 1, is_back: true, region: "r".to_owned() });
+    golden.add(&DigestRecord {
+        confirmed_at: Timestamp(3),
+        last_used_at: Timestamp(4),
+        platform_used_at: Timestamp(5),
+        passed: vec!["signed".parse().unwrap()],
+        indexes: vec![digest()],
+        ..DigestRecord::new(UpstreamId(1), "a".parse().unwrap(), Timestamp(2))
+    });
+    golden.add(&FactsCount { rows: 1, limit: 2 });
     let rules = group_rules(&["deny ** in a"]);
     golden.add(&Group {
         webhooks: Vec::new(),
@@ -364,6 +374,8 @@ fn verdict() -> Verdict {
         group: Some(GroupId(2)),
         name,
         cause: Some(digest()),
+        only_in: Some(GroupId(4)),
+        is_incomplete: true,
         author: "a".to_owned(),
         reason,
         at: Timestamp(3),
@@ -511,7 +523,8 @@ fn commands_of_the_management_api() {
         },
         Command::ChangeTeams { group: GroupId(2), teams: vec![team()] },
         Command::ChangeVerdicts { group: Some(GroupId(2)), add: vec![verdict()], remove: vec![digest()] },
-        Command::ConfirmDigest { tag: tag_entry(), digest: digest() },
+        Command::ConfirmDigest { group: GroupId(2), entry: tag_entry(), digest: digest() },
+        Command::LimitFacts { group: GroupId(2), limit: 3, after: Some(vec![4]) },
         Command::ExpireSessions(vec![SessionId(1)]),
         Command::ReleasePrefix("old".parse().unwrap()),
         Command::DeleteRegistry(RegistryId(1)),

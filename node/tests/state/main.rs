@@ -7,6 +7,7 @@ mod access;
 mod anonymous_pulls;
 mod cleanup;
 mod entries;
+mod facts;
 mod golden;
 mod group_eviction;
 mod image_statistics;

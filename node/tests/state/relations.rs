@@ -4,7 +4,7 @@ use roadstead_proto::cache::entry::{ContentKind, EntryRef, Route, TagKey};
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::metadata::command::Command;
-use roadstead_proto::metadata::query::DigestTagsQuery;
+use roadstead_proto::records::facts::FactsQuery;
 use roadstead_state::read;
 use roadstead_state::table::Table;
 
@@ -19,10 +19,17 @@ fn with_upstream() -> (StateFixture, UpstreamId) {
 
 /// The digests through which tags of `app` have led to a manifest.
 fn tagged_as(world: &StateFixture, upstream: UpstreamId, manifest: &[u8]) -> Vec<Digest> {
-    let digest = Some(Digest::sha256(manifest));
-    let query = DigestTagsQuery { upstreams: vec![upstream], repository: "app".parse().unwrap(), digest };
-    let found = read::digest_tags(&world.rows, &query).unwrap().tags;
-    found.iter().filter(|relation| relation.tag.is_some()).map(|relation| relation.seen.digest).collect()
+    let query = FactsQuery {
+        group: world.upstream_row(upstream).group,
+        name: "a/app".into(),
+        upstreams: vec![upstream],
+        repository: "app".parse().unwrap(),
+        digests: vec![Digest::sha256(manifest)],
+        with_lineage: true,
+        with_platforms: false,
+    };
+    let found = read::facts::search(&world.rows, &query, world.revision).unwrap().facts;
+    found.iter().filter(|facts| !facts.tags.is_empty()).map(|facts| facts.digest).collect()
 }
 
 #[test]

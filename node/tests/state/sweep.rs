@@ -83,7 +83,8 @@ fn a_deleted_registry_leaves_no_row_of_its_images() {
     world.pull_through(registry, &[], upstream, "current");
     world.count_download(by_digest(upstream, "app", b"its download failed"));
     world.propose(Command::DeleteRegistry(registry)).unwrap();
-    world.sweep_after_days(8);
+    // The facts about a digest belong to its name, and outlive the registry.
+    world.sweep_after_days(91);
 
     let used: Vec<_> = Table::ALL.into_iter().filter(|table| world.rows_in(*table) > 0).map(Table::name).collect();
     // A gateway deletes the retired objects.
@@ -109,7 +110,7 @@ fn a_tag_without_its_image_stays_longer_if_it_reserves_a_name() {
         world.propose(Command::PurgeEntry(by_digest(upstream, "app", name.as_bytes()))).unwrap();
     }
     world.propose(Command::PurgeUpstream(purged)).unwrap();
-    for (days, tags) in [(29, 3), (2, 2), (368, 2), (2, 1), (1000, 1)] {
+    for (days, tags) in [(89, 3), (2, 2), (308, 2), (2, 1), (1000, 1)] {
         world.sweep_after_days(days);
         assert_eq!([Table::Tags, Table::Routes, Table::Usage].map(|table| world.rows_in(table)), [tags; 3], "{days}");
     }

@@ -83,7 +83,7 @@ pub fn headline(explained: &Explanation, time: &dyn Fn(&Time) -> String) -> (Str
     let (answer, mut detail) = availability(explained, time);
     let Some(newest) = by_rules.history.first() else { return (answer, detail) };
 
-    if newest.is_blocked()
+    if newest.is_recalled()
         && let Some(verdict) = newest.verdict
     {
         detail += &format!(" Its newest image was {verdict}, so pulls get an older one.");

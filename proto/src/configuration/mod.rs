@@ -24,7 +24,6 @@ use self::token::{ADMIN_TOKEN_NAME, SigningKey, Token};
 use self::upstream::Upstream;
 use self::verdict::Verdict;
 use crate::epoch::Revision;
-use crate::limits;
 
 /// Limits on the size of the configuration, in bytes of its protobuf message. The limits travel with each command, so
 /// that all raft members apply the same limits, whatever their local settings are.
@@ -34,12 +33,6 @@ pub struct ConfigurationQuota {
     pub per_group: u64,
     /// Limit for the whole configuration.
     pub total: u64,
-}
-
-impl ConfigurationQuota {
-    /// For verdicts that no person makes. They may take half of a group's configuration, which leaves room for recalls.
-    pub const AUTOMATIC: Self =
-        Self { per_group: limits::CONFIGURATION_PER_GROUP / 2, total: limits::CONFIGURATION_MAX };
 }
 
 /// The whole configuration of the cluster at one revision (raft log index).

@@ -1,5 +1,5 @@
-//! Verdicts: statements about a digest that decide whether it is served. They are part of the configuration, so that
-//! each gateway has them in memory, and they hold while the metadata is unavailable.
+//! Verdicts: the decisions of people about single digests. They are part of the configuration, so each gateway has them
+//! in memory and they hold while the metadata is unavailable.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use foldhash::HashMap;
 
-use super::check_name::CheckName;
 use super::id::GroupId;
 use crate::image::digest::Digest;
 use crate::text::Note;
@@ -15,66 +14,52 @@ use crate::time::Timestamp;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum VerdictKind {
-    /// A person has stopped the digest. It is served under no name.
+    /// The digest is not served.
     Recalled,
-    /// A person lets the digest pass cooldowns and checks.
+    /// The digest is exempt from cooldowns and checks.
     Released,
-    /// The upstream deleted the digest while a cooldown held it. It is not served.
-    Withdrawn,
-    /// The digest has passed a check. A later failure does not change that.
-    Passed,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Verdict {
     pub kind: VerdictKind,
     pub digest: Digest,
-    /// `None` for a recall in all groups.
+    /// The group that made the verdict. `None` for a recall in all groups.
     pub group: Option<GroupId>,
-    /// The full name under which the verdict holds. `None` for a recall. Otherwise any publisher could get the digest
-    /// of another one withdrawn, by tagging and deleting a copy.
+    /// The full name under which the verdict holds. `None` for a digest that a person has recalled, which is refused
+    /// under every name.
     pub name: Option<String>,
-    /// The digest that a person has recalled, if this one is a platform of it, or an index with a recalled platform.
+    /// The recalled index, if this digest is one of its platforms. See also [`Verdict::is_marker`].
     pub cause: Option<Digest>,
-    /// The principal, such as `token:admin`. Empty for a withdrawal, and if the verdict has a `cause`.
+    /// For a platform of an index that is recalled in all groups: the only group in which `name` means the repository
+    /// that has the index. Groups name their own upstreams, so such a name must not block the images of other groups.
+    pub only_in: Option<GroupId>,
+    /// Whether this is a recalled index whose platforms could not all be recalled, because the configuration was full.
+    pub is_incomplete: bool,
+    /// The principal, such as `token:admin`. Empty if the verdict has a `cause`.
     pub author: String,
     pub reason: Option<Note>,
     pub at: Timestamp,
-    /// The check that was passed.
-    pub check: Option<CheckName>,
 }
 
 /// The verdicts that hold in one group, indexed for pulls. Clones share them.
 #[derive(Debug, Clone, Default)]
 pub struct Verdicts(Option<Arc<Index>>);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Index {
     recalls: HashMap<Digest, Verdict>,
     by_name: BTreeMap<String, Arc<NamedVerdicts>>,
-    of_all_groups: Verdicts,
 }
 
-/// The verdicts that hold under one full name.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct NamedVerdicts {
-    /// Releases and withdrawals.
-    pub(crate) decisions: HashMap<Digest, Verdict>,
-    pub(crate) passes: HashMap<Digest, Vec<CheckName>>,
-}
+/// The verdicts that hold under one full name: releases, and the recalls of platforms.
+pub(crate) type NamedVerdicts = HashMap<Digest, Verdict>;
 
 impl VerdictKind {
-    /// Whether it keeps a digest from being served.
-    pub fn blocks(self) -> bool {
-        matches!(self, Self::Recalled | Self::Withdrawn)
-    }
-
     pub fn name(self) -> &'static str {
         match self {
             Self::Recalled => "recalled",
             Self::Released => "released",
-            Self::Withdrawn => "withdrawn",
-            Self::Passed => "passed",
         }
     }
 }
@@ -88,11 +73,27 @@ impl Verdict {
             group: None,
             name: None,
             cause: None,
+            only_in: None,
+            is_incomplete: false,
             author: String::new(),
             reason: None,
             at: Timestamp(0),
-            check: None,
         }
+    }
+
+    /// Whether the row only records that a recalled index has been seen under `name`, so that its platforms are not
+    /// decided a second time there.
+    pub fn is_marker(&self) -> bool {
+        self.cause == Some(self.digest)
+    }
+
+    pub fn holds_in(&self, group: GroupId) -> bool {
+        self.group.or(self.only_in).is_none_or(|only| only == group)
+    }
+
+    /// Whether this is a recall that applies to an image of `group` with the full name `name`.
+    pub fn recalls_in(&self, group: GroupId, name: &str) -> bool {
+        self.kind == VerdictKind::Recalled && self.holds_in(group) && self.name.as_deref().is_none_or(|own| own == name)
     }
 }
 
@@ -100,9 +101,6 @@ impl Verdict {
 impl fmt::Display for Verdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} was {}", self.digest, self.kind.name())?;
-        if self.kind == VerdictKind::Withdrawn {
-            f.write_str(": its upstream deleted it during the cooldown")?;
-        }
         if let Some(cause) = self.cause {
             write!(f, " with {cause}")?;
         }
@@ -115,60 +113,52 @@ impl fmt::Display for Verdict {
 
 impl Verdicts {
     /// Indexes all verdicts. The returned function selects those of a group.
-    pub fn by_group(all: Vec<Verdict>) -> impl Fn(GroupId) -> Self {
+    pub fn by_group(mut all: Vec<Verdict>) -> impl Fn(GroupId) -> Self {
+        all.retain(|verdict| !verdict.is_marker());
+
+        // The reason of a recall is stored only with the digest that a person named.
+        let named = all.iter().filter(|verdict| verdict.name.is_none());
+        let reasons: BTreeMap<_, _> =
+            named.map(|recall| ((recall.group, recall.digest), recall.reason.clone())).collect();
         let mut lists = BTreeMap::<_, Vec<_>>::new();
-        for verdict in all {
-            lists.entry(verdict.group).or_default().push(verdict);
+        for mut verdict in all {
+            if let Some(cause) = verdict.cause {
+                verdict.reason = reasons.get(&(verdict.group, cause)).cloned().flatten();
+            }
+            lists.entry(verdict.group.or(verdict.only_in)).or_default().push(verdict);
         }
 
-        let common = lists.remove(&None).map(|list| Self::new(list, Self::default())).unwrap_or_default();
+        let common = lists.remove(&None).unwrap_or_default();
         let own: BTreeMap<_, _> =
-            lists.into_iter().map(|(group, list)| (group, Self::new(list, common.clone()))).collect();
+            lists.iter().map(|(group, list)| (*group, Self::new(common.iter().chain(list)))).collect();
+        let common = Self::new(common.iter());
         move |group| own.get(&Some(group)).unwrap_or(&common).clone()
     }
 
-    fn new(list: Vec<Verdict>, of_all_groups: Self) -> Self {
-        let mut recalls = HashMap::default();
-        let mut by_name = BTreeMap::<String, Arc<NamedVerdicts>>::new();
-        let reasons: BTreeMap<_, _> = list
-            .iter()
-            .filter(|verdict| verdict.name.is_none())
-            .filter_map(|verdict| Some((verdict.digest, verdict.reason.clone()?)))
-            .collect();
-
-        for mut verdict in list {
-            // The reason is stored only once.
-            if let Some(cause) = verdict.cause {
-                verdict.reason = reasons.get(&cause).cloned();
-            }
-
-            let named = verdict.name.clone().map(|name| Arc::make_mut(by_name.entry(name).or_default()));
-            let index = match (named, &verdict.check) {
-                (Some(named), Some(check)) => {
-                    named.passes.entry(verdict.digest).or_default().push(check.clone());
-                    continue;
-                }
-                (Some(named), None) => &mut named.decisions,
-                (None, _) => &mut recalls,
+    fn new<'a>(verdicts: impl Iterator<Item = &'a Verdict>) -> Self {
+        let mut index: Option<Index> = None;
+        for verdict in verdicts {
+            let index = index.get_or_insert_default();
+            let by_digest = match &verdict.name {
+                Some(name) => Arc::make_mut(index.by_name.entry(name.clone()).or_default()),
+                None => &mut index.recalls,
             };
 
-            // A person's own recall of a digest says more than one that follows from another digest.
-            if verdict.cause.is_none() || !index.contains_key(&verdict.digest) {
-                index.insert(verdict.digest, verdict);
+            // A recall overrules a release.
+            if verdict.kind == VerdictKind::Recalled || !by_digest.contains_key(&verdict.digest) {
+                by_digest.insert(verdict.digest, verdict.clone());
             }
         }
-
-        Self(Some(Arc::new(Index { recalls, by_name, of_all_groups })))
-    }
-
-    #[must_use]
-    pub fn without_recalls(&self) -> Self {
-        let by_name = self.0.iter().flat_map(|index| index.by_name.clone()).collect();
-        Self(Some(Arc::new(Index { recalls: HashMap::default(), by_name, of_all_groups: Self::default() })))
+        Self(index.map(Arc::new))
     }
 
     pub fn is_empty(&self) -> bool {
         self.0.is_none()
+    }
+
+    /// Whether any digest is recalled. The recalls of platforms exist only together with that of their index.
+    pub(crate) fn has_recalls(&self) -> bool {
+        self.0.as_ref().is_some_and(|index| !index.recalls.is_empty())
     }
 
     /// Whether any verdict holds only under one name.
@@ -176,9 +166,9 @@ impl Verdicts {
         self.0.as_ref().is_some_and(|index| !index.by_name.is_empty())
     }
 
-    pub fn recall(&self, digest: &Digest) -> Option<&Verdict> {
-        let index = self.0.as_ref()?;
-        index.recalls.get(digest).or_else(|| index.of_all_groups.recall(digest))
+    /// The recall of a digest that a person has named.
+    pub(crate) fn recall(&self, digest: &Digest) -> Option<&Verdict> {
+        self.0.as_ref()?.recalls.get(digest)
     }
 
     pub(crate) fn of_name(&self, name: &str) -> Option<Arc<NamedVerdicts>> {

@@ -4,7 +4,6 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use crate::image::digest::Digest;
-use crate::image::name::Tag;
 use crate::limits;
 use crate::time::Timestamp;
 
@@ -35,28 +34,12 @@ impl SeenDigest {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TagHistory(Arc<[SeenDigest]>);
 
-/// The tags that have pointed to one manifest.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct DigestTags {
-    pub tags: Vec<DigestTag>,
-    /// When a client last downloaded the manifest by its digest. Zero if none has.
-    pub served_at: Timestamp,
-}
-
-/// A tag that has pointed to a manifest, either directly or through an image index.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DigestTag {
-    /// The tag. `None` for a signature tag, and if the manifest belongs to an image index that has never had a tag.
-    /// For such an index, `first_seen_at` is when it was first downloaded.
-    pub tag: Option<Tag>,
-    pub seen: SeenDigest,
-    /// Whether this is the oldest digest in the tag's history.
-    pub is_first: bool,
-}
-
 impl TagHistory {
     /// Returns the history with `current` at the front. If the tag has pointed to that digest before, the digest keeps
     /// its original `first_seen_at`.
+    ///
+    /// The result may exceed [`HISTORY_MAX`]. Only the metadata [trims](Self::trimmed) a history, because only it knows
+    /// which digests the rules of all groups need. A gateway that cannot record the tag keeps at most twice as many.
     #[must_use]
     pub fn with(&self, current: SeenDigest) -> Self {
         let known = self.iter().find(|seen| seen.digest == current.digest);
@@ -64,8 +47,20 @@ impl TagHistory {
 
         let others = self.iter().filter(|seen| seen.digest != current.digest).copied();
         let mut digests: Vec<_> = [SeenDigest { first_seen_at, ..current }].into_iter().chain(others).collect();
-        if digests.len() > HISTORY_MAX {
-            digests.remove(least_needed(&digests, current.first_seen_at));
+        if digests.len() > 2 * HISTORY_MAX {
+            digests.remove(1);
+        }
+        Self(digests.into())
+    }
+
+    /// Returns the history without the digests that exceed [`HISTORY_MAX`]. It always keeps the `spared` digests.
+    #[must_use]
+    pub fn trimmed(&self, spared: &[Digest], now: Timestamp) -> Self {
+        let mut digests = self.to_vec();
+        while digests.len() > HISTORY_MAX
+            && let Some(position) = least_needed(&digests, spared, now)
+        {
+            digests.remove(position);
         }
         Self(digests.into())
     }
@@ -79,19 +74,28 @@ impl TagHistory {
     }
 }
 
-/// Chooses the digest to drop from a tag's full history, and returns its index.
-///
-/// The history must keep an old digest, because a `cooldown` rule serves one while newer digests are too young. So the
-/// oldest digest is dropped only if the second oldest is old enough for every such rule. Otherwise the function drops
-/// the digest that leaves the smallest time gap in the history.
-fn least_needed(digests: &[SeenDigest], now: Timestamp) -> usize {
-    let last = digests.len() - 1;
-    if now.since(digests[last - 1].first_seen_at) >= limits::COOLDOWN_MAX {
-        return last;
-    }
+/// The digest that Roadstead saw first for a tag.
+pub fn first_image(history: &[SeenDigest]) -> Option<&SeenDigest> {
+    history.iter().rev().min_by_key(|seen| seen.first_seen_at)
+}
 
-    let gap = |at: &usize| digests[at - 1].first_seen_at.distance(digests[at + 1].first_seen_at);
-    (RECENT..last).min_by_key(gap).unwrap_or(last)
+/// Chooses the digest to drop from a tag's full history, and returns its position.
+///
+/// A cooldown serves an old digest while newer ones are too young, so the history must span the longest delay. An old
+/// digest is dropped only if the next newer one is old enough for every cooldown. Otherwise the function drops the
+/// digest that leaves the smallest gap in time. The tag's first image stays, because a default cooldown does not hold
+/// that one, and no later image may inherit the exemption.
+fn least_needed(digests: &[SeenDigest], spared: &[Digest], now: Timestamp) -> Option<usize> {
+    let first = first_image(digests)?.digest;
+    let droppable =
+        (RECENT..digests.len()).filter(|at| digests[*at].digest != first && !spared.contains(&digests[*at].digest));
+
+    let is_superseded = |at: &usize| now.since(digests[at - 1].first_seen_at) >= limits::COOLDOWN_MAX;
+    let gap = |at: &usize| {
+        let older = digests.get(at + 1).map_or(Timestamp(0), |older| older.first_seen_at);
+        digests[at - 1].first_seen_at.distance(older)
+    };
+    droppable.clone().rfind(is_superseded).or_else(|| droppable.min_by_key(gap))
 }
 
 impl Deref for TagHistory {
@@ -134,12 +138,24 @@ mod tests {
     fn a_tag_that_moves_every_hour_has_a_digest_for_every_cooldown() {
         let mut history = TagHistory::default();
         for hour in 0..100 * 24 {
-            history = history.with(seen(hour, hour));
+            history = history.with(seen(hour, hour)).trimmed(&[], Timestamp(hour * HOUR));
             assert!(history.len() <= HISTORY_MAX);
             for cooldown in [1, 9, 72, 30 * 24].into_iter().filter(|cooldown| *cooldown <= hour) {
                 let age = history.iter().map(|seen| hour - seen.first_seen_at.0 / HOUR).find(|age| *age >= cooldown);
                 assert!(age.is_some_and(|age| age <= cooldown + 48), "{age:?} for {cooldown} h at {hour}");
             }
         }
+    }
+
+    #[test]
+    fn trimming_keeps_the_spared_digests_and_the_first_image() {
+        let kept = [seen(0, 0).digest, seen(7, 7).digest];
+        let mut history = TagHistory::default();
+        for hour in 0..100 * 24 {
+            history = history.with(seen(hour, hour)).trimmed(&kept[1..], Timestamp(hour * HOUR));
+        }
+
+        assert_eq!(history.len(), HISTORY_MAX);
+        assert!(kept.iter().all(|digest| history.iter().any(|seen| seen.digest == *digest)));
     }
 }

@@ -77,10 +77,20 @@ pub enum Command {
         add: Vec<Verdict>,
         remove: Vec<Digest>,
     },
-    /// Records that the upstream still has a digest of a tag's history.
+    /// Records that the upstream still has a digest.
     ConfirmDigest {
-        tag: EntryRef,
+        group: GroupId,
+        /// The tag whose history has the digest, or the digest itself.
+        entry: EntryRef,
         digest: Digest,
+    },
+    /// Sets the number of digests about which a group may have facts. If the group is close to that limit, examines
+    /// the next batch of its rows, and removes those of digests that were never served.
+    LimitFacts {
+        group: GroupId,
+        limit: u64,
+        /// The key after which the scan continues, as returned by the previous command.
+        after: Option<Vec<u8>>,
     },
     /// Asks for checks of digests. Only the fields of a run up to `is_urgent` are read.
     QueueChecks(Vec<CheckRun>),

@@ -29,7 +29,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::stream::BoxStream;
 
-use self::query::ImagesView;
+use self::query::{ImagesView, TagView};
 use crate::cache::entry::{CachedEntry, EntryRef, ObjectKey, Route, TagEntry, TagKey, Usage};
 use crate::cache::lease::{AcquireRequest, Acquired, Completion, LeaseKey, SessionId};
 use crate::cache::object::{ObjectsPage, ObjectsQuery, StorageQuery, StorageView};
@@ -39,16 +39,15 @@ use crate::configuration::webhook::Outboxes;
 use crate::epoch::{FencingToken, Revision};
 use crate::image::digest::Digest;
 use crate::image::name::{RepositoryName, Tag};
-use crate::image::tag_history::DigestTags;
 use crate::metadata::command::Command;
 use crate::metadata::fleet::{Fleet, Registration, Report};
 pub use crate::metadata::outcome::WatchEvent;
 use crate::metadata::outcome::{CompletionResult, Outcome};
 use crate::metadata::query::{
-    Consistency, ContentQuery, ContentView, DigestTagsQuery, EntryCounts, EntryPage, EntryQuery, Query, QueryResponse,
-    TokenView,
+    Consistency, ContentQuery, ContentView, EntryCounts, EntryPage, EntryQuery, Query, QueryResponse, TokenView,
 };
 use crate::records::checks::{ChecksPage, ChecksQuery};
+use crate::records::facts::{FactsCount, FactsPage, FactsQuery, InUsePage, InUseQuery};
 use crate::records::statistics::{PullersPage, PullersQuery, StatisticsPage, StatisticsQuery};
 use crate::records::story::search::{FoundStories, StoryQuery};
 use crate::time::Timestamp;
@@ -141,9 +140,30 @@ pub trait MetaStore: Send + Sync + 'static {
         expect!(QueryResponse::Outboxes, self.read(Query::Outboxes(group), consistency).await?)
     }
 
-    /// The tags that have pointed to a manifest, either directly or through an index.
-    async fn digest_tags(&self, query: &DigestTagsQuery, consistency: Consistency) -> Result<DigestTags, MetaError> {
-        expect!(QueryResponse::DigestTags, self.read(Query::DigestTags(query.clone()), consistency).await?)
+    /// See [`Query::NewestTags`].
+    async fn newest_tags(
+        &self,
+        upstream: UpstreamId,
+        repository: &RepositoryName,
+        consistency: Consistency,
+    ) -> Result<Vec<TagView>, MetaError> {
+        let query = Query::NewestTags { upstream, repository: repository.clone() };
+        expect!(QueryResponse::NewestTags, self.read(query, consistency).await?)
+    }
+
+    /// The facts about digests of one repository.
+    async fn facts(&self, query: FactsQuery, consistency: Consistency) -> Result<FactsPage, MetaError> {
+        expect!(QueryResponse::Facts, self.read(Query::Facts(query), consistency).await?)
+    }
+
+    /// See [`Query::FactsCount`].
+    async fn facts_count(&self, group: GroupId, consistency: Consistency) -> Result<FactsCount, MetaError> {
+        expect!(QueryResponse::FactsCount, self.read(Query::FactsCount(group), consistency).await?)
+    }
+
+    /// A page of the images that a group has in use.
+    async fn in_use(&self, query: &InUseQuery, consistency: Consistency) -> Result<InUsePage, MetaError> {
+        expect!(QueryResponse::InUse, self.read(Query::InUse(query.clone()), consistency).await?)
     }
 
     /// Whether an upstream ever delivered any content of a repository, even before its URL or credentials were changed.

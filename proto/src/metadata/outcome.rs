@@ -9,6 +9,7 @@ use crate::configuration::registry::{
 use crate::epoch::Revision;
 use crate::metadata::refusal::Refusal;
 use crate::records::checks::ChecksPage;
+use crate::records::facts::PassesChanged;
 
 /// The result of a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,9 +55,9 @@ pub enum Outcome {
     IdentityProviderPut(IdentityProviderId),
     /// The result of `Command::PutClaimRule`.
     ClaimRulePut(ClaimRuleId),
-    /// The result of `Command::DropUnused`, which removes one batch of unused cache entries.
+    /// The result of `Command::DropUnused` and `Command::LimitFacts`, which remove one batch of unused rows.
     UnusedDropped {
-        /// The key after which the next batch begins. `None` if all cache entries were examined.
+        /// The key after which the next batch begins. `None` if all rows were examined.
         next: Option<Vec<u8>>,
     },
     /// The result of `Command::EvictObjects` and `Command::EvictUnused`.
@@ -116,6 +117,8 @@ pub enum Changed {
     /// A tag was added, moved to another digest, disappeared from its upstream, or reappeared there. Gateways replace
     /// their cached row of the tag with this one.
     Tag(EntryRef, Box<TagEntry>),
+    /// A digest has passed a check, or its passes have expired. Gateways update their copy of its facts.
+    Passes(PassesChanged),
 }
 
 /// An event in the stream by which a gateway follows the changes of the metadata.

@@ -12,20 +12,12 @@ use crate::configuration::webhook::Outboxes;
 use crate::epoch::Revision;
 use crate::image::digest::Digest;
 use crate::image::name::{RepositoryName, Tag};
-use crate::image::tag_history::{DigestTags, TagHistory};
+use crate::image::tag_history::{HISTORY_MAX, TagHistory};
 use crate::records::checks::{ChecksPage, ChecksQuery};
+use crate::records::facts::{FactsCount, FactsPage, FactsQuery, InUsePage, InUseQuery};
 use crate::records::statistics::{LostGateway, PullersPage, PullersQuery, StatisticsPage, StatisticsQuery};
 use crate::records::story::search::{FoundStories, StoryQuery};
 use crate::time::Timestamp;
-
-/// Asks which tags have pointed to a manifest.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DigestTagsQuery {
-    pub upstreams: Vec<UpstreamId>,
-    pub repository: RepositoryName,
-    /// `None` selects all digests of the repository's newest tags.
-    pub digest: Option<Digest>,
-}
 
 /// What a recall of some digests affects.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -34,6 +26,10 @@ pub struct ImagesView {
     pub tags: Vec<TagView>,
     /// The platforms of those digests that are indexes.
     pub platforms: Vec<Digest>,
+    /// The indexes that list one of the digests. `tags` includes their tags.
+    pub indexes: Vec<Digest>,
+    /// Those of the digests that are cached only as a layer or a configuration, and not as a manifest.
+    pub blobs: Vec<Digest>,
     /// Those of the digests that no repository has.
     pub uncached: Vec<Digest>,
     pub lost_gateways: Vec<LostGateway>,
@@ -64,7 +60,15 @@ pub enum Query {
         repository: RepositoryName,
         tag: Tag,
     },
-    DigestTags(DigestTagsQuery),
+    /// The tags of a repository that were first seen most recently.
+    NewestTags {
+        upstream: UpstreamId,
+        repository: RepositoryName,
+    },
+    Facts(FactsQuery),
+    /// The number of digests about which a group has facts.
+    FactsCount(GroupId),
+    InUse(InUseQuery),
     /// The tags and platforms of manifests, at the upstreams that a group uses, or at all.
     Images {
         group: Option<GroupId>,
@@ -119,7 +123,10 @@ pub enum QueryResponse {
     /// The last cache entry that was recorded for the tag. It is returned even if the upstream's cache was cleared
     /// since, as proof that the upstream once had the tag.
     TagEntry(Option<TagEntry>),
-    DigestTags(DigestTags),
+    NewestTags(Vec<TagView>),
+    Facts(FactsPage),
+    FactsCount(FactsCount),
+    InUse(InUsePage),
     Images(ImagesView),
     Pullers(PullersPage),
     Checks(ChecksPage),
@@ -147,7 +154,8 @@ impl Query {
     /// Whether the query may read many rows.
     pub fn scans(&self) -> bool {
         match self {
-            Self::DigestTags(query) => query.digest.is_none(),
+            Self::Facts(query) => query.digests.len() > HISTORY_MAX,
+            Self::NewestTags { .. } | Self::InUse(_) => true,
             Self::Checks(query) => query.digests.is_empty() && query.next_of.is_empty(),
             Self::Entries(_) | Self::EntryCounts | Self::Objects(_) | Self::Stories(_) | Self::Statistics(_) => true,
             _ => false,

@@ -47,8 +47,8 @@ pub enum Refusal {
     NoClaimRule(ClaimRuleId),
     #[error("no gateway has asked for this check of the digest")]
     NoCheckRun,
-    #[error("the group has reached the limit of {0} checked digests: narrow its `require` rules")]
-    TooManyCheckRuns(u64),
+    #[error("the group has reached its limit of {0} digests in use: raise `entries_per_group`")]
+    TooManyDigests(u64),
     /// The upstream and the virtual registry belong to different groups (tenants). The API response must not reveal
     /// that the upstream exists.
     #[error("upstream {0} belongs to another group")]
@@ -174,7 +174,7 @@ impl Refusal {
             | Self::TooManyUpstreams(_)
             | Self::TooManyIdentityProviders(_)
             | Self::TooManyClaimRules(_)
-            | Self::TooManyCheckRuns(_)
+            | Self::TooManyDigests(_)
             | Self::GroupFull(_)
             | Self::ConfigurationFull(_) => ErrorCode::ResourceExhausted,
             Self::InvalidPosition => ErrorCode::InvalidArgument,

@@ -1,19 +1,76 @@
-//! Decides which digest a tag gets: the pinned one, else the newest one that is acceptable. That is a digest which is
-//! neither recalled nor withdrawn, has passed its checks, and is old enough for a cooldown. The decision is a pure
-//! function of the rules, the verdicts, the tag's history and the time.
+//! Decides whether a manifest may be served, and which digest a tag gets.
 //!
-//! Pulls, warm-ups, explanations and the eviction all use it. A request by digest is refused if no tag could get that
-//! digest yet.
+//! The decision is a pure function of the rules, the time and the [`Evidence`]. A pull that has all the evidence in
+//! memory calls [`ImageRules::decide`] once. Otherwise it looks up what [`Decision::Need`] names, and calls it again.
+//! Explanations, rule trials, tag lists and notices call the same function.
+//!
+//! - A **tag** gets its pinned digest, or else the newest digest of its history that has no [`Obstacle`].
+//! - A **digest** is served unless it is recalled, lacks a check, or is held by a strict cooldown. An index that meets a
+//!   requirement meets it for the manifests that it lists. A rule that names a tag can only exempt a digest, so a client
+//!   can always fetch by digest what it got by tag.
 
-use std::time::Duration;
+use std::sync::Arc;
 
-use super::matching_rules::{ImageRules, input};
+use super::evidence::{Evidence, Lookup};
+use super::matching_rules::ImageRules;
 use crate::configuration::rule::{CheckName, Effect, GroupRule, Notice};
 use crate::configuration::verdict::Verdict;
 use crate::image::digest::Digest;
-use crate::image::name::Tag;
-use crate::image::tag_history::{DigestTags, SeenDigest, TagHistory};
+use crate::image::name::{Reference, Tag};
+use crate::image::tag_history::{SeenDigest, first_image};
+use crate::records::facts::DigestFacts;
 use crate::time::Timestamp;
+
+/// The most indexes that are considered for one digest. The evidence lists the most promising ones first.
+const LINEAGE_MAX: usize = 64;
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Decision<'a> {
+    Serve(Admitted, Basis<'a>),
+    Refuse(Obstacle<'a>),
+    Need(Lookup),
+}
+
+/// The proof that a manifest may be sent to a client. Only [`ImageRules::decide`] creates it.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Admitted(Digest);
+
+/// Why this digest is the one that is served.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Basis<'a> {
+    /// It is the requested digest, or the one that the tag points to.
+    Requested,
+    Pinned(&'a GroupRule),
+    /// It is younger than this cooldown demands, but it is the first image that the name has had.
+    FirstImage {
+        rule: &'a GroupRule,
+        in_place_of: Option<Obstacle<'a>>,
+    },
+    /// It takes the place of the tag's current digest, which has this obstacle.
+    Fallback(Obstacle<'a>),
+}
+
+/// Why a digest is not served.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Obstacle<'a> {
+    /// The digest is recalled, or lists a manifest that is.
+    Recalled(&'a Verdict),
+    /// The digest has not passed the check that `rule` requires.
+    Unchecked {
+        rule: &'a GroupRule,
+        check: &'a CheckName,
+        digest: Digest,
+    },
+    Held {
+        rule: &'a GroupRule,
+        until: Timestamp,
+    },
+    /// The cooldown has ended, but the upstream does not confirm that it still has the image. Publishers delete
+    /// compromised images, and a cooldown must not deliver them late.
+    Unconfirmed(&'a GroupRule),
+    /// The manifest or its facts could not be read.
+    Unavailable,
+}
 
 /// The digest to which a `pin` rule fixes a tag.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,296 +79,365 @@ pub struct Pin<'a> {
     pub rule: &'a GroupRule,
 }
 
-/// The digest that a tag gets by a pin, a cooldown or a verdict.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Choice<'a> {
-    pub digest: Digest,
-    /// The pin, the cooldown, or the check that the newest digest lacks. `None` if the tag only falls back from a recalled or withdrawn digest.
-    pub rule: Option<&'a GroupRule>,
-    /// Whether the digest is served although it is newer than the rule's minimum age, because the tag has no older
-    /// digest.
-    pub is_young: bool,
-    /// Whether the upstream was last known to have the digest before its cooldown ended. It must be asked again, because
-    /// a publisher deletes a poisoned image.
-    pub is_unconfirmed: bool,
-    /// Like `is_unconfirmed`, for the first digest of the tag. That was held only if another upstream had the name before.
-    pub is_unconfirmed_first: bool,
+/// A digest with the indexes that lead to it, as far as their facts are known.
+struct Lineage {
+    digests: Vec<Digest>,
+    facts: Vec<Arc<DigestFacts>>,
+    /// The first facts that are missing.
+    lookup: Option<Lookup>,
 }
 
-/// The decision about a request by digest that no cooldown holds any more.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum DigestChoice<'a> {
-    /// The manifest is served, with a warning if it is too new.
-    Serve(Option<&'a Notice>),
-    /// The manifest is served once the upstream confirms that it still has `digest`: the manifest itself, or its index.
-    Confirm { rule: &'a GroupRule, tag: Option<Tag>, digest: Digest },
-}
-
-/// Why a tag gets no digest.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Refused<'a> {
-    Held(Held<'a>),
-    /// The cooldown has ended, but the upstream does not confirm that it still has the image.
-    Unconfirmed(&'a GroupRule),
-    Blocked(&'a Verdict),
-    /// The digest has not passed the check of a `require` rule.
-    Unchecked(&'a GroupRule, Digest),
-}
-
-/// The reason for refusing a pull: a `cooldown` rule demands a minimum age, and every available digest is too new.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Held<'a> {
-    pub rule: &'a GroupRule,
-    pub until: Timestamp,
-}
-
-impl<'a> From<Pin<'a>> for Choice<'a> {
-    fn from(Pin { digest, rule }: Pin<'a>) -> Self {
-        Self::new(digest, Some(rule))
+impl Admitted {
+    pub fn digest(&self) -> Digest {
+        self.0
     }
 }
 
-impl<'a> Choice<'a> {
-    fn new(digest: Digest, rule: Option<&'a GroupRule>) -> Self {
-        Self { digest, rule, is_young: false, is_unconfirmed: false, is_unconfirmed_first: false }
+impl Decision<'_> {
+    /// The digest that is served, if any.
+    pub fn digest(&self) -> Option<Digest> {
+        match self {
+            Self::Serve(admitted, _) => Some(admitted.digest()),
+            Self::Refuse(_) | Self::Need(_) => None,
+        }
+    }
+}
+
+impl<'a> Basis<'a> {
+    /// The rule that has selected the digest, if any.
+    pub fn rule(&self) -> Option<&'a GroupRule> {
+        match self {
+            Self::Requested => None,
+            Self::Pinned(rule) | Self::FirstImage { rule, .. } => Some(rule),
+            Self::Fallback(obstacle) => obstacle.rule(),
+        }
     }
 
-    /// What has decided, to follow "by" in a sentence.
+    /// The obstacle of the tag's current digest, if an older one is served in its place.
+    pub fn fallback(&self) -> Option<Obstacle<'a>> {
+        match self {
+            Self::Fallback(obstacle) => Some(*obstacle),
+            Self::FirstImage { in_place_of, .. } => *in_place_of,
+            Self::Requested | Self::Pinned(_) => None,
+        }
+    }
+
+    /// Whether a rule has selected the digest although the tag may point to a newer one.
+    pub fn is_selected(&self) -> bool {
+        matches!(self, Self::Pinned(_)) || self.fallback().is_some()
+    }
+
+    /// What has selected the digest, to follow "by" in a sentence.
     pub fn reason(&self) -> String {
-        self.rule.map_or_else(|| "a recall or withdrawal of its newer image".to_owned(), ToString::to_string)
+        self.rule().map_or_else(|| "a recall of its newer image".to_owned(), ToString::to_string)
     }
 
-    /// The warning for the client, if any. A client is warned if the tag is pinned, or if it gets a digest that has not
-    /// reached the minimum age of a `cooldown` rule. It is not warned if it gets an older digest in place of one that
-    /// is too new.
+    /// The warning for the client. Clients are not warned of a fallback, which is the normal work of a cooldown.
     pub fn notice(&self) -> Option<&'a Notice> {
-        self.rule.filter(|one| self.is_young || one.rule.effect == Effect::Pin).map(|one| &one.notice)
+        match self {
+            Self::Pinned(rule) | Self::FirstImage { rule, .. } => Some(&rule.notice),
+            Self::Requested | Self::Fallback(_) => None,
+        }
     }
+}
+
+impl<'a> Obstacle<'a> {
+    pub fn rule(&self) -> Option<&'a GroupRule> {
+        match self {
+            Self::Unchecked { rule, .. } | Self::Held { rule, .. } | Self::Unconfirmed(rule) => Some(rule),
+            Self::Recalled(_) | Self::Unavailable => None,
+        }
+    }
+
+    /// Orders the obstacles of a tag's digests. A refused client is told the one that is most likely to end.
+    fn rank(&self) -> (u8, Timestamp) {
+        match self {
+            Self::Held { until, .. } => (0, *until),
+            Self::Unchecked { .. } => (1, Timestamp(0)),
+            Self::Recalled(_) | Self::Unconfirmed(_) => (2, Timestamp(0)),
+            Self::Unavailable => (3, Timestamp(0)),
+        }
+    }
+}
+
+fn serve(digest: Digest, basis: Basis<'_>) -> Decision<'_> {
+    Decision::Serve(Admitted(digest), basis)
 }
 
 impl ImageRules {
-    /// The verdict that keeps a digest from being served, if any.
-    pub fn blocking(&self, digest: Digest) -> Option<&Verdict> {
-        self.verdict_on(digest).filter(|verdict| verdict.kind.blocks())
-    }
-
-    /// The pin of a tag, unless its digest is blocked.
-    pub fn pin(&self, tag: &Tag) -> Option<Pin<'_>> {
-        let rule =
-            self.pins().find(|pin| pin.rule.tag.as_ref().is_some_and(|pinned| pinned.as_str() == tag.as_str()))?;
-        rule.rule.digest.filter(|digest| self.blocking(*digest).is_none()).map(|digest| Pin { digest, rule })
-    }
-
-    /// The cooldown of a tag, if it has one. Signature tags have none: their content is checked like a pull by digest.
-    pub fn cooldown(&self, tag: &Tag) -> Option<&GroupRule> {
-        self.deciding(Effect::Cooldown, Some(tag), self.now()).filter(|_| tag.subject().is_none())
-    }
-
-    /// Whether a cooldown is in force for any tag of the image.
-    pub fn has_cooldown(&self) -> bool {
-        self.in_force(Effect::Cooldown).next().is_some()
-    }
-
-    /// Whether a cooldown may refuse a tag of the image, instead of serving an older digest.
-    pub fn is_strict(&self) -> bool {
-        self.in_force(Effect::Cooldown).any(|one| one.rule.strict)
-    }
-
-    /// Selects the digest to serve for a tag. `None` if no pin, cooldown or verdict applies, so that the tag's current
-    /// digest is served. `unavailable` are digests of `history` that turned out to be gone or unconfirmed.
-    ///
-    /// # Errors
-    /// If no digest of the tag is acceptable.
-    pub fn choose(
-        &self,
-        tag: &Tag,
-        history: &[SeenDigest],
-        unavailable: &[Digest],
-    ) -> Result<Option<Choice<'_>>, Refused<'_>> {
-        if let Some(pin) = self.pin(tag) {
-            return Ok(Some(pin.into()));
-        }
-        let Some(current) = history.first() else { return Ok(None) };
-        let refusal = |digest| {
-            let missing = || self.missing_check(Some(tag), digest, None).filter(|_| tag.subject().is_none());
-            self.blocking(digest).map(Refused::Blocked).or_else(|| Some(Refused::Unchecked(missing()?, digest)))
+    /// Decides what a request for a manifest gets. Rules that deny or replace the image have been applied before.
+    pub fn decide<'a>(&'a self, reference: &Reference, evidence: &dyn Evidence<'a>) -> Decision<'a> {
+        let decision = match reference {
+            Reference::Digest(digest) => self.decide_digest(*digest, None, evidence),
+            // A signature tag has no cooldown or fallback. Its content is judged like a request by digest.
+            Reference::Tag(tag) if tag.subject().is_some() => match evidence.history().first() {
+                Some(current) => self.decide_digest(current.digest, Some(tag), evidence),
+                None => Err(Lookup::History),
+            },
+            Reference::Tag(tag) => self.decide_tag(tag, evidence),
         };
-        let mut usable =
-            history.iter().filter(|seen| !unavailable.contains(&seen.digest) && refusal(seen.digest).is_none());
-        // A client can wait for a check, so that reason comes first.
-        let unusable = || {
-            let reasons = || history.iter().filter_map(|seen| refusal(seen.digest));
-            reasons().find(|reason| matches!(reason, Refused::Unchecked(..))).or_else(|| refusal(current.digest))
+        decision.unwrap_or_else(Decision::Need)
+    }
+
+    fn decide_tag<'a>(&'a self, tag: &Tag, evidence: &dyn Evidence<'a>) -> Result<Decision<'a>, Lookup> {
+        if let Some(pin) = self.pin(tag)
+            && self.recall_within(pin.digest, evidence)?.is_none()
+        {
+            return Ok(serve(pin.digest, Basis::Pinned(pin.rule)));
+        }
+
+        // A name that has been taken over stays under the cooldown of its previous image.
+        let cooldown = match self.cooldown(tag) {
+            Some(own) => Some(own),
+            None => evidence.predecessor()?.and_then(|previous| previous.cooldown(tag)),
         };
-        let Some(rule) = self.cooldown(tag) else {
-            let Some(reason) = refusal(current.digest) else { return Ok(None) };
-            let rule = if let Refused::Unchecked(rule, _) = reason { Some(rule) } else { None };
-            return usable
-                .next()
-                .map(|seen| Some(Choice::new(seen.digest, rule)))
-                .ok_or_else(|| unusable().unwrap_or(reason));
-        };
-        let is_never_held = |digest| {
-            !rule.rule.strict
-                && history
-                    .iter()
-                    .rev()
-                    .min_by_key(|seen| seen.first_seen_at)
-                    .is_some_and(|first| first.digest == digest)
-        };
-        let mut next: Option<(Timestamp, Digest)> = None;
-        for seen in usable {
-            let Some(until) = self.end_of_hold(rule, seen) else {
-                let was_held = self.hold(rule, seen).is_some_and(|until| seen.last_seen_at < until);
-                let choice = Choice::new(seen.digest, Some(rule));
-                return Ok(Some(match is_never_held(seen.digest) {
-                    true => Choice { is_unconfirmed_first: was_held, ..choice },
-                    false => Choice { is_unconfirmed: was_held, ..choice },
-                }));
-            };
-            next = next.filter(|(earliest, _)| *earliest < until).or(Some((until, seen.digest)));
-        }
-        match next {
-            Some((_, digest)) if is_never_held(digest) => {
-                Ok(Some(Choice { is_young: true, ..Choice::new(digest, Some(rule)) }))
-            }
-            Some((until, _)) => Err(Refused::Held(Held { rule, until })),
-            None => Err(unusable().unwrap_or(Refused::Unconfirmed(rule))),
-        }
-    }
 
-    /// The digests of a tag that workers should check, each with a check: those that a cooldown holds, and the newest
-    /// others up to one that has passed.
-    pub fn to_check(&self, tag: &Tag, history: &[SeenDigest]) -> Vec<(Digest, &CheckName)> {
-        /// If this many digests in a row fail, older ones are unlikely to be wanted.
-        const FALLBACKS_MAX: usize = 3;
-        let mut all = Vec::new();
-        let mut fallbacks = 0;
-        for seen in history.iter().filter(|seen| tag.subject().is_none() && self.blocking(seen.digest).is_none()) {
-            let wanted = self.wanted_checks(Some(tag), seen.digest);
-            let is_held = self.cooldown(tag).is_some_and(|rule| self.end_of_hold(rule, seen).is_some());
-            fallbacks += usize::from(!is_held);
-            let is_last = !is_held && (wanted.is_empty() || fallbacks == FALLBACKS_MAX);
-            all.extend(wanted.into_iter().map(|check| (seen.digest, check)));
-            if is_last {
-                break;
-            }
-        }
-        all
-    }
-
-    /// The cooldown and its earliest end, if it finds no digest in `history` that is acceptable.
-    pub fn holds_all(&self, tag: &Tag, history: &[SeenDigest]) -> Option<Held<'_>> {
-        let rule = self.cooldown(tag)?;
-        let usable = history.iter().filter(|seen| self.blocking(seen.digest).is_none());
-        // `None`, for a digest that is not held, is the minimum.
-        let earliest = usable.map(|seen| self.end_of_hold(rule, seen)).min();
-        Some(Held { rule, until: earliest.unwrap_or(history.first().map(|_| self.now()))? })
-    }
-
-    /// When `cooldown` ends or has ended for a digest. `None` if it has no delay, or if the digest is released.
-    fn hold(&self, cooldown: &GroupRule, seen: &SeenDigest) -> Option<Timestamp> {
-        let delay = cooldown.rule.delay.filter(|delay| !delay.is_zero() && !self.is_released(seen.digest))?;
-        Some(seen.first_seen_at.after(delay))
-    }
-
-    /// Until when `cooldown` keeps a new digest from being served. `None` if the digest is old enough or released.
-    pub fn end_of_hold(&self, cooldown: &GroupRule, seen: &SeenDigest) -> Option<Timestamp> {
-        self.hold(cooldown, seen).filter(|until| self.now() < *until)
-    }
-
-    /// Whether no cooldown holds the digest, because it is pinned or released. For an index, that extends to its
-    /// platforms.
-    fn is_exempt(&self, digest: Digest) -> bool {
-        self.is_released(digest) || self.pins().any(|one| one.rule.digest == Some(digest))
-    }
-
-    /// Whether a manifest that was cached at `cached_at` may still be too new for a cooldown.
-    pub fn may_hold(&self, cached_at: Timestamp) -> bool {
-        self.in_force(Effect::Cooldown).any(|one| one.rule.delay > Some(self.now().since(cached_at)))
-    }
-
-    /// Checks a request for a manifest by digest against cooldowns and checks. The request is allowed if a pull by tag could get
-    /// the same manifest, directly or through an index.
-    ///
-    /// # Errors
-    /// If a cooldown holds the manifest back, or if it lacks a check.
-    pub fn choose_digest(&self, manifest: SeenDigest, known: &DigestTags) -> Result<DigestChoice<'_>, Refused<'_>> {
-        const SERVE: DigestChoice<'static> = DigestChoice::Serve(None);
-        if self.is_exempt(manifest.digest) {
-            return Ok(SERVE);
-        }
-        let tagged = known.tags.iter().map(|one| {
-            let first_seen_at = one.seen.first_seen_at.min(manifest.first_seen_at);
-            (one.tag.as_ref(), SeenDigest { first_seen_at, ..one.seen }, one.is_first)
-        });
-        let untagged = known.tags.is_empty().then_some((None, manifest, true));
-        let mut choice = None;
-        let mut held: Option<Held<'_>> = None;
-        let mut unchecked = None;
-        for (tag, seen, is_first) in tagged.chain(untagged) {
-            let missing = self.missing_check(tag, manifest.digest, Some(seen.digest));
-            if let Some(rule) = missing.filter(|_| !self.is_exempt(seen.digest)) {
-                // A recalled index cannot be checked, but its platform can.
-                let digest = if self.blocking(seen.digest).is_some() { manifest.digest } else { seen.digest };
-                unchecked.get_or_insert(Refused::Unchecked(rule, digest));
+        let mut obstacles = Vec::new();
+        for seen in evidence.history() {
+            if let Some(obstacle) = self.obstacle(tag, seen, cooldown, evidence)? {
+                obstacles.push(obstacle);
                 continue;
             }
-            let Some(rule) = self.deciding(Effect::Cooldown, tag, self.now()) else { return Ok(SERVE) };
-            let Some(until) = self.hold(rule, &seen).filter(|_| !self.is_exempt(seen.digest)) else { return Ok(SERVE) };
-            let is_never_held = is_first && !rule.rule.strict;
-            if until <= self.now() {
-                // A manifest that was served after its cooldown has been confirmed before.
-                if is_never_held || until <= seen.last_seen_at.max(known.served_at) {
-                    return Ok(SERVE);
+
+            let basis = match cooldown {
+                Some(rule) if self.held_until(rule, seen).is_some() => {
+                    Basis::FirstImage { rule, in_place_of: obstacles.first().copied() }
                 }
-                choice.get_or_insert(DigestChoice::Confirm { rule, tag: tag.cloned(), digest: seen.digest });
-            } else if is_never_held {
-                // Any client can fetch an index without a tag, so such an index does not outvote a tag.
-                if tag.is_some() || known.tags.iter().all(|one| one.tag.is_none()) {
-                    choice = Some(DigestChoice::Serve(Some(&rule.notice)));
-                }
-            } else if held.is_none_or(|held| until < held.until) {
-                held = Some(Held { rule, until });
-            }
+                _ => obstacles.first().copied().map_or(Basis::Requested, Basis::Fallback),
+            };
+            return Ok(serve(seen.digest, basis));
         }
-        choice.map(Ok).or(held.map(Refused::Held).or(unchecked).map(Err)).unwrap_or(Ok(SERVE))
+
+        let obstacle = obstacles.into_iter().min_by_key(Obstacle::rank).ok_or(Lookup::History)?;
+        if obstacle.rule().is_some() && !evidence.has_whole_history() {
+            return Err(Lookup::History);
+        }
+        Ok(Decision::Refuse(obstacle))
     }
 
-    /// Whether the rules may protect any digest of the repository from eviction (see [`ImageRules::kept_digests`]).
-    /// Only pins, cooldowns and verdicts do.
-    pub fn may_keep_digests(&self) -> bool {
-        self.has_verdicts()
-            || self.pins().next().is_some()
-            || self.matching().any(|one| one.rule.effect == Effect::Cooldown)
-    }
+    /// What keeps a tag from getting one digest of its history. The cheap questions come first.
+    fn obstacle<'a>(
+        &'a self,
+        tag: &Tag,
+        seen: &SeenDigest,
+        cooldown: Option<&'a GroupRule>,
+        evidence: &dyn Evidence<'a>,
+    ) -> Result<Option<Obstacle<'a>>, Lookup> {
+        let digest = seen.digest;
+        if let Some(recall) = self.recall(digest) {
+            return Ok(Some(Obstacle::Recalled(recall)));
+        }
+        if evidence.is_unavailable(digest) {
+            return Ok(Some(Obstacle::Unavailable));
+        }
+        if self.is_released(digest) {
+            return Ok(self.recall_within(digest, evidence)?.map(Obstacle::Recalled));
+        }
 
-    /// The digests that must not be evicted from the cache. These are pinned digests, new digests still delayed by a
-    /// `cooldown` rule, the newest digest of a tag while it waits for a check, and the older digests served in place
-    /// of held, blocked or unchecked ones. Rules with a future start date count too.
-    pub fn kept_digests(&self, tags: &[(Tag, TagHistory)]) -> Vec<Digest> {
-        let is_lasting = |one: &&GroupRule| one.rule.effect == Effect::Cooldown && !one.rule.has_ended(self.now());
-        let mut kept: Vec<Digest> = self.pins().filter_map(|one| one.rule.digest).collect();
-        for (tag, history) in tags {
-            let tag = input(Some(tag));
-            let cooldowns =
-                self.matching().filter(is_lasting).filter(|one| tag.is_some() && one.rule.matches_tag(tag.as_ref()));
-            let longest = cooldowns.filter_map(|one| one.rule.delay).max().unwrap_or(Duration::ZERO);
-            // `held` is the length of the history up to its last digest that is still too new to serve. The search runs
-            // backwards, because the history is not sorted by age: a roll-back moves an old digest to the front.
-            let is_new = |seen: &SeenDigest| self.now().since(seen.first_seen_at) < longest;
-            let held = history.iter().rposition(is_new).map_or(0, |at| at + 1);
-            let is_refused =
-                |seen: &&SeenDigest| self.blocking(seen.digest).is_some() || self.may_lack_check(seen.digest);
-            let served = held + history[held..].iter().take_while(is_refused).count();
-            if served > 0 && history.len() > 1 {
-                let newer = history[..served].iter().enumerate();
-                let newer = newer.filter(|(at, seen)| *at < held.max(1) || !self.may_lack_check(seen.digest));
-                kept.extend(newer.map(|(_, seen)| seen).chain(history.get(served)).map(|seen| seen.digest));
+        for (rule, check) in self.required(Some(tag), self.now()) {
+            if !evidence.facts(digest)?.passed.contains(check) {
+                return Ok(Some(Obstacle::Unchecked { rule, check, digest }));
             }
         }
-        kept
+
+        let mut unconfirmed = None;
+        if let Some(rule) = cooldown
+            && let Some(until) = end_of_cooldown(rule, seen.first_seen_at)
+            && (self.now() < until || seen.last_seen_at < until)
+            && (rule.rule.strict || !is_first_image(digest, evidence)?)
+        {
+            if self.now() < until {
+                return Ok(Some(Obstacle::Held { rule, until }));
+            }
+            unconfirmed = Some(rule);
+        }
+
+        if let Some(recall) = self.recall_within(digest, evidence)? {
+            return Ok(Some(Obstacle::Recalled(recall)));
+        }
+        match unconfirmed {
+            Some(rule) if !evidence.is_confirmed(digest)? => Ok(Some(Obstacle::Unconfirmed(rule))),
+            _ => Ok(None),
+        }
     }
+
+    fn decide_digest<'a>(
+        &'a self,
+        digest: Digest,
+        signature_tag: Option<&Tag>,
+        evidence: &dyn Evidence<'a>,
+    ) -> Result<Decision<'a>, Lookup> {
+        let served = || Ok(serve(digest, Basis::Requested));
+        if let Some(recall) = self.recall_within(digest, evidence)? {
+            return Ok(Decision::Refuse(Obstacle::Recalled(recall)));
+        }
+        if !self.restricts_digests() || evidence.manifest(digest)?.kind.is_exempt_under(signature_tag) {
+            return served();
+        }
+
+        let lineage = self.lineage(digest, evidence);
+        if lineage.digests.iter().any(|member| self.is_released(*member) || self.is_pinned(*member)) {
+            return served();
+        }
+
+        let Some(obstacle) = self.obstacle_by_digest(None, &lineage, evidence).transpose() else { return served() };
+        let mut lookup = lineage.lookup.or(obstacle.err());
+        for tag in lineage.facts.iter().flat_map(|facts| &facts.tags) {
+            match self.obstacle_by_digest(Some(tag), &lineage, evidence) {
+                Ok(None) => return served(),
+                Ok(Some(_)) => {}
+                Err(needed) => lookup = lookup.or(Some(needed)),
+            }
+        }
+
+        match lookup {
+            Some(needed) => Err(needed),
+            None => obstacle.map(Decision::Refuse),
+        }
+    }
+
+    /// What keeps the first digest of `lineage` from being served under the rules for `tag`, or for no tag.
+    fn obstacle_by_digest<'a>(
+        &'a self,
+        tag: Option<&Tag>,
+        lineage: &Lineage,
+        evidence: &dyn Evidence<'a>,
+    ) -> Result<Option<Obstacle<'a>>, Lookup> {
+        for (rule, check) in self.required(tag, self.now()) {
+            if !lineage.facts.iter().any(|facts| facts.passed.contains(check)) {
+                return Ok(Some(Obstacle::Unchecked { rule, check, digest: lineage.digests[0] }));
+            }
+        }
+
+        let Some(rule) = self.strict_cooldown(tag) else { return Ok(None) };
+        let now = self.now();
+        let end = |first_seen_at: Option<Timestamp>| end_of_cooldown(rule, first_seen_at.unwrap_or(now)).unwrap_or(now);
+        let until = end(lineage.facts.iter().filter_map(|facts| facts.first_seen_at).min());
+        if now < until {
+            return Ok(Some(Obstacle::Held { rule, until }));
+        }
+
+        let old_enough = || lineage.facts.iter().filter(|facts| end(facts.first_seen_at) <= now);
+        if old_enough().any(|facts| facts.confirmed_at >= end(facts.first_seen_at)) {
+            return Ok(None);
+        }
+
+        // Only the outermost manifests are confirmed, because a registry keeps the platforms of a deleted index.
+        let is_listed_by_old = |facts: &DigestFacts| old_enough().any(|other| facts.indexes.contains(&other.digest));
+        for facts in old_enough().filter(|facts| !is_listed_by_old(facts)) {
+            if evidence.is_confirmed(facts.digest)? {
+                return Ok(None);
+            }
+        }
+        Ok(Some(Obstacle::Unconfirmed(rule)))
+    }
+
+    /// Collects `digest` and the indexes that lead to it. A recalled index covers nothing.
+    fn lineage<'a>(&self, digest: Digest, evidence: &dyn Evidence<'a>) -> Lineage {
+        let mut lineage = Lineage { digests: vec![digest], facts: Vec::new(), lookup: None };
+        let mut next = 0;
+        while let Some(&member) = lineage.digests.get(next) {
+            next += 1;
+
+            let mut indexes = evidence.indexes(member);
+            match evidence.facts(member) {
+                Ok(facts) => {
+                    indexes.extend(&facts.indexes);
+                    lineage.facts.push(facts);
+                }
+                Err(_) if evidence.is_unavailable(member) => {}
+                Err(lookup) => lineage.lookup = lineage.lookup.or(Some(lookup)),
+            }
+
+            for index in indexes {
+                let has_room = lineage.digests.len() < LINEAGE_MAX;
+                if has_room && !lineage.digests.contains(&index) && self.recall(index).is_none() {
+                    lineage.digests.push(index);
+                }
+            }
+        }
+        lineage
+    }
+
+    /// The recall of a digest, or of a manifest that it lists.
+    pub fn recall_within<'a>(
+        &'a self,
+        digest: Digest,
+        evidence: &dyn Evidence<'a>,
+    ) -> Result<Option<&'a Verdict>, Lookup> {
+        if !self.has_recalls() {
+            return Ok(None);
+        }
+        if let Some(recall) = self.recall(digest) {
+            return Ok(Some(recall));
+        }
+
+        let manifest = evidence.manifest(digest)?;
+        Ok(manifest.alias.iter().chain(&manifest.platforms).find_map(|listed| self.recall(*listed)))
+    }
+
+    /// The pin of a tag, unless its digest is recalled.
+    pub fn pin(&self, tag: &Tag) -> Option<Pin<'_>> {
+        let is_of_tag = |pin: &&GroupRule| pin.rule.tag.as_ref().is_some_and(|pinned| pinned.as_str() == tag.as_str());
+        let rule = self.pins().find(is_of_tag)?;
+        let digest = rule.rule.digest?;
+        self.recall(digest).is_none().then_some(Pin { digest, rule })
+    }
+
+    fn is_pinned(&self, digest: Digest) -> bool {
+        self.pins().any(|pin| pin.rule.digest == Some(digest))
+    }
+
+    /// The cooldown of a tag, if it has one.
+    pub fn cooldown(&self, tag: &Tag) -> Option<&GroupRule> {
+        if tag.subject().is_some() {
+            return None;
+        }
+        self.deciding(Effect::Cooldown, Some(tag), self.now())
+    }
+
+    fn strict_cooldown(&self, tag: Option<&Tag>) -> Option<&GroupRule> {
+        let rule = self.deciding(Effect::Cooldown, tag, self.now())?;
+        (rule.rule.strict && end_of_cooldown(rule, self.now()).is_some()).then_some(rule)
+    }
+
+    /// Until when `cooldown` holds a digest of a tag. `None` if the digest is old enough or released.
+    pub fn held_until(&self, cooldown: &GroupRule, seen: &SeenDigest) -> Option<Timestamp> {
+        let until = end_of_cooldown(cooldown, seen.first_seen_at)?;
+        (self.now() < until && !self.is_released(seen.digest)).then_some(until)
+    }
+
+    /// The longest delay of the cooldowns that are in force for any tag of the image.
+    pub fn longest_cooldown(&self) -> Option<std::time::Duration> {
+        self.in_force(Effect::Cooldown).filter_map(|cooldown| cooldown.rule.delay).max()
+    }
+
+    /// Whether a request by digest depends on facts, because a check or a strict cooldown applies to it.
+    pub fn restricts_digests(&self) -> bool {
+        self.required(None, self.now()).next().is_some() || self.strict_cooldown(None).is_some()
+    }
+
+    /// Whether a tag of the image may be refused because of its digests.
+    pub fn may_refuse_tags(&self) -> bool {
+        self.has_recalls() || self.has_checks() || self.in_force(Effect::Cooldown).any(|rule| rule.rule.strict)
+    }
+}
+
+/// When a cooldown ends for a digest that was first seen at `first_seen_at`. `None` if the rule has no delay.
+pub(super) fn end_of_cooldown(cooldown: &GroupRule, first_seen_at: Timestamp) -> Option<Timestamp> {
+    let delay = cooldown.rule.delay?;
+    (!delay.is_zero()).then(|| first_seen_at.after(delay))
+}
+
+/// Whether the name has had no image before this one, so that a default cooldown has nothing to serve in its place.
+fn is_first_image(digest: Digest, evidence: &dyn Evidence<'_>) -> Result<bool, Lookup> {
+    if first_image(evidence.history()).is_none_or(|first| first.digest != digest) {
+        return Ok(false);
+    }
+    if !evidence.has_whole_history() {
+        return Err(Lookup::History);
+    }
+    Ok(evidence.predecessor()?.is_none())
 }
 
 #[cfg(test)]

@@ -4,12 +4,14 @@ use crate::configuration::rule::GroupRules;
 use crate::configuration::team::Teams;
 use crate::configuration::verdict::{VerdictKind, Verdicts};
 use crate::day::Day;
-use crate::image::tag_history::DigestTag;
-use crate::policy::ClientRules;
+use crate::policy::{ClientRules, ManifestKind, ManifestTraits, StoredDigest};
 
 const TODAY: Day = Day(20_818);
 const SHOP: &str = "job:shop/web/cart";
 const SIGNED: &str = "require ** passes signed";
+const SCANNED: &str = "require a.io/* passes scanned";
+const COOLDOWN: &str = "cooldown ** 3d";
+const STRICT: &str = "cooldown ** 3d strict";
 
 /// The rules for a job of the team `shop` in the registry `ci`.
 fn client_rules(texts: &[&str]) -> ClientRules {
@@ -17,20 +19,114 @@ fn client_rules(texts: &[&str]) -> ClientRules {
     ClientRules::new(&rules, &Teams::default(), "ci", || SHOP.to_owned(), TODAY.start())
 }
 
-/// Besides rules, `texts` may have verdicts on the digests of [`seen`], such as `recalled 2`.
+/// The rules for an image. `texts` may also have verdicts on the digests of [`seen`], such as `recalled 2`, and the facts
+/// that [`Known`] reads.
 fn rules_of(texts: &[&str], name: &str) -> ImageRules {
-    let verdict = |text: &&str| {
-        let (kind, days) = text.split_once(' ')?;
-        let kind = [VerdictKind::Recalled, VerdictKind::Released, VerdictKind::Withdrawn, VerdictKind::Passed]
-            .into_iter()
-            .find(|one| one.name() == kind)?;
-        let name = (kind != VerdictKind::Recalled).then(|| "a.io/b".to_owned());
-        let check = (kind == VerdictKind::Passed).then(|| "signed".parse().unwrap());
-        Some(Verdict { name, check, ..Verdict::new(kind, seen(days.parse().ok()?).digest) })
-    };
-    let rules: Vec<_> = texts.iter().copied().filter(|text| verdict(text).is_none()).collect();
-    let verdicts = Verdicts::by_group(texts.iter().filter_map(verdict).collect())(GroupId(1));
-    client_rules(&rules).with_verdicts(verdicts).of_image(name)
+    let mut verdicts = Vec::new();
+    let mut rules = Vec::new();
+    for text in texts {
+        match statement(text) {
+            Some(("recalled", digest)) => verdicts.push(Verdict::new(VerdictKind::Recalled, digest)),
+            Some(("released", digest)) => {
+                verdicts
+                    .push(Verdict { name: Some("a.io/b".to_owned()), ..Verdict::new(VerdictKind::Released, digest) });
+            }
+            Some(_) => {}
+            None => rules.push(*text),
+        }
+    }
+    client_rules(&rules).with_verdicts(Verdicts::by_group(verdicts)(GroupId(1))).of_image(name)
+}
+
+/// Splits a text such as `signed 2` into its words and the digest that appeared so many days ago.
+fn statement(text: &str) -> Option<(&str, Digest)> {
+    let (words, days) = text.rsplit_once(' ')?;
+    Some((words, seen(days.parse().ok()?).digest))
+}
+
+/// Evidence from statements about the digests of [`seen`]: `signed 2`, `scanned 2`, `deleted 2`, `evicted 2`, `attachment 2`,
+/// `tag edge 2`, `unread 2`, and `9 lists 2`.
+struct Known<'t> {
+    texts: &'t [&'t str],
+    history: Vec<SeenDigest>,
+}
+
+impl<'t> Known<'t> {
+    fn new(texts: &'t [&'t str], history: &[u32]) -> Self {
+        Self { texts, history: history.iter().copied().map(seen).collect() }
+    }
+
+    fn about(&self, digest: Digest) -> impl Iterator<Item = &'t str> {
+        let statements = self.texts.iter().filter_map(|text| statement(text));
+        statements.filter(move |(_, subject)| *subject == digest).map(|(words, _)| words)
+    }
+
+    fn says(&self, words: &str, digest: Digest) -> bool {
+        self.about(digest).any(|said| said == words)
+    }
+
+    fn facts_of(&self, digest: Digest) -> DigestFacts {
+        let all = || (0..100).map(seen);
+        let is_check = |words: &&str| ["signed", "scanned"].contains(words);
+        DigestFacts {
+            first_seen_at: all().find(|seen| seen.digest == digest).map(|seen| seen.first_seen_at),
+            passed: self.about(digest).filter(is_check).map(|check| check.parse().unwrap()).collect(),
+            tags: self.about(digest).filter_map(|words| words.strip_prefix("tag ")).map(tag).collect(),
+            platforms: all().map(|seen| seen.digest).filter(|listed| self.indexes(*listed).contains(&digest)).collect(),
+            indexes: self.indexes(digest),
+            ..DigestFacts::unseen(digest)
+        }
+    }
+}
+
+impl<'a> Evidence<'a> for Known<'_> {
+    fn history(&self) -> &[SeenDigest] {
+        &self.history
+    }
+
+    fn has_whole_history(&self) -> bool {
+        !self.texts.contains(&"partial 0")
+    }
+
+    fn facts(&self, digest: Digest) -> Result<Arc<DigestFacts>, Lookup> {
+        if self.says("unread", digest) { Err(Lookup::Facts(digest)) } else { Ok(Arc::new(self.facts_of(digest))) }
+    }
+
+    fn manifest(&self, digest: Digest) -> Result<Arc<ManifestTraits>, Lookup> {
+        let kind = if self.says("attachment", digest) { ManifestKind::Attachment } else { ManifestKind::MayRun };
+        Ok(Arc::new(ManifestTraits { kind, platforms: self.facts_of(digest).platforms, alias: None }))
+    }
+
+    fn indexes(&self, digest: Digest) -> Vec<Digest> {
+        self.about(digest).filter_map(|words| Some(seen(words.strip_suffix(" lists")?.parse().ok()?).digest)).collect()
+    }
+
+    fn is_confirmed(&self, digest: Digest) -> Result<bool, Lookup> {
+        Ok(!self.says("deleted", digest))
+    }
+
+    fn predecessor(&self) -> Result<Option<&'a ImageRules>, Lookup> {
+        Ok(None)
+    }
+
+    fn is_unavailable(&self, _: Digest) -> bool {
+        false
+    }
+}
+
+/// A decision in words. A digest is named by its age in days.
+fn outcome(decision: &Decision<'_>) -> String {
+    match decision {
+        Decision::Serve(admitted, basis) => {
+            let days = (0..100).find(|days| seen(*days).digest == admitted.digest()).unwrap();
+            format!("{days}{}", if matches!(basis, Basis::FirstImage { .. }) { " young" } else { "" })
+        }
+        Decision::Refuse(Obstacle::Held { until, .. }) => format!("held {}d", Day::of(*until).0 - TODAY.0),
+        Decision::Refuse(Obstacle::Unchecked { check, .. }) => format!("not {check}"),
+        Decision::Refuse(Obstacle::Recalled(_)) => "recalled".to_owned(),
+        Decision::Refuse(Obstacle::Unconfirmed(_)) => "unconfirmed".to_owned(),
+        Decision::Refuse(Obstacle::Unavailable) | Decision::Need(_) => "unknown".to_owned(),
+    }
 }
 
 fn tag(text: &str) -> Tag {
@@ -111,125 +207,128 @@ fn a_digest_is_not_replaced_and_neither_is_a_replacement() {
 }
 
 #[test]
-fn a_tag_stands_for_its_pin_or_for_the_newest_digest_that_is_old_enough() {
+fn a_tag_gets_its_pin_or_the_newest_digest_without_an_obstacle() {
     let pin = format!("pin a.io/b:1 to {}", seen(1).digest);
     for (texts, history, expected) in [
-        (&["cooldown a.io/b:2 3d"][..], &[1, 5][..], Ok(None)),
-        (&["cooldown a.io/b 3d"], &[1, 2, 3, 4], Ok(Some((3, false)))),
-        (&["cooldown a.io/b 3d"], &[9, 4], Ok(Some((9, false)))),
-        (&["cooldown a.io/b 3d"], &[0, 2, 1], Ok(Some((2, true)))),
-        (&["cooldown a.io/b 3d strict"], &[1, 2], Err(Some(TODAY.after(1)))),
-        (&["recalled 1"], &[0, 1], Ok(None)),
-        (&["recalled 0", "withdrawn 1"], &[0, 1, 2], Ok(Some((2, false)))),
-        (&["recalled 0"], &[0], Err(None)),
-        (&["recalled 1", &pin], &[0, 1], Ok(None)),
-        (&["cooldown a.io/b 3d", "recalled 4"], &[1, 4, 5], Ok(Some((5, false)))),
-        (&["cooldown a.io/b 3d", "recalled 5"], &[1, 5], Err(Some(TODAY.after(2)))),
-        (&["cooldown a.io/b 3d", "released 1", "recalled 1"], &[1, 5], Ok(Some((5, false)))),
-        (&["cooldown ** 3d", "cooldown a.io/b 0s"], &[0, 5], Ok(Some((0, false)))),
-        (&["cooldown a.io/b 3d", "released 2"], &[1, 2, 5], Ok(Some((2, false)))),
-        (&["cooldown a.io/b 3d strict", &pin], &[], Ok(Some((1, false)))),
-        (&[SIGNED, "passed 0"], &[0, 1], Ok(None)),
-        (&[SIGNED, "passed 2"], &[0, 1, 2], Ok(Some((2, false)))),
-        (&[SIGNED], &[0, 1], Err(None)),
-        (&[SIGNED, "released 1"], &[0, 1], Ok(Some((1, false)))),
-        (&[SIGNED, &pin], &[0, 1], Ok(Some((1, false)))),
-        (&[SIGNED, "passed 0", "recalled 0", "passed 1"], &[0, 1], Ok(Some((1, false)))),
-        (&[SIGNED, "require a.io/b passes scanned", "passed 0"], &[0], Err(None)),
-        (&[SIGNED, "require a.io/b passes nothing"], &[0], Ok(None)),
-        (&[SIGNED, "allow a.io/b"], &[0], Err(None)),
-        (&["require ** passes signed from 2027-01-01"], &[0], Ok(None)),
-        (&[SIGNED, "cooldown ** 3d", "passed 1", "passed 5"], &[1, 4, 5], Ok(Some((5, false)))),
-        (&[&format!("{pin} until 2026-12-31")], &[0, 1], Ok(None)),
+        (&["cooldown a.io/b:2 3d"][..], &[1, 5][..], "1"),
+        (&[COOLDOWN], &[1, 2, 3, 4], "3"),
+        (&[COOLDOWN], &[9, 4], "9"),
+        (&[COOLDOWN], &[0, 2, 1], "2 young"),
+        (&[COOLDOWN], &[2], "2 young"),
+        (&[COOLDOWN, "partial 0"], &[0], "unknown"),
+        (&[COOLDOWN, "deleted 4"], &[1, 4, 5], "5"),
+        (&[COOLDOWN, "deleted 4", "released 4"], &[4, 5], "4"),
+        (&[COOLDOWN, "deleted 5"], &[5], "5"),
+        (&[STRICT, "deleted 5"], &[5], "unconfirmed"),
+        (&[STRICT], &[1, 2], "held 1d"),
+        (&["recalled 1"], &[0, 1], "0"),
+        (&["recalled 0", "recalled 50", "1 lists 50"], &[0, 1, 2], "2"),
+        (&["recalled 0"], &[0], "recalled"),
+        (&["recalled 1", &pin], &[0, 1], "0"),
+        (&["recalled 50", "1 lists 50", &pin], &[0, 1], "0"),
+        (&[COOLDOWN, "recalled 4"], &[1, 4, 5], "5"),
+        (&[COOLDOWN, "recalled 5"], &[1, 5], "held 2d"),
+        (&[COOLDOWN, "released 1", "recalled 1"], &[1, 5], "5"),
+        (&[COOLDOWN, "cooldown a.io/b 0s"], &[0, 5], "0"),
+        (&[COOLDOWN, "released 2"], &[1, 2, 5], "2"),
+        (&[STRICT, &pin], &[], "1"),
+        (&[SIGNED, "signed 0"], &[0, 1], "0"),
+        (&[SIGNED, "signed 2"], &[0, 1, 2], "2"),
+        (&[SIGNED, "unread 0", "signed 1"], &[0, 1], "unknown"),
+        (&[SIGNED], &[0, 1], "not signed"),
+        (&[SIGNED, "attachment 0"], &[0], "not signed"),
+        (&[SIGNED, "released 1"], &[0, 1], "1"),
+        (&[SIGNED, &pin], &[0, 1], "1"),
+        (&[SIGNED, "signed 0", "recalled 0", "signed 1"], &[0, 1], "1"),
+        (&[SIGNED, SCANNED, "signed 0"], &[0], "not scanned"),
+        (&[SIGNED, "require a.io/b passes nothing"], &[0], "0"),
+        (&[SIGNED, "allow a.io/b"], &[0], "not signed"),
+        (&["require ** passes signed from 2027-01-01"], &[0], "0"),
+        (&[SIGNED, COOLDOWN, "signed 1", "signed 5"], &[1, 4, 5], "5"),
+        (&[&format!("{pin} until 2026-12-31")], &[0, 1], "0"),
     ] {
         let rules = rules_of(texts, "a.io/b");
-        let history: Vec<_> = history.iter().copied().map(seen).collect();
-        let chosen = rules.choose(&tag("1"), &history, &[]);
-        let chosen = chosen.map(|choice| choice.map(|choice| (choice.digest, choice.is_young)));
-        let expected = expected.map(|choice| choice.map(|(days, is_young)| (seen(days).digest, is_young)));
-        let end_of_hold = |refused| if let Refused::Held(held) = refused { Some(Day::of(held.until)) } else { None };
-        assert_eq!(chosen.map_err(end_of_hold), expected, "{texts:?}");
+        let decision = rules.decide(&Reference::Tag(tag("1")), &Known::new(texts, history));
+        assert_eq!(outcome(&decision), expected, "{texts:?} {history:?}");
     }
 }
 
 #[test]
-fn a_platform_is_held_only_if_all_of_its_indexes_are() {
-    for (texts, tags, expected) in [
-        (&["cooldown a.io/b 3d"][..], &[][..], Ok(true)),
-        (&["cooldown a.io/b 3d strict"], &[], Err(3)),
-        (&["cooldown a.io/b 3d"], &[("1", 1, false), ("2", 2, false)], Err(1)),
-        (&["cooldown a.io/b 3d"], &[("1", 1, false), ("1", 3, false)], Ok(false)),
-        (&["cooldown a.io/b 3d"], &[("1", 1, false), ("2", 1, true)], Ok(true)),
-        (&["cooldown a.io/b 3d strict"], &[("2", 1, true)], Err(2)),
-        (&["cooldown a.io/b 3d strict"], &[("", 3, true)], Ok(false)),
-        (&["cooldown a.io/b:1 3d"], &[("1", 1, false), ("2", 1, false)], Ok(false)),
-        (&["cooldown a.io/b 3d", "released 1"], &[("1", 1, false)], Ok(false)),
-        (&[SIGNED], &[], Err(0)),
-        (&[SIGNED, "passed 0"], &[], Ok(false)),
-        (&[SIGNED, "passed 2"], &[("1", 1, false), ("1", 2, true)], Ok(false)),
-        (&[SIGNED, "passed 2"], &[("1", 1, false)], Err(0)),
-        (&[SIGNED, "passed 1", "cooldown ** 3d"], &[("1", 1, false)], Err(2)),
+fn a_digest_is_served_if_it_or_its_indexes_meet_each_requirement() {
+    let pin = format!("pin a.io/b:1 to {}", seen(1).digest);
+    for (texts, expected) in [
+        (&[COOLDOWN, "tag 1 0"][..], "0"),
+        (&[STRICT], "held 3d"),
+        (&[STRICT, "1 lists 0", "2 lists 0"], "held 1d"),
+        (&[STRICT, "1 lists 0", "3 lists 0"], "0"),
+        (&[STRICT, "3 lists 0", "deleted 3"], "unconfirmed"),
+        (&[STRICT, "1 lists 0", "released 1"], "0"),
+        (&[STRICT, "1 lists 0", &pin], "0"),
+        (&[STRICT, "cooldown a.io/b:edge 3d", "1 lists 0", "tag edge 1"], "0"),
+        (&["cooldown a.io/b:1 3d strict", "require a.io/b:1 passes signed", "tag 1 0"], "0"),
+        (&[SIGNED], "not signed"),
+        (&[SIGNED, "unread 0"], "unknown"),
+        (&[SIGNED, "attachment 0"], "0"),
+        (&[SIGNED, "attachment 0", "recalled 0"], "recalled"),
+        (&[SIGNED, "signed 0", "1 lists 0"], "0"),
+        (&[SIGNED, "signed 2", "2 lists 1", "1 lists 0", "unread 0"], "0"),
+        (&[SIGNED, "signed 1", "1 lists 0", "recalled 1"], "not signed"),
+        (&[SIGNED, "attachment 1", "1 lists 0"], "not signed"),
+        (&[SIGNED, SCANNED, "signed 1", "1 lists 0", "scanned 0"], "0"),
+        (&[SIGNED, "require a.io/b:edge passes nothing", "tag edge 0"], "0"),
+        (&[SIGNED, STRICT, "signed 1", "1 lists 0"], "held 2d"),
+        (&["recalled 50", "0 lists 50"], "recalled"),
     ] {
-        let tag_of = |&(text, days, is_first): &(&str, u32, bool)| DigestTag {
-            tag: text.parse().ok(),
-            seen: seen(days),
-            is_first,
+        let rules = rules_of(texts, "a.io/b");
+        let decision = rules.decide(&Reference::Digest(seen(0).digest), &Known::new(texts, &[]));
+        assert_eq!(outcome(&decision), expected, "{texts:?}");
+    }
+}
+
+#[test]
+fn the_digests_that_any_team_may_get_are_selectable() {
+    let for_data = "require ** passes scanned for data from 2027-02-01";
+    for (texts, history, expected) in [
+        (&["recalled 0"][..], &[0, 1, 2][..], &[1][..]),
+        (&["recalled 50", "0 lists 50"], &[0, 1, 2], &[1]),
+        (&["recalled 0", "evicted 1"], &[0, 1, 2, 3], &[1, 2]),
+        (&[COOLDOWN], &[1, 2, 4, 5, 6], &[1, 4, 6]),
+        (&[SIGNED, "signed 2", "signed 3"], &[0, 1, 2, 3], &[0, 2]),
+        (
+            &[SIGNED, for_data, "signed 0", "signed 1", "scanned 2", "signed 3", "scanned 3"],
+            &[0, 1, 2, 3, 4],
+            &[0, 2, 3],
+        ),
+    ] {
+        let known = Known::new(texts, history);
+        let own: Vec<_> =
+            texts.iter().filter(|text| statement(text).is_none()).map(|text| text.parse().unwrap()).collect();
+        let recalls = texts.iter().filter_map(|text| statement(text)).filter(|(words, _)| *words == "recalled");
+        let recalls = recalls.map(|(_, digest)| Verdict::new(VerdictKind::Recalled, digest)).collect();
+        let rules = ClientRules::of_all_clients(&GroupRules::new(own).unwrap(), TODAY.start())
+            .with_verdicts(Verdicts::by_group(recalls)(GroupId(1)))
+            .of_image("a.io/b");
+
+        let stored = |digest| {
+            Ok::<_, ()>(StoredDigest { facts: known.facts_of(digest), is_cached: !known.says("evicted", digest) })
         };
-        let known = DigestTags { tags: tags.iter().map(tag_of).collect(), served_at: TODAY.start() };
-        let rules = rules_of(texts, "a.io/b");
-        let chosen = rules.choose_digest(seen(0), &known).map(|choice| choice != DigestChoice::Serve(None));
-        let days = |refused| if let Refused::Held(held) = refused { Day::of(held.until).0 - TODAY.0 } else { 0 };
-        assert_eq!(chosen.map_err(days), expected, "{texts:?} {tags:?}");
+        let selectable = rules.selectable(&tag("1"), &known.history, stored);
+        assert_eq!(selectable, Ok(expected.iter().map(|days| seen(*days).digest).collect()), "{texts:?}");
     }
-}
-
-#[test]
-fn a_cooldown_keeps_images_only_while_it_holds_one() {
-    for (history, expected) in [(&[1, 2, 4, 5][..], &[1, 2, 4][..]), (&[4, 1], &[4, 1]), (&[4, 5], &[]), (&[1], &[])] {
-        let history: TagHistory = history.iter().copied().map(seen).collect();
-        let kept = rules_of(&["cooldown ** 3d"], "a.io/b").kept_digests(&[(tag("1"), history)]);
-        assert_eq!(kept, expected.iter().map(|days| seen(*days).digest).collect::<Vec<_>>());
-    }
-}
-
-#[test]
-fn a_held_digest_needs_a_confirmation_unless_the_upstream_had_it_after_its_cooldown() {
-    let needs = |texts: &[&str], history: &[SeenDigest]| {
-        rules_of(texts, "a.io/b").choose(&tag("1"), history, &[]).unwrap().unwrap().is_unconfirmed
-    };
-    let seen_again = |days: u32| SeenDigest { last_seen_at: TODAY.before(days).start(), ..seen(5) };
-    assert!(needs(&["cooldown ** 3d"], &[seen_again(3), seen(9)]));
-    assert!(!needs(&["cooldown ** 3d"], &[seen_again(2), seen(9)]));
-    assert!(!needs(&["cooldown ** 3d", "released 5"], &[seen(5), seen(9)]));
-    assert!(!needs(&["cooldown ** 3d"], &[seen(5)]), "the first digest was not held");
-    assert!(needs(&["cooldown ** 3d strict"], &[seen(5)]));
-}
-
-#[test]
-fn a_withdrawal_holds_only_under_its_name() {
-    assert!(rules_of(&["withdrawn 1"], "a.io/b").blocking(seen(1).digest).is_some());
-    assert!(rules_of(&["withdrawn 1"], "a.io/c").blocking(seen(1).digest).is_none());
-}
-
-#[test]
-fn a_check_keeps_only_the_newest_image_and_the_one_that_is_served_in_its_place() {
-    let history: TagHistory = [0, 1, 2, 3].map(seen).into_iter().collect();
-    let kept = rules_of(&[SIGNED, "passed 2", "passed 3"], "a.io/b").kept_digests(&[(tag("1"), history)]);
-    assert_eq!(kept, [seen(0).digest, seen(2).digest]);
 }
 
 #[test]
 fn workers_get_the_held_digests_and_the_newest_ones_up_to_a_pass() {
     for (texts, expected) in [
         (&[SIGNED][..], &[0, 1, 4][..]),
-        (&[SIGNED, "passed 1"], &[0]),
-        (&[SIGNED, "recalled 0", "passed 4"], &[1]),
-        (&[SIGNED, "cooldown ** 3d", "passed 1", "passed 5"], &[0, 4]),
-        (&["require ** passes signed from 2027-02-01", "passed 1"], &[0]),
+        (&[SIGNED, "signed 1"], &[0]),
+        (&[SIGNED, "recalled 0", "signed 4"], &[1]),
+        (&[SIGNED, COOLDOWN, "signed 1", "signed 5"], &[0, 4]),
+        (&["require ** passes signed from 2027-02-01", "signed 1"], &[0]),
         (&[SIGNED, "require a.io/b passes nothing"], &[]),
     ] {
         let rules = rules_of(texts, "a.io/b");
-        let wanted = rules.to_check(&tag("1"), &[0, 1, 4, 5, 6].map(seen));
+        let wanted = rules.to_check(&tag("1"), &Known::new(texts, &[0, 1, 4, 5, 6])).unwrap();
         let expected = expected.iter().map(|days| seen(*days).digest);
         assert!(wanted.into_iter().map(|(digest, _)| digest).eq(expected), "{texts:?}");
     }

@@ -76,6 +76,15 @@ impl ClientRules {
         Self { rules: rules.clone(), selected: Selection::MAX, verdicts: Verdicts::default(), now, is_worker: false }
     }
 
+    /// Selects the rules that apply to any team in a registry, without the exemptions from checks that only some teams
+    /// have. An image then needs every check that it needs for some team.
+    pub fn of_any_team(rules: &GroupRules, registry: &str, now: Timestamp) -> Self {
+        Self::of_all_clients(rules, now).filtered(|GroupRule { rule, .. }| {
+            let exempts_some = !rule.teams.is_empty() && rule.check.as_ref().is_some_and(CheckName::is_nothing);
+            !exempts_some && rule.registry.as_ref().is_none_or(|only| only == registry)
+        })
+    }
+
     #[must_use]
     pub fn with_verdicts(self, verdicts: Verdicts) -> Self {
         Self { verdicts, ..self }
@@ -160,22 +169,23 @@ impl ImageRules {
         self.pins.as_deref().unwrap_or_default().iter().filter(|pin| !pin.rule.has_ended(self.now()))
     }
 
-    /// Whether a verdict may concern a digest of the image.
-    pub fn has_verdicts(&self) -> bool {
-        !self.matching.verdicts.is_empty()
+    /// Whether the group has recalled any digest.
+    pub fn has_recalls(&self) -> bool {
+        self.matching.verdicts.has_recalls()
     }
 
     /// The verdict that decides about a digest. A recall comes first.
     pub fn verdict_on(&self, digest: Digest) -> Option<&Verdict> {
-        self.matching.verdicts.recall(&digest).or_else(|| self.verdicts.as_ref()?.decisions.get(&digest))
+        self.matching.verdicts.recall(&digest).or_else(|| self.verdicts.as_ref()?.get(&digest))
+    }
+
+    /// The recall of this very digest. See also [`Self::recall_within`].
+    pub fn recall(&self, digest: Digest) -> Option<&Verdict> {
+        self.verdict_on(digest).filter(|verdict| verdict.kind == VerdictKind::Recalled)
     }
 
     pub(super) fn is_released(&self, digest: Digest) -> bool {
         self.verdict_on(digest).is_some_and(|verdict| verdict.kind == VerdictKind::Released)
-    }
-
-    pub fn has_passed(&self, digest: Digest, check: &CheckName) -> bool {
-        self.verdicts.as_ref().and_then(|named| named.passes.get(&digest)).is_some_and(|passed| passed.contains(check))
     }
 
     pub(super) fn is_for_worker(&self) -> bool {

@@ -1,18 +1,23 @@
 //! Decides which checks a digest must have passed. All matching `require` rules apply, unless a more specific one says
 //! `passes nothing`. A released digest needs no check.
 
+use super::evidence::{Evidence, Lookup};
 use super::matching_rules::{ImageRules, input};
 use crate::configuration::rule::{CheckName, Effect, GroupRule};
 use crate::image::digest::Digest;
 use crate::image::name::Tag;
+use crate::records::facts::DigestFacts;
 use crate::time::Timestamp;
+
+/// If this many digests of a tag lack a check, older ones are unlikely to be wanted.
+const FALLBACKS_MAX: usize = 3;
 
 impl ImageRules {
     /// The `require` rules that have not ended, the most specific first.
     fn check_rules(&self) -> impl Iterator<Item = (&GroupRule, &CheckName)> {
         let lasting =
-            self.matching().filter(|one| one.rule.effect == Effect::Require && !one.rule.has_ended(self.now()));
-        lasting.filter_map(|one| Some((one, one.rule.check.as_ref()?)))
+            self.matching().filter(|entry| entry.rule.effect == Effect::Require && !entry.rule.has_ended(self.now()));
+        lasting.filter_map(|entry| Some((entry, entry.rule.check.as_ref()?)))
     }
 
     /// Whether a rule requires a check for any tag of the image, now or later.
@@ -31,37 +36,56 @@ impl ImageRules {
         tag: Option<&Tag>,
         at: Timestamp,
     ) -> impl Iterator<Item = (&'a GroupRule, &'a CheckName)> {
-        let applies = move |(one, _): &(&GroupRule, _)| {
+        let applies = move |(entry, _): &(&GroupRule, _)| {
             !self.is_for_worker()
-                && one.rule.is_in_force(at)
-                && (one.rule.tag.is_none() || one.rule.matches_tag(input(tag).as_ref()))
+                && entry.rule.is_in_force(at)
+                && (entry.rule.tag.is_none() || entry.rule.matches_tag(input(tag).as_ref()))
         };
         self.check_rules().filter(applies).take_while(|(_, check)| !check.is_nothing())
     }
 
-    /// The first rule whose check neither `digest` nor its `index` has passed.
-    pub fn missing_check(&self, tag: Option<&Tag>, digest: Digest, index: Option<Digest>) -> Option<&GroupRule> {
-        let lacks = |check| [digest].into_iter().chain(index).all(|one| self.lacks(one, check));
-        self.required(tag, self.now()).find(|(_, check)| lacks(check)).map(|(rule, _)| rule)
-    }
-
-    /// Whether a digest lacks a check that any tag of the image needs, now or later.
-    pub fn may_lack_check(&self, digest: Digest) -> bool {
-        !self.is_for_worker() && self.check_rules().any(|(_, check)| !check.is_nothing() && self.lacks(digest, check))
-    }
-
     /// The checks that a digest lacks under a tag, including those of rules with a future date.
-    pub fn wanted_checks(&self, tag: Option<&Tag>, digest: Digest) -> Vec<&CheckName> {
-        let dates = self.check_rules().flat_map(|(one, _)| [one.rule.from, one.rule.until]).flatten();
+    pub fn wanted_checks(&self, tag: Option<&Tag>, facts: &DigestFacts) -> Vec<&CheckName> {
+        if self.is_released(facts.digest) || self.recall(facts.digest).is_some() {
+            return Vec::new();
+        }
+
+        let dates = self.check_rules().flat_map(|(rule, _)| [rule.rule.from, rule.rule.until]).flatten();
         let times = dates.filter(|at| *at > self.now()).chain([self.now()]);
         let required = times.flat_map(|at| self.required(tag, at)).map(|(_, check)| check);
-        let mut wanted: Vec<_> = required.filter(|check| self.lacks(digest, check)).collect();
+        let mut wanted: Vec<_> = required.filter(|check| !facts.passed.contains(check)).collect();
         wanted.sort();
         wanted.dedup();
         wanted
     }
 
-    fn lacks(&self, digest: Digest, check: &CheckName) -> bool {
-        !self.has_passed(digest, check) && !self.is_released(digest)
+    /// The digests of a tag that workers should check, each with a check: those that a cooldown holds, and the newest
+    /// others up to one that has passed.
+    ///
+    /// # Errors
+    /// If the facts about one of these digests have to be looked up first.
+    pub fn to_check(&self, tag: &Tag, evidence: &dyn Evidence<'_>) -> Result<Vec<(Digest, &CheckName)>, Lookup> {
+        let mut wanted = Vec::new();
+        if tag.subject().is_some() {
+            return Ok(wanted);
+        }
+
+        let mut fallbacks = 0;
+        for seen in evidence.history() {
+            if self.recall(seen.digest).is_some() || evidence.is_unavailable(seen.digest) {
+                continue;
+            }
+
+            let missing = self.wanted_checks(Some(tag), &*evidence.facts(seen.digest)?);
+            wanted.extend(missing.iter().map(|check| (seen.digest, *check)));
+
+            if self.cooldown(tag).is_none_or(|rule| self.held_until(rule, seen).is_none()) {
+                fallbacks += 1;
+                if missing.is_empty() || fallbacks == FALLBACKS_MAX {
+                    break;
+                }
+            }
+        }
+        Ok(wanted)
     }
 }

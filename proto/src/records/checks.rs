@@ -11,10 +11,6 @@ use crate::time::Timestamp;
 
 /// How long a run belongs to a worker after its last sign of life.
 pub const CLAIM: Duration = Duration::from_secs(30);
-/// An image is in use for this long after a pull. Only such images are checked again.
-pub const IN_USE: Duration = Duration::from_hours(7 * 24);
-/// How long a run and its pass are kept after the last pull.
-pub const CHECKS_KEPT: Duration = Duration::from_hours(30 * 24);
 /// How many characters of the end of a program's output are stored.
 pub const OUTPUT_MAX: usize = 1500;
 /// The most findings of one run, and the most characters of one.

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use crate::day::Day;
 use crate::limits;
 pub use crate::pb::meta::v1::{
-    Counts, HalfHourCounts, LostGateway, PullerCount, PullersPage, PullersQuery, Resolution, RowCount, Series,
-    StatisticsPage, StatisticsQuery, StatisticsRow,
+    Counts, HalfHourCounts, LostGateway, PullerCount, PullersPage, PullersQuery, RecalledImage, Resolution, RowCount,
+    Series, StatisticsPage, StatisticsQuery, StatisticsRow,
 };
 use crate::time::Timestamp;
 

@@ -36,11 +36,12 @@ use crate::image::media_type::MediaType;
 use crate::image::name::{Reference, RepositoryName, Tag};
 use crate::image::namespace::Namespace;
 use crate::image::pattern::Pattern;
-use crate::image::tag_history::{SeenDigest, TagHistory};
+use crate::image::tag_history::TagHistory;
 use crate::metadata::fleet::Report;
 use crate::metadata::query::Consistency;
 use crate::metadata::row::EntryCount;
 use crate::pb::meta::v1 as pb;
+use crate::records::facts::{DigestFacts, FactsKey};
 use crate::records::story::Cause;
 use crate::records::story::search_terms::SearchTerms;
 use crate::text::Note;
@@ -183,7 +184,7 @@ wire_enums! {
     Effect {
         Allow = Allow, Deny = Deny, Warn = Warn, Replace = Replace, Pin = Pin, Cooldown = Cooldown, Require = Require
     }
-    VerdictKind { Recalled = Recalled, Released = Released, Withdrawn = Withdrawn, Passed = Passed }
+    VerdictKind { Recalled = Recalled, Released = Released }
     OnError { Stop = Stop, Next = Next }
     OnNotFound { Stale = Stale, Gone = Gone }
     ProviderKind { Generic = Generic, GitLab = Gitlab, GitHub = Github, Kubernetes = Kubernetes }
@@ -230,9 +231,9 @@ macro_rules! required_messages {
 }
 
 required_messages! {
-    BlobLocation, ClaimRuleSettings, CleanupSettings, ContentAccess, EntryCount, EntryRef, LeaseKey, ProviderSettings,
-    Reference, Report, Route, SealedSecret, SeenDigest, StoreUsage, StoredObject, TagEntry, Token, UpstreamSettings,
-    Usage
+    BlobLocation, ClaimRuleSettings, CleanupSettings, ContentAccess, DigestFacts, EntryCount, EntryRef, FactsKey,
+    LeaseKey, ProviderSettings, Reference, Report, Route, SealedSecret, StoreUsage, StoredObject, TagEntry, Token,
+    UpstreamSettings, Usage
 }
 
 impl<R: Record> WireField<R::Message> for R {

@@ -87,7 +87,7 @@ refusals! {
     FormerAdminToken,
     HasCleanupPolicy(group),
     NoCheckRun,
-    TooManyCheckRuns(limit),
+    TooManyDigests(limit),
 }
 
 variant_by_variant! {
@@ -148,5 +148,6 @@ variant_by_variant! {
     }
     values {
         [Changed::Purged(entry)] = Purged(entry),
+        [Changed::Passes(change)] = Passes(change),
     }
 }

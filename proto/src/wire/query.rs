@@ -23,6 +23,7 @@ variant_by_variant! {
         [Query::Configuration] = Configuration as AllQuery {},
         [Query::TagEntry { upstream, repository, tag }] = TagEntry as TagEntryQuery { upstream, repository, tag },
         [Query::FetchedFrom { upstream, repository }] = FetchedFrom as FetchedFromQuery { upstream, repository },
+        [Query::NewestTags { upstream, repository }] = NewestTags as NewestTagsQuery { upstream, repository },
         [Query::IsSignedOut { owner, ends_at }] = IsSignedOut as SignOut { owner, ends_at },
         [Query::Images { group, digests }] = Images as ImagesQuery { group, digests },
         [Query::EntryCounts] = EntryCounts as AllQuery {},
@@ -31,7 +32,9 @@ variant_by_variant! {
     }
     values {
         [Query::Route(key)] = Route(key),
-        [Query::DigestTags(query)] = DigestTags(query),
+        [Query::Facts(query)] = Facts(query),
+        [Query::FactsCount(group)] = FactsCount(group),
+        [Query::InUse(query)] = InUse(query),
         [Query::Content(query)] = Content(query),
         [Query::Usage(entry)] = Usage(entry),
         [Query::Entries(query)] = Entries(query),
@@ -51,13 +54,16 @@ variant_by_variant! {
     messages {
         [QueryResponse::Route(route)] = Route as RouteView { route },
         [QueryResponse::TagEntry(entry)] = TagEntry as TagEntryView { entry },
+        [QueryResponse::NewestTags(tags)] = NewestTags as TagViews { tags },
         [QueryResponse::Usage(usage)] = Usage as UsageView { usage },
         [QueryResponse::Entry(entry)] = Entry as EntryView { entry },
         [QueryResponse::Tokens(tokens)] = Tokens as TokensView { tokens },
     }
     values {
         [QueryResponse::Configuration(configuration)] = Configuration(configuration),
-        [QueryResponse::DigestTags(tags)] = DigestTags(tags),
+        [QueryResponse::Facts(page)] = Facts(page),
+        [QueryResponse::FactsCount(count)] = FactsCount(count),
+        [QueryResponse::InUse(page)] = InUse(page),
         [QueryResponse::FetchedFrom(is_fetched)] = FetchedFrom(is_fetched),
         [QueryResponse::IsSignedOut(is_signed_out)] = IsSignedOut(is_signed_out),
         [QueryResponse::Content(view)] = Content(view),

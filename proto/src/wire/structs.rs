@@ -20,15 +20,18 @@ use crate::configuration::upstream::{Credentials, Rotation, Upstream};
 use crate::configuration::verdict::Verdict;
 use crate::configuration::webhook::Webhook;
 use crate::configuration::{Configuration, ConfigurationQuota};
-use crate::image::tag_history::{DigestTag, DigestTags, SeenDigest};
+use crate::image::tag_history::SeenDigest;
 use crate::metadata::command::{CreateRegistry, CreateToken, UpdateRegistry};
 use crate::metadata::fleet::{Fleet, Report};
 use crate::metadata::outcome::Change;
 use crate::metadata::query::{
-    ContentQuery, ContentView, DigestTagsQuery, EntryPage, EntryQuery, ImagesView, TagView, TokenView, UpstreamContent,
+    ContentQuery, ContentView, EntryPage, EntryQuery, ImagesView, TagView, TokenView, UpstreamContent,
 };
 use crate::metadata::row::{Counters, EntryCount, EntryUse, Indexed, LastUse, Lease, Purge, Session, SweepProgress};
 use crate::pb::meta::v1 as pb;
+use crate::records::facts::{
+    DigestFacts, DigestRecord, FactsKey, FactsPage, FactsQuery, ImageInUse, InUsePage, InUseQuery, PassesChanged,
+};
 use crate::records::story::Story;
 use crate::records::story::search::StoryQuery;
 use crate::time::WrongClock;
@@ -52,7 +55,7 @@ macro_rules! used_directly {
 }
 
 used_directly! {
-    CheckReport, CheckRun, ChecksPage, ChecksQuery, Findings, Outbox, Outboxes,
+    CheckReport, CheckRun, ChecksPage, ChecksQuery, FactsCount, Findings, Outbox, Outboxes,
     Counts, Evicted, GroupUsage, HalfHourCounts, LostGateway, PullerCount, PullersPage, PullersQuery, RowCount, StatisticsPage, StatisticsQuery, StatisticsRow, StorySpace,
     WarmUp
 }
@@ -83,7 +86,7 @@ field_by_field! {
     Group { id, path, created_at, rules, teams, webhooks }
     Webhook { name, host, sealed, teams, reports_moves, own_url, created_at }
     Team { name, members }
-    Verdict { kind, digest, group, name, cause, author, reason, at, check }
+    Verdict { kind, digest, group, name, cause, author, reason, at, only_in, is_incomplete }
     Registry {
         id, group, name, description, anonymous_pull, routing, created_at, updated_at, warm_up, prefix, chosen_prefix,
         official_images
@@ -122,11 +125,8 @@ field_by_field! {
     ContentAccess { size, media_type, kind, created_at, create_revision, upstream_epoch }
     TagEntry { digest, checked_at, created_at, updated_at, upstream_etag, gone_since, upstream_epoch, history }
     SeenDigest { digest, first_seen_at, last_seen_at }
-    ImagesView { tags, platforms, lost_gateways, uncached }
+    ImagesView { tags, platforms, lost_gateways, uncached, indexes, blobs }
     TagView { entry, history }
-    DigestTagsQuery { upstreams, repository, digest }
-    DigestTags { tags, served_at }
-    DigestTag { tag, seen, is_first }
     Descriptor { digest, size, media_type, kind }
     Usage { downloads, downloaded_at }
     Touch { entry, group, downloads, downloaded_at }
@@ -137,6 +137,17 @@ field_by_field! {
     UpstreamContent { upstream, access, descriptor, reusable_from }
     EntryQuery { upstream, search, page, per_page, reserved, repository }
     EntryPage { entries, has_next, total, is_cut }
+
+    // Facts about digests.
+    DigestRecord { first_seen_at, confirmed_at, last_used_at, platform_used_at, passed, indexes, tags, upstream, repository }
+    FactsKey { group, name, digest }
+    DigestFacts { digest, first_seen_at, confirmed_at, passed, tags, indexes, platforms }
+    FactsQuery { group, name, upstreams, repository, digests, with_lineage, with_platforms }
+    FactsPage { revision, facts }
+    PassesChanged { key, passed, revision }
+    InUseQuery { group, name, now, after }
+    ImageInUse { upstream, repository, facts }
+    InUsePage { images, next }
 
     // Types that track the objects in the blob store, and their eviction.
     StoredObject { size, kind, last_used, protected_position, group, is_unread }

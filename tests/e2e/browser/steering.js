@@ -136,7 +136,10 @@ async function story({ newPage, inspect, step }) {
     await page.getByLabel("Hold for").fill("3d");
     await click("Show whom it would hit");
     await inspect(page, "rule-cooldown");
-    await addRule();
+    await click("Add the rule");
+    await text("It would set 1 tag back to an earlier image at once, such as docker.io/library/python:3.13.");
+    await click("Add it anyway");
+    await page.locator(".notice").waitFor();
     assert.equal(pulled("data"), original);
     await page.goto("/ui/images/library/python:3.13?registry=1");
     await text("A newer image is held until");

@@ -262,8 +262,9 @@ impl RuledPull {
         let image = match self.digest {
             None => history.iter().rfind(is_old).or(first).map(|seen| seen.1),
             Some(image) => {
-                let is_served =
-                    history.iter().filter(is_old).chain(first).any(|seen| seen.1 == image) || has(Effect::Pin(image));
+                // Only a strict cooldown refuses a digest.
+                let is_old_enough = history.iter().filter(is_old).any(|seen| seen.1 == image);
+                let is_served = is_old_enough || (!is_strict && is_usable(image)) || has(Effect::Pin(image));
                 is_served.then_some(image)
             }
         };

@@ -3,7 +3,7 @@
 
 use anyhow::{anyhow, bail};
 use roadstead_api::{
-    Explanation, ExplanationQuery, Freshness, GroupName, Rule, RuleChange, TagDigest, VerdictChange, VerdictKind, v1,
+    Effect, Explanation, ExplanationQuery, Freshness, GroupName, Rule, RuleChange, TagDigest, VerdictChange, v1,
 };
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_cli_common::text_forms::aligned;
@@ -153,13 +153,12 @@ fn held_digest<'a>(explained: &'a Explanation, start: Option<&String>) -> Result
     // A strict cooldown also holds a name without a tag, such as `alpine@sha256:…`, which has no history.
     let by_digest = Some(&explained.reference).filter(|text| text.contains(':') && explained.refused.is_some());
     // The first digest at a host is served, but held for a name that another upstream has had before.
-    let is_held = |seen: &&TagDigest| match seen.verdict {
-        Some(verdict) => verdict == VerdictKind::Withdrawn && start.is_some(),
-        None => {
-            seen.held_until.is_some()
-                || seen.missing_check.is_some()
-                || (history.len() == 1 && explained.by_rules.selected_by.is_some())
-        }
+    let is_held = |seen: &&TagDigest| {
+        // A digest that the tag skips without a visible reason has not been confirmed by its upstream.
+        let is_skipped = explained.refused.is_some() || explained.digest.as_ref() != Some(&seen.digest);
+        let has_cooldown = explained.by_rules.selected_by.as_ref().is_some_and(|by| by.rule.effect == Effect::Cooldown);
+        let may_be_held = has_cooldown && (history.len() == 1 || (is_skipped && start.is_some()));
+        seen.verdict.is_none() && (seen.held_until.is_some() || seen.missing_check.is_some() || may_be_held)
     };
 
     seen.filter(is_held).map(|seen| &seen.digest).or(by_digest).ok_or_else(|| {
@@ -191,7 +190,7 @@ fn pin_change(command: &Command, explained: &Explanation) -> Result<Option<RuleC
     let before = history
         .iter()
         .skip(served + 1)
-        .find(|seen| seen.held_until.is_none() && seen.missing_check.is_none() && !seen.is_blocked());
+        .find(|seen| seen.held_until.is_none() && seen.missing_check.is_none() && !seen.is_recalled());
     let digest = match (digest, explained.pin().and_then(|pin| pin.digest.as_ref())) {
         (Some(start), _) => &find_by_prefix(explained, start)?.digest,
         // The pinned digest is kept, so that repeating the command does not roll the tag back further.
@@ -204,8 +203,8 @@ fn pin_change(command: &Command, explained: &Explanation) -> Result<Option<RuleC
         ),
     };
 
-    if history.iter().any(|seen| seen.digest == *digest && seen.is_blocked()) {
-        bail!("{} is recalled or withdrawn, which no pin overrules; see `roadstead image recall`", cell(digest));
+    if history.iter().any(|seen| seen.digest == *digest && seen.is_recalled()) {
+        bail!("{} is recalled, which no pin overrules; see `roadstead image recall`", cell(digest));
     }
 
     let fields = RuleFields {

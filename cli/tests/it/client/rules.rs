@@ -147,7 +147,7 @@ async fn a_cooldown_is_added_explained_released_and_removed() {
     let (console, newer) = with_moved_tag().await;
     assert!(
         console
-            .does(&["rule", "add", "cooldown ** 72h", "--reason", "poisoned releases"])
+            .does(&["rule", "add", "cooldown ** 72h", "--reason", "poisoned releases", "--yes"])
             .contains("The rule was added. It holds in all registries of the group.")
     );
     let again = console.does(&["rule", "add", "cooldown ** 3d", "--reason", "poisoned releases"]);
@@ -228,7 +228,7 @@ async fn a_release_does_not_skip_a_check_unasked() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_roll_back_selects_no_held_image() {
     let (console, _) = with_moved_tag().await;
-    console.does(&["rule", "add", "cooldown ** 3d"]);
+    console.does(&["rule", "add", "cooldown ** 3d", "--yes"]);
     console.does(&["tag", "release", IMAGE]);
     assert!(console.fails(1, &["tag", "pin", IMAGE, "--reason", "it crashes"]).contains("a cooldown holds it"));
 }
@@ -236,7 +236,7 @@ async fn a_roll_back_selects_no_held_image() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_warm_up_downloads_the_held_image_too() {
     let (console, _) = with_moved_tag().await;
-    console.does(&["rule", "add", "cooldown ** 3d"]);
+    console.does(&["rule", "add", "cooldown ** 3d", "--yes"]);
     let held = Image::builder(78).layers(&[100]).build();
     console.world.upstream.push("library/demo", TAG, &held);
     console.does(&["image", "warm", IMAGE]);

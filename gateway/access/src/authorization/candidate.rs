@@ -11,7 +11,7 @@ use roadstead_proto::epoch::Revision;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_proto::image::namespace::Namespace;
-use roadstead_proto::policy::{ImageRules, Pin, Refused};
+use roadstead_proto::policy::{ImageRules, Obstacle, Pin};
 use roadstead_proto::records::story::Step;
 use roadstead_proto::time::Timestamp;
 
@@ -109,10 +109,12 @@ impl Candidate {
         Some(Denial::of_group(rule, Some(upstream)))
     }
 
-    /// The refusal of a digest from `upstream`, if it is recalled or withdrawn.
-    pub fn blocking(&self, upstream: UpstreamId, digest: Digest) -> Option<Denial> {
-        let verdict = self.rules_at(upstream)?.blocking(digest)?;
-        Some(Denial::of_choice(Refused::Blocked(verdict), upstream))
+    /// The refusal of the requested digest, if it is recalled under the name at any of the upstreams.
+    pub fn requested_recall(&self) -> Option<Denial> {
+        let digest = *self.reference.as_ref()?.digest()?;
+        let mut upstreams = self.permit.registry().upstreams.iter().zip(&self.rules);
+        upstreams
+            .find_map(|(view, rules)| Denial::of_obstacle(Obstacle::Recalled(rules.recall(digest)?), view.upstream.id))
     }
 
     /// The full name at the first upstream, with the tag.

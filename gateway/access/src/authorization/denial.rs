@@ -8,31 +8,50 @@ use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::rule::{CheckName, Effect, GroupRule, Rule, time_text};
 use roadstead_proto::configuration::verdict::Verdict;
 use roadstead_proto::image::digest::Digest;
-use roadstead_proto::policy::{Held, Refused};
+use roadstead_proto::policy::Obstacle;
 use roadstead_proto::time::Timestamp;
 
 /// The maximum length of a rule's text in the statistics of refused pulls, in characters.
 const COUNTED_RULE_MAX: usize = 400;
 
-/// The reason why a rule refuses a pull. Its `Display` text is shown to the client.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+const RELEASE_HINT: &str = "; a maintainer can end that with `roadstead tag release`";
+
+/// The refusal of a pull. Its `Display` text is shown to the client.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Denial {
-    /// The name of the upstream that has the rule. `None` for a rule of the group.
-    upstream: Option<String>,
+    reason: Reason,
     /// The upstream that the image would have come from.
     source: Option<UpstreamId>,
-    /// The position (starting at 1) and the content of the rule that denied the image. `None` if the image was denied
-    /// because it matches none of the allow rules.
-    pub(super) rule: Option<(usize, Rule)>,
-    /// Set if a cooldown rule withholds the image because it is too new: the time from which it may be pulled.
-    pub held_until: Option<Timestamp>,
     /// The name of the replacement image, if a rule replaced the requested image and that replacement was denied.
     replacement: Option<String>,
-    /// The recall or withdrawal, if that and no rule is the reason.
-    verdict: Option<Box<Verdict>>,
-    /// Set if the rule requires a check.
-    pub unchecked: Option<Box<Unchecked>>,
-    is_of_worker: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Reason {
+    /// A rule denies the image, replaces it with one that no upstream serves, or pins it to a missing digest.
+    Rule(NumberedRule),
+    /// The named upstream has `allow` rules, and none of them matches.
+    NotAllowed {
+        upstream: String,
+    },
+    Held {
+        rule: NumberedRule,
+        until: Timestamp,
+    },
+    Unconfirmed(NumberedRule),
+    Unchecked(NumberedRule, Unchecked),
+    Recalled(Verdict),
+    /// The client is a worker, and has asked for something that it need not check.
+    Worker,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct NumberedRule {
+    /// The position in the list of rules, from 1.
+    number: usize,
+    rule: Box<Rule>,
+    /// The name of the upstream that has the rule. `None` for a rule of the group.
+    upstream: Option<String>,
 }
 
 /// A digest that has not passed a check.
@@ -58,76 +77,126 @@ pub struct RuleRefusal {
     pub may_fall_back: bool,
 }
 
+impl From<&GroupRule> for NumberedRule {
+    fn from(rule: &GroupRule) -> Self {
+        Self { number: rule.number, rule: Box::new(rule.rule.clone()), upstream: None }
+    }
+}
+
 impl Denial {
-    /// Creates the denial of an image by an upstream's rules. `rule` is the index of the deciding rule, if there is
-    /// one.
-    pub(super) fn of_upstream(view: &UpstreamView, rule: Option<usize>) -> Self {
+    fn new(reason: Reason, source: Option<UpstreamId>) -> Self {
+        Self { reason, source, replacement: None }
+    }
+
+    /// The denial of an image by an upstream's rules. `index` is the position of the deciding rule, if there is one.
+    pub(super) fn of_upstream(view: &UpstreamView, index: Option<usize>) -> Self {
         let settings = &view.upstream.settings;
-        let rule = rule.and_then(|index| Some((index + 1, settings.rules.as_slice().get(index)?.clone())));
-        let upstream = Some(settings.name.clone());
-        Self { upstream, source: Some(view.upstream.id), rule, ..Self::default() }
+        let upstream = settings.name.clone();
+        let reason = match index.and_then(|index| Some((index + 1, settings.rules.as_slice().get(index)?))) {
+            Some((number, rule)) => {
+                Reason::Rule(NumberedRule { number, rule: Box::new(rule.clone()), upstream: Some(upstream) })
+            }
+            None => Reason::NotAllowed { upstream },
+        };
+        Self::new(reason, Some(view.upstream.id))
     }
 
     pub(super) fn of_group(rule: &GroupRule, source: Option<UpstreamId>) -> Self {
-        let rule = Some((rule.number, rule.rule.clone()));
-        Self { source, rule, ..Self::default() }
+        Self::new(Reason::Rule(rule.into()), source)
     }
 
-    /// Creates the denial of an image that is too new: a cooldown rule withholds images until they reach a minimum age.
-    /// `source` is the upstream that has the image.
-    pub fn of_cooldown(held: Held<'_>, source: UpstreamId) -> Self {
-        Self { held_until: Some(held.until), ..Self::of_group(held.rule, Some(source)) }
-    }
-
-    /// Creates the denial of an image from `source` that has no acceptable digest.
-    pub fn of_choice(refused: Refused<'_>, source: UpstreamId) -> Self {
-        match refused {
-            Refused::Held(held) => Self::of_cooldown(held, source),
-            Refused::Unconfirmed(rule) => Self::of_group(rule, Some(source)),
-            Refused::Unchecked(rule, digest) => {
-                let unchecked = |check| Box::new(Unchecked { digest, check, failure: None, is_imminent: false });
-                Self { unchecked: rule.rule.check.clone().map(unchecked), ..Self::of_group(rule, Some(source)) }
+    /// The denial of an image from `source` that has no acceptable digest. `None` for [`Obstacle::Unavailable`], which
+    /// is a failure and not a refusal.
+    pub fn of_obstacle(obstacle: Obstacle<'_>, source: UpstreamId) -> Option<Self> {
+        let reason = match obstacle {
+            Obstacle::Recalled(recall) => Reason::Recalled(recall.clone()),
+            Obstacle::Unchecked { rule, check, digest } => {
+                let unchecked = Unchecked { digest, check: check.clone(), failure: None, is_imminent: false };
+                Reason::Unchecked(rule.into(), unchecked)
             }
-            Refused::Blocked(verdict) => {
-                Self { source: Some(source), verdict: Some(Box::new(verdict.clone())), ..Self::default() }
-            }
-        }
+            Obstacle::Held { rule, until } => Reason::Held { rule: rule.into(), until },
+            Obstacle::Unconfirmed(rule) => Reason::Unconfirmed(rule.into()),
+            Obstacle::Unavailable => return None,
+        };
+        Some(Self::new(reason, Some(source)))
     }
 
-    /// Creates the denial for a tag that `rule` pins to a fixed digest. It is used if neither the cache nor an upstream
-    /// has that digest.
+    /// The denial of a tag that `rule` pins to a digest which neither the cache nor an upstream has.
     pub fn of_pin(rule: &GroupRule) -> Self {
         Self::of_group(rule, None)
     }
 
     pub(super) fn of_worker() -> Self {
-        Self { is_of_worker: true, ..Self::default() }
-    }
-
-    pub fn is_of_group(&self) -> bool {
-        self.upstream.is_none()
+        Self::new(Reason::Worker, None)
     }
 
     /// Names the denied image, if it is the replacement of the requested one.
     pub(super) fn of_replacement(self, replacement: Option<String>) -> Self {
         Self { replacement, ..self }
     }
+
+    pub fn is_of_group(&self) -> bool {
+        !matches!(self.reason, Reason::NotAllowed { .. }) && self.rule().is_none_or(|rule| rule.upstream.is_none())
+    }
+
+    /// Whether the rule names an image to use instead.
+    pub(super) fn has_suggestion(&self) -> bool {
+        self.rule().is_some_and(|rule| rule.rule.instead.is_some())
+    }
+
+    /// The missing check, if that is the reason.
+    pub fn unchecked(&self) -> Option<&Unchecked> {
+        if let Reason::Unchecked(_, unchecked) = &self.reason { Some(unchecked) } else { None }
+    }
+
+    pub fn unchecked_mut(&mut self) -> Option<&mut Unchecked> {
+        if let Reason::Unchecked(_, unchecked) = &mut self.reason { Some(unchecked) } else { None }
+    }
+
+    fn rule(&self) -> Option<&NumberedRule> {
+        match &self.reason {
+            Reason::Rule(rule) | Reason::Held { rule, .. } | Reason::Unconfirmed(rule) | Reason::Unchecked(rule, _) => {
+                Some(rule)
+            }
+            Reason::NotAllowed { .. } | Reason::Recalled(_) | Reason::Worker => None,
+        }
+    }
 }
 
 impl From<&Denial> for RuleRefusal {
     fn from(denial: &Denial) -> Self {
-        let rule = match (&denial.rule, &denial.upstream) {
-            (None, Some(_)) => "no allow rule matches".to_owned(),
-            (None, None) => format!("{REFUSED_BY_GROUP}recalled or withdrawn digests"),
-            (Some((_, rule)), Some(_)) => rule.to_string(),
-            (Some((_, rule)), None) => format!("{REFUSED_BY_GROUP}{rule}"),
+        let rule = match (denial.rule(), &denial.reason) {
+            (Some(NumberedRule { rule, upstream: Some(_), .. }), _) => rule.to_string(),
+            (Some(NumberedRule { rule, .. }), _) => format!("{REFUSED_BY_GROUP}{rule}"),
+            (None, Reason::Recalled(_)) => format!("{REFUSED_BY_GROUP}recalled digests"),
+            (None, Reason::Worker) => format!("{REFUSED_BY_GROUP}images that a worker need not check"),
+            (None, _) => "no allow rule matches".to_owned(),
         };
-        let unchecked = denial.unchecked.as_ref().map(|unchecked| unchecked.digest);
-        Self {
-            upstream: denial.source,
-            rule: rule.chars().take(COUNTED_RULE_MAX).collect(),
-            digest: denial.verdict.as_ref().map(|verdict| verdict.digest).or(unchecked),
-            may_fall_back: false,
+        let digest = match &denial.reason {
+            Reason::Recalled(recall) => Some(recall.digest),
+            Reason::Unchecked(_, unchecked) => Some(unchecked.digest),
+            _ => None,
+        };
+        let rule = rule.chars().take(COUNTED_RULE_MAX).collect();
+        Self { upstream: denial.source, rule, digest, may_fall_back: false }
+    }
+}
+
+impl NumberedRule {
+    /// The rule's own reason and suggestion, to be appended to a sentence.
+    fn advice(&self) -> String {
+        let reason = self.rule.reason.as_ref().map(|reason| format!(": {reason}"));
+        let instead = self.rule.instead.as_ref().map(|instead| format!("; use {instead} instead"));
+        reason.into_iter().chain(instead).collect()
+    }
+}
+
+impl fmt::Display for NumberedRule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { number, rule, upstream } = self;
+        match upstream {
+            Some(name) => write!(f, "rule {number} of upstream `{name}` ({rule})"),
+            None => write!(f, "rule {number} of the group ({rule})"),
         }
     }
 }
@@ -137,46 +206,33 @@ impl fmt::Display for Denial {
         if let Some(image) = &self.replacement {
             write!(f, "it is replaced by {image}, and ")?;
         }
-        if self.is_of_worker {
-            return f.write_str("the token of a worker pulls only by digest, and only the images that need its check");
-        }
-        if let Some(verdict) = &self.verdict {
-            return verdict.fmt(f);
-        }
 
-        let owner = match &self.upstream {
-            Some(name) => format!("upstream `{name}`"),
-            None => "the group".to_owned(),
-        };
-        let Some((position, rule)) = &self.rule else { return write!(f, "no rule of {owner} allows it") };
-        let named = format!("rule {position} of {owner} ({rule})");
-        match self.held_until {
-            Some(until) => write!(f, "it is new, and held until {} by {named}", time_text(until))?,
-            None if let Some(Unchecked { digest, check, failure, .. }) = self.unchecked.as_deref() => match failure {
-                Some(line) => write!(f, "{digest} has failed the check `{check}` ({line}), which {named} requires")?,
-                None => write!(f, "{digest} waits for a worker to run the check `{check}`, which {named} requires")?,
+        match &self.reason {
+            Reason::Rule(rule) => match rule.rule.effect {
+                Effect::Replace => {
+                    write!(f, "{rule} replaces it with an image that no upstream of the registry serves")
+                }
+                Effect::Pin => write!(f, "{rule} pins it to a digest that is neither cached nor at an upstream"),
+                _ => write!(f, "{rule} forbids it{}", rule.advice()),
             },
-            None if rule.effect == Effect::Replace => {
-                return write!(f, "{named} replaces it with an image that no upstream of the registry serves");
+            Reason::NotAllowed { upstream } => write!(f, "no rule of upstream `{upstream}` allows it"),
+            Reason::Held { rule, until } => {
+                write!(f, "it is new, and held until {} by {rule}{}{RELEASE_HINT}", time_text(*until), rule.advice())
             }
-            None if rule.effect == Effect::Pin => {
-                return write!(f, "{named} pins it to a digest that is neither cached nor at an upstream");
+            Reason::Unconfirmed(rule) => {
+                write!(f, "{rule} has held it, and its upstream does not confirm that it still exists")
             }
-            None if rule.effect == Effect::Cooldown => {
-                return write!(f, "{named} has held it, and its upstream does not confirm that it still exists");
+            Reason::Unchecked(rule, Unchecked { digest, check, failure, .. }) => {
+                match failure {
+                    Some(line) => write!(f, "{digest} has failed the check `{check}` ({line})")?,
+                    None => write!(f, "{digest} waits for a worker to run the check `{check}`")?,
+                }
+                write!(f, ", which {rule} requires{}{RELEASE_HINT}", rule.advice())
             }
-            None => write!(f, "{named} forbids it")?,
+            Reason::Recalled(recall) => recall.fmt(f),
+            Reason::Worker => {
+                f.write_str("the token of a worker pulls only by digest, and only the images that need its check")
+            }
         }
-
-        if let Some(reason) = &rule.reason {
-            write!(f, ": {reason}")?;
-        }
-        if let Some(instead) = &rule.instead {
-            write!(f, "; use {instead} instead")?;
-        }
-        if self.held_until.is_some() || self.unchecked.is_some() {
-            f.write_str("; a maintainer can end that with `roadstead tag release`")?;
-        }
-        Ok(())
     }
 }

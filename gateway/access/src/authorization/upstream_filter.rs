@@ -46,8 +46,7 @@ pub(super) fn apply(
         }
     }
 
-    let has_replacement = |denial: &Denial| denial.rule.as_ref().is_some_and(|(_, rule)| rule.instead.is_some());
-    let reported = denials.iter().position(has_replacement).unwrap_or(0);
+    let reported = denials.iter().position(Denial::has_suggestion).unwrap_or(0);
     (view.reduced(allowed), denials.into_iter().nth(reported))
 }
 

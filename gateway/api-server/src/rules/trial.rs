@@ -48,6 +48,14 @@ fn full_name(configuration: &Configuration, image: &PulledImage) -> String {
     }
 }
 
+/// The rules of a group after `rule` has been added.
+pub(crate) fn with_rule(rules: &GroupRules, rule: &Rule) -> Result<GroupRules, RulesError> {
+    let others = rules.filtered(|other| !other.has_subject_of(rule));
+    // The new rule is put first, so that a validation error refers to it as "rule 1". The endpoint that really adds a
+    // rule reports the same number.
+    GroupRules::new([vec![rule.clone()], others.to_vec()].concat())
+}
+
 impl<'a> RuleTrialReport<'a> {
     /// Starts a dry run of `rule` against past pulls, as if it were appended to the rules of `upstream`.
     pub fn new(configuration: &'a Configuration, upstream: &Upstream, rule: &Rule) -> Result<Self, RulesError> {
@@ -64,19 +72,15 @@ impl<'a> RuleTrialReport<'a> {
     }
 
     /// Starts a dry run of `rule` against past pulls, as if it were added to the rules of `group`. If `rule` has a
-    /// future start date, all rules are evaluated as of that date. A `require` rule applies to the tags that are `unchecked`.
+    /// future start date, all rules are evaluated as of that date.
     pub fn of_group(
         configuration: &'a Configuration,
         group: &Group,
         rule: &'a Rule,
-        unchecked: HashSet<(String, Option<String>)>,
         now: Timestamp,
     ) -> Result<Self, RulesError> {
         let at = rule.from.map_or(now, |from| from.max(now));
-        let others = group.rules.filtered(|other| !other.has_subject_of(rule));
-        // The new rule is put first, so that a validation error refers to it as "rule 1". The endpoint that really adds
-        // a rule reports the same number.
-        let rules = GroupRules::new([vec![rule.clone()], others.to_vec()].concat())?;
+        let rules = with_rule(&group.rules, rule)?;
 
         let teams = group.teams.clone();
         let applies = move |AccountPulls { image, registry, account, .. }: &AccountPulls| {
@@ -88,7 +92,6 @@ impl<'a> RuleTrialReport<'a> {
                 Effect::Deny | Effect::Replace => rules.denying_or_replacing(tag),
                 _ if rules.denying_or_replacing(tag).is_some() => None,
                 Effect::Pin => tag.and_then(|tag| rules.pin(tag)).map(|pin| pin.rule),
-                Effect::Require if !unchecked.contains(&(name, tag.map(ToString::to_string))) => None,
                 Effect::Require => rules
                     .required(tag, at)
                     .map(|(required_rule, _)| required_rule)
@@ -159,6 +162,25 @@ impl<'a> RuleTrialReport<'a> {
             } else {
                 self.is_complete = false;
             }
+        }
+    }
+
+    /// The images that the rule matches, each with the accounts that have pulled it.
+    pub fn matched(&self) -> BTreeMap<&PulledImage, Vec<&str>> {
+        let mut matched = BTreeMap::<_, Vec<_>>::new();
+        for (image, account) in self.refused.keys() {
+            matched.entry(image).or_default().push(account.as_str());
+        }
+        matched
+    }
+
+    /// Keeps only the pulls of those images and accounts that `is_affected` selects.
+    pub fn retain(&mut self, is_affected: impl Fn(&PulledImage, &str) -> bool) {
+        self.refused.retain(|(image, account), _| is_affected(image, account));
+
+        self.total = Counts::default();
+        for counts in self.refused.values() {
+            self.total.add(*counts);
         }
     }
 

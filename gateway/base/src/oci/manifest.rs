@@ -136,6 +136,10 @@ const STATEMENT_TYPES: [&str; 10] = [
     "text/spdx",
 ];
 
+pub(super) fn is_statement_type(media_type: &str) -> bool {
+    STATEMENT_TYPES.iter().any(|start| media_type.starts_with(start))
+}
+
 impl<'a> ManifestOutline<'a> {
     /// The outline is empty if `bytes` cannot be parsed.
     fn of(bytes: &'a [u8]) -> Self {
@@ -145,40 +149,11 @@ impl<'a> ManifestOutline<'a> {
     fn is_statement(&self) -> bool {
         let has_statement_type = |layer: &&RawValue| {
             let layer = parse_descriptor(layer, ContentKind::Blob);
-            layer.is_some_and(|layer| STATEMENT_TYPES.iter().any(|start| layer.media_type.as_str().starts_with(start)))
+            layer.is_some_and(|layer| is_statement_type(layer.media_type.as_str()))
         };
         let layers = self.layers.as_ref().map_or(&[][..], |layers| &layers.0);
         self.manifests.is_none() && !layers.is_empty() && layers.iter().all(has_statement_type)
     }
-}
-
-/// Whether all layers of a manifest are signatures, attestations or bills of materials. The field
-/// `subject` proves nothing, because a publisher can add it to any image.
-pub fn is_statement(bytes: &[u8]) -> bool {
-    ManifestOutline::of(bytes).is_statement() && !has_ambiguous_field(bytes)
-}
-
-/// Whether a client in Go, which accepts field names in any case, may find other layers than this module does.
-fn has_ambiguous_field(bytes: &[u8]) -> bool {
-    let manifest = serde_json::from_slice::<serde_json::Value>(bytes).unwrap_or_default();
-    let objects = manifest["layers"].as_array().into_iter().flatten().chain([&manifest]);
-    objects.filter_map(|object| object.as_object()).flat_map(|object| object.keys()).any(|key| {
-        let is_variant = |name: &&str| key != name && key.eq_ignore_ascii_case(name);
-        !key.is_ascii() || ["layers", "manifests", "mediaType"].iter().any(is_variant)
-    })
-}
-
-/// Whether the manifest names the configuration of an image or a chart. Then a client may run it, whatever its layers
-/// claim to be. All values are searched, because clients in Go accept field names in any case.
-pub fn may_run(bytes: &[u8]) -> bool {
-    let text = serde_json::from_slice::<serde_json::Value>(bytes).unwrap_or_default().to_string();
-    ["image.config", "container.image", "helm.config"].iter().any(|config| text.contains(config))
-}
-
-/// Whether the manifest is an index, and no client could also read it as an image.
-pub fn is_only_index(bytes: &[u8]) -> bool {
-    serde_json::from_slice::<Shape<'_>>(bytes)
-        .is_ok_and(|shape| shape.manifests.is_some() && shape.layers.is_none() && shape.fs_layers.is_none())
 }
 
 /// Whether the manifest describes a single image or another artifact, such as a Helm chart. False for an index, and for
@@ -266,14 +241,6 @@ mod tests {
     const DIGEST: &str = "sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 
     #[test]
-    fn an_image_cannot_pose_as_a_signature_by_the_case_of_a_field() {
-        let layer = format!(r#""mediaType":"application/vnd.in-toto+json","digest":"{DIGEST}","size":1"#);
-        assert!(is_statement(format!(r#"{{"layers":[{{{layer}}}]}}"#).as_bytes()));
-        assert!(!is_statement(format!(r#"{{"layers":[{{{layer}}}],"Layers":[]}}"#).as_bytes()));
-        assert!(!is_statement(format!(r#"{{"layers":[{{{layer},"mediatype":"a"}}]}}"#).as_bytes()));
-    }
-
-    #[test]
     fn indexes_signatures_and_attestations_are_not_images() {
         let with_layer = |kind| format!(r#"{{"layers":[{{"mediaType":"{kind}","digest":"{DIGEST}","size":1}}]}}"#);
         for (manifest, expected) in [
@@ -286,21 +253,6 @@ mod tests {
             (r#"{"manifests":[]}"#.to_owned(), false),
         ] {
             assert_eq!(is_image(manifest.as_bytes()), expected, "{manifest}");
-        }
-    }
-
-    #[test]
-    fn a_manifest_is_a_statement_only_by_the_types_of_all_its_layers() {
-        let layer = |kind| format!(r#"{{"mediaType":"{kind}","digest":"{DIGEST}","size":1}}"#);
-        let [statement, files] = ["application/vnd.in-toto+json", "application/vnd.oci.image.layer.v1.tar"].map(layer);
-        for (manifest, expected) in [
-            (format!(r#"{{"layers":[{statement},{statement}]}}"#), true),
-            (format!(r#"{{"layers":[{statement},{files}]}}"#), false),
-            (format!(r#"{{"layers":[{files}],"subject":{{}}}}"#), false),
-            (format!(r#"{{"layers":[{statement}],"manifests":[]}}"#), false),
-            (r#"{"layers":[]}"#.to_owned(), false),
-        ] {
-            assert_eq!(is_statement(manifest.as_bytes()), expected, "{manifest}");
         }
     }
 

@@ -1,4 +1,5 @@
 //! Parses what the OCI specifications define: manifests, the paths of pulls, and the `ns` parameter of mirrors.
 
 pub mod manifest;
+pub mod manifest_traits;
 pub mod pull_path;

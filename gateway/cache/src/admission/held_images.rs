@@ -2,7 +2,7 @@
 //! clients an older one.
 //!
 //! Such an image is then cached when its cooldown ends. This adds little traffic, because the image would be downloaded
-//! at that time anyway. If the tag has moved on from a held image or is gone, the upstream is asked whether it has deleted that.
+//! at that time anyway.
 //!
 //! If a rule pins a tag to a digest, pulls do not ask the upstream for the tag. The tag is looked up here instead, so
 //! that a newer image is noticed and its cooldown begins.
@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use roadstead_access::authorization::{Candidate, Permit};
 use roadstead_api::Platform;
-use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_base::headers::loop_detection;
 use roadstead_base::limits::concurrency::{ClientKey, ConcurrencyLimits};
 use roadstead_base::memory::ttl_cache::TtlCache;
@@ -25,9 +24,10 @@ use roadstead_proto::image::name::Reference;
 use roadstead_proto::limits;
 use tracing::warn;
 
+use crate::fetch::error::FetchError;
 use crate::fetch::manifests::Manifest;
 use crate::resolve::Resolved;
-use crate::warm_up::WarmUp;
+use crate::warm_up::{WarmUp, WarmUpError};
 
 /// While a rule withholds an image as too new, pulls of its tag download the image in the background. This is the
 /// minimum interval between two such downloads. Repeating the download adds the platforms that clients have begun to
@@ -87,38 +87,27 @@ impl HeldImages {
             return;
         }
         let held = history.iter().map(|seen| seen.digest).take_while(|digest| *digest != served.manifest.digest);
-        let held: Vec<Digest> = held.filter(|digest| candidate.blocking(served.upstream, *digest).is_none()).collect();
-        // The upstream has rolled the tag back from this digest. It is not downloaded, but may have been deleted.
-        let abandoned = history.get(1).filter(|_| held.is_empty()).filter(|seen| {
-            let rules = candidate.rules_at(served.upstream).filter(|rules| rules.blocking(seen.digest).is_none());
-            rules.and_then(|rules| rules.end_of_hold(rules.cooldown(tag.tag()?)?, seen)).is_some()
-        });
-        let abandoned = abandoned.map(|seen| seen.digest);
-        if (held.is_empty() && abandoned.is_none()) || self.warm_up.client.is_rate_budget_low(view) {
+        let rules = candidate.rules_at(served.upstream);
+        let held: Vec<Digest> =
+            held.filter(|digest| rules.is_none_or(|rules| rules.recall(*digest).is_none())).collect();
+        if held.is_empty() || self.warm_up.client.is_rate_budget_low(view) {
             return;
         }
+
         let permit = permit.at(view).for_client(ClientKey::Background, None);
         let warm_up = Arc::clone(&self.warm_up);
         let started = self.started.clone();
         let running = self.running.clone();
-        let is_stale = matches!(served.status, CacheStatus::Stale { .. });
-        let (served, view, tag) = (served.manifest.clone(), Arc::clone(view), tag.tag().cloned());
+        let served = served.manifest.clone();
         tokio::spawn(loop_detection::carried(async move {
             let _slots = (place, running.take(&permit.group()).await);
-            if let Some((tag, digest)) = tag.as_ref().zip(abandoned) {
-                warm_up.admission.confirmations.confirm(&permit, &view, Some(tag), digest).await;
-                return;
-            }
             let platforms = platforms_in_use(&warm_up, &permit, &served).await;
             // The oldest withheld image is downloaded first, because it will be the first to become old enough to be
             // served.
             for digest in held.into_iter().rev() {
-                if let Some(tag) = tag.as_ref().filter(|_| is_stale || key.1 != Some(digest))
-                    && !warm_up.admission.confirmations.confirm(&permit, &view, Some(tag), digest).await
+                if let Err(error) = warm_up.held_image(&permit, digest, &platforms).await
+                    && !matches!(error, WarmUpError::Fetch(FetchError::NotFound))
                 {
-                    continue;
-                }
-                if let Err(error) = warm_up.held_image(&permit, digest, &platforms).await {
                     warn!(repository = %permit.repository(), %digest, error = error.detail(), "an image that a cooldown holds cannot be downloaded ahead");
                     started.insert(key.clone(), (), FAILED_DOWNLOAD_PAUSE);
                 }

@@ -40,6 +40,14 @@ pub enum FetchError {
         /// Display name of the upstream.
         upstream: String,
     },
+    /// A cooldown or a check applies to the image, and the gateway cannot read the facts that it depends on.
+    #[error("a cooldown or check applies to it, and the metadata that decides about it is unavailable")]
+    FactsUnavailable,
+    /// A new digest cannot be checked, because its group has reached this limit.
+    #[error(
+        "it needs a check, but the group has reached its limit of {0} digests in use; an operator must raise `entries_per_group`"
+    )]
+    TooManyDigests(u64),
     /// An upstream failed to answer.
     #[error("upstream {upstream}: {fault}")]
     Upstream {
@@ -100,6 +108,9 @@ impl FetchError {
             }
             Self::NotFound => Step::failure(Cause::NotFound, "No upstream of the registry has it."),
             Self::Withdrawn { .. } => Step::failure(Cause::NotFound, format!("It is not found: {self}.")),
+            Self::FactsUnavailable | Self::TooManyDigests(_) => {
+                Step::failure(Cause::Gateway, format!("The gateway cannot decide whether to serve it: {self}."))
+            }
             Self::Unconfirmed { .. } | Self::Elsewhere | Self::Abandoned => {
                 Step::failure(Cause::Gateway, format!("The gateway cannot fetch it: {self}."))
             }
@@ -112,6 +123,19 @@ impl FetchError {
             Self::Upstream { fault: UpstreamFault::Denied(denial), .. } => Some(&**denial),
             _ => None,
         }
+    }
+
+    /// The name of the upstream, if it has answered with a manifest that Roadstead cannot serve: one that is damaged, too
+    /// large, not a manifest at all, or of schema 1. A publisher can cause this.
+    pub(crate) fn source_of_unusable_manifest(&self) -> Option<&str> {
+        let Self::Upstream { upstream, fault } = self else { return None };
+        let fault = if let UpstreamFault::Paused { fault, .. } = fault { fault } else { fault };
+        let is_unusable = match fault {
+            UpstreamFault::BadAnswer(_) | UpstreamFault::Damaged(_) => true,
+            UpstreamFault::Denied(denial) => denial.status == http::StatusCode::UNSUPPORTED_MEDIA_TYPE,
+            _ => false,
+        };
+        is_unusable.then_some(upstream)
     }
 
     /// Whether the upstream answered `508 Loop Detected`. This status is caused by the chain of proxies that one

@@ -14,6 +14,7 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_proto::limits;
 use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::policy::ManifestTraits;
 use roadstead_proto::time::Timestamp;
 use roadstead_storage::blob::BlobStore;
 use tokio::time::Instant;
@@ -27,7 +28,7 @@ use crate::metadata_cache::{AccessibleContent, MetadataCache};
 use roadstead_access::authorization::Permit;
 use roadstead_base::headers::content_headers::ContentHeaders;
 use roadstead_base::memory::bounded_cache::Cache;
-use roadstead_base::oci::manifest;
+use roadstead_base::oci::{manifest, manifest_traits};
 use roadstead_metadata::configuration_watch::Snapshots;
 use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_upstream::UpstreamClient;
@@ -47,6 +48,7 @@ pub struct Manifest {
     pub content_headers: ContentHeaders,
     /// Whether this is the manifest of an image; see `roadstead_base::oci::manifest::is_image`.
     pub is_image: bool,
+    pub traits: Arc<ManifestTraits>,
     /// When the metadata first recorded that the repository has this manifest.
     pub created_at: Timestamp,
 }
@@ -78,9 +80,14 @@ pub struct ManifestMemory(Cache<Digest, Manifest>);
 impl ManifestMemory {
     pub fn new(bytes: u64) -> Self {
         let weigh = |_: &Digest, manifest: &Manifest| {
-            u32::try_from(manifest.bytes.len()).unwrap_or(u32::MAX).saturating_add(CACHE_OVERHEAD)
+            let size = manifest.bytes.len() + size_of_val(manifest.traits.platforms.as_slice());
+            u32::try_from(size).unwrap_or(u32::MAX).saturating_add(CACHE_OVERHEAD)
         };
         Self(Cache::weighed(bytes, weigh))
+    }
+
+    pub(crate) fn traits(&self, digest: &Digest) -> Option<Arc<ManifestTraits>> {
+        Some(self.0.get(digest)?.traits)
     }
 }
 
@@ -118,7 +125,7 @@ impl Manifests {
         }
 
         let bytes = self.load_stored(digest, known).await?;
-        self.metadata.insert_children(view, repository, &manifest::children(&bytes));
+        self.metadata.insert_manifest(view, repository, digest, &manifest::children(&bytes));
         Some(self.keep_in_memory(*digest, &known.access, bytes))
     }
 
@@ -144,7 +151,8 @@ impl Manifests {
     fn keep_in_memory(&self, digest: Digest, access: &ContentAccess, bytes: Bytes) -> Manifest {
         let content_headers = ContentHeaders::of(&digest, access.media_type.as_str(), Some(bytes.len() as u64));
         let is_image = manifest::is_image(&bytes);
-        let manifest = Manifest { digest, bytes, content_headers, is_image, created_at: access.created_at };
+        let traits = Arc::new(manifest_traits::of(&digest, &bytes));
+        let manifest = Manifest { digest, bytes, content_headers, is_image, traits, created_at: access.created_at };
         self.memory.0.insert(digest, manifest.clone());
         manifest
     }
@@ -204,7 +212,7 @@ impl Manifests {
         }
 
         let children = manifest::children(&bytes);
-        metadata.insert_children(view, repository, &children);
+        metadata.insert_manifest(view, repository, digest, &children);
         let content = AccessibleContent { access: access.clone(), location: None };
         metadata.insert_if_current(generation, view, repository, digest, content);
         let manifest = self.keep_in_memory(*digest, &access, bytes.clone());
@@ -409,7 +417,7 @@ impl ManifestRequest<'_> {
         let repository = &entry.repository;
         let accessible = AccessibleContent { access: recorder.access(&target, &content), location: None };
         let manifest = manifests.keep_in_memory(fetched.digest, &accessible.access, fetched.bytes.clone());
-        metadata.insert_children(view, repository, &content.children);
+        metadata.insert_manifest(view, repository, &fetched.digest, &content.children);
         metadata.insert_if_current(generation, view, repository, &fetched.digest, accessible);
 
         recorder.store_manifest(

@@ -14,11 +14,12 @@ use roadstead_base::limits::concurrency::{ConcurrencyLimits, Requester};
 use roadstead_base::memory::ttl_cache::TtlCache;
 use roadstead_proto::cache::entry::{EntryRef, TagEntry};
 use roadstead_proto::clock::Clock;
-use roadstead_proto::configuration::registry::UpstreamId;
+use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::image::name::RepositoryName;
-use roadstead_proto::image::tag_history::DigestTags;
 use roadstead_proto::metadata::MetaStore;
+use roadstead_proto::records::facts::FactsKey;
 use roadstead_upstream::UpstreamClient;
+use tag_filter::NewestTags;
 use tags::ListCache;
 
 use crate::metadata_cache::MetadataCache;
@@ -31,8 +32,8 @@ pub struct Lister {
     resolver: Arc<Resolver>,
     meta: Arc<dyn MetaStore>,
     tags: ListCache,
-    /// The histories of the newest tags of repositories under a strict cooldown.
-    newest: TtlCache<(UpstreamId, RepositoryName), Arc<DigestTags>>,
+    /// The newest tags of repositories whose rules may refuse tags.
+    newest: TtlCache<(GroupId, UpstreamId, RepositoryName), Arc<NewestTags>>,
     /// Limits the referrer lists that are merged at once.
     unions: ConcurrencyLimits<Requester>,
 }
@@ -65,7 +66,12 @@ impl Lister {
     /// found" for its tag list is dropped.
     pub fn tag_changed(&self, tag: &EntryRef, row: &TagEntry) {
         self.tags.forget_missing(&(tag.upstream, row.upstream_epoch, tag.repository.clone()));
-        self.newest.remove(&(tag.upstream, tag.repository.clone()));
+        self.newest.remove_if(|(_, upstream, repository)| (upstream, repository) == (&tag.upstream, &tag.repository));
+    }
+
+    /// Called when a digest has passed a check, so that its tag may be listed now.
+    pub fn passes_changed(&self, key: &FactsKey) {
+        self.newest.remove_if(|(group, _, repository)| *group == key.group && key.name.ends_with(repository.as_str()));
     }
 
     /// Drops the cached tag lists of the upstream `purged`, whose cache was cleared. With `None`, drops all lists,

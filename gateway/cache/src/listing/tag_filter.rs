@@ -4,22 +4,28 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use roadstead_access::authorization::Candidate;
+use roadstead_access::authorization::{Candidate, Permit};
 use roadstead_proto::configuration::registry::UpstreamId;
-use roadstead_proto::image::name::RepositoryName;
-use roadstead_proto::image::tag_history::DigestTags;
 use roadstead_proto::limits;
-use roadstead_proto::metadata::query::{Consistency, DigestTagsQuery};
+use roadstead_proto::metadata::query::{Consistency, TagView};
+use roadstead_proto::policy::{Decision, StoredEvidence};
 
 use super::Lister;
 use super::tags::TagsList;
+use crate::admission::facts;
 use crate::resolve::ServeError;
 
 /// The most comparisons of a tag with a rule for one list. Tags beyond that are listed, and refused when pulled.
 const COMPARISONS_MAX: usize = 20_000;
 
+/// The tags of a repository that were first seen most recently, with the facts about their digests.
+pub(super) struct NewestTags {
+    tags: Vec<TagView>,
+    evidence: StoredEvidence,
+}
+
 impl Lister {
-    /// The tags of a candidate, without denied tags, and without those that a strict cooldown or a recall is known to refuse.
+    /// The tags of a candidate, without denied tags, and without those that a cooldown, a check or a recall is known to refuse.
     pub async fn tags(&self, candidate: &Candidate) -> Result<TagsList, ServeError> {
         let list = self.all_tags(&candidate.permit).await?;
         if let Some(denial) = candidate.denial_at(list.upstream) {
@@ -31,18 +37,14 @@ impl Lister {
         let mut refused: HashSet<_> =
             list.tags.iter().take(checked).filter(|tag| rules.denial(Some(tag)).is_some()).collect();
 
-        let newest = if rules.is_strict() || rules.has_verdicts() {
-            self.newest_tag_histories(list.upstream, candidate.permit.repository()).await
-        } else {
-            None
-        };
+        let newest =
+            if rules.may_refuse_tags() { self.newest_tags(&candidate.permit, list.upstream).await } else { None };
         if let Some(newest) = &newest {
-            for records in newest.tags.chunk_by(|left, right| left.tag == right.tag) {
-                let history: Vec<_> = records.iter().map(|record| record.seen).collect();
-                if let Some(tag) = &records[0].tag
-                    && rules.choose(tag, &history, &[]).is_err()
+            for TagView { entry, history } in &newest.tags {
+                if let Decision::Refuse(_) =
+                    rules.decide(&entry.reference, &newest.evidence.with_history(history.clone()))
                 {
-                    refused.insert(tag);
+                    refused.extend(entry.reference.tag());
                 }
             }
         }
@@ -51,14 +53,21 @@ impl Lister {
         Ok(TagsList { tags, upstream: list.upstream, status: list.status })
     }
 
-    /// The histories of the newest tags of a repository. `None` if the metadata is unavailable.
-    async fn newest_tag_histories(&self, upstream: UpstreamId, repository: &RepositoryName) -> Option<Arc<DigestTags>> {
-        let key = (upstream, repository.clone());
-        if self.newest.get(&key).is_none() {
-            let query = DigestTagsQuery { upstreams: vec![upstream], repository: repository.clone(), digest: None };
-            let tags = self.meta.digest_tags(&query, Consistency::Local).await.ok()?;
-            self.newest.insert(key.clone(), Arc::new(tags), limits::LIST_VALIDITY);
+    /// `None` if the metadata is unavailable.
+    async fn newest_tags(&self, permit: &Permit, upstream: UpstreamId) -> Option<Arc<NewestTags>> {
+        let key = (permit.group(), upstream, permit.repository().clone());
+        if let Some(newest) = self.newest.get(&key) {
+            return Some(newest);
         }
-        self.newest.get(&key)
+
+        let tags = self.meta.newest_tags(upstream, permit.repository(), Consistency::Local).await.ok()?;
+        let digests = tags.iter().flat_map(|tag| tag.history.iter()).map(|seen| seen.digest).collect();
+        let query =
+            facts::query(permit.registry(), permit.registry().upstream(upstream)?, permit.repository(), digests);
+        let evidence = facts::stored_evidence(&*self.meta, query).await.ok()?;
+
+        let newest = Arc::new(NewestTags { tags, evidence });
+        self.newest.insert(key, Arc::clone(&newest), limits::LIST_VALIDITY);
+        Some(newest)
     }
 }

@@ -40,6 +40,9 @@ use roadstead_metadata::snapshot::UpstreamView;
 /// Capacity of each in-memory cache of metadata rows. A row takes about 300 bytes.
 const METADATA_ROWS_IN_MEMORY: u64 = 100_000;
 
+/// The most indexes that are remembered for one manifest. The metadata knows the others.
+const INDEXES_IN_MEMORY: usize = 8;
+
 /// An invalidation counter for the in-memory cache. It increases whenever this gateway learns that cache entries were
 /// deleted or evicted.
 ///
@@ -55,6 +58,9 @@ pub struct MetadataCache {
     clock: Arc<dyn Clock>,
     content: Cache<ContentKey, AccessibleContent>,
     descriptors: Cache<ContentKey, Descriptor>,
+    /// The indexes that list a manifest, the most recently loaded one first. They let a gateway admit the platforms of an
+    /// index without the metadata. An index always lists the same manifests, so these entries never become invalid.
+    indexes: Cache<(UpstreamId, RepositoryName, Digest), Vec<Digest>>,
     tags: Cache<(UpstreamId, RepositoryName, Tag), CachedTag>,
     /// Recent "not found" responses and faults of upstreams.
     pub failures: RecentFailures,
@@ -87,6 +93,7 @@ impl MetadataCache {
             region,
             content: Cache::new(METADATA_ROWS_IN_MEMORY),
             descriptors: Cache::new(METADATA_ROWS_IN_MEMORY),
+            indexes: Cache::new(METADATA_ROWS_IN_MEMORY),
             tags: Cache::new(METADATA_ROWS_IN_MEMORY),
             failures: RecentFailures::new(Arc::clone(&clock)),
             clock,
@@ -218,6 +225,30 @@ impl MetadataCache {
         for child in children {
             self.descriptors.insert(content_key(view, repository, &child.digest), child.clone());
         }
+    }
+
+    /// Caches the descriptors of a manifest that has just been loaded, and remembers it as an index of its platforms.
+    pub fn insert_manifest(
+        &self,
+        view: &UpstreamView,
+        repository: &RepositoryName,
+        manifest: &Digest,
+        children: &[Descriptor],
+    ) {
+        self.insert_children(view, repository, children);
+
+        for child in children.iter().filter(|child| child.kind == ContentKind::Manifest) {
+            let mut indexes = self.indexes(view, repository, child.digest);
+            indexes.retain(|index| index != manifest);
+            indexes.insert(0, *manifest);
+            indexes.truncate(INDEXES_IN_MEMORY);
+            self.indexes.insert((view.upstream.id, repository.clone(), child.digest), indexes);
+        }
+    }
+
+    /// The indexes of the repository that list a manifest, as far as this gateway has loaded them.
+    pub fn indexes(&self, view: &UpstreamView, repository: &RepositoryName, digest: Digest) -> Vec<Digest> {
+        self.indexes.get(&(view.upstream.id, repository.clone(), digest)).unwrap_or_default()
     }
 
     /// Reads the rows of a digest from the metadata, for all upstreams of a permit at once.
@@ -359,6 +390,7 @@ impl MetadataCache {
             let is_announced = false;
             cached.merge_entry(entry, is_announced, self.clock.now());
         }
+        cached.mark_read();
         Ok(())
     }
 
@@ -401,10 +433,23 @@ impl MetadataCache {
     /// Looks up how a registry serves a tag. The record names the serving upstream, and the earlier upstreams that did
     /// not have the tag. `None` if nothing is recorded, or if the metadata is unavailable.
     pub async fn route(&self, permit: &Permit, tag: &Tag, consistency: Consistency) -> Option<Route> {
+        self.read_route(permit, tag, consistency).await.ok()?
+    }
+
+    /// Like [`Self::route`], for callers that must tell a missing route from an unknown one.
+    ///
+    /// # Errors
+    /// If the metadata is unavailable.
+    pub async fn read_route(
+        &self,
+        permit: &Permit,
+        tag: &Tag,
+        consistency: Consistency,
+    ) -> Result<Option<Route>, MetaError> {
         if permit.registry().is_narrowed {
-            return None;
+            return Ok(None);
         }
-        self.meta.route(&route_key(permit, tag), consistency).await.ok()?
+        self.meta.route(&route_key(permit, tag), consistency).await
     }
 
     /// Records in the metadata which of a registry's upstreams serves a tag. Usually this is part of the write that

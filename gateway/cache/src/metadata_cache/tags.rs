@@ -14,6 +14,7 @@ use roadstead_proto::cache::recheck_interval::Absence;
 use roadstead_proto::configuration::registry::{Registry, RegistryId};
 use roadstead_proto::epoch::{Epoch, Revision};
 use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::tag_history::{SeenDigest, first_image};
 use roadstead_proto::time::Timestamp;
 
 /// A shared handle to the in-memory state of a tag at one upstream.
@@ -27,6 +28,8 @@ pub struct CachedTag(Arc<RwLock<SharedTag>>);
 struct SharedTag {
     entry: Option<TagEntry>,
     is_recorded: bool,
+    /// Whether the metadata has answered for this tag, with or without an entry.
+    is_read: bool,
     /// Set if the upstream has answered that this signature tag does not exist ([`TagEntry::missing`]). The answer is
     /// valid only while the upstream still has this epoch (the version of its cache).
     ///
@@ -65,6 +68,17 @@ impl CachedTag {
     /// Whether the metadata has an entry for this tag, so that other gateways may be serving it.
     pub fn is_recorded(&self) -> bool {
         self.0.read().is_recorded
+    }
+
+    pub(super) fn mark_read(&self) {
+        self.0.write().is_read = true;
+    }
+
+    /// Whether `history`, which was taken from this tag, includes all that the metadata has recorded. It may not if the
+    /// upstream answered while the metadata was unavailable.
+    pub(crate) fn is_whole_history(&self, history: &[SeenDigest]) -> bool {
+        let shared = self.0.read();
+        shared.is_read && shared.entry.as_ref().is_some_and(|entry| first_image(&entry.history) == first_image(history))
     }
 
     /// Whether the upstream last answered that the tag does not exist. Answers from before the upstream's cache was

@@ -61,7 +61,15 @@ impl CandidateLoop {
 
         let mut first_failure = None;
         let mut passed = Vec::new();
+        let mut is_refused = false;
         for (position, &candidate) in order.iter().enumerate() {
+            if is_refused && let Some(digest) = &digest {
+                self.read_digest(std::slice::from_ref(candidate), digest).await;
+                if !self.copies.metadata.knows(&candidate.permit, digest) {
+                    continue;
+                }
+            }
+
             let next = if digest.is_none() { order.get(position + 1) } else { None };
             let answers = match next {
                 Some(next) if recheck == Recheck::WhenDue || next.pin().is_some() => {
@@ -91,6 +99,14 @@ impl CandidateLoop {
             match &result {
                 Err(ServeError::Fetch(_)) if digest.is_some() => {
                     first_failure.get_or_insert((candidate, result));
+                }
+                // The client may have got the digest from a later candidate, whose rules differ. A refusal says more than
+                // an earlier failure to fetch.
+                Err(ServeError::Refused(_)) if digest.is_some() => {
+                    if !matches!(first_failure, Some((_, Err(ServeError::Refused(_))))) {
+                        first_failure = Some((candidate, result));
+                    }
+                    is_refused = true;
                 }
                 Err(ServeError::Fetch(FetchError::NotFound))
                     if next.is_some() && self.never_served(candidate).await =>

@@ -109,6 +109,10 @@ impl Resolver {
         Self { candidates, tags, digests }
     }
 
+    pub(crate) fn manifests(&self) -> Arc<Manifests> {
+        Arc::clone(&self.tags.copies.manifests)
+    }
+
     /// Resolves a reference, with requests to the upstreams if necessary.
     pub async fn manifest(&self, permit: &Permit, reference: &Reference) -> ResolveResult {
         match reference {

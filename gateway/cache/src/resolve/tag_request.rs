@@ -131,7 +131,8 @@ impl TagRequest<'_> {
                 request.record(TagOutcome::NotHere { forbidden: false, registry: None });
             }
             Ok(UpstreamAnswer::NotHere(miss)) => self.record_missing(&mut request, *miss == UpstreamMiss::Forbidden),
-            Err(error) if error.denial().is_some() && !error.is_loop() => {
+            Err(error) if error.is_loop() || error.source_of_unusable_manifest().is_some() => {}
+            Err(error) if error.denial().is_some() => {
                 let forbidden = true;
                 self.record_missing(&mut request, forbidden);
             }

@@ -6,12 +6,11 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use roadstead_api::{Puller, Pullers, Time};
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
-use roadstead_proto::configuration::verdict::VerdictKind;
-use roadstead_proto::records::statistics::{Counts, StatisticsRow, UNKNOWN_DIGEST};
+use roadstead_proto::records::statistics::{Counts, RecalledImage, StatisticsRow, UNKNOWN_DIGEST};
 use roadstead_proto::time::Timestamp;
 
 /// One entry for each client, full name and digest, sorted by team.
-pub fn sum(rows: Vec<StatisticsRow>, configuration: &Configuration) -> Vec<Puller> {
+pub fn sum(rows: Vec<StatisticsRow>, recalled: &[RecalledImage], configuration: &Configuration) -> Vec<Puller> {
     let mut names = HashMap::new();
     let mut sums = BTreeMap::<_, (BTreeSet<String>, Counts)>::new();
     for row in rows {
@@ -30,9 +29,7 @@ pub fn sum(rows: Vec<StatisticsRow>, configuration: &Configuration) -> Vec<Pulle
         sum.add(counts);
     }
 
-    let recalls = configuration.verdicts.iter().filter(|verdict| verdict.kind == VerdictKind::Recalled);
-    let recalls: HashSet<_> = recalls.map(|recall| (recall.digest, recall.group)).collect();
-    let is_recalled = |digest, group| [None, Some(group)].iter().any(|scope| recalls.contains(&(digest, *scope)));
+    let recalled: HashSet<_> = recalled.iter().map(|image| (image.group, image.digest.as_str())).collect();
 
     let mut pullers: Vec<Puller> = Vec::new();
     for ((group, principal, name, digest), (tags, counts)) in sums {
@@ -46,7 +43,7 @@ pub fn sum(rows: Vec<StatisticsRow>, configuration: &Configuration) -> Vec<Pulle
             principal,
             name,
             tags,
-            is_recalled: digest.parse().is_ok_and(|digest| is_recalled(digest, group)),
+            is_recalled: recalled.contains(&(group.0, digest.as_str())),
             digest: if digest == UNKNOWN_DIGEST { String::new() } else { digest },
             first_at: Time::from(Timestamp(counts.first_pulled_at)),
             last_at: Time::from(Timestamp(counts.last_pulled_at)),

@@ -24,6 +24,43 @@ pub(super) async fn with_held_image() -> ManagementWorld {
     office
 }
 
+/// Like [`with_held_image`], but the cooldown has just been made strict.
+pub(super) async fn with_strictly_held_image() -> ManagementWorld {
+    let office = with_held_image().await;
+    office.add_rule("cooldown ** 3d strict").await;
+    office
+}
+
+#[tokio::test]
+async fn a_default_cooldown_holds_the_tag_but_never_refuses_its_digests() {
+    let office = with_held_image().await;
+    assert_eq!(office.pull_as(SHOP, &format!("app:{}", image(2).digest())).await.digest(), image(2).digest());
+    assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
+}
+
+#[tokio::test]
+async fn a_gateway_that_cannot_read_the_history_does_not_take_a_held_image_for_the_first_one() {
+    let office = with_held_image().await;
+    let cold = office.world.gateway_named("cold").await;
+    assert_eq!(office.request_at(cold.base(), SHOP, "").await.status, 200);
+    office.world.meta.set_outage(true);
+
+    let unknown = office.request_at(cold.base(), SHOP, "app/manifests/1").await;
+    assert!(unknown.status == 503 && unknown.message().contains("metadata"), "{unknown:?}");
+    assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
+}
+
+#[tokio::test]
+async fn a_manifest_of_schema_1_does_not_break_the_tag_however_long_it_stays() {
+    let office = with_held_image().await;
+    let schema_1 = r#"{"schemaVersion":1,"fsLayers":[],"signatures":[],"SchemaVersion":2}"#;
+    office.world.upstream().push("app", "1", &Manifest::raw("application/vnd.oci.image.manifest.v1+json", schema_1));
+    office.wait_days(1).await;
+    assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
+    office.wait_days(20).await;
+    assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(2).digest());
+}
+
 #[tokio::test]
 async fn over_weeks_of_nightly_images_no_pull_fails_and_only_the_first_is_young() {
     let mut office = with_one_upstream().await;
@@ -46,13 +83,9 @@ async fn over_weeks_of_nightly_images_no_pull_fails_and_only_the_first_is_young(
         let is_confirmed = |earlier: u64| !outage.contains(&night) || earlier + 3 < outage.start;
         let newest = seen.iter().copied().rfind(|earlier| is_served(*earlier) && is_confirmed(*earlier));
         assert_eq!(pulled, image(newest.unwrap()).digest(), "night {night}");
-        let status = |earlier: u64| if is_served(earlier) && is_confirmed(earlier) { 200 } else { 403 };
-        let images: Vec<_> = seen.iter().map(|earlier| (image(*earlier), status(*earlier))).collect();
-        let manifests =
-            images.iter().flat_map(|(image, status)| [(image.digest(), status), (image.images()[0].digest(), status)]);
-        let check = async |(digest, status): (&str, &u16)| {
-            assert_eq!(office.by_digest(digest).await.status, *status, "night {night}")
-        };
+        let images: Vec<_> = seen.iter().copied().map(image).collect();
+        let manifests = images.iter().flat_map(|image| [image.digest(), image.images()[0].digest()]);
+        let check = async |digest: &str| assert_eq!(office.by_digest(digest).await.status, 200, "night {night}");
         futures::future::join_all(manifests.map(check)).await;
         if night % 7 == 0 {
             office.world.restart().await;
@@ -61,8 +94,8 @@ async fn over_weeks_of_nightly_images_no_pull_fails_and_only_the_first_is_young(
 }
 
 #[tokio::test]
-async fn a_held_digest_and_its_platforms_are_refused_with_their_time_and_layers_are_not() {
-    let office = with_held_image().await;
+async fn a_strict_cooldown_refuses_a_held_digest_and_its_platforms_but_not_its_layers() {
+    let office = with_strictly_held_image().await;
     let held = image(2);
     // The second platform has not been downloaded.
     for digest in [held.digest(), held.images()[0].digest(), held.images()[1].digest()] {
@@ -91,9 +124,6 @@ async fn the_first_digest_of_a_tag_is_served_and_reported_although_another_tag_h
     let first = office.pull_as(SHOP, "app:1.1").await;
     assert!(first.header("warning").contains("this image is new, and no older one is known"), "{first:?}");
     assert_eq!(office.audited("kind=pull&image=app:1.1", "warning").await[0]["digest"], image(2).digest());
-
-    office.world.upstream().push("app", "unpulled", &image(3));
-    assert!(office.by_digest(image(3).digest()).await.header("warning").contains("this image is new"));
 }
 
 #[tokio::test]
@@ -157,9 +187,6 @@ async fn a_name_keeps_its_image_while_that_of_an_earlier_upstream_is_new() {
         for round in ["cold", "warm"] {
             assert_eq!(pulled().await, old.digest(), "{name}, {round}");
         }
-        for digest in [new.digest(), new.images()[0].digest()] {
-            assert_eq!(office.request_as(SHOP, &format!("all/{name}/manifests/{digest}")).await.status, 403, "{name}");
-        }
         let explained = office.explained(&tagged).await;
         assert_eq!([&explained["digest"], &explained["repository"]], [old.digest(), old_name], "{explained}");
         let warmed = office.maintainer().post("/api/v1/registries/1/warm_up", json!({ "images": [tagged] })).await;
@@ -199,8 +226,14 @@ async fn the_served_and_the_held_image_are_not_evicted_while_one_is_held() {
     let office = with_held_image().await;
     office.evict_all().await;
     assert!(office.is_stored(&image(1)).await && office.is_stored(&image(2)).await);
-    office.world.clock.advance(3 * DAY);
-    office.evict_all().await;
+
+    office.wait_days(3).await;
+    office.pull_after_a_night_with(&image(2)).await;
+    let is_confirmed = async || {
+        office.evict_all().await;
+        !office.is_stored(&image(1)).await
+    };
+    eventually("the older image is no longer needed", is_confirmed).await;
     assert!(!office.is_stored(&image(1)).await && !office.is_stored(&image(2)).await);
 }
 
@@ -222,7 +255,7 @@ async fn a_purge_ends_no_cooldown_even_if_the_older_image_is_gone() {
 
 #[tokio::test]
 async fn a_platform_that_the_old_image_shares_with_the_held_one_is_served() {
-    let office = with_held_image().await;
+    let office = with_strictly_held_image().await;
     let mixed = Index::new(Form::Oci, vec![image(3).images()[0].clone(), image(1).images()[1].clone()]);
     office.pull_after_a_night_with(&mixed).await;
     assert_eq!(office.by_digest(mixed.images()[1].digest()).await.status, 200);
@@ -279,15 +312,29 @@ async fn an_image_whose_layers_claim_to_be_attestations_passes_only_with_a_signa
     office.world.upstream().push("app", &signature_tag, &disguised);
     assert_eq!(office.by_digest(disguised.digest()).await.status, 403);
     assert_eq!(office.by_digest(&signature_tag).await.status, 200);
-    assert_eq!(office.by_digest(disguised.digest()).await.status, 200);
+    assert_eq!(office.by_digest(disguised.digest()).await.status, 403);
 }
 
 #[tokio::test]
 async fn an_index_without_a_tag_does_not_release_the_held_platforms_in_it() {
-    let office = with_held_image().await;
+    let office = with_strictly_held_image().await;
     let platform = image(2).images()[0].clone();
     let index = Index::new(Form::Oci, vec![platform.clone()]);
     office.world.upstream().push("app", "unpulled", &index);
-    assert_eq!(office.by_digest(index.digest()).await.status, 200);
+    assert_eq!(office.by_digest(index.digest()).await.status, 403);
     assert_eq!(office.by_digest(platform.digest()).await.status, 403);
+}
+
+#[tokio::test]
+async fn a_refused_copy_at_an_earlier_upstream_does_not_block_the_digests_of_a_tag() {
+    let office = with_python().await;
+    office.add_rule("cooldown docker.io/** 3d strict").await;
+    office.world.upstreams[HARDENED].push("team/app", "1", &image(3));
+    office.pull_as(SHOP, "all/team/app:1").await;
+
+    office.world.upstreams[HUB].push("team/app", "copy", &image(3));
+    for digest in [image(3).digest(), image(3).images()[0].digest()] {
+        assert_eq!(office.request_as(SHOP, &format!("all/docker.io/team/app/manifests/{digest}")).await.status, 403);
+        assert_eq!(office.request_as(SHOP, &format!("all/team/app/manifests/{digest}")).await.status, 200);
+    }
 }

@@ -1,6 +1,7 @@
 //! The rules of a group: which image a client gets for a name.
 
 mod checks;
+mod confirmations;
 mod cooldowns;
 mod denials;
 mod full_names;
@@ -11,7 +12,6 @@ mod recalls;
 mod replacements;
 mod rule_scopes;
 mod trials;
-mod withdrawals;
 
 use std::time::Duration;
 

@@ -99,7 +99,7 @@ async fn a_digest_is_recalled_before_it_was_seen_and_the_recall_is_undone() {
 }
 
 #[tokio::test]
-async fn a_platform_of_an_earlier_image_is_spared_and_a_later_index_with_the_poison_is_recalled() {
+async fn a_platform_of_an_earlier_image_is_spared_and_a_later_index_with_the_poison_is_refused() {
     let office = with_one_upstream().await;
     let with = |first: u64, second: u64| {
         Index::new(Form::Oci, vec![image(first).images()[0].clone(), image(second).images()[1].clone()])
@@ -192,7 +192,7 @@ async fn a_recall_waits_for_the_other_gateways_and_names_one_that_has_lost_conta
 }
 
 #[tokio::test]
-async fn a_good_image_that_was_evicted_gets_back_the_platform_that_it_shares_with_the_poison() {
+async fn only_a_person_gives_back_a_platform_that_an_evicted_image_shares_with_the_poison() {
     let mut office = with_one_upstream().await;
     let poisoned = Index::new(Form::Oci, vec![image(2).images()[0].clone(), image(1).images()[1].clone()]);
     office.pull_after_a_night_with(&image(1)).await;
@@ -200,9 +200,43 @@ async fn a_good_image_that_was_evicted_gets_back_the_platform_that_it_shares_wit
     office.world.restart().await;
     office.pull_after_a_night_with(&poisoned).await;
     office.recall(poisoned.digest()).await;
+    let refused = office.by_digest("1").await;
+    assert_eq!(refused.status, 403, "{refused:?}");
+
+    office.judge(json!({ "undo": [platform(&image(1), 1)] })).await;
+    office.recall(poisoned.digest()).await;
     assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
-    eventually("the platform is spared", async || office.by_digest(&platform(&image(1), 1)).await.status == 200).await;
-    assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
+    assert_eq!(office.by_digest(&platform(&poisoned, 0)).await.status, 403);
+}
+
+#[tokio::test]
+async fn the_platforms_of_a_recalled_index_are_recalled_only_in_its_repository() {
+    let office = with_poison().await;
+    office.world.upstream().push("other", "1", &image(2).images()[0]);
+    office.recall(image(2).digest()).await;
+    assert_eq!(office.by_digest(&platform(&image(2), 0)).await.status, 403);
+    assert_eq!(office.request_as(SHOP, "other/manifests/1").await.status, 200);
+}
+
+#[tokio::test]
+async fn the_recall_of_an_image_id_fails_with_an_explanation_unless_it_is_forced() {
+    let office = with_poison().await;
+    let id = image(2).images()[0].config().digest().to_owned();
+    let refused = office.maintainer().patch(VERDICTS, json!({ "recall": [id], "reason": "a" })).await;
+    assert!(refused.status >= 400 && refused.body.to_string().contains("an image ID or a layer"), "{refused:?}");
+    office.judge(json!({ "recall": [id], "reason": "a", "force": true })).await;
+}
+
+#[tokio::test]
+async fn a_tag_that_a_recall_leaves_without_an_image_gets_the_corrected_one_before_its_validity_ends() {
+    let office = with_one_upstream().await;
+    office.pull_after_a_night_with(&image(1)).await;
+    office.recall(image(1).digest()).await;
+    assert_eq!(office.by_digest("1").await.status, 403);
+
+    office.world.upstream().push("app", "1", &image(2));
+    office.wait(roadstead_proto::limits::NOT_HERE_TTL).await;
+    assert_eq!(office.by_digest("1").await.digest(), image(2).digest());
 }
 
 #[tokio::test]

@@ -1,14 +1,14 @@
 //! Decides what the users of an image should be told, and words it.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use roadstead_proto::cache::entry::TagEntry;
 use roadstead_proto::configuration::rule::{Effect, time_text};
-use roadstead_proto::configuration::verdict::VerdictKind;
+use roadstead_proto::configuration::verdict::Verdict;
 use roadstead_proto::image::digest::Digest;
-use roadstead_proto::image::name::Tag;
-use roadstead_proto::policy::ImageRules;
+use roadstead_proto::image::name::{Reference, Tag};
+use roadstead_proto::policy::{ImageRules, StoredEvidence};
 use roadstead_proto::records::checks::CheckRun;
 use roadstead_proto::text::{list, short_id};
 use roadstead_proto::time::{DAY, Timestamp};
@@ -19,19 +19,18 @@ const ANNOUNCED: Duration = Duration::from_hours(7 * 24);
 const FAILURES_MIN: u32 = 2;
 pub(super) const MOVED: &str = "moved";
 
-/// The runs of a group by full name and digest.
-pub(super) type CheckRunsByImage = HashMap<(String, String), Vec<CheckRun>>;
-
 /// A digest that an account has got.
 pub(super) struct ImageUse<'a> {
     pub name: &'a str,
     pub tag: Option<&'a Tag>,
     pub digest: Digest,
     pub account: &'a str,
-    pub is_recent: bool,
     pub entry: Option<&'a TagEntry>,
     /// The rules for that account.
     pub rules: &'a ImageRules,
+    pub evidence: &'a StoredEvidence,
+    /// The runs of the checks of `digest`, and of the tag's current digest.
+    pub runs: &'a [CheckRun],
 }
 
 #[derive(Debug, Clone)]
@@ -60,25 +59,30 @@ impl ImageUse<'_> {
         Event { kind, name, tag, digest: self.digest, new_digest: None, predicate, at: None, accounts: BTreeSet::new() }
     }
 
-    fn runs<'a>(&self, all: &'a CheckRunsByImage, digest: Digest) -> &'a [CheckRun] {
-        all.get(&(self.name.to_owned(), digest.to_string())).map_or(&[], Vec::as_slice)
+    fn runs(&self, digest: Digest) -> impl Iterator<Item = &CheckRun> {
+        let digest = digest.to_string();
+        self.runs.iter().filter(move |run| run.digest == digest)
     }
 
-    fn failed_runs<'a>(&self, all: &'a CheckRunsByImage, digest: Digest) -> impl Iterator<Item = &'a CheckRun> {
-        self.runs(all, digest).iter().filter(|run| run.failures >= FAILURES_MIN)
+    fn failed_runs(&self, digest: Digest) -> impl Iterator<Item = &CheckRun> {
+        self.runs(digest).filter(|run| run.failures >= FAILURES_MIN)
+    }
+
+    fn recall(&self, digest: Digest) -> Option<&Verdict> {
+        self.rules.recall_within(digest, self.evidence).ok()?
     }
 
     /// The rules that will hit the image soon. Each event comes with what distinguishes it from others of its kind.
-    fn rule_events(&self, runs: &CheckRunsByImage) -> Vec<(String, Event)> {
+    fn rule_events(&self) -> Vec<(String, Event)> {
         let newest = self.entry.map_or(self.digest, |entry| entry.digest);
         let mut events = Vec::new();
         for rule in self.rules.coming(self.tag).into_iter().map(|coming| &coming.rule) {
             let from = rule.from.unwrap_or_default();
             let left = from.since(self.rules.now());
             let verb = match &rule.check {
-                Some(check) if self.rules.has_passed(newest, check) => continue,
+                Some(check) if self.evidence.facts_of(newest).passed.contains(check) => continue,
                 // The workers may not have come to it yet.
-                Some(check) if left > DAY && self.failed_runs(runs, newest).all(|run| run.check != check.as_str()) => {
+                Some(check) if left > DAY && self.failed_runs(newest).all(|run| run.check != check.as_str()) => {
                     continue;
                 }
                 Some(_) => "lacks a check, and may be refused",
@@ -97,19 +101,16 @@ impl ImageUse<'_> {
         events
     }
 
-    fn digest_events(&self, runs: &CheckRunsByImage) -> Vec<(String, Event)> {
+    fn digest_events(&self) -> Vec<(String, Event)> {
         let (digest, short) = (self.digest, short_id(&self.digest.to_string()));
-        if let Some(recall) = self.rules.blocking(digest).filter(|verdict| verdict.kind == VerdictKind::Recalled) {
+        if let Some(recall) = self.recall(digest) {
             let reason = recall.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
             let event = self.event("recalled", format!("({short}) was recalled{reason}"));
             return vec![(format!("{digest} {}", recall.at.0), Event { at: Some(recall.at), ..event })];
         }
-        if !self.is_recent {
-            return Vec::new();
-        }
 
         let mut events = Vec::new();
-        for run in self.runs(runs, digest) {
+        for run in self.runs(digest) {
             let (check, findings) = (&run.check, list(&run.new_findings));
             if run.new_findings_at > 0 {
                 let event =
@@ -126,7 +127,7 @@ impl ImageUse<'_> {
         events
     }
 
-    fn tag_events(&self, runs: &CheckRunsByImage) -> Vec<(String, Event)> {
+    fn tag_events(&self) -> Vec<(String, Event)> {
         let (Some(tag), Some(entry)) = (self.tag, self.entry) else { return Vec::new() };
 
         let mut events = Vec::new();
@@ -136,25 +137,23 @@ impl ImageUse<'_> {
         }
 
         let [new, previous, ..] = &entry.history[..] else { return events };
-        if self.rules.blocking(new.digest).is_some() {
+        if self.recall(new.digest).is_some() {
             return events;
         }
 
-        let served = self.rules.choose(tag, &entry.history, &[]).ok().flatten().map(|choice| choice.digest);
+        let served = self.rules.decide(&Reference::Tag(tag.clone()), self.evidence).digest();
         let digest = served.filter(|served| *served != new.digest).unwrap_or(previous.digest);
         let new_digest = Some(new.digest);
         let about_new = |kind, predicate| Event { digest, new_digest, ..self.event(kind, predicate) };
         let (subject, short) = (format!("{tag} {}", new.digest), short_id(&new.digest.to_string()));
 
-        if let Some(until) = self.rules.cooldown(tag).and_then(|rule| self.rules.end_of_hold(rule, new)) {
+        if let Some(until) = self.rules.cooldown(tag).and_then(|rule| self.rules.held_until(rule, new)) {
             let predicate = format!("has a new image ({short}), which is held until {}", time_text(until));
             events.push((subject.clone(), about_new("held", predicate)));
         }
 
-        let missing = self.rules.wanted_checks(Some(tag), new.digest);
-        for run in
-            self.failed_runs(runs, new.digest).filter(|run| missing.iter().any(|check| check.as_str() == run.check))
-        {
+        let missing = self.rules.wanted_checks(Some(tag), &self.evidence.facts_of(new.digest));
+        for run in self.failed_runs(new.digest).filter(|run| missing.iter().any(|check| check.as_str() == run.check)) {
             let predicate = format!("has a new image ({short}), which has failed the check `{}`", run.check);
             events.push((format!("{} {}", new.digest, run.check), about_new("failed", predicate)));
         }
@@ -169,8 +168,8 @@ impl ImageUse<'_> {
 }
 
 impl Events {
-    pub(super) fn add(&mut self, used: &ImageUse<'_>, runs: &CheckRunsByImage) {
-        for (subject, event) in [used.rule_events(runs), used.digest_events(runs), used.tag_events(runs)].concat() {
+    pub(super) fn add(&mut self, used: &ImageUse<'_>) {
+        for (subject, event) in [used.rule_events(), used.digest_events(), used.tag_events()].concat() {
             let known = self.0.entry(format!("{} {} {subject}", event.kind, event.name)).or_insert(event);
             known.accounts.insert(used.account.to_owned());
         }

@@ -7,30 +7,31 @@
 mod events;
 mod outbox;
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use roadstead_cache::admission::checks;
+use roadstead_cache::admission::{checks, facts};
 use roadstead_cache::cluster::session::Session;
 use roadstead_metadata::configuration_watch::Snapshots;
-use roadstead_metadata::snapshot::Snapshot;
+use roadstead_metadata::snapshot::{RegistryView, Snapshot, UpstreamView};
 use roadstead_proto::cache::entry::TagEntry;
 use roadstead_proto::configuration::registry::{Group, UpstreamId};
-use roadstead_proto::configuration::rule::CheckName;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{RepositoryName, Tag};
-use roadstead_proto::metadata::query::{Consistency, DigestTagsQuery};
+use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::{MetaError, MetaStore};
-use roadstead_proto::policy::ImageRules;
-use roadstead_proto::records::checks::{CHECKS_KEPT, CheckRun, ChecksQuery, IN_USE};
+use roadstead_proto::policy::{ClientRules, StoredEvidence};
+use roadstead_proto::records::checks::{CheckRun, ChecksQuery};
+use roadstead_proto::records::facts::{IN_USE, ImageInUse, InUseQuery};
 use roadstead_proto::records::statistics::PullersQuery;
-use roadstead_proto::time::{DAY, Timestamp};
+use roadstead_proto::time::Timestamp;
 use tokio::time::{Instant, sleep};
 use tracing::debug;
 
-use self::events::{CheckRunsByImage, Events, ImageUse};
+use self::events::{Events, ImageUse};
 use crate::metrics::UpkeepMetrics;
 use crate::webhook_client::WebhookClient;
 
@@ -52,15 +53,39 @@ pub struct ImagesInUse {
     pub metrics: UpkeepMetrics,
 }
 
+/// What the metadata knows about a digest that clients have pulled, and about the tag that led to it.
+struct ImageState {
+    entry: Option<TagEntry>,
+    evidence: StoredEvidence,
+    runs: Vec<CheckRun>,
+}
+
 fn required_checks(group: &Group, now: Timestamp) -> HashSet<String> {
     let rules = group.rules.to_vec().into_iter().filter(|rule| !rule.has_ended(now));
     rules.filter_map(|rule| Some(rule.check?.to_string())).collect()
 }
 
-fn lacks_worker(runs: &CheckRunsByImage, check: &str, now: Timestamp) -> bool {
-    let of_check = || runs.values().flatten().filter(|run| run.check == check);
-    let is_old = |at| now.since(Timestamp(at)) >= WORKER_SILENCE;
-    of_check().any(|run| is_old(run.due_at)) && of_check().all(|run| is_old(run.claimed_at))
+fn registries_of<'a>(snapshot: &'a Snapshot, group: &Group) -> Vec<&'a Arc<RegistryView>> {
+    snapshot.registries.values().filter(|view| view.registry.group == group.id).collect()
+}
+
+/// The checks that an image lacks for any team of a registry.
+fn missing_checks(registry: &RegistryView, rules: &ClientRules, image: &ImageInUse) -> Vec<CheckRun> {
+    let ImageInUse { upstream, repository, facts } = image;
+    let Some(view) = registry.upstream(*upstream) else { return Vec::new() };
+    let rules = rules.of_image(&view.full_name(repository));
+
+    let mut tags: Vec<_> = facts.tags.iter().map(Some).collect();
+    if tags.is_empty() {
+        tags.push(None);
+    }
+
+    let mut runs = Vec::new();
+    for tag in tags {
+        let run = |check| CheckRun::wanted(&registry.registry, &view.host, repository, tag, (facts.digest, check));
+        runs.extend(rules.wanted_checks(tag, facts).into_iter().map(run));
+    }
+    runs
 }
 
 impl ImagesInUse {
@@ -76,21 +101,21 @@ impl ImagesInUse {
             let groups = if is_responsible { Some(snapshot.groups.values()) } else { None };
             for group in groups.into_iter().flatten() {
                 let now = self.webhooks.clock.now();
-                let checks = required_checks(group, now);
-                if checks.is_empty() && group.webhooks.is_empty() {
-                    continue;
+                match self.review_checks(&snapshot, group, now).await {
+                    Ok(checks) => without_worker += checks,
+                    Err(error) => debug!(%error, group = group.path, "the images in use could not be read"),
                 }
 
-                match self.examine(&snapshot, group, now).await {
-                    Ok((runs, events)) => {
-                        without_worker += checks.iter().filter(|check| lacks_worker(&runs, check, now)).count();
-                        deliveries.push(outbox::update_all(&*self.meta, &self.webhooks, group, events));
-                    }
-                    Err(error) => debug!(%error, group = group.path, "the images in use could not be read"),
+                if group.webhooks.is_empty() {
+                    continue;
+                }
+                match self.events(&snapshot, group, now).await {
+                    Ok(events) => deliveries.push(outbox::update_all(&*self.meta, &self.webhooks, group, events)),
+                    Err(error) => debug!(%error, group = group.path, "the events of images could not be read"),
                 }
             }
 
-            self.metrics.checks_without_worker.set(without_worker as u64);
+            self.metrics.checks_without_worker.set(without_worker);
             let pause = (began.elapsed() * PAUSE_FACTOR).clamp(ROUND_PAUSE, ROUND_PAUSE_MAX);
             join_all(deliveries).await;
             drop(snapshot);
@@ -98,103 +123,128 @@ impl ImagesInUse {
         }
     }
 
-    /// Requests the missing checks of a group's images. Returns the runs of its checks, and what has happened.
-    async fn examine(
-        &self,
-        snapshot: &Snapshot,
-        group: &Group,
-        now: Timestamp,
-    ) -> Result<(CheckRunsByImage, Events), MetaError> {
-        let of_group = Some(group.id.0);
-        let query = ChecksQuery { group: of_group, ..Default::default() };
-        let stored = self.meta.checks(&query, Consistency::Local).await?.runs;
-        let mut runs = CheckRunsByImage::new();
-        for run in stored {
-            runs.entry((run.name.clone(), run.digest.clone())).or_default().push(run);
+    /// Requests the checks that a group's images in use lack. Returns the number of checks that have no worker.
+    async fn review_checks(&self, snapshot: &Snapshot, group: &Group, now: Timestamp) -> Result<u64, MetaError> {
+        let checks = required_checks(group, now);
+        if checks.is_empty() {
+            return Ok(0);
         }
 
-        let query =
-            PullersQuery { group: of_group, from: now.before(CHECKS_KEPT).0, to: u64::MAX, ..Default::default() };
+        let rules_of = |registry: &RegistryView| {
+            ClientRules::of_any_team(&group.rules, &registry.registry.name, now)
+                .with_verdicts(registry.verdicts.clone())
+        };
+        let registries: Vec<_> =
+            registries_of(snapshot, group).into_iter().map(|view| (view, rules_of(view))).collect();
+
+        let mut query = InUseQuery { group: group.id, name: None, now, after: None };
+        loop {
+            let page = self.meta.in_use(&query, Consistency::Local).await?;
+            let mut wanted = Vec::new();
+            for image in &page.images {
+                wanted.extend(registries.iter().flat_map(|(registry, rules)| missing_checks(registry, rules, image)));
+            }
+            for batch in wanted.chunks(QUEUED_AT_ONCE) {
+                self.queue_new(group, batch).await?;
+            }
+
+            query.after = page.next;
+            if query.after.is_none() {
+                break;
+            }
+        }
+
+        let mut without_worker = 0;
+        for check in checks {
+            let since = now.before(WORKER_SILENCE).0;
+            let query = ChecksQuery { group: Some(group.id.0), next_of: check, now: since, ..Default::default() };
+            let overdue = self.meta.checks(&query, Consistency::Local).await?;
+            without_worker += u64::from(!overdue.runs.is_empty() && overdue.worker_seen_at <= since);
+        }
+        Ok(without_worker)
+    }
+
+    /// Queues those of the `wanted` runs that do not exist yet. A run stays due for as long as its image is in use.
+    async fn queue_new(&self, group: &Group, wanted: &[CheckRun]) -> Result<(), MetaError> {
+        let key = |run: &CheckRun| (run.name.clone(), run.digest.clone(), run.check.clone());
+        let mut new: BTreeMap<_, _> = wanted.iter().map(|run| (key(run), run.clone())).collect();
+
+        let digests = BTreeSet::from_iter(wanted.iter().map(|run| run.digest.clone()));
+        let query = ChecksQuery { group: Some(group.id.0), digests: Vec::from_iter(digests), ..Default::default() };
+        for run in self.meta.checks(&query, Consistency::Local).await?.runs {
+            new.remove(&key(&run));
+        }
+
+        if new.is_empty() {
+            return Ok(());
+        }
+        checks::queue(&*self.meta, new.into_values().collect()).await
+    }
+
+    /// What has happened to the images that a group's clients have pulled.
+    async fn events(&self, snapshot: &Snapshot, group: &Group, now: Timestamp) -> Result<Events, MetaError> {
+        let from = now.before(IN_USE).0;
+        let query = PullersQuery { group: Some(group.id.0), from, to: u64::MAX, ..Default::default() };
         let rows = self.meta.pullers(&query, Consistency::Local).await?.rows;
         let tagged = rows.iter().filter(|row| !row.tag.is_empty());
         let tagged: HashSet<_> = tagged.map(|row| (&row.repository, &row.digest, &row.account)).collect();
-        let registries: Vec<_> = snapshot.registries.values().filter(|view| view.registry.group == group.id).collect();
+        let registries = registries_of(snapshot, group);
 
-        let mut entries: HashMap<(UpstreamId, RepositoryName, Tag), Option<TagEntry>> = HashMap::new();
-        let mut wanted = BTreeMap::new();
+        let mut states = HashMap::new();
         let mut events = Events::default();
         for row in &rows {
             tokio::task::coop::consume_budget().await;
 
             // Docker asks for the tag, and then for its digest.
-            let is_repeated = row.tag.is_empty() && tagged.contains(&(&row.repository, &row.digest, &row.account));
-            if is_repeated {
+            if row.tag.is_empty() && tagged.contains(&(&row.repository, &row.digest, &row.account)) {
                 continue;
             }
             let (Ok(repository), Ok(digest)) = (row.repository.parse(), row.digest.parse()) else { continue };
+            let tag = row.tag.parse::<Tag>().ok();
 
-            let (upstream, tag) = (UpstreamId(row.upstream()), row.tag.parse::<Tag>().ok());
-            let key = tag.clone().map(|tag| (upstream, RepositoryName::clone(&repository), tag));
-            if let Some(key) = &key
-                && !entries.contains_key(key)
-            {
-                let (_, repository, tag) = key;
-                let entry = self.meta.tag_entry(upstream, repository, tag, Consistency::Local).await?;
-                entries.insert(key.clone(), entry);
-            }
-            let entry = key.and_then(|key| entries.get(&key)?.as_ref());
-
-            let is_recent = now.since(Timestamp(row.counts().last_pulled_at)) < IN_USE;
             for registry in &registries {
-                let Some(view) = registry.upstream(upstream) else { continue };
-                let name = view.full_name(&repository);
-                let rules = registry.rules_for(|| row.account.clone(), now).of_image(&name);
-                let checks = match tag.as_ref().zip(entry) {
-                    _ if !is_recent => Vec::new(),
-                    Some((tag, entry)) => rules.to_check(tag, &entry.history),
-                    None => self.missing_checks(&rules, upstream, &repository, digest).await?,
+                let Some(view) = registry.upstream(UpstreamId(row.upstream())) else { continue };
+                let key = (row.upstream, &row.repository, &row.digest, &row.tag);
+                let ImageState { entry, evidence, runs } = match states.entry(key) {
+                    Entry::Occupied(known) => &*known.into_mut(),
+                    Entry::Vacant(new) => {
+                        new.insert(self.state(registry, view, &repository, tag.as_ref(), digest).await?)
+                    }
                 };
 
-                for check in checks {
-                    let run = CheckRun::wanted(&registry.registry, &view.host, &repository, tag.as_ref(), check);
-                    let key = (run.name.clone(), run.digest.clone());
-                    let is_queued =
-                        |queued: &CheckRun| queued.check == run.check && now.since(Timestamp(queued.wanted_at)) < DAY;
-                    if !runs.get(&key).is_some_and(|known| known.iter().any(is_queued)) {
-                        wanted.insert((key, run.check.clone()), run);
-                    }
-                }
-
-                if !group.webhooks.is_empty() {
-                    let (account, tag) = (&row.account, tag.as_ref());
-                    events.add(&ImageUse { name: &name, tag, digest, account, is_recent, entry, rules: &rules }, &runs);
-                }
+                let name = view.full_name(&repository);
+                let rules = registry.rules_for(|| row.account.clone(), now).of_image(&name);
+                let (account, tag, entry) = (&row.account, tag.as_ref(), entry.as_ref());
+                events.add(&ImageUse { name: &name, tag, digest, account, entry, rules: &rules, evidence, runs });
             }
         }
-
-        for batch in Vec::from_iter(wanted.into_values()).chunks(QUEUED_AT_ONCE) {
-            if checks::queue(&*self.meta, batch.to_vec()).await.is_err() {
-                break;
-            }
-        }
-        Ok((runs, events))
+        Ok(events)
     }
 
-    /// The checks that a digest without a tag lacks. Those of its index count for a platform.
-    async fn missing_checks<'a>(
+    async fn state(
         &self,
-        rules: &'a ImageRules,
-        upstream: UpstreamId,
+        registry: &RegistryView,
+        view: &UpstreamView,
         repository: &RepositoryName,
+        tag: Option<&Tag>,
         digest: Digest,
-    ) -> Result<Vec<(Digest, &'a CheckName)>, MetaError> {
-        let mut wanted = rules.wanted_checks(None, digest);
-        if !wanted.is_empty() {
-            let query =
-                DigestTagsQuery { upstreams: vec![upstream], repository: repository.clone(), digest: Some(digest) };
-            let parents = self.meta.digest_tags(&query, Consistency::Local).await?.tags;
-            wanted.retain(|check| !parents.iter().any(|parent| rules.has_passed(parent.seen.digest, check)));
-        }
-        Ok(wanted.into_iter().map(|check| (digest, check)).collect())
+    ) -> Result<ImageState, MetaError> {
+        let entry = match tag {
+            Some(tag) => self.meta.tag_entry(view.upstream.id, repository, tag, Consistency::Local).await?,
+            None => None,
+        };
+        let history = entry.as_ref().map(|entry| entry.history.clone()).unwrap_or_default();
+
+        let digests = history.iter().map(|seen| seen.digest).chain([digest]).collect();
+        let query = facts::query(registry, view, repository, digests);
+        let name = Arc::clone(&query.name);
+        let evidence = facts::stored_evidence(&*self.meta, query).await?.with_history(history);
+
+        let digests = BTreeSet::from_iter(entry.iter().map(|entry| entry.digest).chain([digest]));
+        let digests = digests.iter().map(Digest::to_string).collect();
+        let query = ChecksQuery { group: Some(registry.registry.group.0), digests, ..Default::default() };
+        let mut runs = self.meta.checks(&query, Consistency::Local).await?.runs;
+        runs.retain(|run| run.name == *name);
+        Ok(ImageState { entry, evidence, runs })
     }
 }

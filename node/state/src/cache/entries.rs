@@ -17,6 +17,7 @@ use super::{last_used, tags};
 use crate::cache::references;
 use crate::configuration::verdicts;
 use crate::leases::end_lease;
+use crate::records::facts;
 use crate::rows::{load, store};
 use crate::stored::objects;
 use crate::table::{self, Table};
@@ -151,9 +152,8 @@ fn record_fetched(
         let children = Children(fetched.children.iter().map(|child| child.digest).collect());
         store(context.rows, Table::Children, &key, &children)?;
         last_used::record_fetched(context, &fetched.region, group, entry, digest)?;
-        if before.is_none() {
-            verdicts::manifest_seen(context, entry, digest)?;
-        }
+        facts::record_seen(context, group, upstream, &entry.repository, digest)?;
+        verdicts::manifest_seen(context, entry, digest)?;
     }
 
     last_used::add_group(context, entry, group)?;

@@ -1,18 +1,16 @@
 //! Which content belongs to which images of a repository: from tags and indexes down to layers.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 
 use roadstead_proto::cache::entry::TagEntry;
-use roadstead_proto::configuration::registry::{GroupId, Link, UpstreamId};
-use roadstead_proto::configuration::verdict::Verdicts;
+use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_proto::image::tag_history::TagHistory;
 use roadstead_proto::metadata::row::Children;
-use roadstead_proto::policy::{ClientRules, ImageRules};
 use roadstead_proto::wire::Record;
 
-use crate::rows::{InvalidKey, load_all, pages};
+use crate::rows::{InvalidKey, pages};
 use crate::table::{self, Table};
 use crate::{ApplyError, Context, read};
 
@@ -25,40 +23,6 @@ pub(crate) const CONTENT_MAX: usize = 500_000;
 const DELETED_MAX: usize = 1000;
 /// The number of manifests that are read in one table scan. Each references at most a few thousand digests.
 const MANIFESTS_AT_ONCE: usize = 100;
-
-/// The rules that may protect images from eviction: pins, cooldowns and verdicts, which can all make a tag serve an old
-/// image.
-pub(crate) struct KeepingRules(BTreeMap<(UpstreamId, GroupId), (String, ClientRules)>);
-
-impl KeepingRules {
-    /// Loads, for each upstream, the rules of the groups that use it, and the upstream's host for each of them.
-    pub(crate) fn load(context: &Context<'_>, links: &[Link]) -> Result<Self, ApplyError> {
-        let mut groups = read::groups(context.rows)?;
-        let verdicts_of = Verdicts::by_group(load_all(context.rows, Table::Verdicts, &[])?);
-        groups.retain(|group| !group.rules.is_empty() || !verdicts_of(group.id).is_empty());
-        if groups.is_empty() {
-            return Ok(Self(BTreeMap::new()));
-        }
-
-        let mut rules = BTreeMap::new();
-        for link in links {
-            let user = context.registry(link.registry)?.group;
-            if let Some(group) = groups.iter().find(|group| group.id == user) {
-                let host = context.upstream(link.upstream)?.naming_for(user).host();
-                let of_group = ClientRules::of_all_clients(&group.rules, context.counters.now);
-                rules.insert((link.upstream, user), (host, of_group.with_verdicts(verdicts_of(user))));
-            }
-        }
-        Ok(Self(rules))
-    }
-
-    /// The pins and cooldowns of a repository, with one item for each group that has any.
-    pub(crate) fn of(&self, upstream: UpstreamId, repository: &RepositoryName) -> Vec<ImageRules> {
-        let of_upstream = self.0.range((upstream, GroupId(0))..=(upstream, GroupId(u64::MAX)));
-        let rules = of_upstream.map(|(_, (host, rules))| rules.of_image(&format!("{host}/{repository}")));
-        rules.filter(ImageRules::may_keep_digests).collect()
-    }
-}
 
 /// The tags and manifests of one repository.
 pub(crate) struct RepositoryImages {

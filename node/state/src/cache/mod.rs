@@ -8,4 +8,5 @@ pub(crate) mod last_used;
 pub(crate) mod quota;
 pub(crate) mod references;
 pub(crate) mod removal;
+pub(crate) mod retention;
 pub(crate) mod tags;

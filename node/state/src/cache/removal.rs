@@ -10,7 +10,8 @@ use roadstead_proto::metadata::row::{Children, Purge};
 
 use super::entries::{digest_entry, is_image};
 use super::entry_index::{self, IndexPosition};
-use super::images::{self, KeepingRules, RepositoryImages};
+use super::images::{self, RepositoryImages};
+use super::retention::KeepingRules;
 use crate::cache::references;
 use crate::rows::{load, store};
 use crate::table::{self, Table};
@@ -101,10 +102,13 @@ fn steered_digest(context: &Context<'_>, entry: &EntryRef, links: &[Link]) -> Re
     let row: Option<TagEntry> = load(context.rows, Table::Tags, &table::tag_key(*upstream, repository, tag))?;
     let Some(row) = row.filter(|row| row.history.len() > 1) else { return Ok(None) };
 
-    let rules = KeepingRules::load(context, links)?.of(*upstream, repository);
-    let mut kept = rules.iter().flat_map(|rules| rules.kept_digests(&[(tag.clone(), row.history.clone())]));
-    let needs_history = kept.any(|digest| row.history.iter().any(|seen| seen.digest == digest));
-    Ok(needs_history.then_some(row.digest))
+    for rules in KeepingRules::load(context, links)?.of(*upstream, repository) {
+        let kept = rules.kept_digests(context.rows, &[(tag.clone(), row.history.clone())])?;
+        if row.history.iter().any(|seen| kept.contains(&seen.digest)) {
+            return Ok(Some(row.digest));
+        }
+    }
+    Ok(None)
 }
 
 /// Forgets that this tag is served by the entry's upstream, in all virtual registries that use the upstream. Upstreams

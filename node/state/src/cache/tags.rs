@@ -3,19 +3,20 @@
 use roadstead_proto::cache::entry::{ContentKind, EntryRef, Route, TagEntry, TagKey};
 use roadstead_proto::cache::lease::{LeaseKey, TagOutcome};
 use roadstead_proto::cache::recheck_interval::Absence;
-use roadstead_proto::configuration::registry::UpstreamId;
+use roadstead_proto::configuration::registry::{GroupId, Link, UpstreamId};
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::Tag;
-use roadstead_proto::image::tag_history::HISTORY_MAX;
+use roadstead_proto::image::tag_history::{HISTORY_MAX, TagHistory};
 use roadstead_proto::metadata::outcome::{Changed, Outcome};
 use roadstead_proto::metadata::row::Indexed;
 use roadstead_proto::time::Timestamp;
 
 use super::entry_index::{self, IndexPosition};
 use super::last_used;
-use crate::configuration::verdicts;
+use super::retention::KeepingRules;
+use crate::records::facts;
 use crate::rows::{load, store};
 use crate::table::{self, Table};
 use crate::{ApplyError, Context, read};
@@ -57,12 +58,8 @@ pub(super) fn record_tag(
             }
 
             let moved = current.as_ref().is_none_or(|tag| tag.digest != *digest);
-            let with_room = match &before {
-                Some(row) if moved => Some(without_refused_digest(context, row.clone())?),
-                _ => None,
-            };
-            let confirmed = TagEntry::confirmed(with_room.as_ref().or(before.as_ref()), *digest, upstream.epoch, now);
-            let history = confirmed.history.confirmed(*digest, checked_at);
+            let confirmed = TagEntry::confirmed(before.as_ref(), *digest, upstream.epoch, now);
+            let history = within_limit(context, entry, tag, confirmed.history.confirmed(*digest, checked_at))?;
             let tag_entry = TagEntry { checked_at, history, upstream_etag: upstream_etag.clone(), ..confirmed };
             store(context.rows, Table::Tags, &key, &tag_entry)?;
             context.rows.delete(Table::MissingSignatures, &key)?;
@@ -139,32 +136,35 @@ fn count_absences(
     Ok(not_here.iter().map(absence).collect())
 }
 
-/// Drops a digest of a full history, so that it keeps the one that the tag falls back to: the oldest one that is recalled or
-/// withdrawn, or else one of a long series that has passed no check.
-fn without_refused_digest(context: &Context<'_>, mut row: TagEntry) -> Result<TagEntry, ApplyError> {
-    if row.history.len() != HISTORY_MAX {
-        return Ok(row);
+/// Trims a history that has grown too long. The digests that the rules of any group may select stay.
+fn within_limit(
+    context: &Context<'_>,
+    entry: &EntryRef,
+    tag: &Tag,
+    history: TagHistory,
+) -> Result<TagHistory, ApplyError> {
+    if history.len() <= HISTORY_MAX {
+        return Ok(history);
     }
 
-    let mut verdicts = Vec::new();
-    for seen in row.history.iter() {
-        verdicts.push(verdicts::of_digest(context.rows, &seen.digest)?);
+    let mut links: Vec<Link> = context.all()?;
+    links.retain(|link| link.upstream == entry.upstream);
+    let mut spared = Vec::new();
+    for rules in KeepingRules::load(context, &links)?.of(entry.upstream, &entry.repository) {
+        spared.extend(rules.selectable(context.rows, tag, &history)?);
     }
-
-    let blocked = verdicts.iter().rposition(|of_digest| of_digest.iter().any(|verdict| verdict.kind.blocks()));
-    let passed = verdicts.iter().position(|of_digest| of_digest.iter().any(|verdict| verdict.check.is_some()));
-    let before_passed = passed.filter(|at| *at > HISTORY_MAX / 2).map(|at| at - 1);
-    if let Some(dropped) = blocked.or(before_passed) {
-        row.history = row.history.iter().enumerate().filter(|(at, _)| *at != dropped).map(|(_, seen)| *seen).collect();
-    }
-    Ok(row)
+    Ok(history.trimmed(&spared, context.counters.now))
 }
 
 pub(crate) fn confirm_digest(
     context: &mut Context<'_>,
+    group: GroupId,
     entry: &EntryRef,
     digest: Digest,
 ) -> Result<Outcome, ApplyError> {
+    let upstream = context.upstream(entry.upstream)?;
+    facts::record_seen(context, group, &upstream, &entry.repository, digest)?;
+
     let Some(tag) = entry.reference.tag() else { return Ok(Outcome::Done) };
     let key = table::tag_key(entry.upstream, &entry.repository, tag);
     let Some(mut row) = load::<TagEntry>(context.rows, Table::Tags, &key)? else { return Ok(Outcome::Done) };

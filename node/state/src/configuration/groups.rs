@@ -89,7 +89,8 @@ pub(crate) fn delete(context: &mut Context<'_>, id: GroupId) -> Result<Outcome, 
             context.rows.delete(table, &key)?;
         }
     }
-    super::verdicts::remove_if(context, |verdict| verdict.group == Some(id))?;
+    super::verdicts::remove_if(context, |verdict| verdict.group.or(verdict.only_in) == Some(id))?;
+    crate::records::checks::remove_workers(context, id)?;
 
     // The counter is advanced so that the id of the deleted group is never assigned again. A new group with that id
     // could read the old group's audit records and usage statistics.

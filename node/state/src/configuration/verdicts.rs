@@ -1,13 +1,13 @@
-//! Stores verdicts, and extends a recall to the manifests that belong with its digest.
+//! Stores verdicts, and extends the recall of an index to its platforms.
 //!
-//! A recalled index takes its platforms with it, except those that an earlier image is or has too. A recalled platform takes
-//! each index that has it. These recalls are rows of their own, so that a pull decides by one lookup. They are written
-//! with the recall, or when a manifest is first seen.
+//! The platforms are recalled only under the names at which the index has been seen, so that a crafted index cannot block
+//! the images of other repositories. A platform is spared if an earlier image of that repository has it too. This is
+//! decided once for each name, from what was known before the recall. Only a person removes a verdict.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use roadstead_proto::cache::entry::{ContentAccess, EntryRef};
-use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::configuration::registry::{GroupId, Link, Registry};
 use roadstead_proto::configuration::verdict::{Verdict, VerdictKind};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::limits;
@@ -15,12 +15,13 @@ use roadstead_proto::metadata::outcome::Outcome;
 
 use super::size_limit::{self, configuration_size};
 use crate::read::related_manifests::RelatedManifests;
+use crate::resource_tables::load_resources;
 use crate::rows::{Rows, RowsError, load, load_all, store};
-use crate::table::{self, Table};
-use crate::{ApplyError, Context};
+use crate::table::{self, Table, id_key};
+use crate::{ApplyError, Context, read};
 
-/// Verdicts by their keys.
-type NewRows = BTreeMap<Vec<u8>, Verdict>;
+/// The most repositories of an index in which one command recalls its platforms.
+const PLACES_MAX: usize = 2000;
 
 pub(crate) fn change(
     context: &mut Context<'_>,
@@ -32,42 +33,84 @@ pub(crate) fn change(
         context.group(group)?;
     }
 
-    let add: Vec<_> =
-        add.iter().map(|verdict| Verdict { group, at: context.counters.now, ..verdict.clone() }).collect();
-    let recalls = || add.iter().filter(|verdict| verdict.kind == VerdictKind::Recalled);
-    let mut extension = RecallPropagation::new(context.rows, group, recalls().map(|verdict| verdict.digest).collect())?;
-    for recall in recalls() {
-        extension.extend(recall, None)?;
-    }
-
     let remove: BTreeSet<_> = remove.iter().collect();
     let is_removed = |verdict: &Verdict| {
-        verdict.group == group
-            && verdict.check.is_none()
-            && verdict.cause.iter().chain([&verdict.digest]).any(|digest| remove.contains(digest))
+        verdict.group == group && verdict.cause.iter().chain([&verdict.digest]).any(|digest| remove.contains(digest))
     };
 
-    let mut new = NewRows::new();
-    let added = add.iter().map(|verdict| (table::verdict_key(verdict), verdict.clone()));
-    for (key, verdict) in added.chain(extension.caused) {
-        // A repeated recall keeps its first time, and a withdrawal does not replace a release.
-        if verdict.kind == VerdictKind::Released
-            || is_removed(&verdict)
-            || !context.rows.contains(Table::Verdicts, &key)?
-        {
-            new.insert(key, verdict);
-        }
+    let mut new = Vec::new();
+    for verdict in add {
+        let verdict = Verdict { group, at: context.counters.now, ..verdict.clone() };
+        // A repeated recall keeps its author and its time.
+        let stored: Option<Verdict> = load(context.rows, Table::Verdicts, &table::verdict_key(&verdict))?;
+        let stored = stored.filter(|stored| stored.kind == VerdictKind::Recalled && !is_removed(stored));
+        new.push(stored.unwrap_or(verdict));
     }
-    size_limit::check_growth(context, group, new.values().map(size_limit::length).sum())?;
+
+    let recalls: Vec<_> = new.iter().filter(|verdict| verdict.kind == VerdictKind::Recalled).cloned().collect();
+    let finder = PlatformFinder::new(context.rows, group, recalls.iter().map(|recall| recall.digest).collect())?;
+    let mut platforms = Vec::new();
+    let mut incomplete = BTreeSet::new();
+    for recall in &recalls {
+        let mut places = read::references(context.rows, &recall.digest, PLACES_MAX)?;
+        if places.len() == PLACES_MAX {
+            incomplete.insert(recall.digest);
+        }
+        places.retain(|place| finder.related.is_visible(place));
+        platforms.extend(finder.platform_recalls(recall, places, remove.contains(&recall.digest))?);
+    }
+
+    // A publisher decides how many platforms an index has, and must not be able to prevent the recall of the index.
+    let growth = growth(context.rows, &new)?;
+    size_limit::check_growth(context, group, growth)?;
+    match size_limit::check_growth(context, group, growth + platforms.iter().map(size_limit::length).sum::<u64>()) {
+        Err(ApplyError::Refused(_)) => {
+            for platform in platforms.drain(..).filter(|platform| !platform.is_marker()) {
+                let is_named = recalls.iter().any(|recall| recall.digest == platform.digest)
+                    || of_digest(context.rows, &platform.digest)?.iter().any(|own| is_named_recall(own, group));
+                if !is_named {
+                    incomplete.extend(platform.cause);
+                }
+            }
+        }
+        fits => fits?,
+    }
+    for verdict in &mut new {
+        verdict.is_incomplete = verdict.kind == VerdictKind::Recalled && incomplete.contains(&verdict.digest);
+    }
+    new.extend(platforms);
 
     if !remove.is_empty() {
         remove_if(context, is_removed)?;
     }
-    for (key, verdict) in &new {
-        store(context.rows, Table::Verdicts, key, verdict)?;
+    store_all(context, &new)?;
+    Ok(Outcome::Done)
+}
+
+/// The bytes that those of the verdicts which are not stored yet add to the configuration.
+fn growth(rows: &dyn Rows, verdicts: &[Verdict]) -> Result<u64, RowsError> {
+    let mut growth = 0;
+    for verdict in verdicts {
+        if !rows.contains(Table::Verdicts, &table::verdict_key(verdict))? {
+            growth += size_limit::length(verdict);
+        }
+    }
+    Ok(growth)
+}
+
+/// Whether a person has recalled the verdict's digest in all groups, or in `group`.
+fn is_named_recall(verdict: &Verdict, group: Option<GroupId>) -> bool {
+    verdict.kind == VerdictKind::Recalled
+        && verdict.name.is_none()
+        && (verdict.group.is_none() || verdict.group == group)
+}
+
+fn store_all(context: &mut Context<'_>, verdicts: &[Verdict]) -> Result<(), RowsError> {
+    for verdict in verdicts {
+        store(context.rows, Table::Verdicts, &table::verdict_key(verdict), verdict)?;
     }
     context.configuration_changed();
-    Ok(Outcome::Done)
+    Ok(())
 }
 
 pub(super) fn remove_if(context: &mut Context<'_>, selects: impl Fn(&Verdict) -> bool) -> Result<(), RowsError> {
@@ -78,151 +121,169 @@ pub(super) fn remove_if(context: &mut Context<'_>, selects: impl Fn(&Verdict) ->
     Ok(())
 }
 
-/// The verdicts of all groups that keep a digest from being served.
-pub(crate) fn blocking(rows: &dyn Rows, digest: &Digest) -> Result<Vec<Verdict>, RowsError> {
-    Ok(of_digest(rows, digest)?.into_iter().filter(|verdict| verdict.kind.blocks()).collect())
-}
-
+/// The verdicts of all groups on a digest.
 pub(crate) fn of_digest(rows: &dyn Rows, digest: &Digest) -> Result<Vec<Verdict>, RowsError> {
     load_all(rows, Table::Verdicts, &table::digest_prefix(digest))
 }
 
-/// Extends the recalls of a manifest that has just been cached, and those of its platforms.
+/// Recalls the platforms of an index that has just been cached, if the index was recalled before.
 ///
-/// Any publisher can cause this, so the new rows must fit into half of the configuration. An index that is left out is
-/// served, but its recalled platform is not.
+/// Any publisher can cause this, so the new rows must fit into half of a group's configuration. Otherwise the recall is
+/// marked as incomplete, which raises an alert.
 pub(crate) fn manifest_seen(context: &mut Context<'_>, manifest: &EntryRef, digest: Digest) -> Result<(), RowsError> {
-    let mut by_group = BTreeMap::<_, Vec<_>>::new();
-    let platforms = RelatedManifests::platforms(context.rows, manifest, &digest)?;
-    for digest in platforms.into_iter().chain([digest]) {
-        let verdicts = blocking(context.rows, &digest)?;
-        for recall in verdicts.into_iter().filter(|verdict| verdict.kind == VerdictKind::Recalled) {
-            by_group.entry(recall.group).or_default().push(recall);
-        }
-    }
+    let mut recalls = of_digest(context.rows, &digest)?;
+    recalls.retain(|verdict| verdict.kind == VerdictKind::Recalled && verdict.name.is_none());
 
-    for (group, recalls) in by_group {
-        let mut extension = RecallPropagation::new(context.rows, group, BTreeSet::new())?;
-        if !extension.related.is_visible(manifest) {
+    for recall in recalls {
+        let finder = PlatformFinder::new(context.rows, recall.group, BTreeSet::new())?;
+        if !finder.related.is_visible(manifest) {
             continue;
         }
-        for recall in &recalls {
-            extension.extend(recall, Some(manifest))?;
+        let is_renewed = false;
+        let platforms = finder.platform_recalls(&recall, vec![manifest.clone()], is_renewed)?;
+        if platforms.is_empty() {
+            continue;
         }
 
-        let RecallPropagation { caused, spared, .. } = extension;
-        let size = configuration_size(context.rows, group.unwrap_or(GroupId(0)))?;
-        let mut used = size.group.max(size.total * limits::CONFIGURATION_PER_GROUP / limits::CONFIGURATION_MAX);
-
-        let mut has_changed = !spared.is_empty();
-        for key in &spared {
-            context.rows.delete(Table::Verdicts, key)?;
-        }
-        for (key, verdict) in caused {
-            if used < limits::CONFIGURATION_PER_GROUP / 2 && !context.rows.contains(Table::Verdicts, &key)? {
-                store(context.rows, Table::Verdicts, &key, &verdict)?;
-                used += size_limit::length(&verdict);
-                has_changed = true;
-            }
-        }
-
-        if has_changed {
-            context.configuration_changed();
+        let size = configuration_size(context.rows, recall.group.unwrap_or(GroupId(0)))?;
+        let used = size.group.max(size.total * limits::CONFIGURATION_PER_GROUP / limits::CONFIGURATION_MAX);
+        if used + platforms.iter().map(size_limit::length).sum::<u64>() <= limits::CONFIGURATION_PER_GROUP / 2 {
+            store_all(context, &platforms)?;
+        } else if !recall.is_incomplete {
+            store_all(context, &[Verdict { is_incomplete: true, ..recall }])?;
         }
     }
     Ok(())
 }
 
-/// Finds the recalls that follow from others, without writing them.
-struct RecallPropagation<'a> {
+/// A full name under which platforms are recalled, and the only group for which it counts, if it does not for all.
+type Scope = (String, Option<GroupId>);
+
+/// Finds the recalls that follow from that of an index, without writing them.
+struct PlatformFinder<'a> {
     rows: &'a dyn Rows,
     related: RelatedManifests<'a>,
     /// The digests that the command itself recalls.
     recalled: BTreeSet<Digest>,
-    caused: NewRows,
-    /// The keys of recalled platforms that have turned out to belong to an earlier index.
-    spared: Vec<Vec<u8>>,
 }
 
-impl<'a> RecallPropagation<'a> {
+impl<'a> PlatformFinder<'a> {
     fn new(rows: &'a dyn Rows, group: Option<GroupId>, recalled: BTreeSet<Digest>) -> Result<Self, RowsError> {
-        Ok(Self {
-            rows,
-            related: RelatedManifests::new(rows, group)?,
-            recalled,
-            caused: NewRows::new(),
-            spared: Vec::new(),
-        })
+        Ok(Self { rows, related: RelatedManifests::new(rows, group)?, recalled })
     }
 
-    /// `seen` is a repository that has an index with the digest, even if the digest itself is not cached there.
-    fn extend(&mut self, recall: &Verdict, seen: Option<&EntryRef>) -> Result<(), RowsError> {
-        let cause = recall.cause.unwrap_or(recall.digest);
-        let own = [self.related.places(&recall.digest)?, Vec::from_iter(seen.cloned())].concat();
-        let mut digests = BTreeSet::from([recall.digest]);
-
-        // An index has the same platforms in all repositories.
-        if recall.cause.is_none()
-            && let Some(place) = own.first()
-        {
-            digests.extend(RelatedManifests::platforms(self.rows, place, &cause)?);
-        }
-
-        for digest in digests {
-            let mut indexes = Vec::new();
-            let mut is_spared = false;
-            for place in self.related.places(&digest)?.iter().chain(&own) {
-                is_spared = is_spared || self.precedes_in_a_tag(place, digest, cause)? == Some(true);
-                for index in self.related.indexes(place, &digest)? {
-                    is_spared = is_spared || (digest != cause && self.is_earlier(recall, place, index, cause)?);
-                    indexes.push(index);
-                }
-            }
-
-            let row =
-                |digest| Verdict { digest, cause: Some(cause), author: String::new(), reason: None, ..recall.clone() };
-            if is_spared {
-                if recall.cause.is_some() {
-                    self.spared.push(table::verdict_key(recall));
-                }
-            } else {
-                let rows = indexes.into_iter().chain([digest]).filter(|digest| *digest != cause).map(row);
-                self.caused.extend(rows.map(|row| (table::verdict_key(&row), row)));
+    /// The rows for the names of `places`, which are cache entries of the recalled index. Names that have been decided
+    /// before are left out, unless the same command removes the earlier recall (`is_renewed`).
+    fn platform_recalls(
+        &self,
+        recall: &Verdict,
+        places: Vec<EntryRef>,
+        is_renewed: bool,
+    ) -> Result<Vec<Verdict>, RowsError> {
+        let mut by_scope = BTreeMap::<Scope, Vec<EntryRef>>::new();
+        for place in places {
+            for scope in self.scopes(recall, &place)? {
+                by_scope.entry(scope).or_default().push(place.clone());
             }
         }
-        Ok(())
+
+        let mut new = Vec::new();
+        for ((name, only_in), places) in by_scope {
+            let row = |digest| Verdict {
+                group: recall.group,
+                name: Some(name.clone()),
+                cause: Some(recall.digest),
+                only_in,
+                at: recall.at,
+                ..Verdict::new(VerdictKind::Recalled, digest)
+            };
+            let marker = row(recall.digest);
+            if !is_renewed && self.rows.contains(Table::Verdicts, &table::verdict_key(&marker))? {
+                continue;
+            }
+
+            let mut platforms = BTreeSet::new();
+            for place in &places {
+                platforms.extend(RelatedManifests::platforms(self.rows, place, &recall.digest)?);
+            }
+            if !platforms.is_empty() {
+                new.push(marker);
+            }
+            for platform in platforms {
+                if !self.is_spared(recall, &places, platform)? {
+                    new.push(row(platform));
+                }
+            }
+        }
+        Ok(new)
     }
 
-    /// Whether a tag has pointed to `digest` before `cause`. `None` if no tag has had both.
-    fn precedes_in_a_tag(&self, place: &EntryRef, digest: Digest, cause: Digest) -> Result<Option<bool>, RowsError> {
+    /// The names that the repository of `place` has in the groups to which `recall` applies.
+    fn scopes(&self, recall: &Verdict, place: &EntryRef) -> Result<BTreeSet<Scope>, RowsError> {
+        let Some(upstream) = read::upstream(self.rows, place.upstream)? else { return Ok(BTreeSet::new()) };
+        let name_in = |group| upstream.full_name(group, &place.repository);
+        if let Some(group) = recall.group {
+            return Ok(BTreeSet::from([(name_in(group), None)]));
+        }
+
+        // No group has the ID 0, so this name follows from the upstream's address or from an admin's approval.
+        let common = name_in(GroupId(0));
+        let mut scopes = BTreeSet::new();
+        for link in load_resources::<Link>(self.rows)?.iter().filter(|link| link.upstream == upstream.id) {
+            let registry: Option<Registry> = load(self.rows, Table::Registries, &id_key(link.registry.0))?;
+            let own = registry.map(|registry| (name_in(registry.group), Some(registry.group)));
+            scopes.extend(own.filter(|(name, _)| *name != common));
+        }
+        scopes.insert((common, None));
+        Ok(scopes)
+    }
+
+    /// Whether an image that was seen before the recalled index is `platform`, or has it too.
+    fn is_spared(&self, recall: &Verdict, places: &[EntryRef], platform: Digest) -> Result<bool, RowsError> {
+        for place in places {
+            if self.precedes_in_a_tag(recall, place, platform)? == Some(true) {
+                return Ok(true);
+            }
+            for index in self.related.indexes(place, &platform)? {
+                if !self.is_recalled(recall, index)? && self.is_earlier(recall, place, index)? {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    fn is_recalled(&self, recall: &Verdict, index: Digest) -> Result<bool, RowsError> {
+        let holds_here = |verdict: &Verdict| is_named_recall(verdict, recall.group);
+        Ok(index == recall.digest
+            || self.recalled.contains(&index)
+            || of_digest(self.rows, &index)?.iter().any(holds_here))
+    }
+
+    /// Whether a tag pointed to `digest` before it pointed to the recalled index, and before the recall. `None` if no
+    /// tag has had both.
+    fn precedes_in_a_tag(&self, recall: &Verdict, place: &EntryRef, digest: Digest) -> Result<Option<bool>, RowsError> {
         for tag in self.related.tags(place, &digest)? {
             let seen_at = |digest| tag.history.iter().find(|seen| seen.digest == digest).map(|seen| seen.first_seen_at);
-            if let (Some(digest_seen_at), Some(cause_seen_at)) = (seen_at(digest), seen_at(cause)) {
-                return Ok(Some(digest_seen_at < cause_seen_at));
+            if let (Some(own), Some(of_recalled)) = (seen_at(digest), seen_at(recall.digest)) {
+                return Ok(Some(own < of_recalled && own <= recall.at));
             }
         }
         Ok(None)
     }
 
-    /// Whether `index` at `place` is not recalled, and was seen before `cause`. The history of a tag outlasts an eviction.
-    fn is_earlier(&self, recall: &Verdict, place: &EntryRef, index: Digest, cause: Digest) -> Result<bool, RowsError> {
-        let holds_here = |verdict: &Verdict| {
-            verdict.kind == VerdictKind::Recalled && verdict.group.is_none_or(|id| Some(id) == recall.group)
-        };
-        if index == cause || self.recalled.contains(&index) || blocking(self.rows, &index)?.iter().any(holds_here) {
-            return Ok(false);
-        }
-
-        if let Some(precedes) = self.precedes_in_a_tag(place, index, cause)? {
+    /// Whether `index` was seen at `place` before the recalled index, and before the recall. Histories are asked first,
+    /// because an index that was evicted and fetched again has a new cache entry.
+    fn is_earlier(&self, recall: &Verdict, place: &EntryRef, index: Digest) -> Result<bool, RowsError> {
+        if let Some(precedes) = self.precedes_in_a_tag(recall, place, index)? {
             return Ok(precedes);
         }
 
-        let cached_at = |place: &EntryRef, digest| {
+        let access = |digest| {
             let key = table::content_key(place.upstream, &place.repository, digest);
-            let access: Option<ContentAccess> = load(self.rows, Table::ContentAccess, &key)?;
-            Ok::<_, RowsError>(access.map(|access| access.create_revision))
+            load::<ContentAccess>(self.rows, Table::ContentAccess, &key)
         };
-        let Some(of_cause) = self.related.places(&cause)?.into_iter().next() else { return Ok(false) };
-        Ok(cached_at(place, &index)? < cached_at(&of_cause, &cause)?)
+        let (Some(own), Some(recalled)) = (access(&index)?, access(&recall.digest)?) else { return Ok(false) };
+        Ok(own.create_revision < recalled.create_revision && own.created_at <= recall.at)
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! This file has the reads of the configuration, tags, tokens, sessions and leases.
 
-mod digest_tags;
 pub mod entries;
+pub mod facts;
 pub(crate) mod objects;
 pub(crate) mod pullers;
 pub(crate) mod related_manifests;
@@ -11,7 +11,6 @@ mod shared_content;
 mod single;
 pub mod statistics;
 
-pub use digest_tags::digest_tags;
 pub use entries::{entries, entry, entry_counts};
 pub use objects::{objects, storage, unknown_objects};
 pub(super) use single::{content_access, has_entry, is_live, location, locations, references, upstream};

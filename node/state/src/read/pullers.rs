@@ -8,16 +8,20 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use roadstead_proto::cache::entry::EntryRef;
 use roadstead_proto::configuration::registry::{Group, GroupId, UpstreamId};
+use roadstead_proto::configuration::verdict::{Verdict, VerdictKind};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::Reference;
-use roadstead_proto::records::statistics::{Counts, PullersPage, PullersQuery, StatisticsRow, UNKNOWN_DIGEST};
+use roadstead_proto::metadata::row::Children;
+use roadstead_proto::records::statistics::{
+    Counts, PullersPage, PullersQuery, RecalledImage, StatisticsRow, UNKNOWN_DIGEST,
+};
 use roadstead_proto::wire::Record as _;
 
 use super::related_manifests::RelatedManifests;
-use super::single::counters;
+use super::single::{counters, upstream};
 use crate::records::pullers::count;
 use crate::resource_tables::load_resources;
-use crate::rows::{InvalidKey, Rows, RowsError, load_all};
+use crate::rows::{InvalidKey, Rows, RowsError, load, load_all};
 use crate::table::{self, Table, id_key};
 
 /// The most rows that a query returns. It reads at most ten times as many.
@@ -53,6 +57,13 @@ pub(crate) fn search(rows: &dyn Rows, query: &PullersQuery) -> Result<PullersPag
         with_others.extend(related.places(digest)?.iter().map(|place| place.repository.to_string()));
     }
 
+    let mut recalls = HashMap::<_, Vec<_>>::new();
+    for verdict in load_all::<Verdict>(rows, Table::Verdicts, &[])? {
+        if verdict.kind == VerdictKind::Recalled {
+            recalls.entry(verdict.digest).or_default().push(verdict);
+        }
+    }
+
     let mut room = 10 * FOUND_MAX;
     for group in load_resources::<Group>(rows)?.iter().filter(|group| query.group.is_none_or(|id| id == group.id.0)) {
         let mut is_in_team = HashMap::new();
@@ -73,6 +84,7 @@ pub(crate) fn search(rows: &dyn Rows, query: &PullersQuery) -> Result<PullersPag
                     && (query.team.is_empty() || *is_in_team.entry(row.account.clone()).or_insert_with(is_member))
             });
 
+            page.recalled.extend(recalled_images(rows, group.id, &recalls, &found)?);
             page.refusals.extend(found.extract_if(.., |row| row.is_refusal()));
             page.rows.extend(without_platforms(&related, found)?);
             if room == 0 || page.rows.len() + page.refusals.len() > FOUND_MAX {
@@ -83,6 +95,37 @@ pub(crate) fn search(rows: &dyn Rows, query: &PullersQuery) -> Result<PullersPag
         }
     }
     Ok(page)
+}
+
+/// The digests among `found`, the rows of one repository, that are recalled or list a recalled manifest.
+fn recalled_images(
+    rows: &dyn Rows,
+    group: GroupId,
+    recalls: &HashMap<Digest, Vec<Verdict>>,
+    found: &[StatisticsRow],
+) -> Result<Vec<RecalledImage>, RowsError> {
+    let mut recalled = Vec::new();
+    if recalls.is_empty() {
+        return Ok(recalled);
+    }
+
+    for same in found.chunk_by(|left, right| (&left.digest, left.upstream) == (&right.digest, right.upstream)) {
+        let (Ok(repository), Ok(digest)) = (same[0].repository.parse(), same[0].digest.parse()) else { continue };
+        let id = UpstreamId(same[0].upstream());
+        let children: Option<Children> = load(rows, Table::Children, &table::content_key(id, &repository, &digest))?;
+
+        let digests = children.into_iter().flat_map(|Children(children)| children).chain([digest]);
+        let candidates: Vec<_> = digests.filter_map(|digest| recalls.get(&digest)).flatten().collect();
+        if candidates.is_empty() {
+            continue;
+        }
+
+        let name = upstream(rows, id)?.map(|upstream| upstream.full_name(group, &repository)).unwrap_or_default();
+        if candidates.iter().any(|recall| recall.recalls_in(group, &name)) {
+            recalled.push(RecalledImage { group: group.0, digest: digest.to_string() });
+        }
+    }
+    Ok(recalled)
 }
 
 /// The rows of a repository for some digests, or for all if there are none. Each row that is read takes one of `room`.

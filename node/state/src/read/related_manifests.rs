@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
-use roadstead_proto::cache::entry::{EntryRef, TagEntry};
+use roadstead_proto::cache::entry::{ContentAccess, ContentKind, EntryRef, TagEntry};
 use roadstead_proto::configuration::registry::{GroupId, Link, Registry, UpstreamId};
 use roadstead_proto::configuration::rule::UpstreamPolicy;
 use roadstead_proto::image::digest::Digest;
@@ -120,9 +120,21 @@ pub fn images(rows: &dyn Rows, group: Option<GroupId>, digests: &[Digest]) -> Re
         if places.is_empty() {
             view.uncached.push(*digest);
         }
+
+        let mut kinds = Vec::new();
         for place in places {
+            let key = table::content_key(place.upstream, &place.repository, digest);
+            kinds.extend(load::<ContentAccess>(rows, Table::ContentAccess, &key)?.map(|access| access.kind));
+
             view.platforms.extend(RelatedManifests::platforms(rows, &place, digest)?);
             view.tags.extend(related.tags(&place, digest)?);
+            for index in related.indexes(&place, digest)? {
+                view.tags.extend(related.tags(&place, &index)?);
+                view.indexes.push(index);
+            }
+        }
+        if !kinds.is_empty() && !kinds.contains(&ContentKind::Manifest) {
+            view.blobs.push(*digest);
         }
     }
     Ok(view)

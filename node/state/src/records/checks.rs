@@ -6,27 +6,28 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use roadstead_proto::configuration::registry::{Group, GroupId};
+use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::configuration::rule::CheckName;
-use roadstead_proto::configuration::verdict::{Verdict, VerdictKind};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
+use roadstead_proto::metadata::row::LastUse;
 use roadstead_proto::policy::ClientRules;
-use roadstead_proto::records::checks::{
-    CHECKS_KEPT, CLAIM, CheckReport, CheckRun, ChecksPage, ChecksQuery, Findings, IN_USE,
-};
-use roadstead_proto::records::statistics::{Counts, RowCount};
+use roadstead_proto::records::checks::{CLAIM, CheckReport, CheckRun, ChecksPage, ChecksQuery, Findings};
+use roadstead_proto::records::facts::FactsKey;
 use roadstead_proto::time::{DAY, Timestamp};
 use roadstead_proto::wire::Record as _;
 
+use super::facts::{self, NamedRepository};
 use crate::configuration::verdicts;
 use crate::rows::{InvalidKey, Rows, RowsError, load, load_all, pages, store};
 use crate::table::{self, Table, id_key};
-use crate::{ApplyError, Context};
+use crate::{ApplyError, Context, read};
 
-/// The most runs of one group.
-const RUNS_MAX: u64 = 20_000;
+/// A digest that is not in use is checked for this long after a gateway last asked for it.
+const REQUEST_KEPT: Duration = Duration::from_hours(7 * 24);
+/// The most runs in one page of a list.
+const PAGE_SIZE: usize = 5000;
 /// The pause after a first failure. It doubles with each further one, up to the interval of a digest that has passed.
 const FIRST_RETRY: Duration = Duration::from_secs(15);
 /// The longest pause after a failure while pulls are refused for it, so that the repair of a worker soon has an effect.
@@ -60,30 +61,31 @@ impl Entry {
         store(context.rows, Table::Checks, &self.key, &self.run)
     }
 
-    fn passed_verdict(&self) -> Verdict {
-        let CheckRun { group, name, check, .. } = &self.run;
-        let (group, name, check) = (Some(GroupId(*group)), Some(name.clone()), check.parse().ok());
-        Verdict { group, name, check, ..Verdict::new(VerdictKind::Passed, self.digest) }
+    fn facts_key(&self) -> FactsKey {
+        FactsKey { group: GroupId(self.run.group), name: self.run.name.as_str().into(), digest: self.digest }
     }
 
-    /// Whether a gateway has asked for the check, or a client has got the digest, since a time.
-    fn is_used_since(&self, rows: &dyn Rows, since: Timestamp) -> Result<bool, RowsError> {
-        let is_recent = |counts: &Counts| counts.last_pulled_at >= since.0;
-        let prefix = table::puller_prefix(self.run.group, &self.run.repository, Some(&self.digest));
-        Ok(self.run.wanted_at >= since.0 || load_all(rows, Table::Pullers, &prefix)?.iter().any(is_recent))
+    /// Whether the image is in use, or a gateway has recently asked for the check.
+    fn is_wanted(&self, rows: &dyn Rows, now: Timestamp) -> Result<bool, RowsError> {
+        let is_in_use = read::facts::record(rows, &self.facts_key())?.is_some_and(|row| row.is_in_use(now));
+        Ok(is_in_use || now.since(Timestamp(self.run.wanted_at)) <= REQUEST_KEPT)
     }
-}
 
-fn count_runs(context: &mut Context<'_>, group: u64, change: i64) -> Result<(), ApplyError> {
-    let before: RowCount = load(context.rows, Table::CheckQueue, &id_key(group))?.unwrap_or_default();
-    match before.rows.saturating_add_signed(change) {
-        0 => Ok(context.rows.delete(Table::CheckQueue, &id_key(group))?),
-        rows if rows > RUNS_MAX => Err(Refusal::TooManyCheckRuns(RUNS_MAX).into()),
-        rows => Ok(store(context.rows, Table::CheckQueue, &id_key(group), &RowCount { rows })?),
+    /// Creates the row in which a pass will be recorded. Returns `false` if the group has no room for it.
+    fn reserve_facts(&self, context: &mut Context<'_>) -> Result<bool, RowsError> {
+        let Ok(repository) = self.run.repository.parse() else { return Ok(false) };
+        let group = GroupId(self.run.group);
+        let place = NamedRepository { group, name: &self.run.name, upstream: UpstreamId(0), repository: &repository };
+        facts::update(context, &place, self.digest, |_| ())
     }
 }
 
-/// All runs are of one group.
+fn record_worker(context: &mut Context<'_>, group: u64, check: &str) -> Result<(), RowsError> {
+    store(context.rows, Table::CheckQueue, &table::worker_key(group, check), &LastUse { at: context.counters.now })
+}
+
+/// All runs are of one group. If the group has reached its limit, only the digests that have facts already are queued,
+/// and the command is refused if there are none.
 pub(crate) fn queue(context: &mut Context<'_>, wanted: &[CheckRun]) -> Result<Outcome, ApplyError> {
     let now = context.counters.now.0;
     let mut entries = BTreeMap::new();
@@ -93,9 +95,14 @@ pub(crate) fn queue(context: &mut Context<'_>, wanted: &[CheckRun]) -> Result<Ou
 
     let Some(first) = wanted.first() else { return Ok(Outcome::Done) };
     context.group(GroupId(first.group))?;
-    count_runs(context, first.group, entries.values().filter(|(stored, _)| stored.is_none()).count() as i64)?;
 
+    let mut is_any_queued = entries.is_empty();
     for (stored, wanted) in entries.into_values() {
+        if !wanted.reserve_facts(context)? {
+            continue;
+        }
+        is_any_queued = true;
+
         let CheckRun { registry, is_urgent, .. } = wanted.run;
         let mut entry =
             stored.unwrap_or(Entry { run: CheckRun { queued_at: now, due_at: now, ..wanted.run }, ..wanted });
@@ -110,6 +117,10 @@ pub(crate) fn queue(context: &mut Context<'_>, wanted: &[CheckRun]) -> Result<Ou
                 run.due_at = run.due_at.min(Timestamp(run.checked_at).after(URGENT_RETRY).0);
             }
         })?;
+    }
+
+    if !is_any_queued {
+        return Err(Refusal::TooManyDigests(read::facts::count(context.rows, GroupId(first.group))?.limit).into());
     }
     Ok(Outcome::Done)
 }
@@ -131,16 +142,15 @@ fn next_due_run(rows: &dyn Rows, group: u64, check: &str, now: u64) -> Result<Op
 pub(crate) fn claim(context: &mut Context<'_>, group: GroupId, check: &CheckName) -> Result<Outcome, ApplyError> {
     let now = context.counters.now;
     let rules = ClientRules::of_all_clients(&context.group(group)?.rules, now).for_worker(check, None);
+    record_worker(context, group.0, check.as_str())?;
+
     let mut claimed = ChecksPage::default();
     for _ in 0..POSTPONED_MAX {
         let Some(mut entry) = next_due_run(context.rows, group.0, check.as_str(), now.0)? else { break };
-        let is_here = |verdict: &Verdict| {
-            verdict.group.is_none_or(|id| id == group)
-                && verdict.name.as_ref().is_none_or(|name| *name == entry.run.name)
-        };
+        let recalls = verdicts::of_digest(context.rows, &entry.digest)?;
         let is_needed = !rules.of_image(&entry.run.name).is_uncovered()
-            && !verdicts::blocking(context.rows, &entry.digest)?.iter().any(is_here)
-            && entry.is_used_since(context.rows, now.before(IN_USE))?;
+            && !recalls.iter().any(|verdict| verdict.recalls_in(group, &entry.run.name))
+            && entry.is_wanted(context.rows, now)?;
 
         let due_at = now.after(if is_needed { CLAIM } else { DAY }).0;
         entry.change(context, |run| {
@@ -168,6 +178,8 @@ pub(crate) fn report(context: &mut Context<'_>, report: &CheckReport) -> Result<
     let digest = report.digest.parse().map_err(|_| Refusal::NoCheckRun)?;
     let key = table::check_key(report.group, &digest, &report.name, &report.check);
     let mut entry = Entry::load(context.rows, &key)?.ok_or(Refusal::NoCheckRun)?;
+    let check = report.check.parse().map_err(|_| Refusal::NoCheckRun)?;
+    record_worker(context, report.group, &report.check)?;
 
     let Some(has_passed) = report.has_passed else {
         if entry.run.is_claimed {
@@ -180,7 +192,7 @@ pub(crate) fn report(context: &mut Context<'_>, report: &CheckReport) -> Result<
     };
 
     if has_passed && !entry.run.has_passed {
-        verdicts::change(context, Some(GroupId(report.group)), &[entry.passed_verdict()], &[])?;
+        facts::record_pass(context, entry.facts_key(), check)?;
     }
 
     let mut added = Vec::new();
@@ -209,25 +221,31 @@ pub(crate) fn report(context: &mut Context<'_>, report: &CheckReport) -> Result<
     Ok(Outcome::Done)
 }
 
-/// Whether the sweep removes a run. If so, its pass and its other rows are removed.
-pub(crate) fn expires(context: &mut Context<'_>, value: &[u8], now: Timestamp) -> Result<bool, ApplyError> {
-    let entry = Entry::from_run(CheckRun::decode(value)?).ok_or(InvalidKey(Table::Checks))?;
-    let has_group = context.find::<Group>(entry.run.group)?.is_some();
-    if has_group && entry.is_used_since(context.rows, now.before(CHECKS_KEPT))? {
-        return Ok(false);
+/// Removes the runs of a digest whose facts are removed.
+pub(super) fn remove_runs(context: &mut Context<'_>, key: &FactsKey) -> Result<(), RowsError> {
+    let prefix = table::named_checks_prefix(key.group.0, &key.digest, &key.name);
+    for (key, value) in context.rows.scan(Table::Checks, &prefix, None, usize::MAX)? {
+        context.rows.delete(Table::CheckQueue, &table::queue_key(&CheckRun::decode(&value)?, &key))?;
+        context.rows.delete(Table::Findings, &key)?;
+        context.rows.delete(Table::Checks, &key)?;
     }
+    Ok(())
+}
 
-    context.rows.delete(Table::CheckQueue, &table::queue_key(&entry.run, &entry.key))?;
-    context.rows.delete(Table::Findings, &entry.key)?;
-    count_runs(context, entry.run.group, -1)?;
-
-    if entry.run.has_passed {
-        context.rows.delete(Table::Verdicts, &table::verdict_key(&entry.passed_verdict()))?;
-        if context.counters.configuration != context.revision {
-            context.configuration_changed();
+/// Removes what is known about the workers of a deleted group.
+pub(crate) fn remove_workers(context: &mut Context<'_>, group: GroupId) -> Result<(), RowsError> {
+    let mut after = None;
+    while let Some((key, value)) = context.rows.scan(Table::CheckQueue, &id_key(group.0), after.as_deref(), 1)?.pop() {
+        if value.is_empty() {
+            // The rest of this check's queue is skipped. The sweep removes it together with the runs.
+            let check_end = key.iter().skip(8).position(|byte| *byte == 0).ok_or(InvalidKey(Table::CheckQueue))?;
+            after = Some([&key[..=8 + check_end], &[u8::MAX]].concat());
+        } else {
+            context.rows.delete(Table::CheckQueue, &key)?;
+            after = Some(key);
         }
     }
-    Ok(true)
+    Ok(())
 }
 
 pub(crate) fn search(rows: &dyn Rows, query: &ChecksQuery) -> Result<ChecksPage, RowsError> {
@@ -237,6 +255,8 @@ pub(crate) fn search(rows: &dyn Rows, query: &ChecksQuery) -> Result<ChecksPage,
 
     if !query.next_of.is_empty() {
         page.runs.extend(next_due_run(rows, query.group(), &query.next_of, query.now)?.map(|entry| entry.run));
+        let worker: Option<LastUse> = load(rows, Table::CheckQueue, &table::worker_key(query.group(), &query.next_of))?;
+        page.worker_seen_at = worker.map_or(0, |worker| worker.at.0);
     } else if !query.digests.is_empty() {
         for digest in query.digests.iter().filter_map(|digest| digest.parse().ok()) {
             page.runs.extend(load_all(rows, Table::Checks, &table::checks_prefix(query.group(), &digest))?);
@@ -253,7 +273,13 @@ pub(crate) fn search(rows: &dyn Rows, query: &ChecksQuery) -> Result<ChecksPage,
             }
         }
     } else {
-        page.runs = load_all(rows, Table::Checks, &of_group)?.into_iter().map(brief).collect();
+        let mut batch = rows.scan(Table::Checks, &of_group, query.after.as_deref(), PAGE_SIZE)?;
+        for (_, value) in &batch {
+            page.runs.push(brief(CheckRun::decode(value)?));
+        }
+        if batch.len() == PAGE_SIZE {
+            page.next = batch.pop().map(|(key, _)| key);
+        }
     }
     Ok(page)
 }

@@ -1,14 +1,17 @@
 //! Records which account has got which digest, within a limit on rows.
 
+use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::configuration::team::ANONYMOUS;
+use roadstead_proto::image::digest::Digest;
 use roadstead_proto::limits;
 use roadstead_proto::records::statistics::{Counts, PullerCount, StatisticsRow};
 use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record as _;
 
-use crate::Context;
+use super::facts::{self, NamedRepository};
 use crate::rows::{Rows, RowsError, load, store};
 use crate::table::{self, Table};
+use crate::{Context, read};
 
 pub(crate) fn count(rows: &dyn Rows, group: u64) -> Result<PullerCount, RowsError> {
     Ok(load(rows, Table::Pullers, &table::puller_count_key(group))?.unwrap_or_default())
@@ -29,6 +32,11 @@ pub(super) fn record(context: &mut Context<'_>, group: u64, row: &StatisticsRow)
     let dropped = |context| change_count(context, group, |count| count.dropped_at = now);
     let Ok(digest) = row.digest.parse() else { return dropped(context) };
 
+    // This table may lose rows. What is in use must not depend on it.
+    if !row.is_refusal() {
+        record_use(context, GroupId(group), digest, row)?;
+    }
+
     let key = table::puller_key(group, &digest, row);
     let known: Option<Counts> = load(context.rows, Table::Pullers, &key)?;
     if known.is_none() {
@@ -46,6 +54,16 @@ pub(super) fn record(context: &mut Context<'_>, group: u64, row: &StatisticsRow)
     counts.add(row.counts());
     counts.last_pulled_at = counts.last_pulled_at.min(now);
     store(context.rows, Table::Pullers, &key, &counts)
+}
+
+fn record_use(context: &mut Context<'_>, group: GroupId, digest: Digest, row: &StatisticsRow) -> Result<(), RowsError> {
+    let Some(upstream) = read::upstream(context.rows, UpstreamId(row.upstream()))? else { return Ok(()) };
+    let Ok(repository) = row.repository.parse() else { return Ok(()) };
+
+    let name = upstream.full_name(group, &repository);
+    let place = NamedRepository { group, name: &name, upstream: upstream.id, repository: &repository };
+    let at = Timestamp(row.counts().last_pulled_at).min(context.counters.now);
+    facts::record_use(context, &place, digest, row.tag.parse().ok(), at)
 }
 
 /// Whether the sweep removes a row. If so, it is no longer counted.

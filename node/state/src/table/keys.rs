@@ -12,6 +12,7 @@ use roadstead_proto::configuration::verdict::Verdict;
 use roadstead_proto::epoch::{Epoch, FencingToken, Revision};
 use roadstead_proto::image::digest::{Algorithm, Digest};
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
+use roadstead_proto::records::facts::FactsKey;
 use roadstead_proto::time::Timestamp;
 
 /// The key of the one row of `Table::Counters`.
@@ -221,12 +222,26 @@ pub fn verdict_key(verdict: &Verdict) -> Vec<u8> {
 
     let mut key = Key::default().digest(&verdict.digest).id(group).text(name);
     if let Some(cause) = &verdict.cause {
-        key = key.digest(cause);
-    }
-    if let Some(check) = &verdict.check {
-        key = key.text(check.as_str());
+        key = key.digest(cause).id(verdict.only_in.map_or(0, |group| group.0));
     }
     key.0
+}
+
+/// The common prefix of the `Table::DigestFacts` keys of a full name.
+pub fn facts_prefix(group: GroupId, name: &str) -> Vec<u8> {
+    Key::default().id(group.0).text(name).0
+}
+
+/// Key of `Table::DigestFacts`.
+pub fn facts_key(key: &FactsKey) -> Vec<u8> {
+    Key(facts_prefix(key.group, &key.name)).digest(&key.digest).0
+}
+
+/// Parses a [`facts_key`]. `None` for the key of a group's count.
+pub fn parse_facts_key(key: &[u8]) -> Option<FactsKey> {
+    let mut parts = Parts(key);
+    let key = FactsKey { group: GroupId(parts.id()?), name: parts.text::<String>()?.into(), digest: parts.digest()? };
+    parts.finish(key)
 }
 
 /// Key of `Table::Parents`: the tag or index `parent` leads to `manifest`.

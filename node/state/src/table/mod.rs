@@ -47,13 +47,14 @@
 //! | 42 | prefixes | the prefix | `PrefixClaim` | configuration |
 //! | 43 | pins | group, full name, tag | `Rule` | configuration |
 //! | 44 | parents | upstream, repository, digest of a manifest, reference of a tag or index that leads to it | empty | completion |
-//! | 45 | verdicts | digest, group or 0, full name, perhaps the digest that caused it or a check | `Verdict` | configuration, completion of a manifest, checks |
+//! | 45 | verdicts | digest, group or 0, full name; for a platform also its index and the group that it is limited to, or 0 | `Verdict` | configuration, completion of a manifest |
 //! | 46 | pullers | group, repository, digest, upstream, account, tag; or 0 and a group or 0 | `Counts`; or `PullerCount` | statistics |
 //! | 47 | lost gateways | gateway | `LostGateway` | sessions |
 //! | 48 | checks | group, digest, full name, check | `CheckRun` (`check.proto`) | checks |
-//! | 49 | check queue | group, check, priority, due time, key in table 48; or group | empty; or `RowCount` | checks |
+//! | 49 | check queue | group, check, priority, due time, key in table 48; or group, check | empty; or `LastUse` of a worker | checks |
 //! | 50 | findings | as in table 48 | `Findings` | checks |
 //! | 51 | outboxes | group, webhook | `Outbox` | notices |
+//! | 52 | digest facts | group, full name, digest; or group | `DigestRecord` (`facts.proto`); or `FactsCount` | completion, statistics, checks |
 //!
 //! Key parts: ids are 8 bytes, big-endian. Texts end with a zero byte, which none of them can contain. A digest is one byte for
 //! the algorithm (1 SHA-256, 2 SHA-512) and the raw hash. A reference is `t` and a text, or `d` and a digest. So the rows of one
@@ -144,6 +145,7 @@ tables! {
     CheckQueue = 49 "check queue",
     Findings = 50 "findings",
     Outboxes = 51 "outboxes",
+    DigestFacts = 52 "digest facts",
 }
 
 impl Table {

@@ -91,8 +91,7 @@ pub const LIST_TEAMS: Endpoint<GroupName, (), Teams> =
 pub const CHANGE_TEAMS: Endpoint<GroupName, Teams, Teams> =
     Endpoint::patch("TE2", "/api/v1/groups/{id}/teams", "Add, replace or delete teams of a group");
 pub const LIST_VERDICTS: Endpoint<GroupName, (), Vec<DigestVerdict>> =
-    Endpoint::get("VE1", "/api/v1/groups/{id}/verdicts", "List the recalled, released and withdrawn digests")
-        .paginated();
+    Endpoint::get("VE1", "/api/v1/groups/{id}/verdicts", "List the recalled and released digests").paginated();
 pub const CHANGE_VERDICTS: Endpoint<GroupName, VerdictChange, VerdictEffects> =
     Endpoint::patch("VE2", "/api/v1/groups/{id}/verdicts", "Recall or release digests, or undo that");
 

@@ -111,9 +111,9 @@ pub struct TagDigest {
 }
 
 impl TagDigest {
-    /// Whether the digest is recalled or withdrawn.
-    pub fn is_blocked(&self) -> bool {
-        self.verdict.is_some_and(|kind| matches!(kind, VerdictKind::Recalled | VerdictKind::Withdrawn))
+    /// Whether the digest is recalled, or lists a manifest that is.
+    pub fn is_recalled(&self) -> bool {
+        self.verdict == Some(VerdictKind::Recalled)
     }
 }
 

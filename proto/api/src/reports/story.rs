@@ -254,7 +254,7 @@ impl Cause {
                 "Give podman, buildah or skopeo `--tls-verify=false`, or add the server to docker's `insecure-registries`. `roadstead client-config` prints the settings. A server with a certificate needs neither."
             }
             Self::ClientPlatform => {
-                "Roadstead serves the platforms that the publisher has built. Pull a tag that has this platform, or select another one with `--platform`."
+                "Pull a tag that has this platform, or select another one with `--platform`. If the publisher has added the platform recently, a cooldown may still serve the earlier index: `roadstead tag history` shows that, and `roadstead tag release` ends it."
             }
             Self::ClientUnpack => {
                 "The client's message has the reason. Check its storage driver and version, and for a rootless client the ranges in `/etc/subuid`."

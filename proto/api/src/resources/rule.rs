@@ -41,7 +41,7 @@ pub struct Rule {
     /// For `cooldown`: how long a new digest is held, such as `3d`; at most `30d`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delay: Option<String>,
-    /// For `cooldown`: whether the first digest of a tag, and digests without a tag, are held too.
+    /// For `cooldown`: whether the first digest of a tag, and pulls by digest, are held too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub strict: Option<bool>,
     /// For `require`: the name of the check, or `nothing` for an exception to wider rules.

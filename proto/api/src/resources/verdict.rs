@@ -14,16 +14,19 @@ pub struct DigestVerdict {
     pub digest: String,
     /// The group in which the verdict holds; null for all groups.
     pub group_id: Option<u64>,
-    /// The full name under which it holds; null for a recall, which holds under all names.
+    /// The full name under which it holds; null for a digest that a person has recalled, which is refused under all names.
     pub name: Option<String>,
-    /// The digest that was recalled, if this is one of its platforms, or an index with a recalled platform.
+    /// The index that was recalled, if this digest is one of its platforms.
     pub cause: Option<String>,
-    /// Who made the verdict; empty for a withdrawal, and if it has a `cause`.
+    /// Who made the verdict; empty if it has a `cause`.
     pub author: String,
     /// Why it was made.
     pub reason: Option<String>,
     /// When it was made.
     pub at: Time,
+    /// Whether some platforms of this recalled index are still served, because the configuration was too full to
+    /// record them. Repeat the recall to complete it.
+    pub is_incomplete: bool,
 }
 
 names! {
@@ -33,10 +36,6 @@ names! {
         Recalled = "recalled",
         /// A person lets it pass cooldowns and checks.
         Released = "released",
-        /// Its upstream deleted it during a cooldown, so it is not served.
-        Withdrawn = "withdrawn",
-        /// It has passed a check. These are listed with the checks.
-        Passed = "passed",
     }
 }
 
@@ -58,6 +57,9 @@ pub struct VerdictChange {
     /// Whether `recall` and `undo` are for all groups; needs the role admin.
     #[serde(default)]
     pub all_groups: bool,
+    /// Whether to recall a digest even if the cache knows it only as an image ID or a layer.
+    #[serde(default)]
+    pub force: bool,
 }
 
 /// The result of a change of verdicts.
@@ -67,6 +69,8 @@ pub struct VerdictEffects {
     pub also_recalled: Vec<String>,
     /// The platforms that are still served, because an earlier index has them too.
     pub spared: Vec<String>,
+    /// The given indexes whose platforms could not all be recalled with them. Recall those by their own digests.
+    pub incomplete: Vec<String>,
     /// The given digests that are not cached. Their platforms and indexes are recalled when they are first seen.
     pub uncached: Vec<String>,
     /// The tags that would otherwise get a recalled digest.
@@ -97,6 +101,7 @@ impl From<&domain::Verdict> for DigestVerdict {
             author: verdict.author.clone(),
             reason: verdict.reason.as_ref().map(ToString::to_string),
             at: verdict.at.into(),
+            is_incomplete: verdict.is_incomplete,
         }
     }
 }

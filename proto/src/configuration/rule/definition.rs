@@ -60,7 +60,7 @@ pub struct Rule {
     pub delay: Option<Duration>,
     /// Decides what a `cooldown` rule does if a digest is too new and there is no older one to serve instead. If
     /// `true`, the pull is refused. Otherwise the new digest is served. This affects the first digest of a tag, and
-    /// digests without a tag.
+    /// pulls by digest.
     pub strict: bool,
     /// The check that a `require` rule names. `None` for other effects.
     pub check: Option<CheckName>,

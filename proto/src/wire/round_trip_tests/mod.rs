@@ -34,7 +34,6 @@ use crate::image::tag_history::SeenDigest;
 use crate::metadata::command::{Command, Proposal, PutToken};
 use crate::metadata::fleet::{Fleet, FleetMember, Registration};
 use crate::metadata::outcome::{Change, Changed, Outcome, WatchEvent};
-use crate::metadata::query::DigestTagsQuery;
 use crate::metadata::query::{
     Consistency, ContentView, EntryCounts, EntryPage, EntryQuery, Query, QueryResponse, TokenView, UpstreamContent,
 };
@@ -224,7 +223,15 @@ proptest! {
             queries.push(Query::IsSignedOut { owner: repository.to_string(), ends_at: Timestamp(upstream.0) });
             queries.push(Query::FetchedFrom { upstream, repository: repository.clone() });
             let (upstreams, digest) = (vec![upstream], fetched.then(|| Digest::sha256(b"")));
-            queries.push(Query::DigestTags(DigestTagsQuery { upstreams, repository: repository.clone(), digest }));
+            queries.push(Query::Facts(crate::records::facts::FactsQuery {
+                group: GroupId(1),
+                name: "a.io/b".into(),
+                upstreams,
+                repository: repository.clone(),
+                digests: Vec::from_iter(digest),
+                with_lineage: true,
+                with_platforms: false,
+            }));
             queries.push(Query::TagEntry { upstream, repository, tag });
         }
         for (query, consistency) in queries.into_iter().zip([Consistency::Local, Consistency::Linearizable].into_iter().cycle()) {

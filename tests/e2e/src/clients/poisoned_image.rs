@@ -179,6 +179,11 @@ async fn with_a_cooldown(is_strict: bool) {
         }
     }
     fleet.all_get(":latest", Some(&corrected));
+
+    // A default cooldown has never held the new tag. Like any deleted tag, it stays cached for a day unless it is recalled.
+    if !is_strict {
+        fleet.sandbox.run(&format!("roadstead image recall {poison} --reason 'it steals credentials'"));
+    }
     fleet.all_get(":1.1", None);
 }
 

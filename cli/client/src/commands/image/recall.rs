@@ -4,7 +4,9 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{bail, ensure};
-use roadstead_api::{DigestVerdict, GroupName, MIRROR_FALLBACK_WARNING, VerdictChange, VerdictEffects, v1};
+use roadstead_api::{
+    DigestVerdict, GroupName, MIRROR_FALLBACK_WARNING, TagFallback, VerdictChange, VerdictEffects, v1,
+};
 use roadstead_cli_common::api::Api;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::limits;
@@ -23,7 +25,7 @@ Stop serving digests, and show who has got them
 A recalled digest is served under no name, in no registry of the group, and neither are its platforms. Its tags fall back to the
 last good image. It need not have been seen yet. The command fails if a gateway does not confirm the recall.
 
-Without digests, it lists the recalled, released and withdrawn ones.";
+Without digests, it lists the recalled and released ones.";
 
 #[derive(Debug, clap::Args)]
 pub struct Flags {
@@ -45,6 +47,9 @@ pub struct Flags {
     /// In all groups; for admins
     #[arg(long, conflicts_with = "group")]
     all_groups: bool,
+    /// Recall a digest even if the cache knows it only as an image ID or a layer
+    #[arg(long, conflicts_with = "undo")]
+    force: bool,
 }
 
 const COLUMNS: [Column<DigestVerdict>; 5] = [
@@ -59,6 +64,9 @@ const COLUMNS: [Column<DigestVerdict>; 5] = [
         if let Some(cause) = &verdict.cause {
             words.push(format!("with {}", short_id(cause)));
         }
+        if verdict.is_incomplete {
+            words.push("(incomplete: repeat the recall)".to_owned());
+        }
         cell(words.join(" "))
     }),
     ("AT", |verdict| time(&verdict.at)),
@@ -67,7 +75,7 @@ const COLUMNS: [Column<DigestVerdict>; 5] = [
 ];
 
 pub(super) async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result<()> {
-    let Flags { digests: mut texts, file, reason, undo, group, all_groups } = flags;
+    let Flags { digests: mut texts, file, reason, undo, group, all_groups, force } = flags;
     let is_list = texts.is_empty() && file.is_none() && reason.is_none() && !undo;
     if let Some(path) = file {
         let text = if path == Path::new("-") { text_file::read(std::io::stdin()) } else { text_file::open(&path) };
@@ -92,7 +100,7 @@ pub(super) async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) ->
     let group = find::group(api, group).await?;
     if is_list {
         let verdicts = api.list("list the verdicts", v1::LIST_VERDICTS.id(group)).await?;
-        say(CommandOutput::list(&COLUMNS, verdicts, "No digest is recalled, released or withdrawn."));
+        say(CommandOutput::list(&COLUMNS, verdicts, "No digest is recalled or released."));
         return Ok(());
     }
 
@@ -102,9 +110,14 @@ pub(super) async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) ->
 
     let scope = if all_groups { "all groups".to_owned() } else { describe_scope(api, &group).await? };
     let mut unconfirmed = Vec::new();
+    let mut incomplete = Vec::new();
     for batch in digests.chunks(limits::DIGESTS_MAX) {
-        let mut change =
-            VerdictChange { reason: reason.as_ref().map(Note::to_string), all_groups, ..VerdictChange::default() };
+        let mut change = VerdictChange {
+            reason: reason.as_ref().map(Note::to_string),
+            all_groups,
+            force,
+            ..VerdictChange::default()
+        };
         if undo {
             change.undo = batch.to_vec();
         } else {
@@ -119,10 +132,17 @@ pub(super) async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) ->
         } else {
             format!("Recalled {number} in {scope}.\n{}", report(&effects))
         };
+        incomplete.extend(effects.incomplete.iter().cloned());
         unconfirmed.clone_from(&effects.unconfirmed_gateways);
         say(CommandOutput::new(text, effects.into_json()));
     }
 
+    ensure!(
+        incomplete.is_empty(),
+        "these indexes are recalled, but there was no room to recall all of their platforms: {}. Recall the platforms \
+         that are still served by their own digests, and then run this command again",
+        joined(incomplete)
+    );
     ensure!(
         unconfirmed.is_empty(),
         "the change is stored, but these gateways have not confirmed it: {}. If one still runs, it serves as \
@@ -141,11 +161,16 @@ async fn describe_scope(api: &Api, group: &GroupName) -> Result<String> {
 }
 
 fn report(effects: &VerdictEffects) -> String {
+    let still_served = if effects.incomplete.is_empty() {
+        "Platforms that are still served, because an earlier image has them too"
+    } else {
+        "Platforms that are still served"
+    };
+
     let mut text = String::new();
-    for (title, digests) in [
-        ("Platforms and indexes that were recalled too", &effects.also_recalled),
-        ("Platforms that are still served, because an earlier image has them too", &effects.spared),
-    ] {
+    for (title, digests) in
+        [("Platforms and indexes that were recalled too", &effects.also_recalled), (still_served, &effects.spared)]
+    {
         if !digests.is_empty() {
             let _ = writeln!(text, "\n{title}:");
         }
@@ -165,5 +190,21 @@ fn report(effects: &VerdictEffects) -> String {
         };
         let _ = writeln!(text, "  {} {}", cell(&tag.image), cell(now));
     }
+    text += &pin_advice(&effects.tags);
     format!("{text}\n{}\n{}\n", who::text(&effects.pulled), MIRROR_FALLBACK_WARNING.replace(". ", ".\n"))
+}
+
+/// Offers the pins that keep the publisher from moving the affected tags again.
+fn pin_advice(tags: &[TagFallback]) -> String {
+    let pin = |tag: &TagFallback| {
+        let digest = tag.digest.as_ref()?;
+        Some(format!("  roadstead tag pin {} {} --reason 'compromised publisher'\n", cell(&tag.image), cell(digest)))
+    };
+    let pins: String = tags.iter().filter_map(pin).collect();
+    if pins.is_empty() {
+        return pins;
+    }
+    format!(
+        "\nAn attacker who still controls the account can push another image. To prevent that, pin the tags:\n{pins}"
+    )
 }

@@ -5,7 +5,6 @@ use std::cmp::Reverse;
 use roadstead_access::authorization::split_host;
 use roadstead_api::{CheckClaim, CheckReport, CheckResult, CheckTask, v1};
 use roadstead_metadata::snapshot::RegistryView;
-use roadstead_proto::configuration::ConfigurationQuota;
 use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::outcome::Outcome;
@@ -27,9 +26,19 @@ pub(crate) fn routes() -> Vec<Route> {
 
 async fn list(call: ReportCall) -> Result<Reply, ApiError> {
     let group = call.group(&call.configuration().await?)?.id;
-    let query = ChecksQuery { group: Some(group.0), ..ChecksQuery::default() };
+    let mut query = ChecksQuery { group: Some(group.0), ..ChecksQuery::default() };
     let _slot = call.services.usage_reports.take(&call.caller.group).await;
-    let mut runs = newest_available(|consistency| call.common.meta.checks(&query, consistency)).await?.runs;
+
+    let mut runs = Vec::new();
+    loop {
+        let page = newest_available(|consistency| call.common.meta.checks(&query, consistency)).await?;
+        runs.extend(page.runs);
+        query.after = page.next;
+        if query.after.is_none() {
+            break;
+        }
+    }
+
     runs.sort_by_key(|run| (run.failures == 0, run.has_passed, Reverse(run.queued_at)));
     call.page_of(runs, |run| CheckResult::new(run, call.now()))
 }
@@ -88,7 +97,6 @@ async fn report(call: Call, report: CheckReport) -> Result<Reply, ApiError> {
         again_ms: again_in_seconds.map_or(millis(DAY), |seconds| u64::from(seconds.max(1)) * 1000),
     };
 
-    let (quota, command) = (ConfigurationQuota::AUTOMATIC, Box::new(Command::ReportCheck(report)));
-    call.common.meta.propose(Command::Within { quota, open_shared_upstreams: false, command }).await?;
+    call.common.meta.propose(Command::ReportCheck(report)).await?;
     Ok(Reply::empty())
 }

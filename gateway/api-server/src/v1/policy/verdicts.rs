@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use roadstead_api::{DigestVerdict, Puller, Pullers, TagFallback, VerdictChange, VerdictEffects, v1};
+use roadstead_cache::admission::facts::tag_evidence;
+use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::verdict::{Verdict, VerdictKind};
@@ -14,8 +16,8 @@ use roadstead_proto::limits;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::fleet::FleetMember;
 use roadstead_proto::metadata::query::TagView;
-use roadstead_proto::policy::ClientRules;
-use roadstead_proto::records::statistics::PullersQuery;
+use roadstead_proto::policy::ImageRules;
+use roadstead_proto::records::statistics::{LostGateway, PullersQuery};
 use roadstead_proto::text::Note;
 use roadstead_proto::time::Timestamp;
 use tokio::time::{Instant, sleep};
@@ -40,8 +42,8 @@ pub(crate) fn routes() -> Vec<Route> {
 async fn list(call: Call) -> Result<Reply, ApiError> {
     let configuration = call.configuration().await?;
     let mut all: Vec<_> = verdicts(&configuration, Some(call.group(&configuration)?.id)).collect();
-    // A recall for all groups may have taken the indexes of other groups with it.
-    all.retain(|verdict| call.is_admin() || verdict.group.is_some() || verdict.cause.is_none());
+    // A recall for all groups may have been extended to the repositories of other groups.
+    all.retain(|verdict| call.is_admin() || verdict.group.or(verdict.only_in).is_some() || verdict.cause.is_none());
     all.sort_by_key(|verdict| (std::cmp::Reverse(verdict.at), verdict.cause));
     call.page_of(all, DigestVerdict::from)
 }
@@ -67,6 +69,11 @@ async fn change(call: ReportCall, change: VerdictChange) -> Result<Reply, ApiErr
 
     let recalled: Vec<_> =
         add.iter().filter(|verdict| verdict.kind == VerdictKind::Recalled).map(|verdict| verdict.digest).collect();
+    if !change.force && !recalled.is_empty() {
+        refuse_blobs(&call, group, &recalled).await?;
+    }
+
+    let before = call.snapshot();
     let (_, configuration) = call.change(Command::ChangeVerdicts { group, add, remove }).await?;
     let mut unconfirmed_gateways = wait_for_gateways(&call, &configuration).await;
 
@@ -78,16 +85,14 @@ async fn change(call: ReportCall, change: VerdictChange) -> Result<Reply, ApiErr
     let caused = configuration
         .verdicts
         .iter()
-        .filter(|verdict| verdict.group == group && verdict.cause.is_some_and(|cause| roots.contains(&cause)));
-    let all: BTreeSet<_> = caused.map(|verdict| verdict.digest).chain(recalled.iter().copied()).collect();
+        .filter(|verdict| verdict.group == group && !verdict.is_marker())
+        .filter(|verdict| verdict.cause.is_some_and(|cause| roots.contains(&cause)));
+    let mut all: BTreeSet<_> = caused.map(|verdict| verdict.digest).chain(recalled.iter().copied()).collect();
     let digests = Vec::from_iter(all.iter().copied());
     let images = newest_available(|consistency| call.common.meta.images(group, &digests, consistency)).await?;
 
-    let lost = images
-        .lost_gateways
-        .into_iter()
-        .filter(|lost| !lost.is_back && call.now().since(Timestamp(lost.at)) < LOST_GATEWAY_SERVES);
-    unconfirmed_gateways.extend(lost.map(|lost| lost.gateway));
+    all.extend(&images.indexes);
+    unconfirmed_gateways.extend(lost_gateways(&call, images.lost_gateways));
 
     let named = newest_available(|consistency| call.common.meta.images(group, &recalled, consistency)).await?;
     let mut spared = BTreeSet::from_iter(named.platforms);
@@ -95,7 +100,10 @@ async fn change(call: ReportCall, change: VerdictChange) -> Result<Reply, ApiErr
         spared.remove(&recall.digest);
     }
 
+    let incomplete =
+        verdicts(&configuration, group).filter(|verdict| verdict.is_incomplete && roots.contains(&verdict.digest));
     let mut effects = VerdictEffects {
+        incomplete: incomplete.map(|verdict| verdict.digest.to_string()).collect(),
         also_recalled: all.iter().filter(|digest| !roots.contains(digest)).map(Digest::to_string).collect(),
         spared: spared.iter().map(Digest::to_string).collect(),
         uncached: named.uncached.iter().map(Digest::to_string).collect(),
@@ -106,13 +114,40 @@ async fn change(call: ReportCall, change: VerdictChange) -> Result<Reply, ApiErr
         let search = PullersQuery { group: group.map(|id| id.0), to: u64::MAX, ..PullersQuery::default() };
         effects.pulled = pullers(&call, &configuration, &recalled, search).await?;
     }
-    effects.tags = fallbacks(&call, group, &images.tags, &all, &effects.pulled);
+    effects.tags = fallbacks(&call, &before, group, &images.tags, &all, &effects.pulled).await?;
     Reply::json(&effects)
+}
+
+/// Refuses to recall an image ID or a layer. Such a recall would look like a success, and stop nothing.
+async fn refuse_blobs(call: &ReportCall, group: Option<GroupId>, digests: &[Digest]) -> Result<(), ApiError> {
+    let images = newest_available(|consistency| call.common.meta.images(group, digests, consistency)).await?;
+    let Some(blob) = images.blobs.first() else { return Ok(()) };
+    Err(ApiError::field(
+        "recall",
+        format_args!(
+            "has {blob}, which is an image ID or a layer. A recall needs the digest of a manifest, which `docker image \
+             inspect` lists under RepoDigests and `roadstead tag history` shows for a tag"
+        ),
+    ))
+}
+
+/// The gateways without contact that may still be serving. If a whole region is silent, no gateway can have replaced
+/// them, so they count for as long as they are remembered.
+fn lost_gateways(call: &ReportCall, lost: Vec<LostGateway>) -> Vec<String> {
+    let fleet = call.services.session.fleet();
+    let has_contact = |region: &str| {
+        region == call.services.session.region().as_str()
+            || fleet.gateways.iter().any(|member| member.registration.region.as_str() == region)
+    };
+    let may_serve = |lost: &LostGateway| {
+        !lost.is_back && (call.now().since(Timestamp(lost.at)) < LOST_GATEWAY_SERVES || !has_contact(&lost.region))
+    };
+    lost.into_iter().filter(may_serve).map(|lost| lost.gateway).collect()
 }
 
 /// The verdicts to add, and the digests whose verdicts are removed.
 fn parse_change(call: &Call, change: &VerdictChange) -> Result<(Vec<Verdict>, Vec<Digest>), ApiError> {
-    let VerdictChange { recall, release, undo, reason, all_groups } = change;
+    let VerdictChange { recall, release, undo, reason, all_groups, force: _ } = change;
     if !(1..=limits::DIGESTS_MAX).contains(&(recall.len() + release.len() + undo.len())) {
         return Err(ApiError::field("base", format_args!("a change must have 1 to {} digests", limits::DIGESTS_MAX)));
     }
@@ -176,18 +211,19 @@ async fn wait_for_gateways(call: &ReportCall, configuration: &Configuration) -> 
 }
 
 /// What the tags get now that would otherwise get one of the digests `recalled`, for a client without rules of its own.
-fn fallbacks(
+/// `before` is the configuration without the change.
+async fn fallbacks(
     call: &Call,
+    before: &Snapshot,
     group: Option<GroupId>,
     tags: &[TagView],
     recalled: &BTreeSet<Digest>,
     pulled: &Pullers,
-) -> Vec<TagFallback> {
+) -> Result<Vec<TagFallback>, ApiError> {
     let snapshot = call.snapshot();
     let mut fallbacks = BTreeSet::new();
     for registry in snapshot.registries.values().filter(|view| group.is_none_or(|group| view.registry.group == group)) {
-        let rules = registry.rules_for(String::new, call.now());
-        let without = rules.clone().with_verdicts(registry.verdicts.without_recalls());
+        let earlier = before.registries.get(&registry.registry.id).unwrap_or(registry);
         for TagView { entry, history } in tags {
             let (Some(view), Some(tag)) = (registry.upstream(entry.upstream), entry.reference.tag()) else { continue };
             let name = view.full_name(&entry.repository);
@@ -197,24 +233,19 @@ fn fallbacks(
                 continue;
             }
 
-            let digest = |rules: &ClientRules| match rules.of_image(&name).choose(tag, history, &[]).ok()? {
-                Some(choice) => Some(choice.digest),
-                None => history.first().map(|seen| seen.digest),
-            };
-            let is_hit = |digest: Digest| recalled.contains(&digest);
-            // An earlier recall may already have moved the tag back to one of these digests.
-            let is_passed = history
-                .iter()
-                .map(|seen| seen.digest)
-                .take_while(|newer| registry.verdicts.recall(newer).is_some())
-                .any(is_hit);
-            if is_passed || digest(&without).is_some_and(is_hit) {
-                fallbacks.insert(TagFallback {
-                    image: format!("{name}:{tag}"),
-                    digest: digest(&rules).map(|digest| digest.to_string()),
-                });
+            let evidence = tag_evidence(&*call.common.meta, registry, view, &entry.repository, history).await?;
+            let [old_rules, rules] =
+                [earlier, registry].map(|at| at.rules_for(String::new, call.now()).of_image(&name));
+            let served = |rules: &ImageRules| rules.decide(&entry.reference, &evidence).digest();
+
+            // A repeated recall reports the same tags, so the recalled digests at the front of the history count too.
+            let is_recalled = |digest: &Digest| matches!(rules.recall_within(*digest, &evidence), Ok(Some(_)));
+            let skipped = history.iter().map(|seen| seen.digest).take_while(is_recalled);
+            if skipped.chain(served(&old_rules)).any(|digest| recalled.contains(&digest) && is_recalled(&digest)) {
+                let digest = served(&rules).map(|digest| digest.to_string());
+                fallbacks.insert(TagFallback { image: format!("{name}:{tag}"), digest });
             }
         }
     }
-    fallbacks.into_iter().collect()
+    Ok(fallbacks.into_iter().collect())
 }

@@ -148,11 +148,9 @@ fn is_of(image: &ImageReference) -> impl Fn(&Puller) -> bool {
     }
 }
 
-/// The verdicts that hold in a group, or in any, without the passes of checks.
+/// The verdicts that hold in a group, or in any.
 pub(crate) fn verdicts(all: &Configuration, group: Option<GroupId>) -> impl Iterator<Item = &Verdict> {
-    all.verdicts.iter().filter(move |verdict| {
-        verdict.check.is_none() && (group.is_none() || verdict.group.is_none() || verdict.group == group)
-    })
+    all.verdicts.iter().filter(move |verdict| !verdict.is_marker() && group.is_none_or(|group| verdict.holds_in(group)))
 }
 
 /// Who has got one of `digests`, or a digest that was recalled with one. Without digests, `search` alone decides.
@@ -185,7 +183,8 @@ pub(crate) async fn pullers(
     };
     let until = digests.iter().map(recalled_at).max().unwrap_or(search.to);
     let missing = reasons_for_gaps(call, &page, search.from, until);
-    let (pullers, refused) = (sum(page.rows, configuration), sum(page.refusals, configuration));
+    let (pullers, refused) =
+        (sum(page.rows, &page.recalled, configuration), sum(page.refusals, &page.recalled, configuration));
     Ok(Pullers { missing, verdict: None, pullers, refused })
 }
 

@@ -59,7 +59,7 @@ impl<'a> History<'a> {
     /// The button next to a digest in the tag's history, such as "Pin": its label, and the URL of the form that it
     /// opens.
     fn action(&self, seen: &TagDigest) -> Option<(&'static str, String)> {
-        if !self.may_change || seen.is_blocked() {
+        if !self.may_change || seen.is_recalled() {
             return None;
         }
 

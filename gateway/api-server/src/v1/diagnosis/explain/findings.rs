@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use roadstead_access::authorization::{Candidate, Denial, Permit};
+use roadstead_access::authorization::{Denial, Permit};
 use roadstead_api::{self as api, DecidingRule, ExplainedUpstream, Explanation, Rule, Time, Verdict};
 use roadstead_base::telemetry::steps;
 use roadstead_cache::resolve::PullForecast;
@@ -44,8 +44,6 @@ pub(super) struct Findings<'a> {
     pub(super) by_rules: RuleEffects,
     /// The upstream that has the image, or else the first one.
     pub(super) source: Option<UpstreamId>,
-    /// The candidate whose image a cooldown keeps, because another upstream has taken the name over.
-    pub(super) previous: Option<Candidate>,
     pub(super) digest: Option<Digest>,
     pub(super) content: ContentView,
     pub(super) image: ImageContent,

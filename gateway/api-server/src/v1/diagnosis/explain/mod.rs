@@ -10,26 +10,26 @@ mod stored_images;
 use std::sync::Arc;
 
 use roadstead_access::authentication::Principal;
-use roadstead_access::authorization::{self, Candidate, Candidates, Denial, NoCandidate, Permit};
+use roadstead_access::authorization::{self, Denial, NoCandidate, Permit};
 use roadstead_api::{self as api, Explanation, ExplanationQuery, v1};
 use roadstead_base::telemetry::steps;
 use roadstead_cache::resolve::PullForecast;
 use roadstead_metadata::snapshot::{RegistryView, Snapshot, UpstreamView};
-use roadstead_proto::cache::entry::{EntryRef, Freshness};
+use roadstead_proto::cache::entry::Freshness;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::team::ANONYMOUS;
 use roadstead_proto::configuration::token::Role;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, RepositoryName};
 use roadstead_proto::image::namespace::{HUB, Namespace};
-use roadstead_proto::image::tag_history::SeenDigest;
+use roadstead_proto::image::tag_history::TagHistory;
 use roadstead_proto::image_reference::{ImageReference, with_reference};
 use roadstead_proto::metadata::query::{Consistency, ContentView};
 
 use self::findings::{Findings, TagCopy};
 use self::hidden_upstreams::hidden_upstreams;
 use self::pullers::who_may_pull;
-use self::rule_effects::RuleEffects;
+use self::rule_effects::{Explained, RuleEffects};
 use self::stored_images::{ImageContent, stored_content};
 use super::recent_activity::{last_deletion, last_failure};
 use crate::call::DiagnosisCall;
@@ -126,9 +126,9 @@ async fn explain_name(
         let host = if permit.registry().is_narrowed { permit.registry().upstreams.first() } else { None };
         let named =
             host.and_then(|upstream| view.hosts.get(&*upstream.host)).unwrap_or(view.search(permit.repository()));
-        let mut findings =
-            gather_findings(call, named, permit.repository(), reference, Ok((&candidates, &candidate))).await?;
-        if !is_previous && let Some(previous) = findings.previous.clone() {
+        let explained = Explained { candidates: &candidates, candidate: &candidate, is_previous };
+        let mut findings = gather_findings(call, named, permit.repository(), reference, Ok(explained)).await?;
+        if let Some(previous) = findings.by_rules.previous.take() {
             steps.push(steps::taken_over(&previous.full_name()));
             candidate = previous;
             is_previous = true;
@@ -155,9 +155,9 @@ async fn gather_findings<'a>(
     registry: &'a RegistryView,
     repository: &'a RepositoryName,
     reference: &'a Reference,
-    allowed: Result<(&Candidates, &'a Candidate), &'a Denial>,
+    allowed: Result<Explained<'a>, &'a Denial>,
 ) -> Result<Findings<'a>, ApiError> {
-    let permit = allowed.map(|(_, candidate)| &candidate.permit);
+    let permit = allowed.map(|explained| &explained.candidate.permit);
     let meta = &call.common.meta;
     let is_allowed = |upstream| permit.is_ok_and(|permit| permit.allows(upstream));
     let hidden = hidden_upstreams(call, registry, repository, reference).await?;
@@ -211,15 +211,9 @@ async fn gather_findings<'a>(
     let first = permit.map_or(registry, Permit::registry).upstreams.first().map(|view| view.upstream.id);
     let mut source = source.or(first);
 
-    let entry = |upstream| EntryRef { upstream, repository: repository.clone(), reference: reference.clone() };
     let mut by_rules = RuleEffects::default();
-    let mut previous = None;
-    if let (Ok((candidates, candidate)), Some(tag), Some(source)) = (allowed, reference.tag(), source) {
-        by_rules = RuleEffects::of_tag(candidate, tag, source, &history);
-        if let Some(rules) = candidate.rules_at(source) {
-            let found = call.services.admission.previous(candidates, rules, &entry(source), &history).await;
-            previous = found.map(|(previous, _)| previous);
-        }
+    if let (Ok(explained), Reference::Tag(_), Some(source)) = (allowed, reference, source) {
+        by_rules = RuleEffects::of(call, explained, source, history).await?;
     }
 
     let digest = match reference {
@@ -233,22 +227,15 @@ async fn gather_findings<'a>(
         None => ContentView::default(),
     };
 
-    if let (Ok((candidates, candidate)), Reference::Digest(digest)) = (allowed, reference) {
-        let mut cached = content.upstreams.iter().filter_map(|at| Some((at.upstream, at.access.as_ref()?.created_at)));
-        let now = call.now();
-        if let Some((upstream, first_seen_at)) = cached.next().or(source.map(|upstream| (upstream, now))) {
-            let mut tags = None;
-            if hidden.is_empty()
-                && candidate.rules_at(upstream).is_some_and(|rules| rules.has_cooldown() || rules.has_checks())
-            {
-                let history = &call.services.admission.history;
-                tags = history
-                    .read_tags(candidates, &entry(upstream), Some(now.since(first_seen_at)), Consistency::Local)
-                    .await;
+    if let (Ok(explained), Reference::Digest(_)) = (allowed, reference) {
+        let cached = content.upstreams.iter().find(|at| at.access.is_some() && is_allowed(at.upstream));
+        source = cached.map(|at| at.upstream).or(source);
+        match source {
+            Some(source) if hidden.is_empty() => {
+                by_rules = RuleEffects::of(call, explained, source, TagHistory::default()).await?;
             }
-            by_rules =
-                RuleEffects::of_digest(candidate, upstream, SeenDigest::new(*digest, first_seen_at), tags.as_deref());
-            source = Some(upstream);
+            // The age of a digest would reveal when another group pulled it.
+            _ => by_rules.denial = explained.candidate.requested_recall(),
         }
     }
 
@@ -269,7 +256,6 @@ async fn gather_findings<'a>(
         tagged,
         by_rules,
         source,
-        previous,
         digest,
         content,
         image,

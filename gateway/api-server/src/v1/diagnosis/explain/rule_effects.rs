@@ -1,23 +1,27 @@
-//! Explains how rules affect a pull: pins (which fix a tag to a digest), cooldowns (which hold back new digests) and
-//! warnings. Real pulls use the same decision functions.
+//! Explains how pins, cooldowns, checks, recalls and warnings affect a pull. The decision is the one that pulls get.
 
 use std::collections::HashSet;
 
-use roadstead_access::authorization::{Candidate, Denial};
+use roadstead_access::authorization::{Candidate, Candidates, Denial};
 use roadstead_api::{CheckResult, DecidingRule, Rule, RuleOutcome, TagDigest};
 use roadstead_base::telemetry::steps;
+use roadstead_cache::admission::facts::tag_evidence;
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
-use roadstead_proto::configuration::rule::{Effect, time_text};
+use roadstead_proto::configuration::rule::time_text;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::Tag;
-use roadstead_proto::image::tag_history::{DigestTags, SeenDigest};
+use roadstead_proto::image::tag_history::{SeenDigest, TagHistory};
+use roadstead_proto::metadata::MetaError;
 use roadstead_proto::metadata::query::Consistency;
-use roadstead_proto::policy::DigestChoice;
+use roadstead_proto::policy::{Basis, Decision, ImageRules, StoredEvidence};
 use roadstead_proto::records::checks::{CheckRun, ChecksQuery};
 use roadstead_proto::records::story::Step;
 
-use crate::call::Call;
+use crate::call::{Call, DiagnosisCall};
 use crate::error::ApiError;
+
+/// The most newer images of a tag that the steps mention.
+const SKIPPED_SHOWN: usize = 2;
 
 #[derive(Default)]
 pub(super) struct RuleEffects {
@@ -27,84 +31,82 @@ pub(super) struct RuleEffects {
     pub(super) is_pinned: bool,
     pub(super) denial: Option<Denial>,
     pub(super) steps: Vec<Step>,
+    /// The candidate whose image a cooldown keeps, because another upstream has taken the name over.
+    pub(super) previous: Option<Candidate>,
+}
+
+/// The candidate that a pull would get its image from.
+#[derive(Clone, Copy)]
+pub(super) struct Explained<'a> {
+    pub(super) candidates: &'a Candidates,
+    pub(super) candidate: &'a Candidate,
+    /// Whether the candidate had the name before another one took it over.
+    pub(super) is_previous: bool,
 }
 
 impl RuleEffects {
-    /// The effect of the rules on a pull by tag. `history` lists the digests that the tag has had at `upstream`, the
-    /// newest first.
-    pub(super) fn of_tag(candidate: &Candidate, tag: &Tag, upstream: UpstreamId, history: &[SeenDigest]) -> Self {
-        let rules = &candidate.rules_at(upstream).cloned().unwrap_or_default();
-        let chosen = rules.choose(tag, history, &[]);
-        let choice = chosen.ok().flatten();
-        let digest = choice.map(|choice| choice.digest);
-        let held_until = |seen: &SeenDigest| {
-            let until = rules.end_of_hold(rules.cooldown(tag)?, seen)?;
-            (Some(seen.digest) != digest).then_some(until)
-        };
-        let rule = choice.and_then(|choice| choice.rule).or_else(|| rules.cooldown(tag));
-        let notice = candidate.notice(upstream, choice.and_then(|choice| choice.notice()));
-
-        let missing_check = |seen: &SeenDigest| rules.missing_check(Some(tag), seen.digest, None)?.rule.check.as_ref();
-        let shown = |seen: &SeenDigest| TagDigest {
-            digest: seen.digest.to_string(),
-            first_seen_at: seen.first_seen_at.into(),
-            held_until: if rules.blocking(seen.digest).is_none() { held_until(seen).map(Into::into) } else { None },
-            verdict: rules.verdict_on(seen.digest).map(|verdict| verdict.kind.into()),
-            missing_check: if Some(seen.digest) == digest {
-                None
-            } else {
-                missing_check(seen).map(ToString::to_string)
-            },
-        };
-
-        let newer = history.iter().take_while(|seen| choice.is_some() && Some(seen.digest) != digest);
-        let held = newer.filter_map(|seen| match rules.blocking(seen.digest) {
-            Some(verdict) => Some(Step::new(format!("The newer image {verdict}."))),
-            None if let Some(check) = missing_check(seen) => {
-                Some(Step::new(format!("The newer image {} has not passed the check `{check}`.", seen.digest)))
-            }
-            None => Some(steps::held(seen.digest, &time_text(held_until(seen)?))),
-        });
-        let unconfirmed =
-            choice.filter(|choice| choice.is_unconfirmed).map(|choice| steps::held_is_unconfirmed(choice.digest));
-        let chosen_step = choice.map(|choice| steps::chosen(choice.reason(), choice.digest));
-        let denial = if history.is_empty() { None } else { candidate.denial_at(upstream) };
-
-        Self {
-            outcome: RuleOutcome {
-                replaces: None,
-                selected_by: rule
-                    .map(|deciding| DecidingRule { index: deciding.number, rule: Rule::from(&deciding.rule) }),
-                warning: notice.map(|notice| notice.text().to_owned()),
-                history: history.iter().map(shown).collect(),
-                checks: Vec::new(),
-            },
-            digest,
-            is_pinned: rule.is_some_and(|deciding| deciding.rule.effect == Effect::Pin),
-            denial: denial.or(chosen.err().map(|why| Denial::of_choice(why, upstream))),
-            steps: chosen_step.into_iter().chain(unconfirmed).chain(held.take(2)).collect(),
-        }
-    }
-
-    pub(super) fn of_digest(
-        candidate: &Candidate,
+    /// The effect of the rules on a pull from `upstream`. `history` is that of the tag there, and empty for a digest.
+    pub(super) async fn of(
+        call: &DiagnosisCall,
+        Explained { candidates, candidate, is_previous }: Explained<'_>,
         upstream: UpstreamId,
-        manifest: SeenDigest,
-        tags: Option<&DigestTags>,
-    ) -> Self {
-        let chosen = candidate.rules_at(upstream).zip(tags).map(|(rules, tags)| rules.choose_digest(manifest, tags));
-        let mut explained = Self { denial: candidate.blocking(upstream, manifest.digest), ..Self::default() };
-        let mut warning = None;
-        match chosen.unwrap_or(Ok(DigestChoice::Serve(None))) {
-            Ok(DigestChoice::Serve(notice)) => warning = notice,
-            Ok(DigestChoice::Confirm { digest, .. }) => {
-                explained.steps.push(Step::new(format!("It is served only if the upstream still has {digest}.")));
-            }
-            Err(why) => explained.denial = explained.denial.or(Some(Denial::of_choice(why, upstream))),
-        }
+        history: TagHistory,
+    ) -> Result<Self, ApiError> {
+        let Some(view) = candidate.permit.registry().upstream(upstream) else { return Ok(Self::default()) };
+        let preview = call.services.admission.preview(candidates, candidate, upstream, history.clone(), is_previous);
+        let preview = preview.await.map_err(|error| MetaError::Unavailable(error.to_string()))?;
 
-        explained.outcome.warning = candidate.notice(upstream, warning).map(|notice| notice.text().to_owned());
-        explained
+        let mut effects = Self { previous: preview.previous, ..Self::default() };
+        let mut basis = Basis::Requested;
+        let served = preview.decision.as_ref().and_then(Decision::digest);
+        match preview.decision {
+            Some(Decision::Serve(_, selected)) => basis = selected,
+            Some(Decision::Refuse(obstacle)) => effects.denial = Denial::of_obstacle(obstacle, upstream),
+            Some(Decision::Need(_)) | None => {}
+        }
+        effects.outcome.warning = candidate.notice(upstream, basis.notice()).map(|notice| notice.text().to_owned());
+
+        let Some(tag) = candidate.tag() else {
+            if preview.needs_confirmation {
+                effects
+                    .steps
+                    .push(Step::new("It is served only if the upstream confirms that it still has the image."));
+            }
+            return Ok(effects);
+        };
+
+        if let Some(digest) = served.filter(|_| basis != Basis::Requested) {
+            effects.digest = Some(digest);
+            effects.steps.push(steps::chosen(basis.reason(), digest));
+        }
+        if preview.needs_confirmation {
+            effects.steps.extend(served.map(steps::held_is_unconfirmed));
+        }
+        if !history.is_empty() {
+            effects.denial = candidate.denial_at(upstream).or(effects.denial);
+        }
+        effects.is_pinned = matches!(basis, Basis::Pinned(_));
+
+        let rules = candidate.rules_at(upstream).cloned().unwrap_or_default();
+        let selecting = basis.rule().or_else(|| rules.cooldown(tag));
+        effects.outcome.selected_by =
+            selecting.map(|rule| DecidingRule { index: rule.number, rule: Rule::from(&rule.rule) });
+
+        let repository = candidate.permit.repository();
+        let evidence = tag_evidence(&*call.common.meta, &candidates.registry, view, repository, &history).await?;
+        let mut skipped = Vec::new();
+        let mut is_newer = effects.digest.is_some();
+        for seen in history.iter() {
+            let is_served = Some(seen.digest) == served;
+            is_newer &= !is_served;
+            let (shown, step) = describe(&rules, tag, seen, &evidence, is_served);
+            effects.outcome.history.push(shown);
+            if is_newer {
+                skipped.extend(step);
+            }
+        }
+        effects.steps.extend(skipped.into_iter().take(SKIPPED_SHOWN));
+        Ok(effects)
     }
 
     /// Reads the checks of the served digest and of the newer ones under the full name `name`.
@@ -116,7 +118,7 @@ impl RuleEffects {
         served: Option<Digest>,
     ) -> Result<(), ApiError> {
         const NEWEST: usize = 3;
-        let unchecked = self.denial.as_mut().and_then(|denial| denial.unchecked.as_deref_mut());
+        let unchecked = self.denial.as_mut().and_then(Denial::unchecked_mut);
         let served = served.map(|digest| digest.to_string());
         let newer = self
             .outcome
@@ -140,4 +142,43 @@ impl RuleEffects {
         self.outcome.checks = runs.into_iter().map(|run| CheckResult::new(run, call.now())).collect();
         Ok(())
     }
+}
+
+/// The state of one digest of a tag's history, and a sentence that says why the tag does not get it.
+fn describe(
+    rules: &ImageRules,
+    tag: &Tag,
+    seen: &SeenDigest,
+    evidence: &StoredEvidence,
+    is_served: bool,
+) -> (TagDigest, Option<Step>) {
+    let digest = seen.digest;
+    let recall = rules.recall_within(digest, evidence).ok().flatten();
+    let verdict = recall.or_else(|| rules.verdict_on(digest));
+
+    let (mut held_until, mut missing_check) = (None, None);
+    if !is_served && verdict.is_none() && tag.subject().is_none() {
+        held_until = rules.cooldown(tag).and_then(|rule| rules.held_until(rule, seen));
+        let passed = &evidence.facts_of(digest).passed;
+        missing_check =
+            rules.required(Some(tag), rules.now()).map(|(_, check)| check).find(|check| !passed.contains(check));
+    }
+
+    let step = match (recall, missing_check) {
+        (Some(recall), _) if recall.digest == digest => Some(Step::new(format!("The newer image {recall}."))),
+        (Some(recall), _) => Some(Step::new(format!("The newer image {digest} has a recalled platform: {recall}."))),
+        (None, Some(check)) => Some(Step::new(format!("The newer image {digest} has not passed the check `{check}`."))),
+        (None, None) => match held_until {
+            Some(until) => Some(steps::held(digest, &time_text(until))),
+            None => rules.cooldown(tag).map(|_| steps::held_is_unconfirmed(digest)),
+        },
+    };
+    let shown = TagDigest {
+        digest: digest.to_string(),
+        first_seen_at: seen.first_seen_at.into(),
+        held_until: held_until.map(Into::into),
+        verdict: verdict.map(|verdict| verdict.kind.into()),
+        missing_check: missing_check.map(ToString::to_string),
+    };
+    (shown, step)
 }

@@ -2,27 +2,18 @@
 
 use roadstead_synthetic::registry::Fault;
 
-use super::cooldowns::with_held_image;
-use super::{SHOP, VERDICTS, image, with_one_upstream};
-use crate::management_api::ManagementWorld;
+use super::cooldowns::{with_held_image, with_strictly_held_image};
+use super::{SHOP, image, with_one_upstream};
 use crate::support::world::eventually;
-
-async fn until_withdrawn(office: &ManagementWorld) {
-    eventually("the digest is withdrawn", async || office.reader().get(VERDICTS).await.each("kind") == ["withdrawn"])
-        .await;
-}
 
 #[tokio::test]
 async fn a_held_image_that_was_deleted_and_corrected_is_never_served() {
     let office = with_held_image().await;
     office.world.upstream().remove("app", image(2).digest());
     assert_eq!(office.pull_after_a_night_with(&image(3)).await, image(1).digest());
-    until_withdrawn(&office).await;
 
     office.wait_days(2).await;
     assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
-    let refused = office.by_digest(image(2).digest()).await;
-    assert!(refused.status == 403 && refused.message().contains("its upstream deleted it"), "{refused:?}");
     office.wait_days(1).await;
     assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(3).digest());
 }
@@ -34,7 +25,6 @@ async fn a_deletion_just_before_the_end_of_the_cooldown_is_noticed_and_a_release
     office.world.upstream().remove("app", image(2).digest());
     office.wait_days(2).await;
     assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
-    until_withdrawn(&office).await;
 
     office.release(&image(2)).await;
     assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(2).digest());
@@ -49,7 +39,6 @@ async fn a_held_image_is_not_served_if_only_its_tag_was_deleted() {
     office.world.upstream().remove("app", "1");
     office.wait(super::DAY / 5).await;
     assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
-    assert_eq!(office.by_digest(image(2).digest()).await.status, 403);
 }
 
 #[tokio::test]
@@ -81,24 +70,22 @@ async fn an_upstream_that_refuses_the_held_image_has_not_confirmed_it() {
 }
 
 #[tokio::test]
-async fn a_held_image_is_withdrawn_if_the_upstream_deletes_it_and_rolls_the_tag_back() {
-    let office = with_held_image().await;
+async fn a_strict_cooldown_refuses_an_image_that_the_upstream_has_deleted_and_rolled_back() {
+    let office = with_strictly_held_image().await;
     office.world.upstream().remove("app", image(2).digest());
     office.pull_after_a_night_with(&image(1)).await;
     office.pull_as(SHOP, "app:1").await;
-    until_withdrawn(&office).await;
     office.wait_days(3).await;
     assert_eq!(office.by_digest(image(2).digest()).await.status, 403);
 }
 
 #[tokio::test]
 async fn a_deleted_image_is_not_served_by_digest_although_no_client_has_pulled_its_tag_since() {
-    let office = with_held_image().await;
+    let office = with_strictly_held_image().await;
     office.world.upstream().remove("app", image(2).digest());
     office.wait_days(4).await;
     assert_eq!(office.by_digest(image(2).images()[0].digest()).await.status, 403);
     assert_eq!(office.by_digest(image(2).digest()).await.status, 403);
-    until_withdrawn(&office).await;
 }
 
 #[tokio::test]

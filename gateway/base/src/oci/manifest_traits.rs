@@ -1,0 +1,199 @@
+//! Finds out whether a client could run a manifest. Signatures and other attachments need no check or cooldown of their
+//! own, so a hostile publisher will try to make an image look like one.
+//!
+//! Clients parse JSON in different ways: Go accepts keys in any case, and takes the last of two equal keys. So a manifest
+//! is exempt only if it has exactly the fields of the OCI specification, each at most once. Anything else may run.
+
+use std::collections::BTreeMap;
+
+use roadstead_proto::image::digest::{Algorithm, Digest};
+use roadstead_proto::image::media_type::{OCI_INDEX, OCI_MANIFEST};
+use roadstead_proto::policy::{ManifestKind, ManifestTraits};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+
+use super::manifest::{index_entries, is_statement_type};
+
+/// `{}` in base64. Tools embed the empty descriptor's content like this.
+const EMBEDDED_EMPTY_OBJECT: &str = "e30=";
+
+/// Parts of the media types that container engines and Helm unpack, or follow to further content.
+const RUNNABLE_TYPES: [&str; 8] = ["vnd.docker.", "vnd.oci.image.", "helm", "wasm", ".tar", "-tar", "gzip", "zstd"];
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct StrictManifest {
+    schema_version: u8,
+    media_type: Option<String>,
+    config: Option<StrictDescriptor>,
+    layers: Option<Vec<StrictDescriptor>>,
+    manifests: Option<Vec<StrictDescriptor>>,
+    subject: Option<StrictDescriptor>,
+    #[serde(rename = "artifactType")]
+    _artifact_type: Option<String>,
+    #[serde(rename = "annotations")]
+    _annotations: Option<BTreeMap<String, String>>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct StrictDescriptor {
+    media_type: String,
+    digest: String,
+    data: Option<String>,
+    #[serde(rename = "size")]
+    _size: u64,
+    #[serde(rename = "artifactType")]
+    _artifact_type: Option<String>,
+    #[serde(rename = "annotations")]
+    _annotations: Option<BTreeMap<String, String>>,
+    #[serde(rename = "platform")]
+    _platform: Option<IgnoredAny>,
+}
+
+impl StrictDescriptor {
+    fn embeds_content(&self) -> bool {
+        self.data.as_deref().is_some_and(|data| data != EMBEDDED_EMPTY_OBJECT)
+    }
+
+    fn has_runnable_type(&self) -> bool {
+        let media_type = self.media_type.to_ascii_lowercase();
+        media_type.is_empty() || RUNNABLE_TYPES.iter().any(|part| media_type.contains(part))
+    }
+
+    fn is_empty(&self) -> bool {
+        let digest = self.digest.parse::<Digest>();
+        digest.is_ok_and(|digest| digest == Digest::sha256(b"{}") || digest == Digest::sha256(b""))
+    }
+}
+
+impl StrictManifest {
+    fn kind(&self) -> ManifestKind {
+        let lists = self.layers.iter().chain(&self.manifests).flatten();
+        if self.schema_version != 2 || lists.chain(&self.config).any(StrictDescriptor::embeds_content) {
+            return ManifestKind::MayRun;
+        }
+
+        let has_type = |expected| self.media_type.as_deref().is_none_or(|stated| stated == expected);
+        match (&self.manifests, &self.config) {
+            (Some(_), None) if self.layers.is_none() && has_type(OCI_INDEX) => ManifestKind::PureIndex,
+            (None, Some(config)) => {
+                let layers = self.layers.as_deref().unwrap_or_default();
+                let is_inert = config.is_empty()
+                    && !config.has_runnable_type()
+                    && !layers.iter().any(StrictDescriptor::has_runnable_type);
+                if self.subject.is_some() && is_inert && has_type(OCI_MANIFEST) {
+                    ManifestKind::Attachment
+                } else if !layers.is_empty() && layers.iter().all(|layer| is_statement_type(&layer.media_type)) {
+                    ManifestKind::Statements
+                } else {
+                    ManifestKind::MayRun
+                }
+            }
+            _ => ManifestKind::MayRun,
+        }
+    }
+}
+
+fn kind(bytes: &[u8]) -> ManifestKind {
+    // serde would also read a struct from a JSON array.
+    if !bytes.trim_ascii_start().starts_with(b"{") {
+        return ManifestKind::MayRun;
+    }
+    serde_json::from_slice::<StrictManifest>(bytes).map_or(ManifestKind::MayRun, |manifest| manifest.kind())
+}
+
+/// Examines the manifest that has this digest and these bytes.
+pub fn of(digest: &Digest, bytes: &[u8]) -> ManifestTraits {
+    let other_algorithm = match digest.algorithm() {
+        Algorithm::Sha256 => Algorithm::Sha512,
+        Algorithm::Sha512 => Algorithm::Sha256,
+    };
+    ManifestTraits {
+        kind: kind(bytes),
+        platforms: index_entries(bytes).into_iter().map(|entry| entry.digest).collect(),
+        alias: Some(Digest::of(other_algorithm, bytes)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    const EMPTY: &str = "application/vnd.oci.empty.v1+json";
+    const IMAGE_CONFIG: &str = "application/vnd.oci.image.config.v1+json";
+    const LAYER: &str = "application/vnd.oci.image.layer.v1.tar+gzip";
+    const SIGNATURE: &str = "application/vnd.dev.cosign.simplesigning.v1+json";
+
+    fn descriptor(media_type: &str, content: &str) -> Value {
+        json!({ "mediaType": media_type, "digest": Digest::sha256(content.as_bytes()).to_string(), "size": content.len() })
+    }
+
+    fn attachment() -> Value {
+        json!({
+            "schemaVersion": 2, "mediaType": OCI_MANIFEST, "artifactType": "application/vnd.openvex+json",
+            "config": descriptor(EMPTY, "{}"), "layers": [descriptor("application/vnd.openvex+json", "vex")],
+            "subject": descriptor(OCI_MANIFEST, "image"), "annotations": { "created": "today" },
+        })
+    }
+
+    fn with(mut manifest: Value, pointer: &str, key: &str, value: Value) -> Value {
+        manifest.pointer_mut(pointer).unwrap()[key] = value;
+        manifest
+    }
+
+    fn kind_of(manifest: &Value) -> ManifestKind {
+        kind(manifest.to_string().as_bytes())
+    }
+
+    #[test]
+    fn attachments_signatures_and_referrer_lists_are_recognised() {
+        let notary = descriptor("application/vnd.cncf.notary.signature", "{}");
+        assert_eq!(kind_of(&attachment()), ManifestKind::Attachment);
+        assert_eq!(kind_of(&with(attachment(), "", "config", notary)), ManifestKind::Attachment);
+        assert_eq!(kind_of(&with(attachment(), "/config", "data", json!("e30="))), ManifestKind::Attachment);
+
+        let (config, layer) = (descriptor(IMAGE_CONFIG, "config"), descriptor(SIGNATURE, "signature"));
+        let cosign = json!({ "schemaVersion": 2, "config": config, "layers": [layer] });
+        assert_eq!(kind_of(&cosign), ManifestKind::Statements);
+
+        let list = json!({ "schemaVersion": 2, "manifests": [descriptor(OCI_MANIFEST, "signature")] });
+        assert_eq!(kind_of(&list), ManifestKind::PureIndex);
+        assert_eq!(kind_of(&with(list.clone(), "/manifests/0", "data", json!("eyJ9"))), ManifestKind::MayRun);
+        assert_eq!(kind_of(&with(list, "", "layers", json!([]))), ManifestKind::MayRun);
+    }
+
+    #[test]
+    fn an_attachment_with_any_part_of_an_image_may_run() {
+        for (pointer, key, value) in [
+            ("", "subject", Value::Null),
+            ("", "config", descriptor(IMAGE_CONFIG, "{}")),
+            ("", "config", descriptor(EMPTY, r#"{"rootfs":{}}"#)),
+            ("", "layers", json!([descriptor(LAYER, "files")])),
+            ("", "layers", json!([descriptor(OCI_MANIFEST, "image")])),
+            ("", "Layers", json!([descriptor(LAYER, "files")])),
+            ("", "manifests", json!([])),
+            ("", "mediaType", json!("application/vnd.docker.distribution.manifest.v2+json")),
+            ("", "schemaVersion", json!(1)),
+            ("/layers/0", "mediatype", json!(LAYER)),
+            ("/layers/0", "urls", json!(["https://example.com/layer"])),
+            ("/config", "data", json!("eyJyb290ZnMiOnt9fQ==")),
+        ] {
+            let manifest = with(attachment(), pointer, key, value);
+            assert_eq!(kind_of(&manifest), ManifestKind::MayRun, "{manifest}");
+        }
+    }
+
+    #[test]
+    fn what_cannot_be_parsed_strictly_may_run() {
+        let text = attachment().to_string();
+        let deep = format!("{}{}", "[".repeat(200), "]".repeat(200));
+        for extra in [r#""layers":[]"#.to_owned(), r#""\u006cayers":[]"#.to_owned(), format!(r#""x":{deep}"#)] {
+            let odd = format!("{{{extra},{}", &text[1..]);
+            assert_eq!(kind(odd.as_bytes()), ManifestKind::MayRun, "{extra}");
+        }
+        assert_eq!(kind(format!("{text}{{}}").as_bytes()), ManifestKind::MayRun);
+    }
+}

@@ -1,0 +1,101 @@
+//! Finds the digests that eviction, purges and the trimming of histories must spare, because rules serve them in place
+//! of a tag's current digest.
+
+use std::collections::BTreeMap;
+
+use roadstead_proto::configuration::registry::{GroupId, Link, UpstreamId};
+use roadstead_proto::configuration::verdict::Verdicts;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::name::{RepositoryName, Tag};
+use roadstead_proto::image::tag_history::{SeenDigest, TagHistory};
+use roadstead_proto::policy::{ClientRules, ImageRules};
+use roadstead_proto::records::facts::IN_USE;
+
+use crate::records::facts::NamedRepository;
+use crate::rows::{Rows, RowsError, load_all};
+use crate::table::Table;
+use crate::{ApplyError, Context, read};
+
+/// For each upstream, the rules of the groups that use it, and the upstream's host for each of them.
+pub(crate) struct KeepingRules(BTreeMap<(UpstreamId, GroupId), (String, ClientRules)>);
+
+/// The rules of one group for one repository.
+pub(crate) struct RepositoryRules {
+    group: GroupId,
+    name: String,
+    upstream: UpstreamId,
+    repository: RepositoryName,
+    rules: ImageRules,
+}
+
+impl KeepingRules {
+    pub(crate) fn load(context: &Context<'_>, links: &[Link]) -> Result<Self, ApplyError> {
+        let mut groups = read::groups(context.rows)?;
+        let verdicts_of = Verdicts::by_group(load_all(context.rows, Table::Verdicts, &[])?);
+        groups.retain(|group| !group.rules.is_empty() || !verdicts_of(group.id).is_empty());
+        if groups.is_empty() {
+            return Ok(Self(BTreeMap::new()));
+        }
+
+        let mut rules = BTreeMap::new();
+        for link in links {
+            let user = context.registry(link.registry)?.group;
+            if let Some(group) = groups.iter().find(|group| group.id == user) {
+                let host = context.upstream(link.upstream)?.naming_for(user).host();
+                let of_group = ClientRules::of_all_clients(&group.rules, context.counters.now);
+                rules.insert((link.upstream, user), (host, of_group.with_verdicts(verdicts_of(user))));
+            }
+        }
+        Ok(Self(rules))
+    }
+
+    /// The rules of each group that may serve older digests of a repository.
+    pub(crate) fn of(&self, upstream: UpstreamId, repository: &RepositoryName) -> Vec<RepositoryRules> {
+        let mut found = Vec::new();
+        for ((_, group), (host, rules)) in self.0.range((upstream, GroupId(0))..=(upstream, GroupId(u64::MAX))) {
+            let name = format!("{host}/{repository}");
+            let rules = rules.of_image(&name);
+            if rules.may_select_older() {
+                found.push(RepositoryRules { group: *group, name, upstream, repository: repository.clone(), rules });
+            }
+        }
+        found
+    }
+}
+
+impl RepositoryRules {
+    /// The digests of a history that some client of the group gets for the tag, now or under a scheduled rule.
+    pub(crate) fn selectable(
+        &self,
+        rows: &dyn Rows,
+        tag: &Tag,
+        history: &[SeenDigest],
+    ) -> Result<Vec<Digest>, RowsError> {
+        let Self { group, name, upstream, repository, rules } = self;
+        let place = NamedRepository { group: *group, name, upstream: *upstream, repository };
+        rules.selectable(tag, history, |digest| read::facts::stored_digest(rows, &place, digest))
+    }
+
+    /// The digests that must stay in the cache: the pinned ones, and those of the tags that fall back. Such a tag keeps
+    /// the digests that it may get, those that a cooldown holds, and its current one, which every pull looks at.
+    ///
+    /// A tag that gets its current digest needs no protection, because a pull can fetch that digest again. Neither does
+    /// a tag that has not been requested for as long as images count as in use.
+    pub(crate) fn kept_digests(&self, rows: &dyn Rows, tags: &[(Tag, TagHistory)]) -> Result<Vec<Digest>, RowsError> {
+        let mut kept: Vec<Digest> = self.rules.pinned_digests().collect();
+        for (tag, history) in tags {
+            let Some(current) = history.first() else { continue };
+            if self.rules.now().since(current.last_seen_at) > IN_USE {
+                continue;
+            }
+
+            let selectable = self.selectable(rows, tag, history)?;
+            if selectable.iter().any(|digest| *digest != current.digest) {
+                kept.push(current.digest);
+                kept.extend(selectable);
+                kept.extend(self.rules.held_digests(tag, history));
+            }
+        }
+        Ok(kept)
+    }
+}

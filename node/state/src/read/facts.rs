@@ -1,0 +1,213 @@
+//! Reads the facts about digests. Every lookup is by key and reads a bounded number of rows, whatever the number of
+//! images is.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeSet, VecDeque};
+
+use roadstead_proto::cache::entry::{ContentAccess, EntryRef, TagEntry};
+use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
+use roadstead_proto::epoch::Revision;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::name::{Reference, RepositoryName};
+use roadstead_proto::image::tag_history::first_image;
+use roadstead_proto::metadata::query::TagView;
+use roadstead_proto::policy::StoredDigest;
+use roadstead_proto::records::facts::{
+    DigestFacts, DigestRecord, FactsCount, FactsKey, FactsPage, FactsQuery, ImageInUse, InUsePage, InUseQuery,
+};
+use roadstead_proto::time::Timestamp;
+use roadstead_proto::wire::Record as _;
+
+use super::related_manifests::{RelatedManifests, parents};
+use crate::records::facts::NamedRepository;
+use crate::rows::{InvalidKey, Rows, RowsError, load};
+use crate::table::{self, Table, id_key};
+
+/// The most tags that are read for one digest, and the most that [`newest_tags`] returns.
+const TAGS_MAX: usize = 100;
+/// The most indexes of a digest that are ranked.
+const RANKED_INDEXES_MAX: usize = 1000;
+/// The most indexes whose facts one query adds to those of its digests.
+const INDEXES_MAX: usize = 32;
+/// The most tags of a repository that are read to find its newest ones.
+const SCANNED_TAGS_MAX: usize = 5000;
+/// The number of rows that one page of the images in use examines.
+const IN_USE_PAGE: usize = 1000;
+
+pub(crate) fn record(rows: &dyn Rows, key: &FactsKey) -> Result<Option<DigestRecord>, RowsError> {
+    load(rows, Table::DigestFacts, &table::facts_key(key))
+}
+
+pub fn count(rows: &dyn Rows, group: GroupId) -> Result<FactsCount, RowsError> {
+    Ok(load(rows, Table::DigestFacts, &id_key(group.0))?.unwrap_or_default())
+}
+
+/// When a manifest was cached in a repository, if it still is.
+pub(crate) fn cached_at(
+    rows: &dyn Rows,
+    upstream: UpstreamId,
+    repository: &RepositoryName,
+    digest: &Digest,
+) -> Result<Option<Timestamp>, RowsError> {
+    let key = table::content_key(upstream, repository, digest);
+    Ok(load::<ContentAccess>(rows, Table::ContentAccess, &key)?.map(|access| access.created_at))
+}
+
+fn manifest_entry(upstream: UpstreamId, repository: &RepositoryName, digest: Digest) -> EntryRef {
+    EntryRef { upstream, repository: repository.clone(), reference: Reference::Digest(digest) }
+}
+
+/// The cached and the `remembered` indexes that list a digest, the most useful first: those with the most passes, then
+/// those that clients have pulled, then the oldest. So a publisher cannot displace them by pushing further indexes.
+pub(crate) fn covering_indexes(
+    rows: &dyn Rows,
+    place: &NamedRepository<'_>,
+    upstreams: &[UpstreamId],
+    digest: Digest,
+    remembered: &[Digest],
+) -> Result<Vec<Digest>, RowsError> {
+    let mut indexes = BTreeSet::from_iter(remembered.iter().copied());
+    for upstream in upstreams {
+        let entry = manifest_entry(*upstream, place.repository, digest);
+        indexes.extend(parents(rows, &entry, &digest, b'd', RANKED_INDEXES_MAX)?.iter().filter_map(Reference::digest));
+    }
+
+    let mut ranked = Vec::new();
+    for index in indexes {
+        let rank = record(rows, &place.key(index))?
+            .map(|row| (row.passed.len(), row.last_used_at > Timestamp(0), Reverse(row.first_seen_at)));
+        ranked.push((Reverse(rank), index));
+    }
+    ranked.sort();
+    Ok(ranked.into_iter().take(INDEXES_MAX).map(|(_, index)| index).collect())
+}
+
+/// The facts that a digest's own row has.
+fn of_record(digest: Digest, row: Option<DigestRecord>) -> DigestFacts {
+    let Some(row) = row else { return DigestFacts::unseen(digest) };
+    DigestFacts {
+        first_seen_at: Some(row.first_seen_at),
+        confirmed_at: row.confirmed_at.max(row.last_used_at),
+        passed: row.passed,
+        indexes: row.indexes,
+        tags: row.tags,
+        ..DigestFacts::unseen(digest)
+    }
+}
+
+/// What decides whether a tag may get one digest of its history.
+pub(crate) fn stored_digest(
+    rows: &dyn Rows,
+    place: &NamedRepository<'_>,
+    digest: Digest,
+) -> Result<StoredDigest, RowsError> {
+    let entry = manifest_entry(place.upstream, place.repository, digest);
+    let platforms = RelatedManifests::platforms(rows, &entry, &digest)?;
+    Ok(StoredDigest {
+        facts: DigestFacts { platforms, ..of_record(digest, record(rows, &place.key(digest))?) },
+        is_cached: super::has_entry(rows, &entry)?,
+    })
+}
+
+/// Adds what the cache entries of one upstream say about a digest: its tags, and when it was seen there.
+fn add_cache_entries(
+    rows: &dyn Rows,
+    upstream: UpstreamId,
+    repository: &RepositoryName,
+    facts: &mut DigestFacts,
+) -> Result<(), RowsError> {
+    let digest = facts.digest;
+    let mut sightings = Vec::from_iter(cached_at(rows, upstream, repository, &digest)?);
+
+    let references = parents(rows, &manifest_entry(upstream, repository, digest), &digest, b't', TAGS_MAX)?;
+    for tag in references.iter().filter_map(Reference::tag).filter(|tag| tag.subject().is_none()) {
+        let entry: Option<TagEntry> = load(rows, Table::Tags, &table::tag_key(upstream, repository, tag))?;
+        let Some(seen) = entry.iter().flat_map(|entry| entry.history.iter()).find(|seen| seen.digest == digest) else {
+            continue;
+        };
+
+        sightings.push(seen.first_seen_at);
+        facts.confirmed_at = facts.confirmed_at.max(seen.last_seen_at);
+        if !facts.tags.contains(tag) {
+            facts.tags.push(tag.clone());
+        }
+    }
+
+    facts.first_seen_at = sightings.into_iter().chain(facts.first_seen_at).min();
+    Ok(())
+}
+
+pub fn search(rows: &dyn Rows, query: &FactsQuery, revision: Revision) -> Result<FactsPage, RowsError> {
+    let FactsQuery { group, name, upstreams, repository, .. } = query;
+    let place = NamedRepository { group: *group, name, upstream: UpstreamId(0), repository };
+
+    let mut listed = BTreeSet::from_iter(query.digests.iter().copied());
+    let most = listed.len() + INDEXES_MAX;
+    let mut pending = VecDeque::from_iter(listed.iter().copied());
+    let mut page = FactsPage { revision, facts: Vec::new() };
+    while let Some(digest) = pending.pop_front() {
+        let mut facts = of_record(digest, record(rows, &place.key(digest))?);
+        for upstream in upstreams {
+            if query.with_platforms && facts.platforms.is_empty() {
+                let entry = manifest_entry(*upstream, repository, digest);
+                facts.platforms = RelatedManifests::platforms(rows, &entry, &digest)?;
+            }
+            if query.with_lineage {
+                add_cache_entries(rows, *upstream, repository, &mut facts)?;
+            }
+        }
+
+        if query.with_lineage {
+            facts.indexes = covering_indexes(rows, &place, upstreams, digest, &facts.indexes)?;
+            pending.extend(facts.indexes.iter().filter(|index| listed.len() < most && listed.insert(**index)));
+        }
+        page.facts.push(facts);
+    }
+    Ok(page)
+}
+
+pub fn in_use(rows: &dyn Rows, query: &InUseQuery) -> Result<InUsePage, RowsError> {
+    let prefix = match &query.name {
+        Some(name) => table::facts_prefix(query.group, name),
+        None => id_key(query.group.0).to_vec(),
+    };
+    let mut batch = rows.scan(Table::DigestFacts, &prefix, query.after.as_deref(), IN_USE_PAGE)?;
+
+    let mut images = Vec::new();
+    for (key, value) in &batch {
+        let Some(key) = table::parse_facts_key(key) else { continue };
+        let row = DigestRecord::decode(value)?;
+        if !row.is_in_use(query.now) || !row.indexes.is_empty() {
+            continue;
+        }
+
+        let (upstream, repository) = (row.upstream, row.repository.clone());
+        let mut facts = of_record(key.digest, Some(row));
+        add_cache_entries(rows, upstream, &repository, &mut facts)?;
+        images.push(ImageInUse { upstream, repository, facts });
+    }
+
+    let next = if batch.len() == IN_USE_PAGE { batch.pop().map(|(key, _)| key) } else { None };
+    Ok(InUsePage { images, next })
+}
+
+/// The tags that were first seen most recently. Tag lists leave such tags out while rules refuse them.
+pub fn newest_tags(
+    rows: &dyn Rows,
+    upstream: UpstreamId,
+    repository: &RepositoryName,
+) -> Result<Vec<TagView>, RowsError> {
+    let mut tags = Vec::new();
+    for (key, value) in
+        rows.scan(Table::Tags, &table::repository_prefix(upstream, repository), None, SCANNED_TAGS_MAX)?
+    {
+        let entry = table::entry_of_tag_key(&key).ok_or(InvalidKey(Table::Tags))?;
+        if entry.reference.tag().is_some_and(|tag| tag.subject().is_none()) {
+            tags.push(TagView { entry, history: TagEntry::decode(&value)?.history });
+        }
+    }
+
+    tags.sort_by_cached_key(|tag| Reverse(first_image(&tag.history).map(|seen| seen.first_seen_at)));
+    tags.truncate(TAGS_MAX);
+    Ok(tags)
+}

@@ -1,0 +1,207 @@
+//! The facts about digests: how long they are kept, and what happens when a group reaches its limit.
+
+use std::time::Duration;
+
+use roadstead_proto::cache::entry::ContentKind;
+use roadstead_proto::configuration::ConfigurationQuota;
+use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
+use roadstead_proto::configuration::verdict::{Verdict, VerdictKind};
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::metadata::command::Command;
+use roadstead_proto::metadata::outcome::{Changed, Outcome};
+use roadstead_proto::metadata::refusal::Refusal;
+use roadstead_proto::records::checks::{CheckReport, CheckRun};
+use roadstead_proto::records::facts::{FactsQuery, InUseQuery};
+use roadstead_proto::records::statistics::{Counts, Series, StatisticsRow};
+use roadstead_proto::time::{DAY, Timestamp};
+use roadstead_state::read;
+use roadstead_state::table::Table;
+
+use crate::world::{StateFixture, by_digest};
+
+struct Repository {
+    world: StateFixture,
+    group: GroupId,
+    registry: RegistryId,
+    upstream: UpstreamId,
+    name: String,
+}
+
+impl Repository {
+    fn new() -> Self {
+        let mut world = StateFixture::new();
+        world.now = Timestamp(0).after(DAY);
+        let registry = world.registry("1", "ci");
+        let upstream = world.upstream(registry, "a");
+        let row = world.upstream_row(upstream);
+        Self { world, group: row.group, registry, upstream, name: row.full_name(row.group, "app") }
+    }
+
+    fn queue(&self, manifest: &[u8]) -> Command {
+        Command::QueueChecks(vec![CheckRun {
+            group: self.group.0,
+            check: "signed".to_owned(),
+            name: self.name.clone(),
+            digest: Digest::sha256(manifest).to_string(),
+            repository: "app".to_owned(),
+            ..CheckRun::default()
+        }])
+    }
+
+    /// Returns the changes that gateways are told.
+    fn pass(&mut self, manifest: &[u8]) -> Vec<Changed> {
+        self.world.propose(self.queue(manifest)).unwrap();
+        let report = CheckReport {
+            group: self.group.0,
+            check: "signed".to_owned(),
+            name: self.name.clone(),
+            digest: Digest::sha256(manifest).to_string(),
+            has_passed: Some(true),
+            ..CheckReport::default()
+        };
+        self.world.apply(Command::ReportCheck(report)).changes.into_iter().map(|change| change.kind).collect()
+    }
+
+    fn serve(&mut self, manifest: &[u8]) {
+        let row = StatisticsRow {
+            series: Series::Digests.into(),
+            registry: Some(self.registry.0),
+            upstream: Some(self.upstream.0),
+            repository: "app".to_owned(),
+            digest: Digest::sha256(manifest).to_string(),
+            tag: "nightly".to_owned(),
+            account: "token:ci".to_owned(),
+            counts: Some(Counts { pulls: 1, last_pulled_at: self.world.now.0, ..Counts::default() }),
+            ..StatisticsRow::default()
+        };
+        self.world.propose(Command::RecordStatistics(vec![row])).unwrap();
+    }
+
+    fn sweep_after(&mut self, time: Duration) {
+        self.world.now = self.world.now.after(time);
+        while let Ok(Outcome::Swept { is_complete: false, .. }) = self.world.propose(Command::Sweep(self.world.now)) {}
+    }
+
+    /// Whether the manifest or one of its indexes has a pass.
+    fn is_covered(&self, manifest: &[u8]) -> bool {
+        let query = FactsQuery {
+            group: self.group,
+            name: self.name.as_str().into(),
+            upstreams: vec![self.upstream],
+            repository: "app".parse().unwrap(),
+            digests: vec![Digest::sha256(manifest)],
+            with_lineage: true,
+            with_platforms: false,
+        };
+        let page = read::facts::search(&self.world.rows, &query, self.world.revision).unwrap();
+        page.facts.iter().any(|facts| !facts.passed.is_empty())
+    }
+
+    fn in_use(&self) -> Vec<Digest> {
+        let query = InUseQuery { group: self.group, name: None, now: self.world.now, after: None };
+        read::facts::in_use(&self.world.rows, &query).unwrap().images.iter().map(|image| image.facts.digest).collect()
+    }
+
+    fn limit(&mut self, limit: u64) {
+        self.world.propose(Command::LimitFacts { group: self.group, limit, after: None }).unwrap();
+    }
+}
+
+#[test]
+fn a_pass_is_announced_without_a_change_of_the_configuration() {
+    let changes = Repository::new().pass(b"image");
+    assert!(matches!(&changes[..], [Changed::Passes(change)] if change.passed.len() == 1), "{changes:?}");
+}
+
+#[test]
+fn an_evicted_index_covers_its_platform_for_as_long_as_that_is_in_use() {
+    let mut app = Repository::new();
+    let index = by_digest(app.upstream, "app", b"index");
+    app.world.pull_index(&index, b"index", &[b"platform"]);
+    app.pass(b"index");
+    app.serve(b"platform");
+    app.world.propose(Command::PurgeEntry(index)).unwrap();
+
+    app.sweep_after(80 * DAY);
+    app.serve(b"platform");
+    app.sweep_after(80 * DAY);
+    assert!(app.is_covered(b"platform"));
+    assert_eq!(app.in_use(), [Digest::sha256(b"index")]);
+
+    app.sweep_after(11 * DAY);
+    assert!(!app.is_covered(b"platform"));
+    assert_eq!([Table::DigestFacts, Table::Checks].map(|table| app.world.rows_in(table)), [0, 0]);
+}
+
+#[test]
+fn a_cached_image_keeps_its_pass_although_it_is_not_in_use() {
+    let mut app = Repository::new();
+    app.world.pull(&by_digest(app.upstream, "app", b"image"), b"image", ContentKind::Manifest);
+    app.pass(b"image");
+    app.sweep_after(200 * DAY);
+    assert!(app.is_covered(b"image") && app.in_use().is_empty());
+}
+
+#[test]
+fn a_digest_remembers_the_tag_under_which_it_was_served() {
+    let mut app = Repository::new();
+    app.serve(b"image");
+
+    let query = InUseQuery { group: app.group, name: None, now: app.world.now, after: None };
+    let images = read::facts::in_use(&app.world.rows, &query).unwrap().images;
+    assert_eq!(images[0].facts.tags, ["nightly".parse().unwrap()]);
+}
+
+#[test]
+fn an_index_is_recalled_even_if_there_is_no_room_for_its_platforms() {
+    let mut app = Repository::new();
+    let platforms: Vec<[u8; 1]> = (0..100).map(|number| [number]).collect();
+    let listed: Vec<&[u8]> = platforms.iter().map(<[u8; 1]>::as_slice).collect();
+    app.world.pull_index(&by_digest(app.upstream, "app", b"index"), b"index", &listed);
+
+    let mut recall_within = |per_group| {
+        let add = vec![Verdict::new(VerdictKind::Recalled, Digest::sha256(b"index"))];
+        let command = Box::new(Command::ChangeVerdicts { group: Some(app.group), add, remove: Vec::new() });
+        let quota = ConfigurationQuota { per_group, total: 1 << 20 };
+        app.world.propose(Command::Within { quota, open_shared_upstreams: false, command }).unwrap();
+
+        let verdicts = app.world.configuration().verdicts;
+        (
+            verdicts.iter().filter(|verdict| !verdict.is_marker()).count(),
+            verdicts.iter().any(|verdict| verdict.is_incomplete),
+        )
+    };
+    assert_eq!(recall_within(2000), (1, true));
+    assert_eq!(recall_within(100_000), (101, false));
+}
+
+#[test]
+fn further_indexes_do_not_displace_the_one_that_has_passed() {
+    let mut app = Repository::new();
+    for number in 0..100_u8 {
+        app.world.pull_index(&by_digest(app.upstream, "app", &[number]), &[number], &[b"platform"]);
+    }
+    app.world.now = app.world.now.after(DAY);
+    app.world.pull_index(&by_digest(app.upstream, "app", b"index"), b"index", &[b"platform"]);
+    app.pass(b"index");
+    assert!(app.is_covered(b"platform"));
+}
+
+#[test]
+fn a_full_group_drops_what_was_never_served_and_then_refuses_new_digests() {
+    let mut app = Repository::new();
+    for manifest in [b"one", b"two"] {
+        app.pass(manifest);
+        app.serve(manifest);
+    }
+    app.pass(b"never served");
+    app.world.now = app.world.now.after(DAY);
+
+    app.limit(2);
+    assert!(app.is_covered(b"one") && app.is_covered(b"two") && !app.is_covered(b"never served"));
+    app.world.assert_refused(app.queue(b"new"), Refusal::TooManyDigests(2));
+
+    app.limit(10);
+    app.pass(b"new");
+    assert!(app.is_covered(b"new"));
+}

@@ -1,0 +1,113 @@
+//! Finds the digests of a tag that its rules may select, so that history trimming and eviction can spare them.
+//!
+//! Teams have different rules, and some rules begin later. Instead of deciding for every team and date, this module
+//! lists what any rule demands of a digest. A digest can be selected only if no newer one meets all the demands that it
+//! meets, so those are the digests to keep.
+
+use super::admission::end_of_cooldown;
+use super::matching_rules::{ImageRules, input};
+use crate::configuration::rule::{Effect, GroupRule};
+use crate::image::digest::Digest;
+use crate::image::name::Tag;
+use crate::image::tag_history::{SeenDigest, first_image};
+use crate::records::facts::DigestFacts;
+
+/// What the metadata has about a digest of a tag's history.
+#[derive(Debug, Clone)]
+pub struct StoredDigest {
+    /// Includes the platforms, if the manifest is cached.
+    pub facts: DigestFacts,
+    pub is_cached: bool,
+}
+
+impl ImageRules {
+    /// Whether a tag of the image may get another digest than its current one, now or later.
+    pub fn may_select_older(&self) -> bool {
+        self.has_recalls() || self.pins().next().is_some() || self.demanding_rules().next().is_some()
+    }
+
+    pub fn pinned_digests(&self) -> impl Iterator<Item = Digest> {
+        self.pins().filter_map(|pin| pin.rule.digest)
+    }
+
+    /// The digests of `history` that some client gets for `tag`, or will get once a scheduled rule begins. They are in
+    /// the order of `history`. `stored` is called only as far as necessary.
+    ///
+    /// # Errors
+    /// If `stored` fails.
+    pub fn selectable<E>(
+        &self,
+        tag: &Tag,
+        history: &[SeenDigest],
+        mut stored: impl FnMut(Digest) -> Result<StoredDigest, E>,
+    ) -> Result<Vec<Digest>, E> {
+        let rules = self.demanding_rules_for(tag);
+        let needs_facts = self.has_recalls() || rules.iter().any(|rule| rule.rule.check.is_some());
+        let first = first_image(history).map(|seen| seen.digest);
+
+        let mut selectable: Vec<(Digest, Vec<bool>)> = Vec::new();
+        for seen in history.iter().filter(|seen| self.recall(seen.digest).is_none()) {
+            let StoredDigest { facts, is_cached } = if needs_facts {
+                stored(seen.digest)?
+            } else {
+                StoredDigest { facts: DigestFacts::unseen(seen.digest), is_cached: false }
+            };
+            if facts.platforms.iter().any(|platform| self.recall(*platform).is_some()) {
+                continue;
+            }
+
+            let is_first = first == Some(seen.digest);
+            let mut met: Vec<bool> =
+                rules.iter().flat_map(|rule| self.demands_met(rule, seen, &facts, is_first)).collect();
+            // An earlier digest that has been evicted may turn out to list a recalled manifest.
+            met.push(is_cached || !self.has_recalls() || seen.digest == history[0].digest);
+
+            let meets_as_much = |newer: &[bool]| newer.iter().zip(&met).all(|(newer, own)| newer >= own);
+            if selectable.iter().any(|(_, newer)| meets_as_much(newer)) {
+                continue;
+            }
+
+            let meets_all = !met.contains(&false);
+            selectable.push((seen.digest, met));
+            if meets_all {
+                break;
+            }
+        }
+        Ok(selectable.into_iter().map(|(digest, _)| digest).collect())
+    }
+
+    /// The digests of `history` that a present or scheduled cooldown holds. They are downloaded in advance.
+    pub fn held_digests(&self, tag: &Tag, history: &[SeenDigest]) -> Vec<Digest> {
+        let rules = self.demanding_rules_for(tag);
+        let is_held = |seen: &&SeenDigest| rules.iter().any(|rule| self.held_until(rule, seen).is_some());
+        history.iter().filter(is_held).map(|seen| seen.digest).collect()
+    }
+
+    /// The cooldowns and required checks that have not ended.
+    fn demanding_rules(&self) -> impl Iterator<Item = &GroupRule> {
+        self.matching().filter(|GroupRule { rule, .. }| {
+            let is_check = rule.check.as_ref().is_some_and(|check| !check.is_nothing());
+            (is_check || rule.effect == Effect::Cooldown) && !rule.has_ended(self.now())
+        })
+    }
+
+    fn demanding_rules_for(&self, tag: &Tag) -> Vec<&GroupRule> {
+        let Some(tag) = input(Some(tag)) else { return Vec::new() };
+        self.demanding_rules().filter(|rule| rule.rule.matches_tag(Some(&tag))).collect()
+    }
+
+    /// Whether a digest meets a rule if its upstream confirms it, and whether it does so without a confirmation.
+    fn demands_met(&self, rule: &GroupRule, seen: &SeenDigest, facts: &DigestFacts, is_first: bool) -> [bool; 2] {
+        if self.is_released(seen.digest) {
+            return [true; 2];
+        }
+        if let Some(check) = &rule.rule.check {
+            return [facts.passed.contains(check); 2];
+        }
+
+        match end_of_cooldown(rule, seen.first_seen_at) {
+            Some(until) if rule.rule.strict || !is_first => [until <= self.now(), until <= seen.last_seen_at],
+            _ => [true; 2],
+        }
+    }
+}

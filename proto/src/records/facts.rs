@@ -1,0 +1,170 @@
+//! Facts about a digest: when it was first seen, confirmed and used, and which checks it has passed.
+//!
+//! Rules and recalls are decisions of people, and are part of the configuration. Facts accumulate with every image, so
+//! they are rows of their own, which gateways read on demand.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::configuration::registry::{GroupId, UpstreamId};
+use crate::configuration::rule::CheckName;
+use crate::epoch::Revision;
+use crate::image::digest::Digest;
+use crate::image::name::{RepositoryName, Tag};
+pub use crate::pb::meta::v1::FactsCount;
+use crate::time::Timestamp;
+
+/// An image is *in use* for this long after a client last pulled it. A pod pulls its image once and may run for months.
+pub const IN_USE: Duration = Duration::from_hours(90 * 24);
+
+/// Identifies the facts about one digest.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct FactsKey {
+    pub group: GroupId,
+    /// The full name, such as `docker.io/library/python`.
+    pub name: Arc<str>,
+    pub digest: Digest,
+}
+
+/// The stored row of a [`FactsKey`]. It is kept while the manifest is cached or the image is in use.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DigestRecord {
+    pub first_seen_at: Timestamp,
+    /// When the upstream last confirmed that it has the digest.
+    pub confirmed_at: Timestamp,
+    /// When a client last pulled the digest, to within an hour. Zero if none has.
+    pub last_used_at: Timestamp,
+    /// For an index: when a client last pulled one of its platforms, which may depend on the index's passes.
+    pub platform_used_at: Timestamp,
+    pub passed: Vec<CheckName>,
+    /// Indexes that list the digest. They are stored here so that they still cover it after they have been evicted.
+    pub indexes: Vec<Digest>,
+    /// Tags under which clients have got the digest. An exemption for one of them outlasts the tag's history.
+    pub tags: Vec<Tag>,
+    /// Where the digest was last fetched or used. The ID is zero if that is not known yet.
+    pub upstream: UpstreamId,
+    pub repository: RepositoryName,
+}
+
+/// What the metadata knows about a digest, from its [`DigestRecord`] and from the cache entries of its repository.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DigestFacts {
+    pub digest: Digest,
+    /// `None` if the manifest has never been fetched.
+    pub first_seen_at: Option<Timestamp>,
+    /// When the upstream last confirmed the digest or a client last pulled it.
+    pub confirmed_at: Timestamp,
+    pub passed: Vec<CheckName>,
+    /// The tags that have pointed to the digest, except signature tags. See [`FactsQuery::with_lineage`].
+    pub tags: Vec<Tag>,
+    /// The indexes that list the digest. See [`FactsQuery::with_lineage`].
+    pub indexes: Vec<Digest>,
+    /// The manifests that the digest lists, if it is a cached index. See [`FactsQuery::with_platforms`].
+    pub platforms: Vec<Digest>,
+}
+
+/// Asks for the facts about digests of one repository.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FactsQuery {
+    pub group: GroupId,
+    /// The full name of the repository.
+    pub name: Arc<str>,
+    /// The upstreams that stand for the host of `name`.
+    pub upstreams: Vec<UpstreamId>,
+    pub repository: RepositoryName,
+    pub digests: Vec<Digest>,
+    /// Whether to read the tags and indexes that lead to the digests, and the facts about those indexes.
+    pub with_lineage: bool,
+    pub with_platforms: bool,
+}
+
+/// The response to a [`FactsQuery`]. It has facts for every queried digest, even for an unknown one.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FactsPage {
+    /// The revision of the metadata at which the facts were read.
+    pub revision: Revision,
+    pub facts: Vec<DigestFacts>,
+}
+
+/// Tells gateways which checks a digest has passed as of `revision`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PassesChanged {
+    pub key: FactsKey,
+    pub passed: Vec<CheckName>,
+    pub revision: Revision,
+}
+
+/// Asks for a page of the images that a group has in use. A platform is represented by its index.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct InUseQuery {
+    pub group: GroupId,
+    /// Limits the query to one full name.
+    pub name: Option<String>,
+    pub now: Timestamp,
+    /// The [`InUsePage::next`] of the previous page.
+    pub after: Option<Vec<u8>>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ImageInUse {
+    pub upstream: UpstreamId,
+    pub repository: RepositoryName,
+    /// Includes the image's tags.
+    pub facts: DigestFacts,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct InUsePage {
+    /// May be empty even if another page follows.
+    pub images: Vec<ImageInUse>,
+    /// Set if another page follows.
+    pub next: Option<Vec<u8>>,
+}
+
+impl DigestRecord {
+    pub fn new(upstream: UpstreamId, repository: RepositoryName, first_seen_at: Timestamp) -> Self {
+        let never = Timestamp(0);
+        Self {
+            first_seen_at,
+            confirmed_at: never,
+            last_used_at: never,
+            platform_used_at: never,
+            passed: Vec::new(),
+            indexes: Vec::new(),
+            tags: Vec::new(),
+            upstream,
+            repository,
+        }
+    }
+
+    /// Whether a client has ever pulled the digest or one of its platforms.
+    pub fn was_served(&self) -> bool {
+        self.last_used_at.max(self.platform_used_at) > Timestamp(0)
+    }
+
+    pub fn is_in_use(&self, now: Timestamp) -> bool {
+        self.was_served() && now.since(self.last_used_at.max(self.platform_used_at)) <= IN_USE
+    }
+}
+
+impl DigestFacts {
+    /// The facts about a digest that the metadata has never seen.
+    pub fn unseen(digest: Digest) -> Self {
+        Self {
+            digest,
+            first_seen_at: None,
+            confirmed_at: Timestamp(0),
+            passed: Vec::new(),
+            tags: Vec::new(),
+            indexes: Vec::new(),
+            platforms: Vec::new(),
+        }
+    }
+}
+
+impl FactsCount {
+    /// Whether the group gets no further rows.
+    pub fn is_full(&self) -> bool {
+        self.limit > 0 && self.rows >= self.limit
+    }
+}
