@@ -5,6 +5,7 @@ mod confirmations;
 mod cooldowns;
 mod denials;
 mod full_names;
+mod guarantees;
 mod notices;
 mod pins;
 mod pullers;

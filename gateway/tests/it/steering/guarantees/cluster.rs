@@ -1,0 +1,457 @@
+//! Two gateways with their clients, workers, publisher and operator. Every pull is judged and recorded in the ledger.
+
+use std::time::Duration;
+
+use reqwest::Method;
+use roadstead_proto::clock::Clock as _;
+use roadstead_proto::configuration::registry::{RegionId, RegistryId, UpstreamId};
+use roadstead_proto::metadata::MetaStore as _;
+use roadstead_proto::metadata::command::{Command, UpdateRegistry};
+use roadstead_proto::metadata::outcome::Outcome;
+use roadstead_proto::metadata::query::{Consistency, ContentQuery};
+use roadstead_proto::time::Timestamp;
+use roadstead_synthetic::index::Index;
+use serde_json::{Value, json};
+
+use super::invariants::{self, Pull};
+use super::ledger::{Check, Ledger, Publication, Quality, RULES, Repository, Team};
+use super::random::Random;
+use crate::management_api::ManagementWorld;
+use crate::steering::{image, with_one_upstream};
+use crate::support::world::{Answer, OtherGateway, eventually};
+
+pub(super) const TAG: &str = "1";
+/// Longer than the validity of a tag, so that the next pull asks the upstream.
+pub(super) const NIGHT: Duration = Duration::from_hours(25);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Gateway {
+    /// Is restarted from time to time, and is cold afterwards.
+    Main,
+    /// Runs during the whole history.
+    Second,
+}
+
+impl Gateway {
+    pub(super) const ALL: [Self; 2] = [Self::Main, Self::Second];
+
+    fn other(self) -> Self {
+        match self {
+            Self::Main => Self::Second,
+            Self::Second => Self::Main,
+        }
+    }
+}
+
+struct Worker {
+    check: Check,
+    token: &'static str,
+}
+
+pub(super) struct Cluster {
+    pub(super) office: ManagementWorld,
+    pub(super) ledger: Ledger,
+    pub(super) random: Random,
+    second: OtherGateway,
+    workers: Vec<Worker>,
+    images_built: u64,
+}
+
+/// Setup and bookkeeping.
+impl Cluster {
+    pub(super) async fn start(seed: u64, random: Random) -> Self {
+        let office = with_one_upstream().await;
+        for rule in RULES {
+            office.add_rule(rule).await;
+        }
+
+        let mut workers = Vec::new();
+        for check in Check::ALL {
+            // A history lasts longer than a token does by default.
+            let name = check.name();
+            let fields = json!({ "name": name, "group_id": 1, "role": "reader", "check": name, "never_expires": true });
+            let created = office.admin().post("/api/v1/tokens", fields).await;
+            let token = created.body["token"].as_str().unwrap_or_else(|| panic!("{created:?}"));
+            workers.push(Worker { check, token: token.to_owned().leak() });
+        }
+
+        let second = office.world.second_gateway().await;
+        Self { office, ledger: Ledger { seed, ..Ledger::default() }, random, second, workers, images_built: 0 }
+    }
+
+    pub(super) fn now(&self) -> Timestamp {
+        self.office.world.clock.now()
+    }
+
+    pub(super) fn log(&mut self, step: &str) {
+        let hours = self.now().since(Timestamp(0)).as_secs() / 3600;
+        self.ledger.steps.push(format!("day {:3} {:02}h  {step}", hours / 24, hours % 24));
+    }
+
+    fn base(&self, gateway: Gateway) -> String {
+        match gateway {
+            Gateway::Main => self.office.world.base(),
+            Gateway::Second => self.second.base().to_owned(),
+        }
+    }
+
+    async fn api(&self, gateway: Gateway, path: &str) -> Answer {
+        let url = format!("{}/api/v1/{path}", self.base(gateway));
+        self.office.world.request_url(Method::GET, &url, &[("private-token", "rst_admin")]).await
+    }
+
+    /// The digest that the metadata has recorded for the tag.
+    async fn recorded(&self, repository: Repository) -> Option<String> {
+        let (name, tag) = (repository.name().parse().unwrap(), TAG.parse().unwrap());
+        let entry = self.office.world.meta.tag_entry(UpstreamId(1), &name, &tag, Consistency::Local).await.unwrap();
+        entry.map(|entry| entry.digest.to_string())
+    }
+
+    pub(super) async fn until_recorded(&self, repository: Repository, digest: &str) {
+        self.office.until_recorded_at(UpstreamId(1), &format!("{}:{TAG}", repository.name()), digest).await;
+    }
+
+    async fn is_cached(&self, repository: Repository, digest: &str) -> bool {
+        let query = ContentQuery {
+            upstreams: vec![UpstreamId(1)],
+            repository: repository.name().parse().unwrap(),
+            digest: digest.parse().unwrap(),
+            region: RegionId::default_region(),
+        };
+        self.office.world.meta.content(&query, Consistency::Local).await.unwrap().location.is_some()
+    }
+
+    /// Waits until both gateways accept tokens and know all changes so far. Changes arrive in order, and `explain`
+    /// waits for the latest change of the configuration.
+    pub(super) async fn synchronize(&self) {
+        let description = Some(format!("step {}", self.ledger.steps.len()).parse().ok());
+        let update = UpdateRegistry { description, ..UpdateRegistry::of(RegistryId(2)) };
+        self.office.world.meta.propose(Command::UpdateRegistry(update)).await.unwrap();
+
+        for gateway in Gateway::ALL {
+            eventually("the gateway is up to date", async || {
+                self.office.request_at(&self.base(gateway), Team::Shop.token(), "").await.status == 200
+                    && self.api(gateway, "explain?registry_id=1&image=unused:1").await.status == 200
+            })
+            .await;
+        }
+    }
+}
+
+/// Clients.
+impl Cluster {
+    /// Requests a manifest, and checks the guarantees that apply to every response.
+    pub(super) async fn pull(&mut self, gateway: Gateway, team: Team, repository: Repository, reference: &str) -> Pull {
+        let path = format!("{}/manifests/{reference}", repository.name());
+        let answer = self.office.request_at(&self.base(gateway), team.token(), &path).await;
+        let status = answer.status.as_u16();
+        let served = (status == 200).then(|| answer.digest());
+
+        let response = match &served {
+            Some(digest) => self.ledger.label(digest),
+            None => format!("{status} {}", String::from_utf8_lossy(&answer.body)),
+        };
+        let requested = self.ledger.label(reference);
+        self.log(&format!("{team:?} pulls {repository:?} {requested} at {gateway:?}: {response}"));
+
+        let pull = Pull { team, repository, reference: reference.to_owned(), at: self.now(), status, served };
+        invariants::a_recall_is_permanent(&mut self.ledger, &pull);
+        invariants::what_worked_keeps_working(&mut self.ledger, &pull);
+        invariants::nothing_unchecked_or_held_is_served(&self.ledger, &pull);
+        pull
+    }
+
+    /// Like [`Self::pull`] outside an outage, when the gateway can record that the manifest is in use.
+    pub(super) async fn pull_and_use(
+        &mut self,
+        gateway: Gateway,
+        team: Team,
+        repository: Repository,
+        reference: &str,
+    ) -> Pull {
+        let pull = self.pull(gateway, team, repository, reference).await;
+        if let Some(served) = &pull.served {
+            self.ledger.last_used.insert(pull.usage(served), pull.at);
+        }
+        pull
+    }
+
+    /// Pulls the tag outside an outage.
+    pub(super) async fn pull_tag(&mut self, gateway: Gateway, team: Team, repository: Repository) -> Pull {
+        let last_acceptable = self.ledger.last_acceptable(repository, team);
+        let was_cached = match &last_acceptable {
+            Some(digest) => self.is_cached(repository, digest).await,
+            None => false,
+        };
+
+        let pull = self.pull_and_use(gateway, team, repository, TAG).await;
+        if let Some(last_acceptable) = &last_acceptable {
+            invariants::a_protected_tag_never_goes_back(&self.ledger, &pull, last_acceptable);
+            if was_cached {
+                invariants::a_protected_tag_keeps_serving(&mut self.ledger, &pull, last_acceptable);
+            }
+        }
+
+        if repository != Repository::Free {
+            self.ledger.resolved.entry((repository, team)).or_default().extend(pull.served.clone());
+        }
+        pull
+    }
+
+    /// Pulls the tag at one gateway, and its manifests at the other.
+    pub(super) async fn pull_image(&mut self, gateway: Gateway, team: Team, repository: Repository) {
+        let Some(served) = self.pull_tag(gateway, team, repository).await.served else { return };
+
+        // The platforms come first, so that the other gateway cannot learn from the index what covers them.
+        for digest in self.manifests_of(&served) {
+            let pull = self.pull_and_use(gateway.other(), team, repository, &digest).await;
+            invariants::a_pull_completes(&mut self.ledger, &pull);
+        }
+    }
+
+    pub(super) fn manifests_of(&self, index: &str) -> Vec<String> {
+        self.ledger.publication(index).unwrap().manifests().cloned().collect()
+    }
+
+    /// Each team pulls the image at a random gateway, asks for an explanation, and pulls the tag again.
+    pub(super) async fn survey(&mut self, repository: Repository) {
+        for team in Team::ALL {
+            let gateway = self.random.pick(&Gateway::ALL);
+            self.pull_image(gateway, team, repository).await;
+
+            // `explain` asks no upstream, so it can only predict a tag that has been resolved.
+            eventually("the tag is recorded", async || self.recorded(repository).await.is_some()).await;
+            let query = format!("explain?registry_id=1&image={}:{TAG}&team=token:{}", repository.name(), team.token());
+            let answer = self.api(gateway, &query).await;
+            assert_eq!(answer.status, 200, "{answer:?}");
+
+            let explained: Value = serde_json::from_slice(&answer.body).unwrap();
+            let predicted = explained["refused"].is_null().then(|| explained["digest"].as_str().unwrap_or("nothing"));
+            let prediction =
+                predicted.map_or_else(|| explained["refused"].to_string(), |digest| self.ledger.label(digest));
+            self.log(&format!("explain predicts {prediction}"));
+
+            let pull = self.pull_tag(gateway, team, repository).await;
+            invariants::a_preview_matches_the_pull(&mut self.ledger, &pull, predicted);
+        }
+    }
+
+    pub(super) async fn survey_all(&mut self) {
+        for repository in Repository::PROTECTED {
+            self.survey(repository).await;
+        }
+    }
+
+    /// Pulls every manifest that is in use by digest, as the nodes of long-running pods do.
+    pub(super) async fn pull_all_in_use(&mut self) {
+        let now = self.now();
+        let used = self.ledger.last_used.keys();
+        let mut in_use: Vec<_> = used.filter(|usage| self.ledger.is_in_use(usage, now)).cloned().collect();
+        self.random.shuffle(&mut in_use);
+
+        for usage in in_use {
+            let gateway = self.random.pick(&Gateway::ALL);
+            self.pull_and_use(gateway, usage.team, usage.repository, &usage.digest).await;
+        }
+    }
+
+    /// Requests every recalled manifest at both gateways.
+    pub(super) async fn pull_all_recalled(&mut self) {
+        for image in self.ledger.publications.clone() {
+            for digest in image.manifests() {
+                if !self.ledger.recalled.contains(digest) {
+                    continue;
+                }
+
+                for gateway in Gateway::ALL {
+                    let team = self.random.pick(&Team::ALL);
+                    self.pull(gateway, team, image.repository, digest).await;
+                }
+            }
+        }
+    }
+}
+
+/// The publisher and the workers.
+impl Cluster {
+    pub(super) fn build_image(&mut self) -> Index {
+        self.images_built += 1;
+        image(self.images_built)
+    }
+
+    /// Moves the tag at the upstream.
+    pub(super) fn push(&mut self, repository: Repository, index: &Index, quality: Quality) {
+        let digest = index.digest().to_owned();
+        let platforms = index.images().iter().map(|platform| platform.digest().to_owned()).collect();
+        let pushed_at = self.now();
+        self.ledger.publications.push(Publication { repository, digest, platforms, quality, pushed_at });
+
+        let label = self.ledger.label(index.digest());
+        self.log(&format!("push {label} to {repository:?}: {quality:?}, {}", index.digest()));
+        self.office.world.upstream().push(repository.name(), TAG, index);
+    }
+
+    /// Pushes an image. A night later, a pull makes the cache notice it.
+    pub(super) async fn introduce(&mut self, repository: Repository, index: &Index, quality: Quality) {
+        self.push(repository, index, quality);
+        self.wait(NIGHT).await;
+        self.notice(repository, index).await;
+    }
+
+    /// Pulls the tag as the team that needs all checks, and waits until `index` is recorded as its current image.
+    pub(super) async fn notice(&mut self, repository: Repository, index: &Index) {
+        let gateway = self.random.pick(&Gateway::ALL);
+        self.pull_tag(gateway, Team::Shop, repository).await;
+        self.until_recorded(repository, index.digest()).await;
+    }
+
+    /// Introduces a new image, and lets the workers check it.
+    pub(super) async fn publish(&mut self, repository: Repository, quality: Quality) -> Index {
+        let index = self.build_image();
+        self.introduce(repository, &index, quality).await;
+        if repository == Repository::App {
+            self.until_checked(&index).await;
+        }
+        index
+    }
+
+    /// Runs the workers until an image has the results of both checks. Checks are queued in the background.
+    pub(super) async fn until_checked(&mut self, index: &Index) {
+        eventually("the image is checked", async || {
+            self.drain_queues().await;
+            Check::ALL.into_iter().all(|check| self.ledger.result(index.digest(), check).is_some())
+        })
+        .await;
+
+        self.log("the workers have finished");
+        self.synchronize().await;
+    }
+
+    /// Runs all checks that are due. Every rescan fails, as if a new vulnerability had been published.
+    async fn drain_queues(&mut self) {
+        for Worker { check, token } in &self.workers {
+            let api = self.office.client(Some(*token));
+            loop {
+                let claimed = api.post("/api/v1/checks/claim", json!({ "check": check.name() })).await;
+                assert!(claimed.status < 300, "{claimed:?}");
+                let Some(digest) = claimed.body["digest"].as_str() else { break };
+
+                let has_passed = self.ledger.result(digest, *check).is_none()
+                    && self.ledger.publication(digest).is_some_and(|image| image.quality.passes(*check));
+                let report = json!({
+                    "name": claimed.body["name"], "digest": digest, "has_passed": has_passed,
+                    "output": "", "findings": [],
+                });
+                let reported = api.post("/api/v1/checks/report", report).await;
+                assert_eq!(reported.status, 204, "{reported:?}");
+                self.ledger.results.entry((digest.to_owned(), *check)).or_insert(has_passed);
+            }
+        }
+    }
+}
+
+/// The operator, and the passage of time.
+impl Cluster {
+    pub(super) async fn wait(&mut self, time: Duration) {
+        self.log(&format!("{} hours pass", time.as_secs() / 3600));
+        self.office.world.clock.advance(time);
+        self.synchronize().await;
+    }
+
+    pub(super) async fn restart_main(&mut self) {
+        self.log("restart Main");
+        Box::pin(self.office.world.restart()).await;
+        self.synchronize().await;
+    }
+
+    pub(super) async fn recall(&mut self, index: &Index) {
+        let effects = self.office.recall(index.digest()).await;
+        let reported = effects["also_recalled"].as_array().unwrap().iter().map(|digest| digest.as_str().unwrap());
+        for digest in reported.chain([index.digest()]) {
+            self.ledger.recalled.insert(digest.to_owned());
+            let label = self.ledger.label(digest);
+            self.log(&format!("recall {label}"));
+        }
+
+        self.synchronize().await;
+    }
+
+    /// Waits until both gateways have recorded which manifests are in use. A gateway records its pulls in order, so it is
+    /// enough to wait for one last pull under a new tag.
+    pub(super) async fn flush_usage(&self) {
+        let repository = Repository::Free.name();
+        for gateway in Gateway::ALL {
+            let tag = format!("after-step-{}-at-{gateway:?}", self.ledger.steps.len());
+            self.office.world.upstream().push(repository, &tag, &image(0));
+            let path = format!("{repository}/manifests/{tag}");
+            assert_eq!(self.office.request_at(&self.base(gateway), Team::Shop.token(), &path).await.status, 200);
+
+            eventually("the pulls are recorded", async || {
+                let answer = self.api(gateway, &format!("pullers?group_id=1&image={repository}")).await;
+                String::from_utf8_lossy(&answer.body).contains(&tag)
+            })
+            .await;
+        }
+    }
+
+    /// Evicts all that is not spared. It surveys the tags first, so that the ledger knows what they select now.
+    ///
+    /// An episode must survey them again before it ends. Otherwise a gateway's own sweep could remove an evicted tag
+    /// without the ledger noticing.
+    pub(super) async fn evict(&mut self) {
+        self.survey_all().await;
+        self.flush_usage().await;
+
+        let mut fallbacks = Vec::new();
+        for repository in Repository::PROTECTED {
+            let current = self.recorded(repository).await;
+            for team in Team::ALL {
+                let Some(served) = self.ledger.last_acceptable(repository, team) else { continue };
+                if current.as_ref() != Some(&served) && self.is_cached(repository, &served).await {
+                    fallbacks.push((repository, served));
+                }
+            }
+        }
+
+        self.log("evict everything");
+        self.office.evict_all().await;
+        for (repository, digest) in fallbacks {
+            let is_cached = self.is_cached(repository, &digest).await;
+            invariants::eviction_spares_a_fallback(&mut self.ledger, &digest, is_cached);
+        }
+        self.synchronize().await;
+    }
+
+    pub(super) async fn sweep(&mut self) {
+        self.log("sweep");
+        let (meta, now) = (&self.office.world.meta, self.now());
+        while matches!(meta.propose(Command::Sweep(now)).await.unwrap(), Outcome::Swept { is_complete: false, .. }) {}
+        self.synchronize().await;
+
+        // Guarantee 3 covers only what is cached, so a tag whose image was evicted may be forgotten and start afresh.
+        for repository in Repository::PROTECTED {
+            for team in Team::ALL {
+                let Some(served) = self.ledger.last_acceptable(repository, team) else { continue };
+                if self.recorded(repository).await.is_none() && !self.is_cached(repository, &served).await {
+                    self.ledger.resolved.remove(&(repository, team));
+                }
+            }
+        }
+    }
+
+    /// Ends an outage, and waits until both gateways have noticed.
+    pub(super) async fn end_outage(&mut self) {
+        self.log("the outage ends");
+        self.office.world.meta.set_outage(false);
+        self.wait(NIGHT).await;
+
+        for gateway in Gateway::ALL {
+            for repository in Repository::PROTECTED {
+                eventually("the gateway reads the metadata again", async || {
+                    self.pull(gateway, Team::Shop, repository, TAG).await.status != 503
+                })
+                .await;
+            }
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! The guarantees, stated over what the [`Ledger`] held before a response.
+
+use roadstead_proto::time::Timestamp;
+
+use super::ledger::{COOLDOWN, Ledger, Publication, Repository, Team, Usage};
+
+/// Every history puts each guarantee at stake at least this often.
+const EXERCISED_MIN: usize = 20;
+
+/// A request for a manifest, and its response.
+#[derive(Debug)]
+pub(super) struct Pull {
+    pub(super) team: Team,
+    pub(super) repository: Repository,
+    pub(super) reference: String,
+    pub(super) at: Timestamp,
+    pub(super) status: u16,
+    /// The digest of the body, if the status is 200.
+    pub(super) served: Option<String>,
+}
+
+impl Pull {
+    pub(super) fn usage(&self, digest: &str) -> Usage {
+        Usage { team: self.team, repository: self.repository, digest: digest.to_owned() }
+    }
+}
+
+#[track_caller]
+fn check(ledger: &Ledger, guarantee: u8, holds: bool, violation: &str) {
+    assert!(
+        holds,
+        "guarantee {guarantee} is broken with seed {}: {violation}. The steps were:\n{}",
+        ledger.seed,
+        ledger.steps.join("\n")
+    );
+}
+
+/// Like [`check`], for a situation that really puts the guarantee at stake.
+#[track_caller]
+fn exercise(ledger: &mut Ledger, guarantee: u8, holds: bool, violation: &str) {
+    *ledger.exercised.entry(guarantee).or_default() += 1;
+    check(ledger, guarantee, holds, violation);
+}
+
+/// Guarantee 1.
+pub(super) fn a_recall_is_permanent(ledger: &mut Ledger, pull: &Pull) {
+    if ledger.is_recalled(pull.served.as_ref().unwrap_or(&pull.reference)) {
+        exercise(ledger, 1, pull.served.is_none(), "a recalled manifest was served");
+    }
+}
+
+/// Guarantee 2. Only requests by digest can match a usage.
+pub(super) fn what_worked_keeps_working(ledger: &mut Ledger, pull: &Pull) {
+    if ledger.is_in_use(&pull.usage(&pull.reference), pull.at) && !ledger.is_recalled(&pull.reference) {
+        exercise(ledger, 2, pull.status != 403, "a manifest that the team has in use was refused");
+    }
+}
+
+/// Guarantee 3, for a tag whose `last_acceptable` image was cached before the pull.
+pub(super) fn a_protected_tag_keeps_serving(ledger: &mut Ledger, pull: &Pull, last_acceptable: &str) {
+    let violation = format!("the tag was not served, although {} is cached", ledger.label(last_acceptable));
+    exercise(ledger, 3, pull.served.is_some(), &violation);
+}
+
+/// Guarantee 3.
+pub(super) fn a_protected_tag_never_goes_back(ledger: &Ledger, pull: &Pull, last_acceptable: &str) {
+    let Some(served) = &pull.served else { return };
+    let violation = format!("the tag went back from {} to {}", ledger.label(last_acceptable), ledger.label(served));
+    check(ledger, 3, ledger.position(served) >= ledger.position(last_acceptable), &violation);
+}
+
+/// Guarantee 3, for an image that a tag serves in place of its current one.
+pub(super) fn eviction_spares_a_fallback(ledger: &mut Ledger, fallback: &str, is_cached: bool) {
+    let violation = format!("{} was evicted while its tag was serving it", ledger.label(fallback));
+    exercise(ledger, 3, is_cached, &violation);
+}
+
+/// Guarantee 4, for a request by digest that follows a tag to which another gateway has responded.
+pub(super) fn a_pull_completes(ledger: &mut Ledger, pull: &Pull) {
+    let holds = pull.served.as_ref() == Some(&pull.reference);
+    exercise(ledger, 4, holds, "a manifest that the tag led to could not be fetched at the other gateway");
+}
+
+/// Guarantee 5. It is checked for every response, because an outage must not change what may be served.
+pub(super) fn nothing_unchecked_or_held_is_served(ledger: &Ledger, pull: &Pull) {
+    let Some(served) = &pull.served else { return };
+    if pull.repository == Repository::Free {
+        return;
+    }
+
+    let in_repository = || ledger.publications.iter().filter(|image| image.repository == pull.repository);
+    let covering: Vec<&Publication> =
+        in_repository().filter(|image| image.manifests().any(|manifest| manifest == served)).collect();
+    check(ledger, 5, !covering.is_empty(), "an unusable manifest was served");
+    check(ledger, 5, !ledger.withdrawn.contains(served), "an image that was deleted during its cooldown was served");
+
+    for required in pull.repository.required_checks(pull.team) {
+        let has_passed = covering.iter().any(|image| ledger.result(&image.digest, *required) == Some(true));
+        check(ledger, 5, has_passed, &format!("a manifest was served without the check `{}`", required.name()));
+    }
+
+    // A default cooldown holds neither a request by digest nor the first image of a tag.
+    let is_first = in_repository().next().is_some_and(|first| first.digest == *served);
+    let is_exempt = pull.repository != Repository::Db && (pull.reference == *served || is_first);
+    let is_old_enough = covering.iter().any(|image| pull.at.since(image.pushed_at) >= COOLDOWN);
+    check(ledger, 5, is_exempt || is_old_enough, "a manifest was served during its cooldown");
+}
+
+/// Guarantee 5, for a protected tag at a gateway that has no facts about it.
+pub(super) fn missing_facts_are_reported(ledger: &mut Ledger, pull: &Pull) {
+    exercise(ledger, 5, matches!(pull.status, 200 | 503), "a tag got neither an image nor 503 in an outage");
+}
+
+/// Guarantee 5, for a request that the gateway has served just before the outage, or that no rule applies to.
+pub(super) fn an_outage_changes_nothing(ledger: &mut Ledger, pull: &Pull, expected: &str) {
+    let violation = format!("{} was no longer served in an outage", ledger.label(expected));
+    exercise(ledger, 5, pull.served.as_deref() == Some(expected), &violation);
+}
+
+/// Guarantee 6. `predicted` is `None` if the explanation says that the pull is refused.
+pub(super) fn a_preview_matches_the_pull(ledger: &mut Ledger, pull: &Pull, predicted: Option<&str>) {
+    let holds = if predicted.is_some() { pull.served.as_deref() == predicted } else { pull.status == 403 };
+    exercise(ledger, 6, holds, "the pull did not get what `explain` had predicted");
+}
+
+/// Guards against a history that passes because nothing was served.
+pub(super) fn all_were_exercised(ledger: &Ledger) {
+    for guarantee in 1..=6 {
+        let count = ledger.exercised.get(&guarantee).copied().unwrap_or_default();
+        check(ledger, guarantee, count >= EXERCISED_MIN, &format!("it was exercised only {count} times"));
+    }
+}

@@ -1,0 +1,51 @@
+//! Plays random histories against two gateways, and checks every response against the guarantees of admission.
+//!
+//! [`episodes`] says what happens, [`cluster`] makes it happen, and [`ledger`] records what was observed. The
+//! [`invariants`] judge responses by the ledger alone, so they do not repeat the decision that they test.
+
+mod cluster;
+mod episodes;
+mod invariants;
+mod ledger;
+mod random;
+
+use self::cluster::Cluster;
+use self::episodes::Episode;
+use self::random::Random;
+
+async fn play(seed: u64) {
+    let mut random = Random::new(seed);
+    let mut episodes = Episode::ALL;
+    random.shuffle(&mut episodes);
+
+    let mut cluster = Box::pin(Cluster::start(seed, random)).await;
+    for episode in [Episode::FirstImages].into_iter().chain(episodes).chain([Episode::LongSilence]) {
+        episode.play(&mut cluster).await;
+    }
+
+    invariants::all_were_exercised(&cluster.ledger);
+}
+
+#[tokio::test]
+async fn the_guarantees_hold_with_seed_1() {
+    play(1).await;
+}
+
+#[tokio::test]
+async fn the_guarantees_hold_with_seed_2() {
+    play(2).await;
+}
+
+#[tokio::test]
+async fn the_guarantees_hold_with_seed_3() {
+    play(3).await;
+}
+
+/// Does nothing unless `ROADSTEAD_TEST_SEED` has a comma-separated list of seeds.
+#[tokio::test]
+async fn the_guarantees_hold_with_the_requested_seeds() {
+    let Ok(seeds) = std::env::var("ROADSTEAD_TEST_SEED") else { return };
+    for seed in seeds.split(',') {
+        play(seed.trim().parse().expect("ROADSTEAD_TEST_SEED is a list of numbers")).await;
+    }
+}
