@@ -82,7 +82,7 @@ pub const JOBS: &[Job] = &[
         r#""$TARGET/debug/roadstead-sim" --seeds 0..20 --scenarios promises"#,
         e2e!("test(real_processes_keep)"),
     ]),
-    job("engines", Guards(&["gateway/src/pull/", "docs/guides/clients.md", "tests/e2e/src/clients/"]),
+    job("engines", Guards(&["gateway/base/src/oci/", "gateway/src/pull/", "docs/guides/clients.md", "tests/e2e/src/clients/"]),
         "podman and buildah, which pull with the library of skopeo", &[TOOLS, BUILD, e2e!("test(/podman_gets|buildah/)")]),
     job("runners", Guards(&["cli/client/src/runtimes/", "cli/client/src/commands/client_config/", "cli/client/src/commands/doctor/", "gateway/access/", "gateway/src/pull/", "docs/guides/ci-fleet.md", "tests/e2e/src/runners/"]),
         "Docker 28, containerd, podman and a GitLab pipeline with unchanged image names", &[".ci/tools e2e docker gitlab", BUILD, e2e!("test(/^runners::/)")]),

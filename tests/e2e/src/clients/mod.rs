@@ -4,6 +4,7 @@ mod checks;
 mod content;
 mod doctor;
 mod documented;
+mod odd_manifests;
 mod poisoned_image;
 mod protocol;
 mod pulls;
