@@ -1795,6 +1795,9 @@ pub struct StatisticsQuery {
     /// The text of an `ImageFilter`.
     #[prost(string, optional, tag = "8")]
     pub image: ::core::option::Option<::prost::alloc::string::String>,
+    /// The exact name of a repository. Unlike `image`, it keeps the node from reading the rows of other repositories.
+    #[prost(string, optional, tag = "18")]
+    pub repository: ::core::option::Option<::prost::alloc::string::String>,
     /// Each `by_` field groups the sums by a label, like `GROUP BY` in SQL. Sums are always grouped by rule.
     #[prost(bool, tag = "10")]
     pub by_group: bool,
@@ -3439,6 +3442,8 @@ pub struct ObjectsQuery {
     pub after: ::prost::alloc::vec::Vec<u8>,
     #[prost(bool, tag = "3")]
     pub with_last_use: bool,
+    #[prost(string, optional, tag = "4")]
+    pub repository: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ObjectsPage {

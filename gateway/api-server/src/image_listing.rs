@@ -1,5 +1,5 @@
-//! All cached images of a group with their sizes and pulls. Building the listing reads the record of every stored
-//! object, so the result is cached.
+//! The cached images of a group with their sizes and pulls. A listing of all images reads the record of every stored
+//! object, so it is cached. A listing of one repository is computed for each request.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -67,13 +67,21 @@ pub struct ImageListing {
 
 impl ImageListing {
     /// Adds a stored blob or manifest to the images that use it. `hardened` maps each upstream of the listing to
-    /// whether it serves hardened images. Images of other upstreams are ignored.
-    pub(super) fn add_object(&mut self, object: &ReferencedObject, hardened: &HashMap<UpstreamId, bool>) {
+    /// whether it serves hardened images. Images of other upstreams are ignored, and so are repositories other than
+    /// `only`, if that is set.
+    pub(super) fn add_object(
+        &mut self,
+        object: &ReferencedObject,
+        hardened: &HashMap<UpstreamId, bool>,
+        only: Option<&RepositoryName>,
+    ) {
         self.rows_read += 1;
         let size = object.stored.size;
         let is_manifest = object.stored.kind == ContentKind::Manifest;
         let listed = object.references.iter().zip(&object.last_uses);
-        let listed: Vec<_> = listed.filter(|((upstream, _), _)| hardened.contains_key(upstream)).collect();
+        let mut listed: Vec<_> = listed.filter(|((upstream, _), _)| hardened.contains_key(upstream)).collect();
+        let is_shared = listed.len() > 1;
+        listed.retain(|((_, repository), _)| only.is_none_or(|only| only == repository));
         if !listed.is_empty() {
             self.bytes += size;
         }
@@ -90,7 +98,7 @@ impl ImageListing {
 
             let image = self.images.entry(key).or_default();
             image.bytes += size;
-            if listed.len() > 1 {
+            if is_shared {
                 image.shared_bytes += size;
             }
             image.last_used = image.last_used.max((is_manifest, *used));

@@ -290,3 +290,17 @@ fn a_lookup_and_a_download_are_one_pull_of_the_tag_whichever_is_reported_first()
         }
     }
 }
+
+#[test]
+fn a_query_for_one_repository_finds_its_rows_in_every_registry_and_no_others() {
+    let mut world = world();
+    let images = ["a:1", "app:1", "app:2", "app/worker:1", "apple:1"];
+    world.report(
+        [ONE, TWO].into_iter().flat_map(|registry| images.map(|image| pulled(TODAY, registry, image, "ci", 1))),
+    );
+
+    let rows = world.usage(&StatisticsQuery { repository: Some("app".to_owned()), ..everything() }).rows;
+
+    let found: Vec<_> = rows.iter().map(|row| (row.registry.unwrap(), &*row.repository, &*row.tag)).collect();
+    assert_eq!(found, [(1, "app", "1"), (1, "app", "2"), (2, "app", "1"), (2, "app", "2")]);
+}

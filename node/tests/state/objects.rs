@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use proptest::prelude::*;
 use roadstead_proto::cache::entry::{BlobLocation, ContentAccess, ContentKind, EntryRef, ObjectKey, Touch};
 use roadstead_proto::cache::object::{
-    EvictObjects, Evicted, EvictionPosition, GroupUsage, Retired, SizedObject, StorageQuery, StorageView, StoreUsage,
-    StoredObject,
+    EvictObjects, Evicted, EvictionPosition, GroupUsage, ObjectsQuery, Retired, SizedObject, StorageQuery, StorageView,
+    StoreUsage, StoredObject,
 };
 use roadstead_proto::configuration::registry::{RegionId, UpstreamId};
 use roadstead_proto::epoch::{FencingToken, Revision};
@@ -124,6 +124,29 @@ fn an_object_is_retired_with_the_last_entry_that_refers_to_it() {
     assert_eq!((world.live().len(), world.retired().len()), (1, 1), "another repository still has it");
     world.propose(Command::PurgeEntry(second)).unwrap();
     assert_eq!((world.live().len(), world.retired().len()), (0, 2));
+}
+
+#[test]
+fn the_objects_of_a_repository_are_paged_across_upstreams_and_name_who_shares_them() {
+    let (mut world, hub) = with_one_upstream();
+    let registry = world.registry("1", "other");
+    let quay = world.upstream(registry, "quay.io");
+    let layers: Vec<_> = (0..600).map(|number| format!("layer {number}").into_bytes()).collect();
+    for (layer, upstream) in layers.iter().zip([hub, quay].into_iter().cycle()) {
+        world.pull(&by_digest(upstream, "app", layer), layer, ContentKind::Blob);
+    }
+    for layer in [&layers[0][..], b"not a layer of app"] {
+        world.pull(&by_digest(hub, "app/worker", layer), layer, ContentKind::Blob);
+    }
+
+    let query = ObjectsQuery { repository: Some("app".parse().unwrap()), ..ObjectsQuery::all(world.region()) };
+    let first = read::objects(&world.rows, &query).unwrap();
+    let second = read::objects(&world.rows, &ObjectsQuery { after: first.next, ..query }).unwrap();
+
+    assert_eq!((first.objects.len(), second.objects.len(), second.next), (500, 100, None));
+    let objects = [first.objects, second.objects].concat();
+    assert_eq!(objects.iter().map(|found| found.object.digest).collect::<BTreeSet<_>>().len(), 600);
+    assert_eq!(objects.iter().filter(|found| found.references.len() == 2).count(), 1);
 }
 
 #[test]

@@ -134,6 +134,16 @@ pub struct ObjectsQuery {
     pub after: Option<Digest>,
     /// Whether to also look up when each repository last used an object. That costs two more reads for each repository.
     pub with_last_use: bool,
+    /// If set, only the objects of repositories with this name are read, at any upstream. The last use is then looked
+    /// up only for those repositories, and is zero for others that share an object.
+    pub repository: Option<RepositoryName>,
+}
+
+impl ObjectsQuery {
+    /// A query for the first page of all objects in a region.
+    pub fn all(region: RegionId) -> Self {
+        Self { region, after: None, with_last_use: false, repository: None }
+    }
 }
 
 /// A stored blob or manifest, and the repositories that may serve it.

@@ -162,7 +162,7 @@ field_by_field! {
     EvictObjects { region, live_bytes, protected, forget_protected, divided_bytes }
     StorageQuery { region, after }
     StorageView { usage, retired }
-    ObjectsQuery { region, after, with_last_use }
+    ObjectsQuery { region, after, with_last_use, repository }
     ObjectsPage { objects, next }
 
     // Types for the scheduled removal of unused content and obsolete rows.

@@ -53,22 +53,29 @@ pub fn weeks(today: Day, days: u32) -> Vec<(Day, Day)> {
     last_days.map(|last| (last.before(WEEK_DAYS - 1).max(first), last)).collect()
 }
 
-/// Reads the pulls of a group, or of all groups, for a caller of the group `caller`. They include those that this
-/// gateway has just served.
-pub(crate) async fn read(
-    statistics: &Statistics,
+/// Selects the pulls that are read. A field that is `None` does not restrict them.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct PullFilter<'a> {
+    pub(crate) group: Option<GroupId>,
+    pub(crate) registry: Option<u64>,
+    pub(crate) repository: Option<&'a RepositoryName>,
+}
+
+/// Reads pulls for a caller of the group `caller`. They include those that this gateway has just served.
+pub(crate) async fn read<'a>(
+    statistics: &'a Statistics,
     caller: GroupId,
     series: Series,
-    group: Option<GroupId>,
-    registry: Option<u64>,
+    filter: PullFilter<'a>,
     weeks: Vec<(Day, Day)>,
-) -> BoxStream<'_, Result<WeekOfPulls, MetaError>> {
+) -> BoxStream<'a, Result<WeekOfPulls, MetaError>> {
     statistics.flush().await;
 
     let read_week = move |(from, to): (Day, Day)| async move {
         let query = StatisticsQuery {
-            group: group.map(|group| group.0),
-            registry,
+            group: filter.group.map(|group| group.0),
+            registry: filter.registry,
+            repository: filter.repository.map(ToString::to_string),
             by_group: true,
             by_registry: true,
             by_upstream: true,

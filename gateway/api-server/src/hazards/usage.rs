@@ -7,7 +7,7 @@ use roadstead_proto::configuration::registry::{GroupId, RegistryId};
 use roadstead_proto::day::Day;
 use roadstead_proto::records::statistics::Series;
 
-use crate::adoption::weeks::{self, PulledImage};
+use crate::adoption::weeks::{self, PullFilter, PulledImage};
 use crate::services::CommonServices;
 
 /// An image is in use if it was pulled within this many days.
@@ -25,7 +25,8 @@ pub(super) struct Usage {
 impl Usage {
     pub(super) async fn read(common: &CommonServices, caller: GroupId, group: GroupId) -> Self {
         let spans = weeks::weeks(Day::of(common.clock.now()), IN_USE_DAYS);
-        let mut read = weeks::read(&common.statistics, caller, Series::Images, Some(group), None, spans).await;
+        let filter = PullFilter { group: Some(group), ..PullFilter::default() };
+        let mut read = weeks::read(&common.statistics, caller, Series::Images, filter, spans).await;
 
         let mut usage = Self::default();
         while let Some(week) = read.next().await {

@@ -168,7 +168,7 @@ async fn an_image_that_is_kept_warm_is_in_use() {
     warm_up(&office).await;
     // Sends the recorded uses.
     office.world.stop().await;
-    let query = ObjectsQuery { region: RegionId::default_region(), after: None, with_last_use: false };
+    let query = ObjectsQuery::all(RegionId::default_region());
     let objects = office.world.meta.objects(&query, Consistency::Local).await.unwrap().objects;
     let now = office.world.clock.now();
     let ages: Vec<Duration> = objects.iter().map(|object| now.since(object.stored.last_used)).collect();

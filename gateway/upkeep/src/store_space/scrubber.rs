@@ -204,7 +204,7 @@ impl Scrubber {
     /// If the metadata is unavailable.
     pub async fn verify(&self, after: Option<Digest>, bytes_per_second: u64) -> Result<VerifiedObjects, MetaError> {
         let end = Instant::now() + VERIFY_FOR;
-        let query = ObjectsQuery { region: self.region.clone(), after, with_last_use: false };
+        let query = ObjectsQuery { after, ..ObjectsQuery::all(self.region.clone()) };
         let page = self.meta.objects(&query, Consistency::Local).await?;
 
         let mut verified = VerifiedObjects { next: page.next, ..VerifiedObjects::default() };

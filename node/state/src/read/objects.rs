@@ -1,12 +1,15 @@
 //! Queries for the objects in a region's store: those in use (live), those that wait for deletion (retired), and the
 //! space that they take.
 
+use std::collections::BTreeMap;
+
 use roadstead_proto::cache::entry::{BlobLocation, ContentAccess, EntryRef, ObjectKey};
 use roadstead_proto::cache::object::{
     ObjectsPage, ObjectsQuery, ReferencedObject, Retired, RetiredObject, StorageQuery, StorageView,
 };
-use roadstead_proto::configuration::registry::RegionId;
-use roadstead_proto::image::name::Reference;
+use roadstead_proto::configuration::registry::{RegionId, UpstreamId};
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::name::{Reference, RepositoryName};
 use roadstead_proto::metadata::row::EntryUse;
 use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record;
@@ -60,6 +63,13 @@ pub fn storage(rows: &dyn Rows, query: &StorageQuery) -> Result<StorageView, Row
 }
 
 pub fn objects(rows: &dyn Rows, query: &ObjectsQuery) -> Result<ObjectsPage, RowsError> {
+    match &query.repository {
+        Some(repository) => objects_of_repository(rows, query, repository),
+        None => all_objects(rows, query),
+    }
+}
+
+fn all_objects(rows: &dyn Rows, query: &ObjectsQuery) -> Result<ObjectsPage, RowsError> {
     // The table has one row for each digest and region. The scan starts after the last row of the digest `query.after`.
     let after = query.after.as_ref().map(table::locations_end);
     let found = rows.scan(Table::Locations, &[], after.as_deref(), OBJECTS_PER_PAGE)?;
@@ -88,6 +98,48 @@ pub fn objects(rows: &dyn Rows, query: &ObjectsQuery) -> Result<ObjectsPage, Row
             }
             references.push((entry.upstream, entry.repository));
         }
+        objects.push(ReferencedObject { object: location.key, stored, references, last_uses });
+    }
+    Ok(ObjectsPage { objects, next })
+}
+
+/// Reads the objects through the repository's own rows, so that the cost does not depend on the size of the cache.
+fn objects_of_repository(
+    rows: &dyn Rows,
+    query: &ObjectsQuery,
+    repository: &RepositoryName,
+) -> Result<ObjectsPage, RowsError> {
+    // Each upstream contributes a full page, so the first page of the merged digests has no gaps.
+    let mut entries = BTreeMap::<Digest, Vec<EntryRef>>::new();
+    for (key, _) in rows.scan(Table::Upstreams, &[], None, usize::MAX)? {
+        let id = key.as_slice().try_into().map_err(|_| InvalidKey(Table::Upstreams))?;
+        let upstream = UpstreamId(u64::from_be_bytes(id));
+        let prefix = table::repository_prefix(upstream, repository);
+        let after = query.after.as_ref().map(|digest| table::content_key(upstream, repository, digest));
+
+        for (key, _) in rows.scan(Table::ContentAccess, &prefix, after.as_deref(), OBJECTS_PER_PAGE)? {
+            let entry = table::entry_of_content_key(&key).ok_or(InvalidKey(Table::ContentAccess))?;
+            let digest = *entry.reference.digest().ok_or(InvalidKey(Table::ContentAccess))?;
+            entries.entry(digest).or_default().push(entry);
+        }
+    }
+    let next = entries.keys().nth(OBJECTS_PER_PAGE - 1).copied();
+
+    let mut objects = Vec::new();
+    for (digest, own) in entries.into_iter().take(OBJECTS_PER_PAGE) {
+        let key = table::location_key(&digest, &query.region);
+        let Some(stored) = load(rows, Table::Objects, &key)? else { continue };
+        let Some(location) = load::<BlobLocation>(rows, Table::Locations, &key)? else { continue };
+
+        let mut others = single::references(rows, &digest, REFERENCES_MAX)?;
+        others.retain(|entry| entry.repository != *repository);
+
+        let mut last_uses = Vec::new();
+        if query.with_last_use {
+            last_uses = own.iter().map(|entry| last_use(rows, entry)).collect::<Result<_, _>>()?;
+            last_uses.resize(own.len() + others.len(), Timestamp::default());
+        }
+        let references = own.into_iter().chain(others).map(|entry| (entry.upstream, entry.repository)).collect();
         objects.push(ReferencedObject { object: location.key, stored, references, last_uses });
     }
     Ok(ObjectsPage { objects, next })

@@ -16,7 +16,7 @@ use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record as _;
 
 use crate::records::statistics::unpack;
-use crate::rows::{InvalidKey, Rows, RowsError, load};
+use crate::rows::{InvalidKey, Row, Rows, RowsError, load};
 use crate::table::{self, Labels, Table, id_key};
 
 /// Runs the query. The newest day is read first, so that a limit cuts off the oldest counts.
@@ -60,6 +60,30 @@ fn owner_prefix(rows: &dyn Rows, query: &StatisticsQuery) -> Result<Vec<u8>, Row
     let registry: Option<Registry> = load(rows, Table::Registries, &id_key(query.registry()))?;
     let group = query.group.or(registry.map(|registry| registry.group.0));
     Ok([group, query.registry].into_iter().map_while(|id| id).flat_map(id_key).collect())
+}
+
+/// Reads one day's rows of a repository, and skips those of all other repositories.
+///
+/// Rows are sorted by group, registry and upstream before the repository. The scan therefore visits each combination of
+/// those that has rows, and jumps to the repository within it.
+fn scan_repository(
+    rows: &dyn Rows,
+    table: Table,
+    series_prefix: &[u8],
+    owner: &[u8],
+    repository: &str,
+) -> Result<Vec<Row>, RowsError> {
+    let prefix = [series_prefix, owner].concat();
+    let mut found = Vec::new();
+    let mut after = None::<Vec<u8>>;
+
+    while let Some((key, _)) = rows.scan(table, &prefix, after.as_deref(), 1)?.pop() {
+        let source = key.get(..series_prefix.len() + Labels::IDS_LEN).ok_or(InvalidKey(table))?;
+        found.extend(rows.scan(table, &[source, repository.as_bytes(), &[0]].concat(), None, usize::MAX)?);
+        // No name contains the byte 255, so this key follows all rows of the source.
+        after = Some([source, &[u8::MAX]].concat());
+    }
+    Ok(found)
 }
 
 struct Sum {
@@ -138,7 +162,10 @@ impl<'a> Sums<'a> {
     fn add_day(&mut self, rows: &dyn Rows, day: Day, today: Day, owner: &[u8]) -> Result<(), RowsError> {
         let table = self.table(day, today);
         let prefix = table::series_prefix(day, self.query.series());
-        let stored = rows.scan(table, &[&prefix, owner].concat(), None, usize::MAX)?;
+        let stored = match &self.query.repository {
+            Some(repository) => scan_repository(rows, table, &prefix, owner, repository)?,
+            None => rows.scan(table, &[&prefix, owner].concat(), None, usize::MAX)?,
+        };
         self.scanned += stored.len();
 
         let mut whole_days = Vec::new();

@@ -41,6 +41,9 @@ pub struct Labels<'a> {
 }
 
 impl<'a> Labels<'a> {
+    /// The length in bytes of the group, registry and upstream with which the encoded labels begin.
+    pub const IDS_LEN: usize = 3 * size_of::<u64>();
+
     /// The key that consists of `prefix` and these labels.
     pub fn key(&self, prefix: &[u8]) -> Vec<u8> {
         let ids = [self.group, self.registry, self.upstream].map(id_key);

@@ -34,9 +34,9 @@ pub struct Images {
     pub images: Vec<Image>,
     /// Counts of the images that match the query. The filter `only` is ignored for these counts.
     pub matching: ImageCounts,
-    /// The number of all images, without filters.
+    /// The number of all images. Of the filters, only `image` applies.
     pub total_images: u64,
-    /// The size of all images in bytes. A layer or manifest that several images share counts once.
+    /// The size of those images in bytes. A layer or manifest that several images share counts once.
     pub total_bytes: u64,
     /// If `search` matches nothing, the full name of a repository that differs by one typing error; otherwise null.
     pub similar: Option<String>,

@@ -140,7 +140,7 @@ async fn named_objects(meta: &GrpcMeta) -> Result<BTreeSet<String>, MetaError> {
     let mut named = BTreeSet::new();
     let mut after = None;
     loop {
-        let query = ObjectsQuery { region: RegionId::default_region(), after, with_last_use: false };
+        let query = ObjectsQuery { after, ..ObjectsQuery::all(RegionId::default_region()) };
         let page = meta.objects(&query, Consistency::Linearizable).await?;
         named.extend(page.objects.iter().map(|object| object.object.to_string()));
         match page.next {

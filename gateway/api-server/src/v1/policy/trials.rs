@@ -7,7 +7,7 @@ use roadstead_proto::configuration::rule::{Rule, RulesError};
 use roadstead_proto::records::statistics::Series;
 
 use super::rules::check_registry;
-use crate::adoption::weeks::WEEK_DAYS;
+use crate::adoption::weeks::{PullFilter, WEEK_DAYS};
 use crate::call::ReportCall;
 use crate::error::ApiError;
 use crate::reply::Reply;
@@ -85,7 +85,7 @@ async fn read_pulls<'a>(
     let mut report = report?;
 
     let _slot = call.services.usage_reports.take(&call.caller.group).await;
-    let mut weeks = read_weeks(call, Series::Images, group, None, days).await;
+    let mut weeks = read_weeks(call, Series::Images, PullFilter { group, ..PullFilter::default() }, days).await;
     while let Some(week) = weeks.next().await {
         report.add(week.ok()).await;
     }

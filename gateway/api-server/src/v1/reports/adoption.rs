@@ -12,7 +12,7 @@ use roadstead_proto::records::statistics::Series;
 
 use crate::adoption::report::AdoptionReport;
 use crate::adoption::rules;
-use crate::adoption::weeks::{self, WEEK_DAYS, WeekOfPulls};
+use crate::adoption::weeks::{self, PullFilter, WEEK_DAYS, WeekOfPulls};
 use crate::call::ReportCall;
 use crate::error::ApiError;
 use crate::reply::Reply;
@@ -61,7 +61,8 @@ async fn compute_report(
     call.common.snapshots.wait_for(configuration.revision).await;
     let mut report = AdoptionReport::new(&call.services.hardened_tags, &configuration, &call.snapshot(), group);
 
-    let mut weeks = read_weeks(&call, Series::Images, group, registry, days).await;
+    let filter = PullFilter { group, registry, repository: None };
+    let mut weeks = read_weeks(&call, Series::Images, filter, days).await;
     let mut rows_read = 0;
     while let Some(week) = weeks.next().await {
         let week = week?;
@@ -69,7 +70,7 @@ async fn compute_report(
         report.add(week).await;
     }
 
-    let mut refused = read_weeks(&call, Series::RefusedImages, group, registry, days).await.enumerate();
+    let mut refused = read_weeks(&call, Series::RefusedImages, filter, days).await.enumerate();
     while let Some((position, week)) = refused.next().await {
         let week = week?;
         rows_read += week.pulls.len();
@@ -90,15 +91,14 @@ pub(crate) fn within(name: &'static str, number: Option<u64>, default: u32, most
 
 /// Reads the pulls of the last `days` days, the newest week first. Each week is a separate query, so that no query
 /// exceeds the limit on scanned rows.
-pub(crate) async fn read_weeks(
-    call: &ReportCall,
+pub(crate) async fn read_weeks<'a>(
+    call: &'a ReportCall,
     series: Series,
-    group: Option<GroupId>,
-    registry: Option<u64>,
+    filter: PullFilter<'a>,
     days: u32,
 ) -> impl Stream<Item = Result<WeekOfPulls, ApiError>> + Unpin {
     let weeks = weeks::weeks(Day::of(call.now()), days);
-    let read = weeks::read(&call.services.statistics, call.caller.group, series, group, registry, weeks).await;
+    let read = weeks::read(&call.services.statistics, call.caller.group, series, filter, weeks).await;
     read.map(|week| week.map_err(ApiError::from))
 }
 

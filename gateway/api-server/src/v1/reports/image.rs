@@ -11,7 +11,7 @@ use roadstead_proto::image_reference::without_registry;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::query::EntryQuery;
 
-use super::images::{listing, shown};
+use super::images::{listing_of_image, shown};
 use crate::call::ReportCall;
 use crate::error::ApiError;
 use crate::image_listing::ImagePulls;
@@ -32,7 +32,7 @@ async fn show(call: ReportCall, ImageDetailsQuery { image }: ImageDetailsQuery) 
     let configuration = call.configuration().await?;
     let registry = call.registry(&configuration, call.id())?;
     let group = call.listed_group(&configuration, None)?;
-    let listing = listing(&call, &configuration, group).await?;
+    let listing = listing_of_image(&call, &configuration, group, &image).await?;
 
     let mut details = ImageDetails { is_complete: true, ..ImageDetails::default() };
     let mut teams = BTreeMap::<&str, u64>::new();

@@ -1,7 +1,7 @@
 //! The handler that lists the cached images.
 
 use std::cmp::Reverse;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -11,7 +11,9 @@ use roadstead_api::{IMAGE_USE_DAYS, Image, ImageCounts, ImageKind, ImageOrder, I
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::configuration::token::Role;
+use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::day::Day;
+use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::records::statistics::Series;
@@ -21,6 +23,7 @@ use roadstead_proto::time::Timestamp;
 use super::adoption::read_weeks;
 use super::storage::for_each_object;
 use crate::adoption::report::AdoptionReport;
+use crate::adoption::weeks::PullFilter;
 use crate::call::ReportCall;
 use crate::error::ApiError;
 use crate::image_listing::{ImageKey, ImageListing, ListedImage};
@@ -39,7 +42,10 @@ pub(crate) fn routes() -> Vec<Route> {
 async fn list(call: ReportCall, query: ImageQuery) -> Result<Reply, ApiError> {
     let configuration = call.configuration().await?;
     let group = call.listed_group(&configuration, query.group_id.as_ref())?;
-    let listing = listing(&call, &configuration, group).await?;
+    let listing = match &query.image {
+        Some(name) => Arc::new(listing_of_image(&call, &configuration, group, name).await?),
+        None => listing_of_all(&call, &configuration, group).await?,
+    };
 
     let search = query.search.map(|text| text.to_ascii_lowercase());
     let digests = query.digest.map(|text| if text.contains(':') { text } else { format!("sha256:{text}") });
@@ -166,19 +172,18 @@ pub(super) fn shown(
 }
 
 /// The images of the upstreams that a group owns, and the pulls through its registries.
-pub(super) async fn listing(
+async fn listing_of_all(
     call: &ReportCall,
     configuration: &Configuration,
     group: Option<GroupId>,
 ) -> Result<Arc<ImageListing>, ApiError> {
-    let owned = configuration.upstreams.iter().filter(|upstream| group.is_none_or(|group| upstream.group == group));
-    let hardened: HashMap<_, _> = owned.map(|upstream| (upstream.id, upstream.settings.hardened)).collect();
-
+    let owned: BTreeSet<_> = owned_upstreams(configuration, group).map(|upstream| upstream.id).collect();
     let changes = call.common.changes.load(Ordering::Relaxed);
     let counts = call.common.meta.entry_counts(Consistency::Local).await?.0.into_iter();
-    let counts = counts.filter(|(id, _)| hardened.contains_key(id));
+    let counts = counts.filter(|(id, _)| owned.contains(id));
     let source = CountSource { changes, entries: counts.map(|(id, count)| (id, count.epoch, count.entries)).collect() };
-    let count = || compute_listing(call.clone(), configuration.clone(), group, hardened);
+
+    let count = || compute_listing(call.clone(), configuration.clone(), group);
     call.services.image_listings.get(group, source, call.caller.group, count, call.until_end()).await
 }
 
@@ -186,15 +191,63 @@ async fn compute_listing(
     call: ReportCall,
     configuration: Configuration,
     group: Option<GroupId>,
-    hardened: HashMap<UpstreamId, bool>,
 ) -> Result<ComputedReport<ImageListing>, ApiError> {
     let mut listing = ImageListing::default();
-    let is_complete = for_each_object(&call, |object| listing.add_object(object, &hardened)).await?;
+    add_images(&call, &configuration, group, None, &mut listing).await?;
+    add_failures(&call, &configuration, group, &mut listing).await;
+    Ok(ComputedReport {
+        rows_read: listing.rows_read,
+        rows: listing.rows(),
+        is_provisional: false,
+        result: Arc::new(listing),
+    })
+}
+
+/// Like [`listing_of_all`], but only for the repositories that `name` may refer to, with or without a host. It reads no
+/// rows of other repositories, so its cost does not depend on the size of the cache.
+pub(super) async fn listing_of_image(
+    call: &ReportCall,
+    configuration: &Configuration,
+    group: Option<GroupId>,
+    name: &str,
+) -> Result<ImageListing, ApiError> {
+    let hosts = configuration
+        .upstreams
+        .iter()
+        .flat_map(|upstream| [upstream.full_name(upstream.group, ""), format!("{}/", upstream.settings.host())]);
+    let paths = hosts.filter_map(|host| name.strip_prefix(&host)).chain([name]);
+    let repositories: BTreeSet<RepositoryName> = paths.filter_map(|path| path.parse().ok()).collect();
+
+    let mut listing = ImageListing::default();
+    for repository in &repositories {
+        add_images(call, configuration, group, Some(repository), &mut listing).await?;
+    }
+    add_failures(call, configuration, group, &mut listing).await;
+    Ok(listing)
+}
+
+fn owned_upstreams(configuration: &Configuration, group: Option<GroupId>) -> impl Iterator<Item = &Upstream> {
+    configuration.upstreams.iter().filter(move |upstream| group.is_none_or(|group| upstream.group == group))
+}
+
+/// Adds the sizes, pulls and hardened counterparts of one repository, or of all if `repository` is `None`.
+async fn add_images(
+    call: &ReportCall,
+    configuration: &Configuration,
+    group: Option<GroupId>,
+    repository: Option<&RepositoryName>,
+    listing: &mut ImageListing,
+) -> Result<(), ApiError> {
+    let hardened: HashMap<UpstreamId, bool> =
+        owned_upstreams(configuration, group).map(|upstream| (upstream.id, upstream.settings.hardened)).collect();
+    let is_complete =
+        for_each_object(call, repository, |object| listing.add_object(object, &hardened, repository)).await?;
     listing.is_cut |= !is_complete;
 
     let mut report =
-        AdoptionReport::new(&call.services.hardened_tags, &configuration, &call.snapshot(), group).without_waiting();
-    let mut weeks = read_weeks(&call, Series::Images, group, None, IMAGE_USE_DAYS).await;
+        AdoptionReport::new(&call.services.hardened_tags, configuration, &call.snapshot(), group).without_waiting();
+    let filter = PullFilter { group, registry: None, repository };
+    let mut weeks = read_weeks(call, Series::Images, filter, IMAGE_USE_DAYS).await;
     while let Some(week) = weeks.next().await {
         let week = week?;
         listing.is_cut |= !week.is_complete;
@@ -209,14 +262,7 @@ async fn compute_listing(
         let key = (repository, UpstreamId(replaceable.upstream_id));
         listing.add_counterpart(&key, replaceable.tag.unwrap_or_default(), replaceable.counterpart.tagged());
     }
-
-    add_failures(&call, &configuration, group, &mut listing).await;
-    Ok(ComputedReport {
-        rows_read: listing.rows_read,
-        rows: listing.rows(),
-        is_provisional: false,
-        result: Arc::new(listing),
-    })
+    Ok(())
 }
 
 /// Marks the images whose pulls failed recently. The record of a failed pull names a registry but no upstream, so the

@@ -29,7 +29,7 @@ async fn show(call: ReportCall, query: StorageQuery) -> Result<Reply, ApiError> 
 
     let _slot = call.services.storage_counts.take(&call.caller.group).await;
     let mut counts = Counts::new(&configuration, group, grouping, call.is_admin());
-    let is_complete = for_each_object(&call, |object| counts.add(object)).await?;
+    let is_complete = for_each_object(&call, None, |object| counts.add(object)).await?;
     let usage = call.common.store_usage().await?;
 
     let of_admin = |bytes: u64| call.is_admin().then_some(bytes);
@@ -43,14 +43,19 @@ async fn show(call: ReportCall, query: StorageQuery) -> Result<Reply, ApiError> 
     })
 }
 
-/// Passes the record of each stored object of this region to `visit`. Returns false if the time limit ended the reading
-/// early.
+/// Passes the record of each stored object of this region to `visit`, or only those of `repository`. Returns false if
+/// the time limit ended the reading early.
 pub(super) async fn for_each_object(
     call: &ReportCall,
+    repository: Option<&RepositoryName>,
     mut visit: impl FnMut(&ReferencedObject),
 ) -> Result<bool, ApiError> {
     let end = Instant::now() + limits::SCAN_TIMEOUT;
-    let mut query = ObjectsQuery { region: call.common.region.clone(), after: None, with_last_use: true };
+    let mut query = ObjectsQuery {
+        with_last_use: true,
+        repository: repository.cloned(),
+        ..ObjectsQuery::all(call.common.region.clone())
+    };
     while Instant::now() < end {
         let page = call.common.meta.objects(&query, Consistency::Local).await?;
         for object in &page.objects {

@@ -71,6 +71,17 @@ async fn images_are_sorted_and_found_by_name_and_digest() {
 }
 
 #[tokio::test]
+async fn one_image_is_described_as_in_the_list_of_all() {
+    let office = with_images().await;
+    let listed = &list(&office, "").await["images"][0];
+
+    let details = office.reader().get("/api/v1/registries/1/image?image=app").await.body;
+    assert_eq!(details["stored"], json!([listed]));
+    let by_full_name = list(&office, &format!("image={}", listed["name"].as_str().unwrap())).await;
+    assert_eq!((&by_full_name["images"], &by_full_name["total_images"]), (&json!([listed]), &json!(1)));
+}
+
+#[tokio::test]
 async fn the_list_counts_pulled_tags_and_marks_denied_images() {
     let office = with_images().await;
     let rules = json!({ "filters": [{ "effect": "deny", "image": "team/app" }] });

@@ -121,7 +121,7 @@ async fn a_bucket_within_its_budget_serves_ten_times_as_much() {
     wait_until("bucket and metadata name the same objects", TIMEOUT, async || {
         let query = StorageQuery { region: RegionId::default_region(), after: Revision(0) };
         let retired = meta.storage(&query, Consistency::Linearizable).await.unwrap().retired.len();
-        let query = ObjectsQuery { region: RegionId::default_region(), after: None, with_last_use: false };
+        let query = ObjectsQuery::all(RegionId::default_region());
         let page = meta.objects(&query, Consistency::Linearizable).await.unwrap();
         assert!(page.next.is_none(), "the objects fit into one page");
         let live = page.objects.iter().map(|object| object.object.to_string().replace("sha256:", ""));
