@@ -22,4 +22,4 @@ pub use confirmation::{HazardPage, Question, accepted_hazards, also_accepting};
 pub use form::Form;
 pub use names::{Command, ImageName, Prose};
 pub use pagination::Pager;
-pub use status_mark::{Sign, State, Unavailable};
+pub use status_mark::{Badge, Sign, State, Unavailable};

@@ -43,6 +43,28 @@ impl State {
     }
 }
 
+/// A short status next to a title or in a table, such as "Recalled". Its colour follows from the sign.
+#[derive(Debug, Clone, Template)]
+#[template(
+    ext = "html",
+    source = r#"{% match sign %}
+        {%- when Sign::Bad %}<span class="badge bad">{{ sign }}{{ text }}</span>
+        {%- when Sign::Warn %}<span class="badge warn">{{ sign }}{{ text }}</span>
+        {%- when Sign::Well %}<span class="badge well">{{ text }}</span>
+        {%- else %}<span class="badge">{{ text }}</span>
+        {%- endmatch %}"#
+)]
+pub struct Badge {
+    pub sign: Sign,
+    pub text: String,
+}
+
+impl Badge {
+    pub fn new(sign: Sign, text: impl ToString) -> Self {
+        Self { sign, text: text.to_string() }
+    }
+}
+
 /// Replaces a section whose data could not be read. The rest of the page is still shown.
 #[derive(Template)]
 #[template(
@@ -52,4 +74,4 @@ impl State {
 )]
 pub struct Unavailable<'a>(pub &'a PageError);
 
-html_safe!(Sign, State, Unavailable<'_>);
+html_safe!(Badge, Sign, State, Unavailable<'_>);
