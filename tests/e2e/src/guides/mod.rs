@@ -103,7 +103,7 @@ async fn a_tag_is_rolled_back_held_and_released() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_poisoned_image_is_recalled_and_traced() {
+async fn a_compromised_image_is_recalled_and_traced() {
     let installation = Installation::start().await;
     let mut digests = Vec::new();
     for seed in [30, 31] {
@@ -113,7 +113,7 @@ async fn a_poisoned_image_is_recalled_and_traced() {
             .run("roadstead image warm python:3.13; docker pull images.example.com/all/library/python:3.13");
     }
     installation.sandbox.set("DIGEST", &digests[1]);
-    let printed = installation.follow("fixing/poisoned-image");
+    let printed = installation.follow("fixing/compromised-image");
     assert!(
         printed.contains(&format!("docker.io/library/python:3.13 went back to {}", digests[0]))
             && printed.contains("token:admin")
