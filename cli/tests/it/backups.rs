@@ -1,5 +1,7 @@
 //! Backups in the object store, restores from them, and new metadata on an old store.
 
+use std::io::ErrorKind;
+use std::net::TcpListener;
 use std::process::Command;
 
 use roadstead_testkit::documentation::page;
@@ -87,6 +89,42 @@ async fn serve_gets_its_tokens_and_its_cache_back_from_the_store_and_the_key() {
     assert!(Roadstead::start(restore()).stop().printed.contains("--restore has no effect"));
     std::fs::remove_file(world.path("roadstead-data/secret-key")).unwrap();
     assert!(ended(restore()).1.contains("its backups need it"), "a new key would hide the loss");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_practice_restore_needs_only_the_backups_and_cannot_reach_a_webhook() {
+    let world = ServerFixture::new().await;
+    let receiver = TcpListener::bind("127.0.0.1:0").unwrap();
+    receiver.set_nonblocking(true).unwrap();
+    let address_file = world.write("chat.url", &format!("http://{}/hook", receiver.local_addr().unwrap()));
+
+    let production = world.start();
+    let mut create = command(&world.path(""), &["webhook", "create", "chat"]);
+    create.env("ROADSTEAD_URL", &production.url).env("ROADSTEAD_TOKEN", world.admin_token());
+    let created = create.stdin(std::fs::File::open(address_file).unwrap()).output().unwrap();
+    assert!(created.status.success(), "{created:?}");
+    assert!(run(&world, &production, &world.admin_token(), &["backup"]).0);
+    production.stop();
+
+    std::fs::create_dir_all(world.path("practice/blobs")).unwrap();
+    std::fs::rename(world.data("blobs/backups"), world.path("practice/blobs/backups")).unwrap();
+    std::fs::rename(world.data("secret-key"), world.path("practice/secret-key")).unwrap();
+
+    let documented = page("running/backup-and-upgrade").block_after("<!-- commands: practice -->").commands().remove(0);
+    let (environment, arguments) = documented.split_once(" roadstead ").unwrap();
+    let variables = environment.split(' ').filter_map(|word| word.split_once('='));
+    let mut restore = command(&world.path(""), &arguments.split(' ').collect::<Vec<_>>());
+    restore.env_remove("NO_PROXY").env_remove("no_proxy").envs(variables.filter(|(name, _)| *name != "PATH"));
+    restore.args(["--listen", "127.0.0.1:0", "--admin-listen", "127.0.0.1:0"]);
+    // The receiver is allowed, as a public one would be, so only the proxy keeps the server away from it.
+    restore.args(["--allow-upstream-network", "127.0.0.0/8"]);
+    let practice = Roadstead::start(restore);
+
+    let admin = std::fs::read_to_string(world.path("practice/admin-token")).unwrap();
+    let (is_delivered, output) = run(&world, &practice, admin.trim(), &["webhook", "test", "chat"]);
+    assert!(!is_delivered && output.contains(&receiver.local_addr().unwrap().to_string()), "{output}");
+    assert_eq!(receiver.accept().unwrap_err().kind(), ErrorKind::WouldBlock);
+    practice.stop();
 }
 
 #[tokio::test(flavor = "multi_thread")]
