@@ -37,6 +37,9 @@ async fn the_production_server_serves_only_clients_with_a_token() {
     sandbox.run(&page("running/one-server").block_after("<!-- commands: pull -->").commands().join("\n"));
     installation.follow("reference/api");
     assert!(installation.follow("reference/audit").contains("laptop"));
+
+    // This comes last, because the page also rotates the admin token.
+    installation.follow("running/security");
 }
 
 #[tokio::test(flavor = "multi_thread")]
