@@ -1,27 +1,30 @@
-# Values of the Roadstead chart. docs/running/helm.md describes the installation.
+# Default values for the Roadstead chart. See docs/running/helm.md for the installation guide.
+# In this file, a "node" is a Roadstead pod that stores metadata, and a Kubernetes node is called a "machine".
 
-# Replace `roadstead` in the names of objects, or the whole beginning of these names. Neither can be changed after the installation.
+# `nameOverride` replaces `roadstead` in object names, and `fullnameOverride` replaces the whole name prefix.
+# You cannot change either after installation.
 nameOverride: ""
 fullnameOverride: ""
 
-# The DNS domain of the Kubernetes cluster.
+# The Kubernetes cluster's DNS domain.
 clusterDomain: cluster.local
 
-# Labels of all objects and pods.
+# Labels to add to all objects and pods.
 commonLabels: {}
 
 image:
   repository: ghcr.io/roadstead/roadstead
-  # The default is the appVersion of the chart.
+  # Defaults to the chart's appVersion.
   tag: ""
-  # `sha256:…`. It selects the image, whatever the tag is.
+  # An image digest (`sha256:…`). If set, it takes precedence over the tag.
   digest: ""
   pullPolicy: IfNotPresent
 
-# Names of Secrets with the credentials of the image's registry.
+# Names of the Secrets that hold credentials for pulling the image.
 imagePullSecrets: []
 
-# For all pods and their containers. The defaults meet the pod security standard `restricted`. `null` removes a key.
+# Security contexts for all pods and containers. The defaults meet the `restricted` Pod Security Standard.
+# Set a key to `null` to remove it.
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 65532
@@ -34,171 +37,177 @@ securityContext:
   readOnlyRootFilesystem: true
   capabilities: {drop: [ALL]}
 
-# Settings of the gateways, as in gateway.toml: deploy/config/gateway.toml lists every key. The chart sets addresses, directories and
-# certificates. A bucket is required, for example:
+# Gateway settings. deploy/config/gateway.toml describes every key. The chart sets addresses, directories and
+# certificates for you. You must configure a bucket, unless you set `sharedDirectoryClaim`. For example:
 #   storage:
 #     s3: {bucket: images, region: eu-central-1}
 config:
-  # Load balancers and kube-proxy take a few seconds to stop sending new connections to a pod that ends.
+  # How long a terminating pod keeps accepting connections, so that load balancers and kube-proxy can stop using it.
   drain_delay: 10s
-  # The pods get as much time to end as these two settings require.
+  # How long pulls in progress may take to finish. The pods' termination grace period is derived from both settings.
   drain_timeout: 60s
-  # Copies of blobs on the disk of the machine. `gateways.resources` requests the space.
+  # The size of each gateway's disk cache. If you raise it, also raise `ephemeral-storage` in `gateways.resources`.
   blob_disk: 8GiB
-  # Also applies to the nodes.
+  # `text` or `json`. This setting also applies to the nodes.
   log_format: text
 
-# Virtual registries, as in the file of `roadstead apply`. Each installation, upgrade and rollback applies them, and the
-# upstreams in `config.upstream`. The registry `default` gets the upstreams that none lists. For example:
+# Virtual registries, in the format that `roadstead apply` uses. They are applied on every install, upgrade and rollback,
+# together with the upstreams in `config.upstream`. Upstreams that no registry lists are added to `default`. For example:
 #   - {name: default, upstreams: [docker-hub, quay]}
 #   - {name: ci, upstreams: [docker-hub]}
 registries: []
 
-# The rules and teams of groups, which are applied in the same way. For example:
+# Each group's rules and teams, which are applied at the same time as the registries. For example:
 #   - {path: default, rules: [{effect: cooldown, image: "**", delay: 3d}], teams: {shop: ["acme/shop-*"]}}
 groups: []
 
-# Whether registries and upstreams that these values do not name are deleted, in the groups that they name.
+# Delete registries and upstreams that these values do not declare. Only the groups that these values configure are affected.
 prune: false
 
-# The kinds of hazards that a change of these values may have: account_published, ownership_lost, source_changed, cache_lost,
-# pulls_refused and check_skipped. With any other, the Job fails and says why.
+# The kinds of risky change to allow: account_published, ownership_lost, source_changed, cache_lost, pulls_refused or
+# check_skipped. If a change has a hazard that is not listed here, the Job fails and logs the reason.
 acceptHazards: []
 
-# Restores the metadata from a backup in the bucket: `newest`, or the name of one. For one `helm upgrade --install`, with new volumes.
+# Restore the metadata from a backup in the bucket: either `newest` or a backup's name. The nodes need new volumes.
+# Pass this with `--set` for a single `helm upgrade --install`. See docs/running/helm.md#restore-a-backup.
 restore: ""
 
-# PersistentVolumeClaim for blobs instead of a bucket. All gateways mount it.
+# The name of a PersistentVolumeClaim to store images in, instead of a bucket. All gateways mount it.
 sharedDirectoryClaim: ""
 
-# Secret whose keys are mounted as files in /etc/roadstead/files, for settings in `config` that name a file, such as
+# The name of a Secret to mount at /etc/roadstead/files. Use it for settings in `config` that refer to a file, such as
 # `secret_access_key_file`, `password_file` and `upstream_ca`.
 filesSecret: ""
 
-# Annotations of the gateways' ServiceAccount, for access to the bucket without a key: `eks.amazonaws.com/role-arn` and the like.
+# Annotations for the gateways' ServiceAccount, such as `eks.amazonaws.com/role-arn` to access the bucket without a key.
 serviceAccountAnnotations: {}
 
-# Secret with the keys `secret-key`, `admin-token` and `metrics-token` (each 64 random hexadecimal digits). By default, a
-# Job creates one, unless it exists.
+# The name of your own Secret with the keys `secret-key`, `admin-token` and `metrics-token`, each containing 64 random
+# hexadecimal digits. By default, a Job creates the Secret if it does not exist yet.
 existingSecret: ""
 
-# Whether cert-manager issues and renews the certificates with which nodes and gateways authenticate to each other. Otherwise a Job
-# creates them once; they are valid for ten years.
+# Use cert-manager to issue and renew the certificates that nodes and gateways use to authenticate each other.
+# Otherwise, a Job creates certificates that are valid for ten years.
 certManager: false
 
-# Other sources of these certificates.
+# Use your own issuer or your own certificates for the nodes and gateways.
 certificates:
-  # With `certManager`: an issuer of your own, for example {name: roadstead, kind: ClusterIssuer}. By default the chart creates one.
+  # With `certManager`: your issuer, such as {name: roadstead, kind: ClusterIssuer}. By default, the chart creates one.
   issuerRef: {}
-  # Without `certManager`: existing Secrets with the keys `ca.crt`, `tls.crt` and `tls.key`.
+  # Without `certManager`: the names of existing Secrets with the keys `ca.crt`, `tls.crt` and `tls.key`.
   gatewaySecret: ""
   nodeSecret: ""
 
-# For a release in a further region, which joins an existing cluster. Its `nodes.replicas` is 0, or 1 for a learner.
+# Join an existing cluster as an additional region. Also set `nodes.replicas` to 0, or to 1 to run a learner.
+# See docs/running/regions.md.
 join:
-  # The address of each node of that cluster, HOST:PORT.
+  # The addresses of the existing cluster's nodes, as HOST:PORT.
   nodes: []
-  # The node number of the learner, above 5. Each region needs another one.
+  # The learner's node ID. It must be greater than 5, and different in each region.
   learnerId: 101
 
-# Host name for clients, such as images.example.com. Clients are sent to https://HOST for tokens, unless `config.public_url` is set.
+# The host name that clients use, such as images.example.com. Clients request tokens from https://HOST, unless you set
+# `config.public_url`.
 host: ""
 
-# Secret of the type kubernetes.io/tls with the certificate for clients. Not needed if an Ingress or a Gateway terminates TLS.
+# The name of a kubernetes.io/tls Secret with the certificate to present to clients. Leave this empty if an Ingress or
+# a Gateway terminates TLS.
 tlsSecret: ""
 
-# Whether the pods have IPv6 addresses only.
+# Set this if your pods have only IPv6 addresses.
 ipv6: false
 
 service:
   type: ClusterIP
   annotations: {}
-  # A fixed address or port, for the configuration of machines. By default, Kubernetes chooses them.
+  # Set a fixed address or port if your machines' configuration refers to it. By default, Kubernetes assigns them.
   clusterIP: ""
   nodePort: 0
 
-# Makes the machines of the Kubernetes cluster pull through Roadstead: a DaemonSet writes containerd's hosts.toml.
+# Make the Kubernetes cluster's machines pull through Roadstead, using a DaemonSet that writes containerd's hosts.toml.
 machines:
-  # Registries as in image names, such as docker.io. Without any, there is no DaemonSet.
+  # The registries to mirror, as they appear in image names, such as docker.io. If empty, no DaemonSet is created.
   mirrors: []
-  # The prefix of the virtual registry, also for `helm test`.
+  # The prefix of the virtual registry to pull from. `helm test` uses it too.
   prefix: all
-  # containerd's `config_path`.
+  # This must match containerd's `config_path`.
   hostsDirectory: /etc/containerd/certs.d
   nodeSelector: {}
   tolerations: [{operator: Exists}]
   priorityClassName: ""
 
-# A Deployment of workers for each check, by its name. They run on the machines that gateways may use.
+# Workers that run checks, with one Deployment for each check name. They can run on the same machines as the gateways.
 workers: {}
 #  signed:
-#    # From deploy/worker.Dockerfile. Default: the image of Roadstead.
+#    # Build this image from deploy/worker.Dockerfile. Defaults to the Roadstead image.
 #    image: registry.example.com/roadstead-worker:0.1.0
-#    # Its key `token` is from `roadstead token create NAME --check signed`. Each key is a file in /check.
+#    # A Secret that is mounted at /check. Its `token` key holds a token from `roadstead token create NAME --check signed`.
 #    secret: check-signed
-#    # What follows `roadstead check run signed`. Without `tlsSecret`, the gateways are reached by plain HTTP.
+#    # Arguments for `roadstead check run signed`. Unless you set `tlsSecret`, workers reach the gateways over plain HTTP.
 #    args: [--, cosign, verify, --allow-http-registry, --key, /check/vendor.pub, "{image}"]
 #    replicas: 1
 #  scanned:
 #    image: registry.example.com/roadstead-worker:0.1.0
 #    secret: check-scanned
-#    # This scan only reports. For a gate, add: --exit-code=1, --severity=CRITICAL, --ignore-unfixed
-#    # Replace HOST with the host in the worker's ROADSTEAD_URL. docs/guides/checks.md has the rules that exempt these databases.
+#    # This scan only reports findings. To block images, add: --exit-code=1, --severity=CRITICAL, --ignore-unfixed
+#    # Replace HOST with the host in the worker's ROADSTEAD_URL. See docs/guides/checks.md to exempt these databases from checks.
 #    args: [--findings, sarif, --, trivy, image, --insecure, --scanners=vuln, --format=sarif,
 #      "--db-repository=HOST/all/ghcr.io/aquasecurity/trivy-db:2",
 #      "--java-db-repository=HOST/all/ghcr.io/aquasecurity/trivy-java-db:1", "{image}"]
 #    resources: {limits: {memory: 2Gi}}
 
-# The image that `helm test` pulls.
+# The image that `helm test` pulls through Roadstead.
 testImage: library/alpine:3.20
 
 ingress:
   enabled: false
   className: ""
   annotations: {}
-  # Secret of the type kubernetes.io/tls. cert-manager creates it if `annotations` name an issuer.
+  # The name of a kubernetes.io/tls Secret. cert-manager creates it if `annotations` specifies an issuer.
   tlsSecret: ""
 
 httpRoute:
   enabled: false
-  # The Gateways (Gateway API) that serve the route, for example: [{name: public, namespace: gateways}]
+  # The Gateway API Gateways to attach the route to, for example: [{name: public, namespace: gateways}]
   parentRefs: []
 
 gateways:
   minReplicas: 2
   maxReplicas: 10
-  # Average use of the requested CPU, in percent, above which gateways are added. Requires metrics-server.
+  # The autoscaler's target CPU utilisation, as a percentage of the CPU request. Requires metrics-server.
   targetCpu: 70
   # Environment variables, such as `HTTPS_PROXY` for upstreams, or `OTEL_EXPORTER_OTLP_ENDPOINT` for traces.
   env: {}
-  # Variables from Secrets and ConfigMaps, for example: [{secretRef: {name: passwords}}]
+  # Environment variables from Secrets and ConfigMaps, for example: [{secretRef: {name: passwords}}]
   envFrom: []
-  # As in the specification of a pod. Jobs that read `config` get them too.
+  # Additional volumes and mounts, in pod spec format. They are also added to the Jobs that read `config`.
   extraVolumes: []
   extraVolumeMounts: []
-  # A quarter of the memory limit keeps blobs. Storage: `blob_disk` in `config`, and room for running downloads.
+  # A quarter of the memory limit is used to cache layers. Ephemeral storage must cover `config.blob_disk`, plus
+  # downloads in progress.
   resources:
     requests: {cpu: 500m, memory: 1Gi, ephemeral-storage: 10Gi}
     limits: {memory: 2Gi}
   nodeSelector: {}
   tolerations: []
   priorityClassName: ""
-  # As in the specification of a pod.
+  # Affinity rules, in pod spec format.
   affinity: {}
-  # Replaces the default, which prefers different machines and zones. Without `labelSelector`, a constraint counts these pods.
+  # These replace the default constraints, which prefer different machines and zones. A constraint without a
+  # `labelSelector` applies to the gateway pods.
   topologySpreadConstraints: []
   podAnnotations: {}
   podLabels: {}
 
-# The nodes of Roadstead, which store the metadata.
+# The pods that store Roadstead's metadata.
 nodes:
-  # 3 or 5. One node is sufficient for a trial. With `join`: 0 or 1.
+  # Use 3 or 5 in production. One node is enough for evaluation. With `join`, use 0 or 1.
   replicas: 3
-  # Whether each runs on a machine of its own. With `false`, this is only preferred.
+  # Require a different machine for each node. If false, different machines are preferred but not required.
   separateMachines: false
   volume:
     size: 10Gi
-    # The default is the cluster's default StorageClass.
+    # Defaults to the cluster's default StorageClass.
     storageClassName: ""
   # Environment variables, such as `OTEL_EXPORTER_OTLP_ENDPOINT` for traces.
   env: {}
@@ -211,41 +220,44 @@ nodes:
   nodeSelector: {}
   tolerations: []
   priorityClassName: ""
-  # As for the gateways. Jobs run on the machines that nodes may use, and get their annotations and labels.
+  # These work as they do for the gateways. The chart's Jobs can run on the same machines as the nodes, and get the same
+  # annotations and labels.
   affinity: {}
   topologySpreadConstraints: []
   podAnnotations: {}
   podLabels: {}
-  # Makes the nodes reachable from other regions, each by a Service of the type LoadBalancer.
+  # Expose the nodes to other regions, with one LoadBalancer Service for each node.
   external:
-    # Node 1 gets the address node-1.DOMAIN:7000, which has to resolve to its load balancer in all regions.
+    # Node 1's address becomes node-1.DOMAIN:7000, and so on. Each name must resolve to that node's load balancer in
+    # all regions.
     domain: ""
-    # The networks that may connect: those of all regions, including this one.
+    # The networks that may connect. List the networks of all regions, including this one.
     sourceRanges: []
-    # Annotations of the Services, such as the one for an internal load balancer.
+    # Annotations for the Services, for example to request an internal load balancer.
     annotations: {}
 
-# Only pods of this release reach nodes (unless `nodes.external` is set), and gateways on their ports for each other. Any pod reaches
-# metrics, which require a token.
+# Allow only this release's pods to reach the gateways' peer ports and the nodes (unless `nodes.external` is set).
+# Any pod can reach the metrics ports, which require a token.
 networkPolicy:
   enabled: true
 
-# For the Prometheus operator.
+# Create a ServiceMonitor for the Prometheus operator.
 serviceMonitor:
   enabled: false
-  # Labels by which Prometheus selects it.
+  # Labels that match your Prometheus instance's selector.
   labels: {}
 
-# The alerts, for the Prometheus operator. They cover all releases that a Prometheus reads, so enable them in one.
+# Create a PrometheusRule with Roadstead's alerts. The alerts cover every release that Prometheus scrapes, so enable
+# them in only one release.
 prometheusRule:
   enabled: false
-  # Labels by which Prometheus selects it.
+  # Labels that match your Prometheus instance's selector.
   labels: {}
-  # Names of alerts to leave out.
+  # The names of any alerts to omit.
   without: []
 
-# The dashboard, as a ConfigMap for the sidecar of Grafana.
+# Create a ConfigMap with the dashboard, for Grafana's sidecar to load.
 dashboard:
   enabled: false
-  # Labels by which the sidecar selects it.
+  # Labels that match the sidecar's selector.
   labels: {grafana_dashboard: "1"}
