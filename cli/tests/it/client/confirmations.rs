@@ -121,16 +121,9 @@ async fn a_file_that_fails_halfway_leaves_no_account_public() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_list_of_rules_names_those_that_it_deletes() {
     let console = Console::new().await;
-    let (world, url) = (&console.world, console.world.upstream.url());
-    world.write("group.toml", "[[group]]\npath = 'default'\nrules = []");
-    world.write("upstream.toml", &format!("[[upstream]]\nname = 'local'\nurl = '{url}'\nfilters = []"));
-    for (adding, replacing, noun) in [
-        ("rule add", "apply -f group.toml", "rule"),
-        ("upstream filter create local", "apply -f upstream.toml", "filter"),
-    ] {
-        console.does(&[words(adding), vec!["deny **/evil"]].concat());
-        needs_yes(&console, replacing, &format!("The {noun} `deny **/evil` is deleted."));
-    }
+    console.world.write("group.toml", "[[group]]\npath = 'default'\nrules = []");
+    console.does(&["rule", "add", "deny **/evil"]);
+    needs_yes(&console, "apply -f group.toml", "The rule `deny **/evil` is deleted.");
 }
 
 #[tokio::test(flavor = "multi_thread")]

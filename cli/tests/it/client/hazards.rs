@@ -6,76 +6,137 @@ use super::console::Console;
 use crate::web::Visitor;
 use crate::world::TAG;
 
-/// One change in the form of each client. `URL` stands for the address of the upstream `local`.
+/// One change in the form of each client. `URL` and `HOST` stand for the address of the upstream `local`.
 struct Case {
-    setup: &'static [&'static str],
+    kind: HazardKind,
+    setup: &'static [&'static [&'static str]],
     command: &'static [&'static str],
     file: &'static str,
     page: &'static str,
-    form: &'static [(&'static str, &'static str)],
+    form: Vec<(&'static str, &'static str)>,
     /// A part of the hazard's message.
     message: &'static str,
 }
 
+/// Adds an upstream that is asked before `local`, but denies the image in use.
+const FILTERED_FIRST: &[&[&str]] = &[
+    &["upstream", "create", "first", "http://127.0.0.1:1", "--filter", "deny library/**"],
+    &["upstream", "move", "first", "1"],
+];
+
+/// The settings form of an upstream, with these fields and the ones that it requires.
+fn upstream_form(fields: &[(&'static str, &'static str)]) -> Vec<(&'static str, &'static str)> {
+    let required = [
+        ("cache_validity_seconds", "60"),
+        ("stale_if_error_seconds", "60"),
+        ("on_error", "stop"),
+        ("on_not_found", "stale"),
+        ("action", "force"),
+    ];
+    [fields, required.as_slice()].concat()
+}
+
+/// The most common way to cause a hazard of each kind.
 fn case(kind: HazardKind) -> Case {
     match kind {
         HazardKind::AccountPublished => Case {
-            setup: &["upstream", "update", "local", "--username", "robot", "--password-file", "password"],
+            kind,
+            setup: &[&["upstream", "update", "local", "--username", "robot", "--password-file", "password"]],
             command: &["registry", "update", "default", "--anonymous-pull"],
             file: "[[registry]]\nname = 'default'\nanonymous_pull = true",
             page: "/ui/registries/1/edit",
-            form: &[("name", "default"), ("official_images", "true"), ("anonymous_pull", "true")],
+            form: vec![("name", "default"), ("official_images", "true"), ("anonymous_pull", "true")],
             message: "can then pull, without a token",
         },
         HazardKind::OwnershipLost => Case {
-            setup: &["upstream", "create", "inner", "http://127.0.0.1:1", "--owns", "platform/**"],
+            kind,
+            setup: &[&["upstream", "create", "inner", "http://127.0.0.1:1", "--owns", "platform/**"]],
             command: &["upstream", "unlink", "inner"],
             file: "[[registry]]\nname = 'default'\nupstreams = ['local']",
             page: "/ui/upstreams/2/remove",
-            form: &[("registry", "1"), ("confirmed", "inner")],
+            form: vec![("registry", "1"), ("confirmed", "inner")],
             message: "may then serve the names platform/**",
         },
         HazardKind::SourceChanged => Case {
-            setup: &["upstream", "create", "second", "http://127.0.0.1:1"],
+            kind,
+            setup: &[&["upstream", "create", "second", "http://127.0.0.1:1"]],
             command: &["upstream", "move", "second", "1"],
             file: "[[registry]]\nname = 'default'\nupstreams = ['second', 'local']",
             page: "/ui/registries/1/move",
-            form: &[("link", "2"), ("position", "1")],
+            form: vec![("link", "2"), ("position", "1")],
             message: "could serve other images under the same names",
         },
         HazardKind::CacheLost => Case {
-            setup: &["status"],
+            kind,
+            setup: &[],
             command: &["upstream", "update", "local", "--upstream-url", "URL/other"],
             file: "[[upstream]]\nname = 'local'\nurl = 'URL/other'",
             page: "/ui/upstreams/1",
-            form: &[
-                ("name", "local"),
-                ("url", "URL/other"),
-                ("cache_validity_seconds", "60"),
-                ("stale_if_error_seconds", "60"),
-                ("on_error", "stop"),
-                ("on_not_found", "stale"),
-                ("action", "force"),
-            ],
+            form: upstream_form(&[("name", "local"), ("url", "URL/other")]),
             message: "are deleted, also those that it no longer has",
         },
         HazardKind::PullsRefused => Case {
-            setup: &["status"],
+            kind,
+            setup: &[],
             command: &["upstream", "filter", "create", "local", "allow other/**"],
             file: "[[upstream]]\nname = 'local'\nurl = 'URL'\nfilters = [{ effect = 'allow', image = 'other/**' }]",
             page: "/ui/upstreams/1/filters",
-            form: &[("filter", "allow other/**"), ("confirmed", "yes")],
+            form: vec![("filter", "allow other/**"), ("confirmed", "yes")],
             message: "would no longer serve 1 image in use",
         },
         HazardKind::CheckSkipped => Case {
-            setup: &["rule", "create", "require ** passes signed"],
+            kind,
+            setup: &[&["rule", "create", "require ** passes signed"]],
             command: &["rule", "delete", "1"],
             file: "[[group]]\npath = 'default'\nrules = []",
             page: "/ui/registries/1/rules/delete",
-            form: &[("rule", "require ** passes signed"), ("confirmed", "yes")],
+            form: vec![("rule", "require ** passes signed"), ("confirmed", "yes")],
             message: "that the rules hold back now",
         },
     }
+}
+
+/// One case for each kind, and the other changes that take the source away from an image in use.
+fn cases() -> impl Iterator<Item = Case> {
+    let lost_sources = [
+        Case {
+            kind: HazardKind::PullsRefused,
+            setup: &[],
+            command: &["upstream", "unlink", "local"],
+            file: "[[registry]]\nname = 'default'\nupstreams = []",
+            page: "/ui/upstreams/1/remove",
+            form: vec![("registry", "1"), ("confirmed", "local")],
+            message: "would fail without",
+        },
+        Case {
+            kind: HazardKind::SourceChanged,
+            setup: FILTERED_FIRST,
+            command: &["upstream", "filter", "delete", "first", "deny library/**"],
+            file: "[[upstream]]\nname = 'first'\nurl = 'http://127.0.0.1:1'\nfilters = []",
+            page: "/ui/upstreams/2/filters/delete",
+            form: vec![("filter", "deny library/**")],
+            message: "would be looked up at",
+        },
+        Case {
+            kind: HazardKind::SourceChanged,
+            setup: FILTERED_FIRST,
+            command: &["upstream", "update", "first", "--stands-for", "HOST"],
+            file: "[[upstream]]\nname = 'first'\nurl = 'http://127.0.0.1:1'\nstands_for = 'HOST'",
+            page: "/ui/upstreams/2",
+            form: upstream_form(&[("name", "first"), ("url", "http://127.0.0.1:1"), ("stands_for", "HOST")]),
+            message: "could serve other images under the same names",
+        },
+        Case {
+            kind: HazardKind::PullsRefused,
+            setup: &[],
+            command: &["registry", "update", "default", "--official-images=false"],
+            file: "[[registry]]\nname = 'default'\nofficial_images = false",
+            page: "/ui/registries/1/edit",
+            form: vec![("name", "default")],
+            message: "could no longer be pulled by their short names",
+        },
+    ];
+    HazardKind::ALL.iter().copied().map(case).chain(lost_sources)
 }
 
 impl Console {
@@ -87,7 +148,8 @@ impl Console {
     }
 
     fn with_url(&self, text: &str) -> String {
-        text.replace("URL", &self.world.upstream.url())
+        let url = self.world.upstream.url();
+        text.replace("URL", &url).replace("HOST", url.trim_start_matches("http://"))
     }
 }
 
@@ -95,7 +157,9 @@ async fn prepared(case: &Case) -> Console {
     let console = Console::new().await;
     console.use_the_image().await;
     console.world.write("password", "secret");
-    console.does(&[case.setup, &["--yes"]].concat());
+    for &command in case.setup {
+        console.does(&[command, &["--yes"]].concat());
+    }
     console
 }
 
@@ -117,8 +181,8 @@ fn needs_acceptance(console: &Console, command: &[&str], kind: HazardKind, messa
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_command_needs_each_hazard_accepted() {
-    for &kind in HazardKind::ALL {
-        let case = case(kind);
+    for case in cases() {
+        let kind = case.kind;
         let console = prepared(&case).await;
         let command: Vec<String> = case.command.iter().map(|word| console.with_url(word)).collect();
         let command: Vec<&str> = command.iter().map(String::as_str).collect();
@@ -128,8 +192,8 @@ async fn a_command_needs_each_hazard_accepted() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn apply_needs_each_hazard_accepted_before_its_first_step() {
-    for &kind in HazardKind::ALL {
-        let case = case(kind);
+    for case in cases() {
+        let kind = case.kind;
         let console = prepared(&case).await;
         let harmless_first_step = "[[registry]]\nname = 'new'\n";
         let file = console.world.write("change.toml", &format!("{harmless_first_step}{}", console.with_url(case.file)));
@@ -141,8 +205,8 @@ async fn apply_needs_each_hazard_accepted_before_its_first_step() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_form_needs_each_hazard_accepted() {
-    for &kind in HazardKind::ALL {
-        let case = case(kind);
+    for case in cases() {
+        let kind = case.kind;
         let console = prepared(&case).await;
         let admin = Visitor::admin(&console.world, &console.roadstead).await;
         let values: Vec<_> = case.form.iter().map(|(name, value)| (*name, console.with_url(value))).collect();

@@ -39,7 +39,7 @@ async fn a_rule_applies_after_its_confirmation_and_explains_the_pulls_that_it_re
     let why = admin.open(&why.location).await;
     assert_eq!(why.headline(), "The pull failed because a rule denies this image.");
 
-    admin.send("/ui/upstreams/1/filters/delete", &[rule, ("confirmed", "yes")]).await;
+    admin.send("/ui/upstreams/1/filters/delete", &[rule]).await;
     world.pull(&roadstead, TAG).await;
     let deleted = async { while !admin.open("/ui/audit").await.html.contains("Deletes “deny library/demo”.") {} };
     tokio::time::timeout(TIMEOUT, deleted).await.expect("the audit log names the deleted rule");

@@ -16,11 +16,11 @@ pub fn cache_is_lost(upstream: &str) -> String {
     format!("The cached images of `{upstream}` are deleted, also those that it no longer has.")
 }
 
-/// One sentence for each rule or filter (`noun`) that is deleted if the list `new` replaces `stored`. A changed reason does not count.
-pub fn deleted_rules(noun: &str, stored: &[Rule], new: &[Rule]) -> Vec<String> {
+/// One sentence for each rule that is deleted if the list `new` replaces `stored`. A changed reason does not count.
+pub fn deleted_rules(stored: &[Rule], new: &[Rule]) -> Vec<String> {
     let kept: Vec<_> = new.iter().map(Rule::to_string).collect();
     let deleted = stored.iter().map(Rule::to_string).filter(|rule| !kept.contains(rule));
-    deleted.map(|rule| format!("The {noun} `{rule}` is deleted.")).collect()
+    deleted.map(|rule| format!("The rule `{rule}` is deleted.")).collect()
 }
 
 /// The sentence for a token or a claim rule that gives the role admin in `group`.

@@ -28,11 +28,14 @@ resource "roadstead_upstream" "other" {
   group_id = 1
   name = "other"
   url = "http://127.0.0.1:2"
+  stands_for = "other.example"
+  filters = [{ effect = "deny", image = "library/**" }]
 }
 resource "roadstead_registry" "ci" {
   group_id = 1
   name = "ci"
   anonymous_pull = false
+  official_images = true
   upstream_ids = [roadstead_upstream.private.id, roadstead_upstream.used.id, roadstead_upstream.other.id]
 }
 resource "roadstead_rules" "default" {
@@ -44,22 +47,26 @@ resource "roadstead_rules" "default" {
 async fn terraform_needs_each_hazard_accepted() {
     let world = TerraformFixture::start();
     let upstream = Upstream::start(Config::default()).await.unwrap();
-    upstream.push("team/app", "1", &Image::builder(1).layers(&[10]).build());
+    upstream.push("library/app", "1", &Image::builder(1).layers(&[10]).build());
     let url = upstream.url();
     world.write(&CODE.replace("URL", &url));
     world.apply();
 
-    world.sandbox.run(&format!("curl -fsS -u admin:$ROADSTEAD_TOKEN http://{GATEWAY}/v2/ci/team/app/manifests/1"));
+    world.sandbox.run(&format!("curl -fsS -u admin:$ROADSTEAD_TOKEN http://{GATEWAY}/v2/ci/library/app/manifests/1"));
     world.sandbox.until("roadstead rule try 'deny **' --output json | jq -e '.images > 0'");
 
     let (warn, require) = (r#"effect = "warn""#, r#"effect = "require", check = "signed""#);
     for (kind, old, new) in [
         ("ownership_lost", "platform/**", "tools/**"),
         ("source_changed", "used.id, roadstead_upstream.other.id", "other.id, roadstead_upstream.used.id"),
+        ("source_changed", r#"[{ effect = "deny", image = "library/**" }]"#, "[]"),
+        ("source_changed", "other.example", url.trim_start_matches("http://")),
+        ("pulls_refused", "official_images = true", "official_images = false"),
         ("pulls_refused", warn, require),
         ("check_skipped", require, warn),
         ("cache_lost", url.as_str(), format!("{url}/moved").as_str()),
         ("account_published", "anonymous_pull = false", "anonymous_pull = true"),
+        ("pulls_refused", ", roadstead_upstream.other.id, roadstead_upstream.used.id", ""),
     ] {
         world.edit(old, new);
         assert_contains(&world.only_error("apply -auto-approve"), &format!("add {kind} to the provider's"));

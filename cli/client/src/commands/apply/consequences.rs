@@ -14,16 +14,11 @@ use super::steps::{Action, ObjectRef, Plan};
 pub(super) fn deletions(actual: &ServerState, plan: &Plan) -> Vec<String> {
     let mut all = Vec::new();
     for step in &plan.0 {
-        if let Action::UpdateUpstream { id, fields, .. } = &step.action
-            && let (Some(stored), Some(declared)) = (actual.upstream(*id), &fields.filters)
-        {
-            all.extend(deleted_rules("filter", &stored.filters, declared));
-        }
         if let Action::ChangeRules { group, change } = &step.action {
             let declared = change.declared.rules.as_deref().unwrap_or_default();
             let mut managed = actual.rules_of(group).to_vec();
             managed.retain(|rule| !rule.is_manual_beside(declared));
-            all.extend(deleted_rules("rule", &managed, declared));
+            all.extend(deleted_rules(&managed, declared));
             all.extend(change.remove.iter().map(|pin| format!("The rollback `{pin}` ends.")));
         }
         if let Action::DeleteWebhook { name, .. } = &step.action {

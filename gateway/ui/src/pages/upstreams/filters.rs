@@ -96,15 +96,6 @@ pub async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
     visit.check_may_change(upstream.common.group_id)?;
 
     let rule = visit.form.text("filter");
-    let question = Question::new(
-        format!("Delete the filter “{rule}”?"),
-        format!("The other filters of “{}” then decide about these images.", upstream.common.name),
-        address(id),
-    );
-    if let Some(page) = visit.ask(question)? {
-        return Ok(page);
-    }
-
     save(&visit, &upstream, rules_except(&upstream.filters, rule), format!("The filter “{rule}” was deleted.")).await
 }
 
