@@ -1,13 +1,14 @@
 //! Teams and webhooks have no number in the API, only a name that is unique in their group. Their ID in Terraform is
 //! the ID of the group, a slash, and the name.
 
+use async_trait::async_trait;
 use roadstead_api::{Role, v1};
 use roadstead_cli_common::text_forms::shown;
 
 use crate::failure::Failure;
 use crate::lifecycle::{Resource, Server};
 use crate::schema::{Attribute, Type};
-use crate::values::{Object, field, id};
+use crate::values::{Object, field, id, id_text};
 
 /// Identifies a team or a webhook.
 pub(super) struct Key {
@@ -21,7 +22,7 @@ impl Key {
         Self { group: id(attributes, "group_id"), name }
     }
 
-    pub(super) fn parse(id: &str) -> Result<Self, Failure> {
+    fn parse(id: &str) -> Result<Self, Failure> {
         let invalid =
             || Failure::new(format!("the ID `{}` must be the ID of a group and a name, such as `1/shop`", shown(id)));
         let (group, name) = id.split_once('/').ok_or_else(invalid)?;
@@ -50,12 +51,32 @@ impl Key {
     }
 }
 
+/// A resource whose objects the API lists for one group at a time.
+#[async_trait]
+pub(super) trait ListedByGroup: Sync {
+    /// The objects of a group, labelled with their [`Key`]. Empty if the group does not exist.
+    async fn of_group(&self, server: &Server<'_>, group: u64) -> Result<Vec<Object>, Failure>;
+
+    async fn of_own_groups(&self, server: &Server<'_>) -> Result<Vec<Object>, Failure> {
+        let mut objects = Vec::new();
+        for group in own_groups(server).await? {
+            objects.extend(self.of_group(server, group).await?);
+        }
+        Ok(objects)
+    }
+
+    async fn with_id(&self, server: &Server<'_>, id: &str) -> Result<Option<Object>, Failure> {
+        let group = Key::parse(id)?.group;
+        Ok(self.of_group(server, group).await?.into_iter().find(|object| id_text(object) == id))
+    }
+}
+
 pub(super) fn id_attribute() -> Attribute {
     Attribute::computed("id", Type::Text, "The ID of its group, a slash, and its name.")
 }
 
 /// The IDs of the groups that the provider's token may change. It also sees groups that only share an upstream with it.
-pub(super) async fn own_groups(server: &Server<'_>) -> Result<Vec<u64>, Failure> {
+async fn own_groups(server: &Server<'_>) -> Result<Vec<u64>, Failure> {
     let caller = server.caller().await?;
     if caller.role != Role::Admin {
         return Ok(vec![caller.group_id]);

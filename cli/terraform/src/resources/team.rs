@@ -5,11 +5,11 @@ use roadstead_api::{GroupName, Teams, v1};
 use roadstead_proto::configuration::team::TeamPattern;
 use serde_json::{Value, json};
 
-use super::named::{Key, id_attribute, own_groups};
+use super::named::{Key, ListedByGroup, id_attribute};
 use crate::failure::Failure;
 use crate::lifecycle::{Resource, Server};
 use crate::schema::{Attribute, Schema, Type};
-use crate::values::{Object, field, id_text};
+use crate::values::{Object, field};
 
 pub(super) struct Team;
 
@@ -31,15 +31,18 @@ fn parse_members(members: &Value) -> Result<Value, String> {
     parse_patterns(members)
 }
 
-async fn of_group(server: &Server<'_>, group: u64) -> Result<Vec<Object>, Failure> {
-    let Teams { teams } = match server.call(v1::LIST_TEAMS.id(GroupName::Id(group))).await {
-        Err(error) if error.is_not_found() => Teams::default(),
-        teams => teams?,
-    };
-    let team = |(name, members): (String, Vec<String>)| {
-        Key { group, name }.label(Object::from_iter([("members".to_owned(), members.into())]))
-    };
-    Ok(teams.into_iter().map(team).collect())
+#[async_trait]
+impl ListedByGroup for Team {
+    async fn of_group(&self, server: &Server<'_>, group: u64) -> Result<Vec<Object>, Failure> {
+        let Teams { teams } = match server.call(v1::LIST_TEAMS.id(GroupName::Id(group))).await {
+            Err(error) if error.is_not_found() => Teams::default(),
+            teams => teams?,
+        };
+        let team = |(name, members): (String, Vec<String>)| {
+            Key { group, name }.label(Object::from_iter([("members".to_owned(), members.into())]))
+        };
+        Ok(teams.into_iter().map(team).collect())
+    }
 }
 
 async fn store(server: &Server<'_>, key: &Key, members: &Value) -> Result<Object, Failure> {
@@ -69,16 +72,11 @@ impl Resource for Team {
     }
 
     async fn list(&self, server: &Server<'_>) -> Result<Vec<Object>, Failure> {
-        let mut teams = Vec::new();
-        for group in own_groups(server).await? {
-            teams.extend(of_group(server, group).await?);
-        }
-        Ok(teams)
+        self.of_own_groups(server).await
     }
 
     async fn find(&self, server: &Server<'_>, id: &str) -> Result<Option<Object>, Failure> {
-        let group = Key::parse(id)?.group;
-        Ok(of_group(server, group).await?.into_iter().find(|team| id_text(team) == id))
+        self.with_id(server, id).await
     }
 
     async fn create(&self, server: &Server<'_>, settings: &Object) -> Result<Object, Failure> {

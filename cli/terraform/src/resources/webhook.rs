@@ -5,12 +5,12 @@ use roadstead_api::{GroupName, Role, WebhookName, v1};
 use roadstead_proto::configuration::webhook::parse_address;
 use serde_json::{Value, json};
 
-use super::named::{Key, id_attribute, own_groups};
+use super::named::{Key, ListedByGroup, id_attribute};
 use super::team::parse_patterns;
 use crate::failure::Failure;
 use crate::lifecycle::{Resource, Server, missing};
 use crate::schema::{Attribute, Schema, Type};
-use crate::values::{Object, Values, field, id_text};
+use crate::values::{Object, Values, field};
 
 /// Each write-only attribute, with the attribute whose change has it sent again.
 const VERSIONED: [(&str, &str); 2] = [("address_wo", "address_wo_version"), ("secret_wo", "secret_wo_version")];
@@ -28,12 +28,15 @@ fn configured_host(config: &Object) -> Option<String> {
     Some(url.authority().to_owned())
 }
 
-async fn of_group(server: &Server<'_>, group: u64) -> Result<Vec<Object>, Failure> {
-    let webhooks = match server.call(v1::LIST_WEBHOOKS.id(GroupName::Id(group)).read_as::<Vec<Object>>()).await {
-        Err(error) if error.is_not_found() => Vec::new(),
-        webhooks => webhooks?,
-    };
-    Ok(webhooks.into_iter().map(|webhook| Key { group, ..Key::of(&webhook) }.label(webhook)).collect())
+#[async_trait]
+impl ListedByGroup for Webhook {
+    async fn of_group(&self, server: &Server<'_>, group: u64) -> Result<Vec<Object>, Failure> {
+        let webhooks = match server.call(v1::LIST_WEBHOOKS.id(GroupName::Id(group)).read_as::<Vec<Object>>()).await {
+            Err(error) if error.is_not_found() => Vec::new(),
+            webhooks => webhooks?,
+        };
+        Ok(webhooks.into_iter().map(|webhook| Key { group, ..Key::of(&webhook) }.label(webhook)).collect())
+    }
 }
 
 impl Webhook {
@@ -109,16 +112,11 @@ impl Resource for Webhook {
             return Ok(Vec::new());
         }
 
-        let mut webhooks = Vec::new();
-        for group in own_groups(server).await? {
-            webhooks.extend(of_group(server, group).await?);
-        }
-        Ok(webhooks)
+        self.of_own_groups(server).await
     }
 
     async fn find(&self, server: &Server<'_>, id: &str) -> Result<Option<Object>, Failure> {
-        let group = Key::parse(id)?.group;
-        Ok(of_group(server, group).await?.into_iter().find(|webhook| id_text(webhook) == id))
+        self.with_id(server, id).await
     }
 
     async fn create(&self, server: &Server<'_>, settings: &Object) -> Result<Object, Failure> {
