@@ -28,12 +28,9 @@ pub(crate) fn with_synonyms(program: Command) -> Command {
 fn extend(command: Command) -> Command {
     let synonyms = SYNONYMS.iter().filter(|(verb, _)| *verb == command.get_name());
     let synonyms: Vec<&'static str> = synonyms.flat_map(|(_, synonyms)| synonyms.iter().copied()).collect();
-    let command = command.aliases(synonyms);
+    let command = command.aliases(synonyms).mut_subcommands(extend);
 
-    if command.has_subcommands() {
-        return command.mut_subcommands(extend);
-    }
-    if command.get_arguments().any(|argument| argument.get_id() == "yes") {
+    if command.is_subcommand_required_set() || command.get_arguments().any(|argument| argument.get_id() == "yes") {
         return command;
     }
     command.arg(Arg::new("yes").long("yes").short('y').action(ArgAction::SetTrue).hide(true))

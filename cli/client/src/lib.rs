@@ -80,7 +80,7 @@ pub enum Command {
     Token(WithSubcommand<token::Command>),
     /// Let CI jobs, pods and people sign in with their own identity
     SignIn(WithSubcommand<sign_in::Command>),
-    /// Write a backup of the metadata now
+    /// Create and list backups of the metadata
     #[command(long_about = backup::LONG_ABOUT)]
     Backup(WithFlags<backup::Flags>),
     /// Manage the keys that encrypt secrets, and those that sign tokens
@@ -213,7 +213,7 @@ pub async fn run(command: Command, variable: impl Fn(&str) -> Option<OsString>) 
         Command::Adoption(WithFlags { flags, .. }) => say(adoption::run(&api()?, flags).await?),
         Command::Token(WithSubcommand { command, .. }) => say(token::run(&api()?, command).await?),
         Command::SignIn(WithSubcommand { command, .. }) => say(sign_in::run(&api()?, command).await?),
-        Command::Backup(_) => say(backup::run(&api()?).await?),
+        Command::Backup(WithFlags { flags, .. }) => say(backup::run(&api()?, flags).await?),
         Command::Key(WithSubcommand { command, .. }) => say(key::run(&api()?, command).await?),
         Command::Cache(WithSubcommand { command, .. }) => cache::run(&api()?, command, say).await?,
         Command::Verdict(WithSubcommand { command, .. }) => verdict::run(&api()?, command, say).await?,

@@ -205,6 +205,15 @@ impl Backups {
         }
     }
 
+    /// The complete backups that the cluster's secret key decrypts, newest first.
+    ///
+    /// # Errors
+    /// If the store cannot be listed.
+    pub async fn list(&self) -> Result<Vec<BackupName>, BackupError> {
+        let backups = self.owner.store.backups().await?;
+        Ok(self.select_own(&backups).await.iter().map(|backup| backup.name).collect())
+    }
+
     async fn has_scheduled_within(&self, interval: Duration) -> Result<bool, BackupError> {
         let backups = self.owner.store.backups().await?;
         let own = self.select_own(&backups).await;

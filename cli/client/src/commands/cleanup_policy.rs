@@ -16,6 +16,7 @@ const OFF: &str = "Images are kept until the storage is full. `roadstead cleanup
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
     /// Show the cleanup policy and its last run
+    #[command(alias = "list")]
     Show(Scope),
     /// Set the cleanup policy
     #[command(alias = "create")]

@@ -23,6 +23,11 @@ commands select a group with --group.";
 pub enum Command {
     /// List all groups; without the role admin, the token's group and those that share upstreams with it
     List,
+    /// Show a group
+    Show {
+        /// The group, by ID or path
+        group: String,
+    },
     /// Create a group and its first virtual registry; for admins
     Create {
         /// Its path, such as team-a or platform/ci. A group cannot be renamed
@@ -43,6 +48,10 @@ pub async fn run(api: &Api, command: Command) -> Result {
         Command::List => {
             let groups = api.list("list groups", v1::LIST_GROUPS).await?;
             Ok(CommandOutput::list(&COLUMNS, groups, "No groups."))
+        }
+        Command::Show { group } => {
+            let action = format!("show group `{}`", shown(&group));
+            Ok(CommandOutput::one(&COLUMNS, api.call(action, v1::SHOW_GROUP.id(group.as_str().into())).await?))
         }
         Command::Create { path, registry } => create(api, &path, registry).await,
         Command::Delete { group } => {

@@ -12,12 +12,13 @@ use roadstead_cli_common::api::{Api, Received};
 use roadstead_proto::configuration::rule as domain;
 use roadstead_proto::text::Note;
 use roadstead_proto::text::count;
+use serde_json::json;
 
 use super::usage::days_since;
 use crate::consent::Acceptance;
 use crate::error::{InputError, Result};
 use crate::find::{self, Named as _};
-use crate::output::{CommandOutput, INCOMPLETE, cell, image, table, time};
+use crate::output::{Column, CommandOutput, INCOMPLETE, cell, image, joined, optional, properties, table, time};
 use crate::shared_upstreams::own_upstream;
 use roadstead_cli_common::text_forms::aligned;
 
@@ -48,6 +49,13 @@ const TRIAL_DAYS: u32 = 28;
 pub enum Command {
     /// List the rules and pins
     List(Scope),
+    /// Show a rule
+    Show {
+        /// The rule's text, or its number in `rule list`
+        rule: String,
+        #[command(flatten)]
+        scope: Scope,
+    },
     /// Create a rule, and show which past pulls it would have applied to
     #[command(long_about = ADD_ABOUT)]
     Create {
@@ -121,6 +129,16 @@ pub struct Scope {
     #[arg(long)]
     registry: Option<String>,
 }
+
+const PROPERTIES: [Column<Rule>; 7] = [
+    ("RULE", |rule| cell(rule.to_string())),
+    ("REASON", |rule| optional(rule.reason.as_ref())),
+    ("INSTEAD", |rule| optional(rule.instead.as_ref())),
+    ("TEAMS", |rule| rule.teams.as_ref().map_or_else(|| "all".to_owned(), joined)),
+    ("REGISTRY", |rule| cell(rule.registry.as_deref().unwrap_or("all"))),
+    ("FROM", |rule| optional(rule.from.as_ref())),
+    ("UNTIL", |rule| optional(rule.until.as_ref())),
+];
 
 /// The group that a command acts on, with its rules.
 struct Group<'a> {
@@ -203,6 +221,10 @@ pub async fn run(api: &Api, command: Command) -> Result {
         Command::List(scope) => {
             let group = Group::load(api, scope).await?;
             CommandOutput::new(list(&group.rules, group.registry.as_deref()), group.rules.into_json())
+        }
+        Command::Show { rule, scope } => {
+            let rule = Rule::from(&Group::load(api, scope).await?.find(&rule).await?);
+            CommandOutput::new(properties(&PROPERTIES, &rule), json!(rule))
         }
         Command::Create { rule, fields: Fields { reason, instead, acceptance, scope } } => {
             let rule = domain::Rule { reason, instead: rule.instead.or(instead), ..rule };

@@ -13,7 +13,7 @@ use roadstead_api::{
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::arguments::named;
 use roadstead_cli_common::text_forms::aligned;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::consent::Consent;
 use crate::error::{InputError, Result};
@@ -34,6 +34,11 @@ They then use that token as their password.";
 pub enum Command {
     /// List who may sign in without a token of Roadstead
     List,
+    /// Show a sign-in rule
+    Show {
+        /// The rule, as shown in the first column of `sign-in list`
+        rule: String,
+    },
     /// Admit the jobs, pods or people whose token has certain claims
     #[command(long_about = ADD_ABOUT)]
     Create(Box<Flags>),
@@ -96,6 +101,7 @@ fn claim(text: &str) -> Result<(String, String), &'static str> {
 pub async fn run(api: &Api, command: Command) -> Result {
     match command {
         Command::List => {}
+        Command::Show { rule } => return show(api, &rule).await,
         Command::Create(flags) => add(api, *flags).await?,
         Command::Delete { rule } => remove(api, &rule).await?,
     }
@@ -109,7 +115,36 @@ async fn gitlab(api: &Api) -> Result<Option<GitLab>> {
     }
 }
 
+const HEADINGS: [&str; 5] = ["RULE", "TOKEN", "CLAIMS", "GROUP", "ROLE"];
+
+/// The sign-in rules of both kinds.
+struct Listing {
+    /// The cells of each rule, and the rule as JSON.
+    rules: Vec<(Vec<String>, Value)>,
+    /// The API's responses.
+    json: Value,
+}
+
 async fn list(api: &Api) -> Result {
+    let Listing { rules, json } = load(api).await?;
+    let text = if rules.is_empty() {
+        "Only tokens of Roadstead are accepted; see `roadstead sign-in create --help`.\n".to_owned()
+    } else {
+        aligned(&HEADINGS, rules.into_iter().map(|(cells, _)| cells))
+    };
+    Ok(CommandOutput::new(text, json))
+}
+
+async fn show(api: &Api, rule: &str) -> Result {
+    let rule = cell(rule);
+    let found = load(api).await?.rules.into_iter().find(|(cells, _)| cells[0] == rule);
+    let (cells, json) = found.with_context(|| format!("there is no rule `{rule}`; see `roadstead sign-in list`"))?;
+
+    let lines = HEADINGS.iter().zip(cells).map(|(heading, value)| format!("{heading:<6}  {value}\n"));
+    Ok(CommandOutput::new(lines.collect::<String>(), json))
+}
+
+async fn load(api: &Api) -> Result<Listing> {
     let providers = api.call("list the identity providers", v1::LIST_IDENTITY_PROVIDERS).await?;
     let rules = api.call("list the claim rules", v1::LIST_CLAIM_RULES).await?;
     let gitlab = gitlab(api).await?;
@@ -117,28 +152,26 @@ async fn list(api: &Api) -> Result {
 
     let group = |group: &GroupName| group.to_string().parse().map_or_else(|_| cell(group), |id| names.group(id));
     let mut lines = Vec::new();
-    for (id, rule) in rules.iter().map(|rule| (rule.id, &rule.settings)) {
+    for stored in rules.iter() {
+        let rule = &stored.settings;
         let provider = providers.iter().find(|provider| provider.id == rule.provider_id);
         let token = provider
             .map(|provider| format!("ID token of {} for {}", provider.settings.issuer, provider.settings.audience))
             .unwrap_or_default();
         let claims = joined(rule.claims.iter().map(|(name, pattern)| format!("{name}={pattern}")));
-        lines.push(vec![cell(id), cell(token), claims, group(&rule.group_id), cell(rule.role)]);
+        lines.push((vec![cell(stored.id), cell(token), claims, group(&rule.group_id), cell(rule.role)], json!(stored)));
     }
     for GitLabSpec { url, rules } in gitlab.iter().map(|instance| &instance.settings) {
-        lines.extend(rules.iter().map(|ProjectRule { project, group_id, role }| {
+        lines.extend(rules.iter().map(|rule| {
+            let ProjectRule { project, group_id, role } = rule;
             let [token, claims] = [format!("job token of {url}"), format!("project={project}")].map(cell);
-            vec![cell(project), token, claims, group(group_id), cell(role)]
+            (vec![cell(project), token, claims, group(group_id), cell(role)], json!(rule))
         }));
     }
 
-    let text = if lines.is_empty() {
-        "Only tokens of Roadstead are accepted; see `roadstead sign-in create --help`.\n".to_owned()
-    } else {
-        aligned(&["RULE", "TOKEN", "CLAIMS", "GROUP", "ROLE"], lines.into_iter())
-    };
     let (providers, rules) = (providers.into_json(), rules.into_json());
-    Ok(CommandOutput::new(text, json!({ "identity_providers": providers, "claim_rules": rules, "gitlab": gitlab })))
+    let json = json!({ "identity_providers": providers, "claim_rules": rules, "gitlab": gitlab });
+    Ok(Listing { rules: lines, json })
 }
 
 async fn add(api: &Api, flags: Flags) -> Result<()> {

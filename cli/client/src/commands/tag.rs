@@ -21,6 +21,7 @@ use crate::output::{CommandOutput, cell, time};
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
     /// List the digests that a tag has pointed to, and show which one a pull gets
+    #[command(aliases = ["show", "view", "list"])]
     History(Image),
     /// Put a tag back to an earlier digest, in all registries of the group
     Pin {

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use anyhow::ensure;
-use roadstead_api::{GroupName, Teams, v1};
+use roadstead_api::{GroupName, Rule, Teams, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::text_forms::aligned;
+use roadstead_proto::configuration::team::TeamPattern;
 use serde_json::json;
 
 use crate::consent::Acceptance;
@@ -88,10 +89,39 @@ pub async fn run(api: &Api, command: Command) -> Result {
         Command::Delete { target, acceptance } => {
             let name = target.name.clone();
             let (group, _) = existing(api, target).await?;
-            store(api, group, name.clone(), Vec::new(), &acceptance).await?;
-            Ok(CommandOutput::new(format!("Deleted team `{}`.\n", cell(&name)), json!({ "deleted": name })))
+            delete(api, group, name, &acceptance).await
         }
     }
+}
+
+/// Deletes a team, and lists the webhooks and rules that still refer to it.
+async fn delete(api: &Api, group: GroupName, name: String, acceptance: &Acceptance) -> Result {
+    let names_team = |patterns: &[String]| {
+        patterns.iter().any(|text| text.parse::<TeamPattern>().is_ok_and(|pattern| pattern.selects(&name, &name)))
+    };
+    let webhooks = api.call("list the webhooks", v1::LIST_WEBHOOKS.id(group.clone())).await?.into_value();
+    let webhooks: Vec<String> =
+        webhooks.into_iter().filter(|webhook| names_team(&webhook.teams)).map(|webhook| webhook.name).collect();
+    let rules = api.call("list the rules", v1::LIST_GROUP_RULES.id(group.clone())).await?;
+    let rules: Vec<String> = rules
+        .iter()
+        .filter(|rule| names_team(rule.teams.as_deref().unwrap_or_default()))
+        .map(Rule::to_string)
+        .collect();
+
+    store(api, group, name.clone(), Vec::new(), acceptance).await?;
+
+    let mut text = format!("Deleted team `{}`.\n", cell(&name));
+    for (noun, references) in [("webhook", &webhooks), ("rule", &rules)] {
+        if !references.is_empty() {
+            text += &format!(
+                "\nThese {noun}s still name the team, and may no longer apply to its members. Change them with \
+                 `roadstead {noun} update`:\n"
+            );
+            text.extend(references.iter().map(|reference| format!("  {}\n", cell(reference))));
+        }
+    }
+    Ok(CommandOutput::new(text, json!({ "deleted": name, "webhooks": webhooks, "rules": rules })))
 }
 
 async fn load(api: &Api, group: Option<GroupName>) -> Result<(GroupName, Members)> {

@@ -48,6 +48,11 @@ pub enum Command {
         #[arg(long)]
         group: Option<GroupName>,
     },
+    /// Show a token, without its secret
+    Show {
+        /// The token, by ID or name
+        token: String,
+    },
     /// Create a token; its value is shown only once
     Create {
         /// Its name, unique in its group
@@ -62,10 +67,16 @@ pub enum Command {
         #[arg(long, value_name = "NAME", conflicts_with = "role")]
         check: Option<String>,
         /// Time until it expires, or `never` [default: 90d]
-        #[arg(long, value_name = "DURATION", value_parser = lifetime)]
+        #[arg(long, visible_alias = "ttl", value_name = "DURATION", value_parser = lifetime)]
         expires_in: Option<Lifetime>,
         #[command(flatten)]
         consent: Consent,
+    },
+    /// Explain how to replace a token, which cannot be changed
+    #[command(hide = true)]
+    Update {
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true, hide = true)]
+        arguments: Vec<String>,
     },
     /// Revoke a token
     Revoke {
@@ -87,7 +98,7 @@ pub struct RotateFlags {
     #[arg(long, value_name = "DURATION")]
     overlap: Option<DurationText>,
     /// Time until the new secret expires, or `never` [default: the lifetime of the current secret]
-    #[arg(long, value_name = "DURATION", value_parser = lifetime)]
+    #[arg(long, visible_alias = "ttl", value_name = "DURATION", value_parser = lifetime)]
     expires_in: Option<Lifetime>,
     /// Write the new secret to this file instead of showing it
     #[arg(long, value_name = "FILE")]
@@ -126,6 +137,16 @@ pub async fn run(api: &Api, command: Command) -> Result {
             let none = "No tokens; create one with `roadstead token create NAME`.";
             CommandOutput::list(&names.columns(&COLUMNS), all, none)
         }
+        Command::Show { token } => {
+            let token = identify::<Token>(api, &token).await?;
+            let found = api.call(format!("show token {token}"), v1::SHOW_TOKEN.id(token.id)).await?;
+            CommandOutput::one(&Names::of_groups(api).await?.columns(&COLUMNS), found)
+        }
+        Command::Update { .. } => bail!(InputError::Invalid(
+            "a token cannot be updated. To change when it expires, run `roadstead token rotate NAME --expires-in \
+             DURATION`. To change its name, role or group, create a new token and revoke the old one"
+                .to_owned()
+        )),
         Command::Create { name, group, role, check, expires_in, consent } => {
             let is_default = ["default", "1"].contains(&&*group.to_string());
             consent.ask((role == Role::Admin && !is_default).then(|| admin_of_all(&group)))?;

@@ -18,6 +18,7 @@ use crate::output::{CommandOutput, cell, time};
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
     /// Show the images that are downloaded regularly, and the result of the last run
+    #[command(alias = "list")]
     Show(Scope),
     /// Set the images that are downloaded regularly; replaces the previous list
     #[command(alias = "create")]

@@ -12,7 +12,7 @@ use roadstead_proto::text::{count, shell_word};
 use serde_json::json;
 
 use crate::consent::Consent;
-use crate::error::{InputError, Result};
+use crate::error::{ClientError, InputError, Result};
 use crate::find;
 use crate::output::{Column, CommandOutput, cell, joined, optional, time_or, yes_or_no};
 
@@ -33,6 +33,8 @@ pub enum Command {
         #[arg(long)]
         group: Option<GroupName>,
     },
+    /// Show a webhook and its delivery status
+    Show(Target),
     /// Create a webhook; its address is a secret, and is read from standard input
     Create {
         #[command(flatten)]
@@ -139,6 +141,15 @@ pub async fn run(api: &Api, command: Command) -> Result {
             let group = find::group(api, group).await?;
             let all = api.call("list the webhooks", v1::LIST_WEBHOOKS.id(group)).await?;
             CommandOutput::list(&COLUMNS, all, "No webhooks; add one with `roadstead webhook create NAME`.")
+        }
+        Command::Show(Target { name, group }) => {
+            let group = find::group(api, group).await?;
+            let all = api.call("list the webhooks", v1::LIST_WEBHOOKS.id(group)).await?;
+            let Some(index) = all.iter().position(|webhook| webhook.name == name) else {
+                let advice = "; see `roadstead webhook list`".to_owned();
+                bail!(ClientError::Absent { kind: "webhook", name: cell(&name), advice })
+            };
+            CommandOutput::one(&COLUMNS, all.take(index))
         }
         Command::Create { target: Target { name, group }, teams, moves, consent } => {
             let address = Some(read_address()?);

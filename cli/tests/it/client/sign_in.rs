@@ -69,6 +69,9 @@ async fn a_backup_on_request_has_the_newest_change() {
     let console = Console::new().await;
     console.does(&words("registry create newest"));
     let name = console.json(&["backup"])["name"].as_str().unwrap().to_owned();
+    let listed = console.json(&["backup", "list"]);
+    assert!(listed.as_array().unwrap().iter().any(|backup| backup["name"] == name), "{listed}");
+
     let Console { world, roadstead } = console;
     roadstead.kill();
     std::fs::remove_dir_all(world.data("node")).unwrap();

@@ -51,3 +51,54 @@ async fn a_registry_is_created_like_another() {
     assert_eq!(upstreams.collect::<Vec<_>>(), [json!(2), json!(1)]);
     assert_eq!(copy["official_images"], true);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deleting_a_team_lists_the_webhooks_and_rules_that_name_it() {
+    let console = Console::new().await;
+    for team in ["shop", "data"] {
+        console.does(&["team", "create", team, &format!("acme/{team}-*")]);
+        console.does(&["rule", "create", &format!("warn ** for {team}"), "--yes"]);
+        let create = console.command(&["webhook", "create", &format!("{team}-chat"), "--team", team]);
+        assert_eq!(run_with_input(create, "http://127.0.0.1:1/hook").code, Some(0));
+    }
+    assert_eq!(console.json(&["webhook", "show", "data-chat"])["teams"], json!(["data"]));
+
+    let printed = console.does(&["team", "delete", "shop", "--yes"]);
+
+    assert!(printed.contains("shop-chat") && printed.contains("warn ** for shop"), "{printed}");
+    assert!(!printed.contains("data"), "{printed}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tokens_rules_and_groups_can_be_shown() {
+    let console = Console::new().await;
+    console.does(&["token", "create", "ci", "--ttl", "never"]);
+    console.does(&["rule", "create", "warn **", "--reason", "a test", "--yes"]);
+
+    let token = console.json(&["token", "show", "ci"]);
+    assert_eq!((&token["name"], &token["expires_at"]), (&json!("ci"), &json!(null)));
+    assert_eq!(console.json(&["rule", "view", "1"])["reason"], "a test");
+    assert_eq!(console.json(&["group", "show", "default"])["id"], 1);
+
+    console.does(&["sign-in", "create", "gitlab-job", "project=shop/**", "--issuer", "https://gitlab.example.com"]);
+    assert_eq!(console.json(&["sign-in", "show", "shop/**"])["role"], "reader");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wrong_guess_is_answered_with_advice() {
+    let console = Console::new().await;
+    assert!(console.fails(64, &["token", "update", "ci", "--role", "admin"]).contains("token rotate"));
+    assert!(console.fails(1, &["webhook", "show", "chat"]).contains("roadstead webhook list"));
+    assert!(console.fails(1, &["webhook", "delete", "chat"]).contains("the group has no webhook named `chat`"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn who_accepts_the_short_digests_that_it_prints() {
+    let console = Console::new().await;
+    console.use_the_image().await;
+    let digest = console.world.image.digest();
+    console.until(|| console.json(&["image", "who", digest])["pullers"] != json!([])).await;
+
+    let short = &digest["sha256:".len()..][..12];
+    assert_eq!(console.json(&["image", "who", short])["pullers"][0]["digest"], digest);
+}

@@ -252,7 +252,7 @@ impl ManagementWorld {
             "showImage" => Case::new(About::Group, format!("{}?image=a", filled(&registry.to_string())), None),
             "purgeImage" => of(upstream, Some(json!({ "image": "a" }))),
             "showWarmUp" | "deleteWarmUp" => of(registry, None),
-            "scrubStorage" | "takeOverStorage" | "createBackup" => admins(plain, None),
+            "scrubStorage" | "takeOverStorage" | "listBackups" | "createBackup" => admins(plain, None),
             "createSigningKey" | "resealSecrets" | "collectGarbage" | "rotateAdminToken" => {
                 admins(plain, Some(json!({})))
             }

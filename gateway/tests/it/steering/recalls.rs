@@ -143,7 +143,7 @@ async fn only_an_admins_recall_reaches_another_group_and_none_reveals_its_images
     office.admin().post("/api/v1/groups/2/verdicts/recall", everywhere).await;
     assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
     let undo = office.maintainer().post(&format!("{VERDICTS}/undo"), json!({ "digests": [image(2).digest()] })).await;
-    undo.refused("digests", &format!("has {}, on which there is no verdict of this group alone", image(2).digest()));
+    undo.refused("base", &format!("{} was not recalled or released for this group alone", image(2).digest()));
 }
 
 #[tokio::test]

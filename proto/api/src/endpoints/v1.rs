@@ -15,10 +15,10 @@ use crate::{
     ImageDetailsQuery, ImagePurgeFields, ImageQuery, Images, Link, LoginToken, NewToken, PullLimitUse, Pulled,
     PulledQuery, Pullers, PullersQuery, PurgedImage, Recall, Record, Refusals, Release, Resealed, RotateToken, Rule,
     RuleChange, RuleTrial, RuleTrialQuery, Savings, SavingsQuery, ScheduledWarmUp, Scrub, Secrets, SharedLinkFields,
-    SigningKey, Storage, StorageQuery, Teams, Token, TokenSpec, Traffic, TrafficFilter, TrafficQuery, UndoVerdicts,
-    UnlinkedUpstreamFields, UpstreamOrder, UpstreamSpec, Usage, UsageQuery, VerdictEffects, VoidChecks, VoidedChecks,
-    WarmUpFields, WarmUpSpec, WarmedImage, Webhook, WebhookChange, WebhookName, WebhookSecret, WebhookSpec, Why,
-    WhyQuery,
+    SigningKey, Storage, StorageQuery, StoredBackup, Teams, Token, TokenSpec, Traffic, TrafficFilter, TrafficQuery,
+    UndoVerdicts, UnlinkedUpstreamFields, UpstreamOrder, UpstreamSpec, Usage, UsageQuery, VerdictEffects, VoidChecks,
+    VoidedChecks, WarmUpFields, WarmUpSpec, WarmedImage, Webhook, WebhookChange, WebhookName, WebhookSecret,
+    WebhookSpec, Why, WhyQuery,
 };
 
 // Groups, and the caller.
@@ -286,6 +286,9 @@ pub const TAKE_OVER_STORAGE: Endpoint<(), (), ()> = Endpoint::put(
 )
 .role(Role::Admin)
 .success(StatusCode::NO_CONTENT);
+pub const LIST_BACKUPS: Endpoint<(), (), Vec<StoredBackup>> =
+    Endpoint::get("listBackups", "/api/v1/storage/backups", "List the backups that can be restored, newest first")
+        .role(Role::Admin);
 pub const CREATE_BACKUP: Endpoint<(), (), Backup> =
     Endpoint::post("createBackup", "/api/v1/storage/backups", "Write a backup of the metadata now").role(Role::Admin);
 pub const LIST_IMAGES: Endpoint<(), ImageQuery, Images> =

@@ -70,6 +70,15 @@ pub struct Backup {
     pub bytes: u64,
 }
 
+/// A complete backup in the object store that the cluster's secret key can decrypt.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct StoredBackup {
+    /// The name to pass to `--restore`. It ends with `-manual` or `-recall` unless the backup was scheduled.
+    pub name: String,
+    /// When the backup began.
+    pub created_at: Time,
+}
+
 /// A connected gateway.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterGateway {

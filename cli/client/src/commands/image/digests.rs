@@ -1,4 +1,4 @@
-//! Resolves the arguments of `image recall` and `verdict delete` to full digests.
+//! Resolves the arguments of `image recall`, `image who` and `verdict delete` to full digests.
 //!
 //! A verdict on the wrong digest would look like a success, so an argument with more than one meaning is an error.
 
@@ -125,6 +125,23 @@ impl DigestArguments {
         }
         Ok(ResolvedDigests { digests, group, all_groups })
     }
+}
+
+/// Expands the argument of `image who` if it is a short digest. Anything else is left for the server to parse.
+pub(super) async fn expand_if_short(api: &Api, text: String, group: Option<&GroupName>) -> Result<String> {
+    let digits = match Argument::parse(&text) {
+        Ok(Argument::Short(digits)) => digits,
+        Ok(Argument::Digest(digest)) if !text.contains('@') => return Ok(digest.to_string()),
+        _ => return Ok(text),
+    };
+
+    let known = if let Some(group) = group {
+        known_digests(api, group, false).await?
+    } else {
+        let own_group = GroupName::Id(api.call("find the token's group", v1::WHOAMI).await?.group_id);
+        known_digests(api, &own_group, true).await?
+    };
+    expand(&digits, &known)
 }
 
 /// The digests that `image who` and `verdict list` can show.

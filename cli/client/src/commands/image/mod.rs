@@ -21,6 +21,7 @@ pub enum Command {
     /// List the cached images, with their sizes and their pulls in 30 days
     List(list::ListFlags),
     /// Explain where an image would come from, whether it is fresh, and who may pull it
+    #[command(aliases = ["show", "view", "get", "describe", "inspect"])]
     Explain {
         /// The image as for `docker pull`, such as alpine:3.20, or the whole pull command
         #[arg(required = true)]

@@ -7,6 +7,7 @@ use roadstead_cli_common::api::Api;
 use roadstead_proto::text::{count, short_id};
 use serde_json::json;
 
+use super::digests::expand_if_short;
 use crate::commands::usage;
 use crate::error::Result;
 use crate::find::ImageNames;
@@ -28,7 +29,7 @@ pub struct Filter {
 
 #[derive(Debug, clap::Args)]
 pub struct Flags {
-    /// A digest, a finding of a check, or an image as for `docker pull`; without a tag, all tags
+    /// A digest (at least its first 12 digits), a finding such as a CVE, or an image; an image without a tag matches all tags
     #[arg(value_name = "DIGEST|CVE-…|IMAGE")]
     image: String,
     #[command(flatten)]
@@ -88,6 +89,7 @@ const COLUMNS: [Column<Puller>; 8] = [
 ];
 
 pub(super) async fn run(api: &Api, Flags { image, filter, group, csv }: Flags) -> Result {
+    let image = expand_if_short(api, image, group.as_ref()).await?;
     let answer = filter.read(api, Some(image), group).await?;
     if csv {
         eprint!("{}", incomplete(&answer));

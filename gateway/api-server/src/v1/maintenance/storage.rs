@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_api::{Backup, DamagedObject, Garbage, GarbageFields, Scrub, v1};
+use roadstead_api::{Backup, DamagedObject, Garbage, GarbageFields, Scrub, StoredBackup, v1};
 use roadstead_proto::metadata::MetaError;
 use roadstead_upkeep::backups::{BackupError, BackupKind};
 use roadstead_upkeep::store_space::{ListedObjects, OwnerError, ScrubError};
@@ -29,8 +29,20 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::with(v1::COLLECT_GARBAGE, collect_garbage),
         Route::new(v1::SCRUB, scrub),
         Route::new(v1::TAKE_OVER_STORAGE, take_over),
+        Route::new(v1::LIST_BACKUPS, list_backups),
         Route::new(v1::CREATE_BACKUP, back_up),
     ]
+}
+
+async fn list_backups(call: MaintenanceCall) -> Result<Reply, ApiError> {
+    let names = call.services.backups.list().await.map_err(|error| {
+        tracing::warn!(error = &error as &dyn std::error::Error, "cannot list the backups");
+        ApiError::Unavailable("the object store could not be read; see the gateway's log for the cause")
+    })?;
+
+    let backups: Vec<_> =
+        names.into_iter().map(|name| StoredBackup { name: name.to_string(), created_at: name.time().into() }).collect();
+    Reply::json(&backups)
 }
 
 async fn back_up(call: MaintenanceCall) -> Result<Reply, ApiError> {

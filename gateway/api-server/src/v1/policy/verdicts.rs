@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use roadstead_api::spec::WHOLE_OBJECT;
 use roadstead_api::{DigestVerdict, Puller, Pullers, Recall, Release, TagFallback, UndoVerdicts, VerdictEffects, v1};
 use roadstead_cache::admission::facts::tag_evidence;
 use roadstead_metadata::snapshot::Snapshot;
@@ -89,8 +90,8 @@ async fn undo(call: ReportCall, request: UndoVerdicts) -> Result<Reply, ApiError
     if let Some(digest) = digests.first()
         && !digests.iter().any(has_verdict)
     {
-        let scope = if request.all_groups { "for all groups" } else { "of this group alone" };
-        return Err(ApiError::field("digests", format_args!("has {digest}, on which there is no verdict {scope}")));
+        let scope = if request.all_groups { "for all groups" } else { "for this group alone" };
+        return Err(ApiError::field(WHOLE_OBJECT, format_args!("{digest} was not recalled or released {scope}")));
     }
     change(call, group, Vec::new(), digests).await
 }
@@ -164,9 +165,9 @@ async fn refuse_blobs(call: &ReportCall, group: Option<GroupId>, digests: &[Dige
     let images = newest_available(|consistency| call.common.meta.images(group, digests, consistency)).await?;
     let Some(blob) = images.blobs.first() else { return Ok(()) };
     Err(ApiError::field(
-        "digests",
+        WHOLE_OBJECT,
         format_args!(
-            "has {blob}, which is an image ID or a layer. A recall needs the digest of a manifest, which `docker image \
+            "{blob} is an image ID or a layer. A recall needs the digest of a manifest, which `docker image \
              inspect` lists under RepoDigests and `roadstead tag history` shows for a tag"
         ),
     ))

@@ -1,5 +1,6 @@
 //! The handlers that list, add, change, delete and test the webhooks of a group.
 
+use roadstead_api::spec::WHOLE_OBJECT;
 use roadstead_api::{self as api, WebhookChange, WebhookName, WebhookSecret, WebhookSpec, v1};
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::team::TeamPattern;
@@ -98,7 +99,8 @@ fn parse_teams(teams: &[String]) -> Result<Vec<TeamPattern>, ApiError> {
 async fn find_webhook(call: &SettingsCall, name: &str) -> Result<(GroupId, Webhook), ApiError> {
     let group = call.group(&call.configuration().await?)?;
     let webhook = group.webhooks.into_iter().find(|hook| hook.name == name);
-    Ok((group.id, webhook.ok_or_else(|| ApiError::field("name", "is not that of a webhook of the group"))?))
+    let missing = || ApiError::field(WHOLE_OBJECT, format_args!("the group has no webhook named `{name}`"));
+    Ok((group.id, webhook.ok_or_else(missing)?))
 }
 
 async fn delete(call: SettingsCall, WebhookName { name }: WebhookName) -> Result<Reply, ApiError> {
