@@ -7,11 +7,13 @@ use super::CommandLine;
 
 const INTRODUCTION: &str = "# Commands
 
-`roadstead help COMMAND` prints the same, with longer explanations. The exit code is 0 for success, 1 for a failure, and 64 for an invalid
-command line or configuration.
+This page lists every `roadstead` command and its options. For longer explanations, run `roadstead help COMMAND`.
 
-Commands are a noun and a verb. The shared verbs also accept synonyms: `list` (`ls`), `show` (`view`, `get`, `describe`), `create` (`add`),
-`update` (`edit`, `set`) and `delete` (`remove`, `rm`). Every command that changes something accepts `--yes`.
+Most commands consist of a noun and a verb, as in `roadstead upstream list`. The common verbs have synonyms: `list`
+(`ls`), `show` (`view`, `get`, `describe`), `create` (`add`), `update` (`edit`, `set`) and `delete` (`remove`, `rm`).
+Every command that changes something accepts `--yes`, which skips its confirmation prompt.
+
+The exit code is 0 on success, 1 on failure, and 64 if the command line or the configuration is invalid.
 
 The commands that manage a running server share these options:
 ";
@@ -52,7 +54,7 @@ fn sections(parent: &Command, heading: &str, shared: &[String]) -> String {
         if command.has_subcommands() {
             text += &sections(command, &heading, shared);
         } else if command.get_arguments().any(|argument| argument.get_id() == "check_config") {
-            text += "\nIt takes [the server settings](configuration.md), and:\n";
+            text += "\nIt accepts [the server settings](configuration.md) and these options:\n";
             let others = command.get_arguments().filter(|argument| {
                 ["config", "check_config", "upstreams", "restore"].contains(&argument.get_id().as_str())
             });

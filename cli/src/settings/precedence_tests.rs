@@ -156,11 +156,19 @@ mod reference {
 
     const INTRODUCTION: &str = "# Configuration
 
-Each setting is a key in the TOML file of `--config`, a flag, and an environment variable. A flag overrides the variable, and the variable
-overrides the key. An unknown key is an error. `--check-config` validates the settings and prints them.
-[`deploy/config`](../../deploy/config) has a commented file for each role.
+This page lists the settings of `roadstead serve`, `roadstead gateway` and `roadstead node`. For a commented example
+file for each of them, see [`deploy/config`](../../deploy/config).
 
-Two secrets can be passed as variables in place of their files: `ROADSTEAD_ADMIN_TOKEN` and `ROADSTEAD_SECRET_KEY`.
+You can provide each setting in three ways. In order of precedence, they are:
+
+1. A flag, such as `--listen`.
+2. An environment variable, such as `ROADSTEAD_LISTEN`.
+3. A key in the TOML file that you pass with `--config`, such as `listen`. Unknown keys are an error.
+
+To validate the settings and print them without starting the server, pass `--check-config`.
+
+The admin token and the secret key are normally read from files. You can pass their values in `ROADSTEAD_ADMIN_TOKEN`
+and `ROADSTEAD_SECRET_KEY` instead.
 ";
 
     /// The options of a role. Its example file has the tables of the keys; another test compares that file with the options.
@@ -190,7 +198,7 @@ Two secrets can be passed as variables in place of their files: `ROADSTEAD_ADMIN
         }
         // Lists of tables have no flags, and so no help texts.
         for (table, end, about) in [
-            ("[[upstream]]", "\n[[upstream]]", "An upstream for the first start, or for `roadstead apply`."),
+            ("[[upstream]]", "\n[[upstream]]", "An upstream that the first start or `roadstead apply` creates."),
             ("[[upstream_connection]]", "\n# Blobs are stored", "TLS and HTTP settings for one host."),
         ] {
             let keys = SERVE.split_once(&format!("{table}\n")).unwrap().1.split_once(end).unwrap().0;

@@ -9,7 +9,9 @@ use crate::world::ServerFixture;
 
 const INTRODUCTION: &str = "# Endpoints
 
-[API conventions](api.md) covers authentication, pagination and errors. Every server has the complete schemas at `/api/openapi.json`.
+This page lists the requests of the management API, followed by [the types that they return](#response-types). For
+authentication, pagination and errors, see [API conventions](api.md). The complete schemas are in the OpenAPI document,
+which every server provides at `/api/openapi.json`.
 ";
 
 fn members(object: &Value) -> BTreeMap<&String, &Value> {

@@ -20,10 +20,11 @@ const TARGET_LABELS: [&str; 5] = ["job", "instance", "cluster", "namespace", "po
 
 const INTRODUCTION: &str = "# Metrics
 
-[Monitor Roadstead](../running/monitoring.md) explains how to scrape them. `roadstead serve` has the metrics of a gateway.
+This page lists the Prometheus metrics that gateways and nodes export. `roadstead serve` exports the same metrics as a
+gateway. To set up scraping and alerts, see [Monitor Roadstead](../running/monitoring.md).
 
-Names, types and label names are stable: a release removes or renames one only after an earlier changelog has announced that. Some series
-appear with their first event. No label contains an image name or a client address.
+Metric names, types and label names are stable: none is removed or renamed unless the changelog of an earlier release
+has announced it. Some series appear only after their first event. Labels never contain image names or client addresses.
 ";
 
 /// The type and the label names of each metric.

@@ -33,17 +33,17 @@ macro_rules! lines {
 pub(crate) use lines;
 
 const HEAD: &str = "# Faults\n\n\
-    Upstream, storage and client faults, with the result for the client, whether the content is stored, and \
-    the number of upstream requests. Each line is a test in `gateway/tests/it/faults/`; its name is in the \
-    last column. This page is generated from the tests by `cargo xtask golden`, \
-    and a test fails if it is not up to date.\n\n\
-    After each test the fault is removed and the clock advances. The same gateway then has to serve the \
-    content completely: without the upstream if the content was stored, otherwise by a new download. After a \
-    drain no task and no temporary file may be left, and a restarted gateway has to serve the content too. \
-    Unless stated otherwise, the layer has 9,000,000 bytes and the store is a directory. \"cut\" means that \
-    the connection is aborted, so that the client detects an incomplete body.\n\n\
-    Upstream faults of such a layer are tested a second time, with a bucket, a disk tier, and an upstream so slow that \
-    the download continues by several connections. Only the number of requests may differ.\n";
+    This page lists the upstream, storage and client faults that a gateway is tested against. Each row shows what \
+    the client gets, whether the content is stored, and how many requests reach the upstream. The last column names \
+    the test in `gateway/tests/it/faults/`. `cargo xtask golden` generates this page from those tests, and a test \
+    fails if the page is out of date.\n\n\
+    Unless a row says otherwise, the layer is 9,000,000 bytes long and the store is a directory. \"Cut\" means that \
+    the gateway aborts the connection, so that the client can tell that the body is incomplete.\n\n\
+    Every test also checks recovery. It removes the fault and advances the clock, after which the same gateway must \
+    serve the complete content: from the cache if it was stored, and otherwise by downloading it again. No task or \
+    temporary file may remain after the gateway has drained, and a restarted gateway must serve the content too.\n\n\
+    Upstream faults that affect this layer are tested a second time with a bucket, a disk tier, and an upstream that \
+    is slow enough for the download to switch to parallel ranges. Only the number of requests may differ.\n";
 
 fn page() -> String {
     let mut page = HEAD.to_owned();
@@ -54,7 +54,7 @@ fn page() -> String {
         storage::documented_faults(),
         clients::documented_faults(),
     ] {
-        let _ = write!(page, "\n## {title}\n\n| fault | result for the client | stored | upstream requests | test |\n");
+        let _ = write!(page, "\n## {title}\n\n| Fault | Result for the client | Stored | Upstream requests | Test |\n");
         page.push_str("|---|---|---|---|---|\n");
         for DocumentedFault { test, fault, client, stored, requests } in lines {
             let _ = writeln!(page, "| {fault} | {client} | {stored} | {requests} | `{test}` |");
