@@ -62,7 +62,7 @@ const EXAMPLES: &[(&str, bool, Script)] = &[
     ("401 for this repository", false, |to, sent| gitea(to, sent, Issue("a"))),
     ("403 with the code `DENIED` for this", true, |to, sent| basic(to, sent, Pass, Code(403, "DENIED"))),
     ("403 with the code `DENIED` for this", true, |to, _| tokens(to, Issue("a"), Code(403, "DENIED"))),
-    ("its token endpoint gives no token", false, |to, _| tokens(to, Issue("a"), Code(403, "DENIED"))),
+    ("the token endpoint refuses", false, |to, _| tokens(to, Issue("a"), Code(403, "DENIED"))),
     ("412, 451", false, |_, _| Code(451, "DENIED")),
     ("508", false, |_, _| Code(508, "UNSUPPORTED")),
     ("a signed schema 1", false, |_, _| Text(200, SCHEMA_1)),
@@ -70,7 +70,7 @@ const EXAMPLES: &[(&str, bool, Script)] = &[
     ("429", true, |to, _| if to == Root { Page(429) } else { Code(404, "NAME_UNKNOWN") }),
     ("5xx", false, |_, _| Page(503)),
     ("no connection", false, |_, _| Disconnect),
-    ("no answer in time", false, |_, _| Silence),
+    ("no response before the timeout", false, |_, _| Silence),
     ("the stored credentials", true, |_, _| AskForPassword),
     ("the stored credentials", true, |to, _| open(to, AskForPassword)),
     ("the stored credentials", true, |to, sent| gitea(to, sent, Text(401, "Failed to authenticate user"))),
@@ -120,7 +120,7 @@ async fn deviation(row: &[&str], has_credentials: bool, script: Script, path: &s
     for outcome in row[2].split('`').skip(1).step_by(2) {
         is_counted |= gateway.counted("roadstead_upstream_requests_total", &format!("outcome=\"{outcome}\"")).await;
     }
-    let gets = if answer.status.is_success() { "the answer of the next" } else { answer.status.as_str() };
+    let gets = if answer.status.is_success() { "the next upstream's" } else { answer.status.as_str() };
     let is_same = row[1].starts_with(means) && is_counted && row[3].starts_with(gets);
     (!is_same).then(|| format!("{path}: {means}, {gets}, counted as documented: {is_counted}"))
 }

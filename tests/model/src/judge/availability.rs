@@ -16,21 +16,23 @@ use crate::settings::{Seconds, Upstream};
 pub(super) const PROMISES: &[AnswerPromise] = &[
     Promise {
         name: "not found",
-        quote: "not cached, no upstream has it | 404; cached for 10 s … If the image has moved, delete its old cache entry",
+        quote: "Not cached, and no upstream has it | 404, which is cached for 10 seconds … \
+                If the image has moved, delete its old cache entry",
         check: not_found,
     },
     Promise {
         name: "fault",
-        quote: "not cached, an upstream fails | 429, 502, 503 or 504 with `Retry-After` … \
-                Only content that is requested by digest is then taken from the next upstream that has it … \
-                from the last upstream, 404 with `Retry-After` … New credentials are used at once. … \
-                The wait ends at all gateways within two seconds if a sign-in with these credentials works … \
-                a client that disconnects does not cancel the download … the download continues at the same byte",
+        quote: "Not cached, and an upstream fails | 429, 502, 503 or 504 with `Retry-After` … \
+                requested by digest cannot differ, so it is taken from the next upstream that has it … \
+                404 with `Retry-After` if it was the last upstream … New credentials are used immediately. … \
+                If a sign-in with the existing credentials succeeds … \
+                the pause ends on all gateways within two seconds … \
+                a client that disconnects does not cancel the download … the download resumes where it stopped",
         check: fault,
     },
     Promise {
         name: "form of errors",
-        quote: "Errors have the format of the distribution specification.",
+        quote: "Errors are returned to clients in the format of the OCI distribution specification.",
         check: |case| {
             only_if(case.answer.status >= 400 && case.question.method == Method::GET)?;
             let error = serde_json::from_str::<Value>(&case.answer.error);
@@ -44,20 +46,20 @@ pub(super) const PROMISES: &[AnswerPromise] = &[
     },
     Promise {
         name: "copy of a tag",
-        quote: "the cached copy, for up to seven more days … the cached copy, for a day (`on_not_found`) … \
+        quote: "The cached copy, for up to seven more days … The cached copy, for a day (`on_not_found`) … \
                 If a higher upstream fails during that lookup, the cached copy is served. … \
-                Each pull selects among the copies by the order and the rules that apply then.",
+                Every pull chooses among these copies according to the current order and rules.",
         check: copy_of_tag,
     },
     Promise {
         name: "copy by digest",
         quote: "Content that is addressed by digest never becomes stale and is not revalidated. … \
-                A layer that images of two upstreams have is recorded for both when it is pulled",
+                If images from two upstreams share a layer, a pull records the layer for both",
         check: copy_by_digest,
     },
     Promise {
         name: "complete image",
-        quote: "So the image is complete for an outage, also if the client already had some of its layers.",
+        quote: "the whole image is available during an outage, even if the client already had some of its layers",
         check: complete_image,
     },
     Promise {
@@ -67,17 +69,13 @@ pub(super) const PROMISES: &[AnswerPromise] = &[
     },
     Promise {
         name: "copy of referrers",
-        quote: "the last answer is served without a time limit, also after a restart",
+        quote: "the last response is served indefinitely, even after a restart",
         check: copy_of_referrers,
     },
-    Promise {
-        name: "hit",
-        quote: "the tag is fresh | from the cache, without an upstream request | `hit`",
-        check: hit,
-    },
+    Promise { name: "hit", quote: "Fresh | Served from the cache, without an upstream request | `hit`", check: hit },
     Promise {
         name: "short wait",
-        quote: "A request for which a stale copy exists waits at most two seconds for the upstream lookup. … it is four seconds",
+        quote: "If a stale copy exists, a request waits at most two seconds for the upstream, or four seconds",
         check: |case| {
             only_if(case.is_for_tag() && case.answer.cache_status.contains("ttl="))?;
             let waited = case.answer.ended - case.answer.began;

@@ -21,13 +21,13 @@ struct Promise<F> {
 
 type AnswerPromise = Promise<fn(&Case<'_>) -> Option<bool>>;
 
-const NAMES: &str = "no prefix and no host | Docker Hub's; without one, see the next row … \
-                     a prefix and no host | all that are not `host_only` … \
-                     Rules, `owns` and groups hold for every form of a name.";
-const HOSTS: &str = "a host, in the name or in `?ns=` | those for that host";
+const NAMES: &str = "With neither a prefix nor a host | `org/app` | The upstreams for Docker Hub … \
+                     With a prefix but no host | `ci/org/app` | All upstreams that are not `host_only` … \
+                     Rules, `owns` and group boundaries apply however the name is written.";
+const HOSTS: &str = "With a host, in the name or in `?ns=` … The upstreams for that host";
 
-const RULES: &str = "They hold in all registries of their group … \
-                     A rule that refuses or replaces a name comes first, then a pin, then a cooldown.";
+const RULES: &str = "Rules apply to all registries in their group … \
+                     Rules that deny or replace a name are applied first, then pins, and then cooldowns and checks.";
 const WARNINGS: &str = "Before its `from` date, a rule only warns";
 
 /// Describes the first violation of each promise. `tolerance` is added to all promised times: it is how long the work of

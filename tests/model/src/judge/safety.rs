@@ -24,31 +24,34 @@ pub(super) const PROMISES: &[AnswerPromise] = &[
     },
     Promise {
         name: "damaged blob",
-        quote: "The last 64 KiB are sent after the digest has been verified. On a mismatch the connection is aborted and nothing is stored.",
+        quote: "Roadstead holds back the last 64 KiB until it has verified the digest. \
+                If the digest does not match, the connection is aborted and nothing is stored.",
         check: |case| case.answer.is_damaged.then(|| case.was_damaged() && case.answer.cache_status != "hit"),
     },
     Promise {
         name: "fresh",
         quote: "A tag is fresh for its upstream's TTL … counted from the upstream's last confirmation. … \
-                expired, and the upstream fails or is slow | the cached copy, for up to seven more days (`stale_if_error`) … \
-                expired, and the upstream has deleted it | the cached copy, for a day … \
+                Expired, and the upstream fails or is slow | The cached copy, \
+                for up to seven more days (`stale_if_error`) … \
+                Expired, and the upstream has deleted it | The cached copy, for a day … \
                 the TTL of tags increases linearly, up to four times its configured value",
         check: fresh,
     },
     Promise {
         name: "age",
-        quote: "`Age` is the time in seconds since the upstream last confirmed the digest of a tag. … \
+        quote: "The `Age` header is the number of seconds since the upstream last confirmed the tag's digest. … \
                 For a deleted tag, `Age` may count from the upstream's first 404.",
         check: age,
     },
     Promise {
         name: "used-up budget",
-        quote: "If nothing is left, tags stay valid until the window of the budget ends.",
+        quote: "If the rate limit is exhausted, tags stay fresh until it resets.",
         check: used_up_budget,
     },
     Promise {
         name: "deleted image",
-        quote: "that pull fails with 404; the next one asks the upstream for the tag, at most once a minute",
+        quote: "a pull that needs the missing part fails with 404. \
+                The next pull then revalidates the tag, which happens at most once a minute.",
         check: deleted_image,
     },
     Promise {
@@ -63,20 +66,22 @@ pub(super) const PROMISES: &[AnswerPromise] = &[
     },
     Promise {
         name: "order",
-        quote: "After \"not here\", Roadstead asks the next upstream of the registry. After a fault it does not … \
+        quote: "After \"not here\", Roadstead tries the registry's next upstream. After a fault it does not … \
                 the next pull of each tag asks the higher upstreams again … \
-                If such a request fails or is refused, the earlier answer of that upstream still counts.",
+                If such a request fails or is refused, that upstream's previous response still applies.",
         check: order,
     },
     Promise {
         name: "delivered name",
-        quote: "a tag that an upstream delivered once is not pulled from a lower upstream while the tag's cache entry exists … \
-                Without such a copy, that of the next one is served, also if the lookup fails at a higher upstream.",
+        quote: "Once an upstream has served a tag, that tag is not pulled from a lower upstream \
+                as long as its cache entry exists … \
+                If there is none, it serves the next upstream's copy, even if the lookup fails at a higher upstream.",
         check: delivered_name,
     },
     Promise {
         name: "higher upstream",
-        quote: "Pulls trigger background requests to the higher upstreams: after 5 s, then at intervals that double … \
+        quote: "pulls trigger background requests to the higher upstreams: after 5 seconds, \
+                and then at intervals that double … \
                 As soon as a higher upstream has the tag, its image is served.",
         check: higher_upstream,
     },
@@ -87,9 +92,9 @@ pub(super) const PROMISES: &[AnswerPromise] = &[
     },
     Promise {
         name: "referrers",
-        quote: "cached for a minute … `referrers` returns the union over the registry's upstreams. … \
+        quote: "cached for a minute … `referrers` returns the combined results of all the registry's upstreams. … \
                 the list contains the results of the others and has `Cache-Control: no-store` … \
-                If the referrers API answers with 401, 403 … a stored list stays.",
+                If an upstream's referrers API responds with 401, 403 … Roadstead keeps the list that it has stored.",
         check: referrers,
     },
 ];

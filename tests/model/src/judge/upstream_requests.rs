@@ -17,17 +17,19 @@ pub(super) const PROMISES: &[TrafficPromise] = &[
     },
     Promise {
         name: "left alone",
-        quote: "If an upstream asks one gateway to wait, by 429 or by `Retry-After`, all gateways stop their requests",
+        quote: "If an upstream tells one gateway to wait, with a 429 response or a `Retry-After` header, \
+                all gateways pause their requests",
         check: left_alone,
     },
     Promise {
         name: "failed sign-ins",
-        quote: "Roadstead does not use it for a minute … a password change at the registry at most six",
+        quote: "Roadstead stops using it for a minute … Changing the password at the upstream causes at most six",
         check: failed_sign_ins,
     },
     Promise {
         name: "one download",
-        quote: "**One download** of a blob runs at a time … nothing is downloaded twice … the download continues at the same byte",
+        quote: "only one download of a blob runs at a time … nothing is downloaded twice … \
+                the download resumes where it stopped",
         check: one_download,
     },
 ];
