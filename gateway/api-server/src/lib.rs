@@ -24,6 +24,7 @@ pub mod report_cache;
 mod router;
 mod rules;
 pub mod services;
+mod tag_statuses;
 mod v1;
 pub mod v4;
 

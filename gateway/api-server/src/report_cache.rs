@@ -1,5 +1,5 @@
-//! Caches the list of images and the adoption report, because they read many rows of the metadata. A large report is
-//! computed again in the background, while callers get the previous one.
+//! Caches the list of images, the statuses of tags and the adoption report, because they read many rows of the
+//! metadata. A large report is computed again in the background, while callers get the previous one.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -40,7 +40,8 @@ pub(super) struct ComputedReport<T> {
 /// Counters that describe the state from which a report was computed. They show whether a cached report is out of date.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct CountSource {
-    /// The number of configuration changes that were made through this gateway.
+    /// A counter that grows when the configuration changes: the number of changes made through this gateway, or the
+    /// revision of its snapshot.
     pub(super) changes: u64,
     /// For each upstream: its ID, the version of its cache (which a purge changes), and its number of cache entries.
     /// Empty if the report does not depend on the cache's content.

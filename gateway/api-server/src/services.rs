@@ -42,6 +42,7 @@ use tracing::debug;
 use crate::adoption::tag_lists::TagLists;
 use crate::image_listing::ImageListing;
 use crate::report_cache::ReportCache;
+use crate::tag_statuses::TagStatuses;
 
 /// All services of the management API. A handler gets only `common` and the services for its own family of endpoints.
 pub struct Services {
@@ -104,6 +105,8 @@ pub struct ReportServices {
     pub image_listings: ReportCache<Option<GroupId>, ImageListing>,
     /// The cached reports on the adoption of hardened images, by group, registry and number of days.
     pub adoption_reports: ReportCache<(Option<GroupId>, Option<u64>, u32), Adoption>,
+    /// The cached statuses of the tags in use, by group.
+    pub tag_statuses: ReportCache<GroupId, TagStatuses>,
     /// Limits concurrent storage reports, each of which reads the records of all stored objects.
     pub storage_counts: ConcurrencyLimits<GroupId>,
     /// Limits concurrent reports that read weeks of statistics.

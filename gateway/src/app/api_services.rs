@@ -24,6 +24,8 @@ const SMALL_LISTING_KEPT: Duration = Duration::from_secs(1);
 /// Limit on concurrent searches in the diagnostic records of failed or slow pulls. One search may read all such
 /// records.
 const STORY_SEARCHES_MAX: usize = 4;
+/// Concurrent computations of tag statuses. Each reads all the images that one group has in use.
+const TAG_STATUS_REPORTS_MAX: usize = 2;
 /// Concurrent reports on usage. Each holds some weeks of statistics in memory.
 const USAGE_REPORTS_MAX: usize = 4;
 const USAGE_REPORTS_OF_A_GROUP_MAX: usize = 2;
@@ -87,6 +89,7 @@ pub(super) fn api_services(services: &Services) -> api::Services {
             hardened_tags: TagLists::new(Arc::clone(&client), Arc::clone(&clock)),
             image_listings: ReportCache::new(storage_counts.clone(), SMALL_LISTING_KEPT),
             adoption_reports: ReportCache::new(usage_reports.clone(), Duration::ZERO),
+            tag_statuses: ReportCache::new(ConcurrencyLimits::new(TAG_STATUS_REPORTS_MAX, 1), SMALL_LISTING_KEPT),
             storage_counts,
             usage_reports,
         }),

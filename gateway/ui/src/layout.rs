@@ -14,10 +14,11 @@ use crate::error::Result;
 
 /// The menu entries. Each has a label and the sections that belong to it, such as `registries` for `/ui/registries`. An
 /// entry links to its first section.
-const MENU: [(&str, &[&str]); 7] = [
+const MENU: [(&str, &[&str]); 8] = [
     ("Overview", &[""]),
-    ("Registries", &["registries", "upstreams"]),
     ("Images", &["images", "who"]),
+    ("Policy", &["policy"]),
+    ("Registries", &["registries", "upstreams"]),
     ("Adoption", &["adoption"]),
     ("Cluster", &["cluster"]),
     ("Audit log", &["audit"]),

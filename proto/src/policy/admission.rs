@@ -216,7 +216,7 @@ impl ImageRules {
     }
 
     /// What keeps a tag from getting one digest of its history. The cheap questions come first.
-    fn obstacle<'a>(
+    pub(super) fn obstacle<'a>(
         &'a self,
         tag: &Tag,
         seen: &SeenDigest,

@@ -8,8 +8,10 @@ mod evidence;
 mod matching_rules;
 mod required_checks;
 mod retention;
+mod status;
 
 pub use admission::{Admitted, Basis, Decision, Obstacle, Pin};
 pub use evidence::{Evidence, Lookup, ManifestKind, ManifestTraits, StoredEvidence};
 pub use matching_rules::{ClientRules, ImageRules};
 pub use retention::StoredDigest;
+pub use status::{TagState, TagStatus};

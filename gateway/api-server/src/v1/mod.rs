@@ -29,6 +29,7 @@ pub(super) fn routes() -> Vec<Route> {
         reports::pullers::routes(),
         policy::verdicts::routes(),
         policy::checks::routes(),
+        policy::held::routes(),
         settings::webhooks::routes(),
         settings::registries::routes(),
         policy::rules::routes(),

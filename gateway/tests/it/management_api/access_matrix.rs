@@ -143,7 +143,7 @@ impl ManagementWorld {
         let name = json!({ "name": format!("n{number}") });
         match endpoint.id {
             "listRegistriesV4" | "listUpstreamsV4" | "showGroup" | "listGroupRules" | "listTeams" | "listVerdicts"
-            | "listChecks" | "listCheckQueues" | "listWebhooks" => of(group, None),
+            | "listChecks" | "listCheckQueues" | "listHeldTags" | "listWebhooks" => of(group, None),
             "claimCheck" => Case::new(About::Check, plain, Some(json!({ "check": "signed" }))),
             "reportCheck" => {
                 Case::new(About::Check, plain, Some(json!({ "name": "a", "digest": "b", "has_passed": true })))

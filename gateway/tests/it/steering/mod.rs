@@ -6,6 +6,7 @@ mod cooldowns;
 mod denials;
 mod full_names;
 mod guarantees;
+mod held;
 mod limits;
 mod notices;
 mod pins;

@@ -11,6 +11,7 @@ mod changes;
 mod delivery;
 mod events;
 mod notice;
+pub mod reader;
 mod repository;
 mod review;
 
@@ -33,6 +34,7 @@ use tracing::debug;
 use self::changes::GroupSignals;
 pub use self::changes::ImageChanges;
 use self::delivery::Delivery;
+pub use self::repository::Repository;
 use self::review::Reviewer;
 use crate::metrics::UpkeepMetrics;
 use crate::webhook_client::WebhookClient;

@@ -12,7 +12,7 @@ use roadstead_proto::time::Timestamp;
 use super::events::{Event, ImageUse};
 
 /// The images in use under one full name, and what the metadata knows about them.
-pub(super) struct Repository<'a> {
+pub struct Repository<'a> {
     pub name: String,
     pub path: &'a RepositoryName,
     pub images: BTreeMap<Digest, &'a ImageInUse>,
@@ -29,7 +29,8 @@ pub(super) struct Clients {
 }
 
 impl Repository<'_> {
-    pub(super) fn runs_of(&self, digest: Digest) -> &[CheckRun] {
+    /// The check runs of a digest in this repository.
+    pub fn runs_of(&self, digest: Digest) -> &[CheckRun] {
         self.runs.get(&digest).map_or(&[], Vec::as_slice)
     }
 

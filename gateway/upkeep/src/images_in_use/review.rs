@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_cache::admission::{checks, facts};
+use roadstead_cache::admission::checks;
 use roadstead_metadata::configuration_watch::Snapshots;
 use roadstead_metadata::snapshot::{RegistryView, Snapshot, UpstreamView};
 use roadstead_proto::clock::Clock;
@@ -15,14 +15,13 @@ use roadstead_proto::configuration::registry::{Group, GroupId, UpstreamId};
 use roadstead_proto::configuration::rule::Effect;
 use roadstead_proto::configuration::team::ANONYMOUS;
 use roadstead_proto::configuration::verdict::Verdicts;
-use roadstead_proto::image::digest::Digest;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::metadata::{MetaError, MetaStore};
-use roadstead_proto::policy::{ClientRules, ImageRules, StoredEvidence};
-use roadstead_proto::records::checks::{CheckPriority, CheckRun, CheckSource, ChecksQuery};
-use roadstead_proto::records::facts::{IN_USE, ImageInUse, InUseQuery};
+use roadstead_proto::policy::{ClientRules, ImageRules};
+use roadstead_proto::records::checks::{CheckPriority, CheckSource};
+use roadstead_proto::records::facts::{IN_USE, ImageInUse};
 use roadstead_proto::records::notices::{AddNotices, ClientsQuery, NewNotice, NoticeKey, NoticeKeys};
 use roadstead_proto::time::{Timestamp, millis};
 use tokio::task::coop::consume_budget;
@@ -33,6 +32,7 @@ use super::TICK;
 use super::changes::{GroupSignals, Scope};
 use super::events::{Event, EventKind};
 use super::notice::{self, Recipients};
+use super::reader::{RepositoryReader, registries_of};
 use super::repository::{Clients, Repository};
 
 /// How often all images are reviewed. That finds what depends only on time, such as the date of a rule coming near.
@@ -40,7 +40,7 @@ const REVIEW_ALL_EVERY: Duration = Duration::from_hours(1);
 /// The pause after a review is this many times as long as the review, up to a limit, so that pulls are not slowed down.
 const PAUSE_FACTOR: u32 = 10;
 const PAUSE_MAX: Duration = Duration::from_secs(20);
-/// The most digests, runs or notices in one query or command.
+/// The most runs or notices in one query or command.
 const BATCH: usize = 200;
 
 /// The task that reviews one group.
@@ -68,13 +68,6 @@ struct Review<'a> {
     registries: Vec<&'a RegistryView>,
     recipients: &'a mut Recipients,
     now: Timestamp,
-}
-
-fn registries_of(snapshot: &Snapshot, group: GroupId) -> Vec<&RegistryView> {
-    let mut registries: Vec<_> = snapshot.registries.values().map(Arc::as_ref).collect();
-    registries.retain(|view| view.registry.group == group);
-    registries.sort_by_key(|view| view.registry.id);
-    registries
 }
 
 impl Policy {
@@ -159,29 +152,14 @@ impl Review<'_> {
 
     /// Reviews the images under one full name, or all.
     async fn review_images(&mut self, name: Option<String>) -> Result<(), MetaError> {
-        let mut query = InUseQuery { group: self.group.id, name, now: self.now, with_platforms: true, after: None };
-        // Images are listed by name, and those of one name may continue on the next page.
-        let mut current_name = String::new();
-        let mut images = Vec::new();
-
-        loop {
-            let page = self.reviewer.meta.in_use(&query, Consistency::Local).await?;
-            for image in page.images {
-                let Some((_, upstream)) = self.sources(&image).next() else { continue };
-                let name = upstream.full_name(&image.repository);
-                if name != current_name {
-                    self.review_repository(&images).await?;
-                    images.clear();
-                    current_name = name;
-                }
-                images.push(image);
-            }
-
-            query.after = page.next;
-            if query.after.is_none() {
-                return self.review_repository(&images).await;
+        let reviewer = self.reviewer;
+        let mut reader = RepositoryReader::new(&*reviewer.meta, self.registries.clone(), self.group.id, name, self.now);
+        while let Some(listed) = reader.next_repository().await? {
+            if let Some(repository) = reader.read(&listed).await? {
+                self.review_repository(&repository).await?;
             }
         }
+        Ok(())
     }
 
     /// The registries through which clients can pull an image, each with its upstream.
@@ -190,59 +168,15 @@ impl Review<'_> {
         self.registries.iter().filter_map(move |registry| Some((*registry, registry.upstream(upstream)?)))
     }
 
-    async fn review_repository(&mut self, images: &[ImageInUse]) -> Result<(), MetaError> {
-        let Some(repository) = self.read_repository(images).await? else { return Ok(()) };
-        self.queue_missing_checks(&repository).await?;
+    async fn review_repository(&mut self, repository: &Repository<'_>) -> Result<(), MetaError> {
+        self.queue_missing_checks(repository).await?;
 
-        if self.group.webhooks.is_empty() || !self.may_have_events(&repository).await {
+        if self.group.webhooks.is_empty() || !self.may_have_events(repository).await {
             return Ok(());
         }
-        let clients = self.read_clients(&repository).await?;
-        let events = self.events(&repository, &clients).await;
+        let clients = self.read_clients(repository).await?;
+        let events = self.events(repository, &clients).await;
         self.add_notices(&events).await
-    }
-
-    async fn read_repository<'a>(&self, images: &'a [ImageInUse]) -> Result<Option<Repository<'a>>, MetaError> {
-        let Some(first) = images.first() else { return Ok(None) };
-        let Some((registry, upstream)) = self.sources(first).next() else { return Ok(None) };
-        let name = upstream.full_name(&first.repository);
-        let meta = &self.reviewer.meta;
-
-        let histories = images.iter().flat_map(|image| &image.tag_entries).flat_map(|tag| tag.entry.history.iter());
-        let digests: BTreeSet<_> =
-            images.iter().map(|image| image.facts.digest).chain(histories.map(|seen| seen.digest)).collect();
-        let digests = Vec::from_iter(digests);
-
-        let mut all_facts = Vec::new();
-        let mut runs = HashMap::<Digest, Vec<CheckRun>>::new();
-        for batch in digests.chunks(BATCH) {
-            let mut query = facts::query(registry, upstream, &first.repository, batch.to_vec());
-            query.with_platforms = true;
-            all_facts.extend(meta.facts(query, Consistency::Local).await?.facts);
-
-            let query = ChecksQuery { group: self.group.id.0, digests: batch.iter().map(Digest::to_string).collect() };
-            for run in meta.checks(&query, Consistency::Local).await?.runs {
-                if run.name == name
-                    && let Ok(digest) = run.digest.parse()
-                {
-                    runs.entry(digest).or_default().push(run);
-                }
-            }
-        }
-
-        // An index that has been evicted no longer lists its platforms, but those in use remember it.
-        let mut platforms_in_use = HashMap::<Digest, Vec<Digest>>::new();
-        for image in images {
-            for index in &image.facts.indexes {
-                platforms_in_use.entry(*index).or_default().push(image.facts.digest);
-            }
-        }
-        for index in all_facts.iter_mut().filter(|facts| facts.platforms.is_empty()) {
-            index.platforms = platforms_in_use.remove(&index.digest).unwrap_or_default();
-        }
-
-        let images = images.iter().map(|image| (image.facts.digest, image)).collect();
-        Ok(Some(Repository { name, path: &first.repository, images, evidence: StoredEvidence::new(all_facts), runs }))
     }
 
     /// Queues the checks that any team needs and that have no run yet. A run stays due while its image is in use.

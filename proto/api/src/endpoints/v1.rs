@@ -11,14 +11,14 @@ use crate::{
     Adoption, AdoptionQuery, AuditQuery, Backup, Caller, CheckClaim, CheckFilter, CheckHeartbeat, CheckQueue,
     CheckReport, CheckResult, CheckTask, ClaimRule, ClaimRuleSpec, Cluster, DigestVerdict, Expiry, Explanation,
     ExplanationQuery, FilterList, FullRegistry, FullRegistryFields, FullUpstream, Garbage, GarbageFields, GitLab,
-    GitLabChange, Group, GroupName, GroupQuery, GroupSpec, IdentityProvider, IdentityProviderSpec, ImageDetails,
-    ImageDetailsQuery, ImagePurgeFields, ImageQuery, Images, Link, LoginToken, NewToken, PullLimitUse, Pulled,
-    PulledQuery, Pullers, PullersQuery, PurgedImage, Recall, Record, Refusals, Release, Resealed, RotateToken, Rule,
-    RuleChange, RuleTrial, RuleTrialQuery, Savings, SavingsQuery, ScheduledWarmUp, Scrub, Secrets, SharedLinkFields,
-    SigningKey, Storage, StorageQuery, StoredBackup, Teams, Token, TokenSpec, Traffic, TrafficFilter, TrafficQuery,
-    UndoVerdicts, UnlinkedUpstreamFields, UpstreamOrder, UpstreamSpec, Usage, UsageQuery, VerdictEffects, VoidChecks,
-    VoidedChecks, WarmUpFields, WarmUpSpec, WarmedImage, Webhook, WebhookChange, WebhookName, WebhookSecret,
-    WebhookSpec, Why, WhyQuery,
+    GitLabChange, Group, GroupName, GroupQuery, GroupSpec, HeldQuery, HeldTags, IdentityProvider, IdentityProviderSpec,
+    ImageDetails, ImageDetailsQuery, ImagePurgeFields, ImageQuery, Images, Link, LoginToken, NewToken, PullLimitUse,
+    Pulled, PulledQuery, Pullers, PullersQuery, PurgedImage, Recall, Record, Refusals, Release, Resealed, RotateToken,
+    Rule, RuleChange, RuleTrial, RuleTrialQuery, Savings, SavingsQuery, ScheduledWarmUp, Scrub, Secrets,
+    SharedLinkFields, SigningKey, Storage, StorageQuery, StoredBackup, Teams, Token, TokenSpec, Traffic, TrafficFilter,
+    TrafficQuery, UndoVerdicts, UnlinkedUpstreamFields, UpstreamOrder, UpstreamSpec, Usage, UsageQuery, VerdictEffects,
+    VoidChecks, VoidedChecks, WarmUpFields, WarmUpSpec, WarmedImage, Webhook, WebhookChange, WebhookName,
+    WebhookSecret, WebhookSpec, Why, WhyQuery,
 };
 
 // Groups, and the caller.
@@ -113,6 +113,9 @@ pub const LIST_TEAMS: Endpoint<GroupName, (), Teams> =
     Endpoint::get("listTeams", "/api/v1/groups/{id}/teams", "List the teams of a group");
 pub const CHANGE_TEAMS: Endpoint<GroupName, Teams, Teams> =
     Endpoint::patch("changeTeams", "/api/v1/groups/{id}/teams", "Add, replace or delete teams of a group");
+pub const LIST_HELD_TAGS: Endpoint<GroupName, HeldQuery, HeldTags> =
+    Endpoint::get("listHeldTags", "/api/v1/groups/{id}/held", "List the tags in use whose newest digest is not served")
+        .paginated();
 pub const LIST_VERDICTS: Endpoint<GroupName, (), Vec<DigestVerdict>> =
     Endpoint::get("listVerdicts", "/api/v1/groups/{id}/verdicts", "List the recalled and released digests").paginated();
 pub const RECALL_DIGESTS: Endpoint<GroupName, Recall, VerdictEffects> =

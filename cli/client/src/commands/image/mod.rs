@@ -4,6 +4,7 @@ mod delete;
 pub(super) mod digests;
 mod discovery;
 mod explain;
+mod held;
 mod list;
 mod recall;
 pub(super) mod warm;
@@ -20,6 +21,8 @@ use crate::output::CommandOutput;
 pub enum Command {
     /// List the cached images, with their sizes and their pulls in 30 days
     List(list::ListFlags),
+    /// List the tags in use whose newest image is not served, and why
+    Held(held::HeldFlags),
     /// Explain where an image would come from, whether it is fresh, and who may pull it
     #[command(aliases = ["show", "view", "get", "describe", "inspect"])]
     Explain {
@@ -57,6 +60,7 @@ pub enum Command {
 pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Result<()> {
     match command {
         Command::List(flags) => list::list(api, flags).await.map(say),
+        Command::Held(flags) => held::list(api, flags).await.map(say),
         Command::Explain { image, registry, team } => explain::run(api, image.join(" "), registry, team).await.map(say),
         Command::Who(flags) => who::run(api, flags).await.map(say),
         Command::Pulled(flags) => who::pulled(api, flags).await.map(say),

@@ -1,0 +1,74 @@
+//! `roadstead image held`: lists the tags in use whose newest digest is not served.
+
+use roadstead_api::client::PER_PAGE_MAX;
+use roadstead_api::{GroupName, HeldQuery, HeldTag, TagState, v1};
+use roadstead_cli_common::api::Api;
+use roadstead_cli_common::arguments::named;
+use roadstead_cli_common::text_forms::UNKNOWN;
+use roadstead_proto::text::short_id;
+use serde_json::json;
+
+use crate::error::Result;
+use crate::find;
+use crate::output::{Column, CommandOutput, cell, image, rows, time_or};
+
+#[derive(Debug, clap::Args)]
+pub struct HeldFlags {
+    /// Only list tags with this text in their name
+    text: Option<String>,
+    /// The group, by number or path [default: that of the default registry]
+    #[arg(long)]
+    group: Option<GroupName>,
+    /// Only list tags in this state
+    #[arg(long, value_name = "STATE", value_parser = named(TagState::ALL, TagState::name))]
+    state: Option<TagState>,
+    /// The maximum number of tags to list
+    #[arg(long, value_name = "NUMBER", default_value_t = 50, value_parser = clap::value_parser!(u16).range(1..))]
+    limit: u16,
+}
+
+const COLUMNS: [Column<HeldTag>; 7] = [
+    ("IMAGE", |held| image(&held.name, Some(held.tag.as_str()))),
+    ("STATE", |held| held.state.label().to_lowercase()),
+    ("NEWEST", |held| cell(short_id(&held.newest))),
+    ("SERVING", |held| cell(held.served.as_deref().map_or_else(|| "nothing".to_owned(), short_id))),
+    ("SINCE", |held| time_or(held.since.as_ref(), UNKNOWN)),
+    ("UNTIL", |held| time_or(held.until.as_ref(), UNKNOWN)),
+    ("REASON", |held| cell(held.cause())),
+];
+
+pub(super) async fn list(api: &Api, HeldFlags { text, group, state, limit }: HeldFlags) -> Result {
+    let group = find::group(api, group).await?;
+    let is_filtered = text.is_some() || state.is_some();
+    let query = HeldQuery { state, search: text };
+    let limit = usize::from(limit);
+
+    let mut tags = Vec::new();
+    let mut notes = String::new();
+    for number in 1.. {
+        let request = v1::LIST_HELD_TAGS.id(group.clone()).fields(&query).page(number, PER_PAGE_MAX);
+        let page = api.call("list the held tags", request).await?;
+        tags.extend_from_slice(&page.tags);
+        if page.tags.len() == PER_PAGE_MAX && tags.len() < limit {
+            continue;
+        }
+
+        if page.total > limit as u64 {
+            notes = format!("\nShowing {limit} of {} tags. Use --limit to list more.\n", page.total);
+        }
+        if !page.is_complete {
+            notes.push_str("This list is incomplete, because the group has too many held tags.\n");
+        }
+        break;
+    }
+    tags.truncate(limit);
+
+    let text = if !tags.is_empty() {
+        rows(&COLUMNS, &tags)
+    } else if is_filtered {
+        "No held tags match.\n".to_owned()
+    } else {
+        "No tags are held. Every tag in use serves its newest image.\n".to_owned()
+    };
+    Ok(CommandOutput::new(text, json!(tags)).and(&notes))
+}

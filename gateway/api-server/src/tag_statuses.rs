@@ -1,0 +1,238 @@
+//! Finds the tags in use that do not simply serve their newest digest.
+//!
+//! A status changes with time, and one rule can change it for every tag, so it is not stored in the metadata. Each
+//! gateway computes the statuses of a group when they are requested, and caches the result.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::Arc;
+
+use roadstead_metadata::snapshot::{RegistryView, Snapshot};
+use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
+use roadstead_proto::configuration::verdict::VerdictKind;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::name::{RepositoryName, Tag};
+use roadstead_proto::metadata::MetaStore;
+use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::policy::{ClientRules, TagState, TagStatus};
+use roadstead_proto::records::facts::{ImageInUse, TagInUse};
+use roadstead_proto::time::Timestamp;
+use roadstead_upkeep::images_in_use::Repository;
+use roadstead_upkeep::images_in_use::reader::{ListedRepository, RepositoryReader, registries_of};
+use tokio::task::coop::consume_budget;
+
+use crate::error::ApiError;
+use crate::report_cache::{ComputedReport, CountSource, ReportCache};
+use crate::services::CommonServices;
+
+/// Reading stops once a group has this many rows, to bound the memory of one result.
+const ROWS_MAX: usize = 50_000;
+/// The most digests in one query.
+const BATCH: usize = 200;
+
+/// The tags that a group has in use and whose state is not [`TagState::Serving`] for all clients.
+pub struct TagStatuses {
+    /// Ordered by state, the most serious first, and then by name and tag.
+    pub(crate) tags: Vec<TagRow>,
+    /// The most serious state of each repository's tags, for a client without rules of its own. Repositories that
+    /// serve all their tags are left out.
+    pub(crate) repositories: HashMap<(RepositoryName, UpstreamId), RepositoryStatus>,
+    pub(crate) computed_at: Timestamp,
+    /// False if reading stopped at [`ROWS_MAX`].
+    pub(crate) is_complete: bool,
+}
+
+/// The status of one tag of one upstream, in all the registries where it has that status.
+#[derive(Debug, Clone)]
+pub(crate) struct TagRow {
+    /// Not empty, and ordered by ID.
+    pub(crate) registries: Vec<RegistryId>,
+    pub(crate) upstream: UpstreamId,
+    /// The full name, such as `docker.io/library/python`.
+    pub(crate) name: String,
+    pub(crate) tag: Tag,
+    /// The status for a client without rules of its own. If that client gets the newest digest, it is the status under
+    /// the rules for particular teams.
+    pub(crate) status: TagStatus,
+    /// Whether a rule for particular teams matches the image, so that other clients may see another status.
+    pub(crate) depends_on_team: bool,
+}
+
+/// The most serious state among the tags of a repository.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct RepositoryStatus {
+    pub(crate) state: TagState,
+    /// The number of tags in that state.
+    pub(crate) tags: u64,
+}
+
+impl TagStatuses {
+    /// Returns the statuses of a group from `cache`, or computes them. The caller must have authorised the group.
+    ///
+    /// The computation has its own task, so it still fills the cache if the caller stops waiting.
+    pub(crate) async fn of_group(
+        cache: &ReportCache<GroupId, Self>,
+        common: &Arc<CommonServices>,
+        group: GroupId,
+    ) -> Result<Arc<Self>, ApiError> {
+        let cache = cache.clone();
+        let common = Arc::clone(common);
+        let task = tokio::spawn(async move {
+            let snapshot = common.snapshots.current();
+            // The revision also changes when a rule or recall is added through another gateway.
+            let source = CountSource { changes: snapshot.revision.0, entries: Vec::new() };
+            let end = common.draining.clone().cancelled_owned();
+            cache.get(group, source, group, move || Self::compute(common, snapshot, group), end).await
+        });
+        task.await.map_err(ApiError::internal)?
+    }
+
+    async fn compute(
+        common: Arc<CommonServices>,
+        snapshot: Arc<Snapshot>,
+        group: GroupId,
+    ) -> Result<ComputedReport<Self>, ApiError> {
+        let now = common.clock.now();
+        let registries = registries_of(&snapshot, group);
+        let recalled = recalled_digests(&*common.meta, group).await?;
+        let mut statuses = Self { tags: Vec::new(), repositories: HashMap::new(), computed_at: now, is_complete: true };
+        let mut rows_read = 0;
+
+        let has_policy = !recalled.is_empty() || registries.iter().any(|view| view.has_rules || !view.rules.is_empty());
+        let mut reader = RepositoryReader::new(&*common.meta, registries.clone(), group, None, now);
+        while has_policy && let Some(listed) = reader.next_repository().await? {
+            if statuses.tags.len() >= ROWS_MAX {
+                statuses.is_complete = false;
+                break;
+            }
+
+            consume_budget().await;
+            rows_read += listed.images.len();
+            if may_be_affected(&listed, &registries, &recalled, now)
+                && let Some(repository) = reader.read(&listed).await?
+            {
+                statuses.add(&listed, &repository, &registries);
+            }
+        }
+
+        statuses.tags.sort_by(|left, right| left.order().cmp(&right.order()));
+        let rows = statuses.tags.len();
+        Ok(ComputedReport { result: Arc::new(statuses), rows_read, rows, is_provisional: false })
+    }
+
+    fn add(&mut self, listed: &ListedRepository, repository: &Repository<'_>, registries: &[&RegistryView]) {
+        let now = self.computed_at;
+        let tags = tags_of(listed);
+        let mut rows = BTreeMap::<(UpstreamId, &Tag), Vec<TagRow>>::new();
+        let mut default_states = BTreeMap::<(UpstreamId, &Tag), (&RepositoryName, TagState)>::new();
+
+        for registry in registries {
+            let rules = registry.rules_for(String::new, now).of_image(&listed.name);
+            let team_rules = ClientRules::of_any_team(&registry.rules, &registry.registry.name, now)
+                .with_verdicts(registry.verdicts.clone())
+                .of_image(&listed.name);
+            let depends_on_team =
+                ClientRules::of_all_clients(&registry.rules, now).of_image(&listed.name).depends_on_team();
+
+            for (&key, &(image, TagInUse { tag, entry })) in &tags {
+                let Some(view) = registry.upstream(image.upstream) else { continue };
+                let evidence = repository.evidence.with_history(entry.history.clone());
+                let runs = repository.runs_of(entry.digest);
+
+                let default = if view.policy.decide(&image.repository, Some(tag)).allowed {
+                    rules.status(tag, &evidence, runs).filter(is_notable)
+                } else {
+                    Some(TagStatus::filtered(entry.digest))
+                };
+                if let Some(status) = &default {
+                    let (_, worst) = default_states.entry(key).or_insert((&image.repository, status.state));
+                    *worst = status.state.min(*worst);
+                }
+
+                let status = match default {
+                    None if depends_on_team => team_rules.status(tag, &evidence, runs).filter(is_notable),
+                    default => default,
+                };
+                let Some(status) = status else { continue };
+
+                let of_tag = rows.entry(key).or_default();
+                match of_tag.iter_mut().find(|row| row.status == status) {
+                    Some(row) => row.registries.push(registry.registry.id),
+                    None => of_tag.push(TagRow {
+                        registries: vec![registry.registry.id],
+                        upstream: image.upstream,
+                        name: listed.name.clone(),
+                        tag: tag.clone(),
+                        status,
+                        depends_on_team,
+                    }),
+                }
+            }
+        }
+
+        self.tags.extend(rows.into_values().flatten());
+        for ((upstream, _), (path, state)) in default_states {
+            let first = RepositoryStatus { state, tags: 0 };
+            let worst = self.repositories.entry((path.clone(), upstream)).or_insert(first);
+            if state < worst.state {
+                *worst = first;
+            }
+            worst.tags += u64::from(state == worst.state);
+        }
+    }
+}
+
+impl TagRow {
+    fn order(&self) -> (TagState, &str, &Tag) {
+        (self.status.state, &self.name, &self.tag)
+    }
+}
+
+fn is_notable(status: &TagStatus) -> bool {
+    status.state != TagState::Serving
+}
+
+/// Each tag of a repository once, with one of its images. Signature tags are left out.
+fn tags_of(listed: &ListedRepository) -> BTreeMap<(UpstreamId, &Tag), (&ImageInUse, &TagInUse)> {
+    let mut tags = BTreeMap::new();
+    for image in &listed.images {
+        for cached in image.tag_entries.iter().filter(|cached| cached.tag.subject().is_none()) {
+            tags.insert((image.upstream, &cached.tag), (image, cached));
+        }
+    }
+    tags
+}
+
+/// Whether a rule, filter or recall could affect a tag of the repository. Other repositories need no further queries.
+fn may_be_affected(
+    listed: &ListedRepository,
+    registries: &[&RegistryView],
+    recalled: &HashSet<Digest>,
+    now: Timestamp,
+) -> bool {
+    let has_rule = registries
+        .first()
+        .is_some_and(|view| ClientRules::of_all_clients(&view.rules, now).of_image(&listed.name).may_withhold());
+
+    tags_of(listed).into_values().any(|(image, cached)| {
+        let mut upstreams = registries.iter().filter_map(|registry| registry.upstream(image.upstream));
+        has_rule
+            || recalled.contains(&cached.entry.digest)
+            || upstreams.any(|view| !view.policy.decide(&image.repository, Some(&cached.tag)).allowed)
+    })
+}
+
+/// The digests that are recalled in a group, and the cached indexes that list one of them.
+async fn recalled_digests(meta: &dyn MetaStore, group: GroupId) -> Result<HashSet<Digest>, ApiError> {
+    let verdicts = meta.configuration(Consistency::Local).await?.verdicts;
+    let digests: Vec<Digest> = verdicts
+        .iter()
+        .filter(|verdict| verdict.kind == VerdictKind::Recalled && verdict.holds_in(group))
+        .map(|verdict| verdict.digest)
+        .collect();
+
+    let mut recalled: HashSet<Digest> = digests.iter().copied().collect();
+    for batch in digests.chunks(BATCH) {
+        recalled.extend(meta.images(Some(group), batch, Consistency::Local).await?.indexes);
+    }
+    Ok(recalled)
+}

@@ -1,0 +1,53 @@
+//! The handler that lists the tags in use whose newest digest is not served.
+
+use roadstead_api::{HeldQuery, HeldTag, HeldTags, Rule, TagState, v1};
+
+use crate::call::ReportCall;
+use crate::error::ApiError;
+use crate::reply::Reply;
+use crate::router::Route;
+use crate::tag_statuses::{TagRow, TagStatuses};
+
+pub(crate) fn routes() -> Vec<Route> {
+    vec![Route::with(v1::LIST_HELD_TAGS, list)]
+}
+
+async fn list(call: ReportCall, query: HeldQuery) -> Result<Reply, ApiError> {
+    let group = call.group(&call.configuration().await?)?.id;
+    let statuses = TagStatuses::of_group(&call.services.tag_statuses, &call.common, group).await?;
+
+    let search = query.search.unwrap_or_default().to_ascii_lowercase();
+    let matches = |row: &&TagRow| {
+        row.status.is_withheld()
+            && query.state.is_none_or(|state| TagState::from(row.status.state) == state)
+            && (search.is_empty() || format!("{}:{}", row.name, row.tag).to_ascii_lowercase().contains(&search))
+    };
+    let (tags, extent) = call.page.cut(statuses.tags.iter().filter(matches), held_tag);
+
+    let body = HeldTags {
+        tags,
+        total: extent.total.unwrap_or_default(),
+        computed_at: statuses.computed_at.into(),
+        is_complete: statuses.is_complete,
+    };
+    call.paged(&body, extent)
+}
+
+fn held_tag(row: &TagRow) -> HeldTag {
+    let status = &row.status;
+    HeldTag {
+        name: row.name.clone(),
+        tag: row.tag.to_string(),
+        upstream_id: row.upstream.0,
+        registry_ids: row.registries.iter().map(|id| id.0).collect(),
+        state: status.state.into(),
+        newest: status.newest.to_string(),
+        served: status.served.map(|digest| digest.to_string()),
+        since: status.since.map(Into::into),
+        until: status.until.map(Into::into),
+        rule: status.rule.as_ref().map(Rule::from),
+        check: status.check.as_ref().map(ToString::to_string),
+        reason: status.reason.clone(),
+        depends_on_team: row.depends_on_team,
+    }
+}
