@@ -35,6 +35,20 @@ pub fn row(cells: &[&str]) -> String {
     format!("| {} |\n", cells.join(" | "))
 }
 
+/// Whether a line of `printed` contains a line of output that a page shows.
+///
+/// In `shown`, `…` stands for any text within the line, such as a digest or a date. Runs of spaces count as one space,
+/// because the width of a table's columns depends on its other rows.
+pub fn is_printed(shown: &str, printed: &str) -> bool {
+    let squeeze = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
+    let shown = squeeze(shown);
+
+    printed.split('\n').map(squeeze).any(|line| {
+        let rest = shown.split('…').try_fold(line.as_str(), |rest, part| Some(rest.split_once(part.trim())?.1));
+        rest.is_some()
+    })
+}
+
 /// A code block.
 #[derive(Debug)]
 pub struct Block {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use roadstead_synthetic::registry::{Auth, Authority, Config, Credentials, Recipe, Tls, Upstream};
-use roadstead_testkit::documentation::{Text, page};
+use roadstead_testkit::documentation::{Text, is_printed, page};
 use roadstead_testkit::{Process, Roadstead, Sandbox};
 
 use crate::support::engines::start_docker;
@@ -81,7 +81,7 @@ pub fn follow(sandbox: &Sandbox, text: &Text) -> String {
     let printed = sandbox.run(&script.join("\n"));
     println!("{printed}");
     for line in shown.lines().filter(|line| !line.starts_with("$ ")) {
-        assert!(printed.contains(line), "the commands did not print `{line}`");
+        assert!(is_printed(line, &printed), "the commands did not print `{line}`");
     }
     printed
 }

@@ -5,7 +5,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use roadstead_testkit::documentation::{GENERATED, Text};
+use roadstead_testkit::documentation::{GENERATED, Text, is_printed};
 use roadstead_testkit::{files, repository};
 
 /// The folders with sources. Others, such as `target`, may be large.
@@ -88,6 +88,17 @@ fn the_table_of_contents_lists_every_page_once() {
             assert_eq!(links(&summary).filter(|link| *link == page).count(), 1, "{page} in SUMMARY.md");
         }
     }
+}
+
+#[test]
+fn shown_output_may_omit_parts_of_a_line_but_not_change_them() {
+    let printed = "NAME    DIGEST       STATUS\npython  sha256:1234  served\n";
+
+    assert!(is_printed("NAME DIGEST STATUS", printed));
+    assert!(is_printed("python  sha256:…  served", printed));
+    assert!(!is_printed("python  sha256:…  recalled", printed));
+    assert!(!is_printed("served … python", printed));
+    assert!(!is_printed("NAME … served", printed));
 }
 
 /// The milliseconds of a product and its unit: `7 * 24` and `hours` in the code, or `7` and `days` on a page.
