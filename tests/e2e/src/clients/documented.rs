@@ -1,4 +1,4 @@
-//! The commands of the clients' page work, and clients print the messages that "My pull fails" quotes.
+//! The commands of the clients' page work, and clients print the messages that the troubleshooting page quotes.
 
 use roadstead_testkit::{Process, Sandbox, documentation};
 

@@ -23,7 +23,8 @@ async fn the_readme_and_the_quick_start_lead_to_a_pull_and_an_explained_failure(
     let _upstreams = public_registries::start(&sandbox).await;
     let _docker = start_docker(&sandbox, "{}");
     let _roadstead = sandbox.serve(&format!("--upstream-ca {CA_FILE}"));
-    follow(&sandbox, &page("../README"));
+    // The job `runners` follows the README's transcript, which needs a newer Docker.
+    follow(&sandbox, &page("../README").chapter("Try it"));
     let printed = follow(&sandbox, &page("start/quick-start"));
     assert!(printed.split_once("The pull failed").unwrap().1.contains("end of life"));
 }
@@ -108,6 +109,10 @@ async fn a_tag_is_rolled_back_held_and_released() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_compromised_image_is_recalled_and_traced() {
     let installation = Installation::start().await;
+    installation.sandbox.run(
+        "roadstead token create shop --output json | jq -r .token >shop.token
+         docker login -u shop --password-stdin images.example.com <shop.token",
+    );
     let mut digests = Vec::new();
     for seed in [30, 31] {
         digests.push(installation.rebuild_python(seed).await);
@@ -119,7 +124,7 @@ async fn a_compromised_image_is_recalled_and_traced() {
     let printed = installation.follow("fixing/compromised-image");
     assert!(
         printed.contains(&format!("docker.io/library/python:3.13 went back to {}", digests[0]))
-            && printed.contains("token:admin")
+            && printed.contains("token:shop")
     );
     assert_eq!(pulled(&printed), [&digests[0]]);
 }
@@ -162,6 +167,36 @@ async fn images_are_warmed_up_and_deleted() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_file_is_applied_as_its_plan_says() {
     Installation::start().await.follow("guides/configuration-as-code");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_file_of_the_company_plan_applies_completely_and_its_rules_take_effect() {
+    let installation = Installation::start().await;
+    let sandbox = &installation.sandbox;
+    let (address, messages) = start_webhook_receiver().await;
+    for file in ["platform-chat.url", "shop-chat.url"] {
+        sandbox.write(file, &address);
+    }
+
+    follow(sandbox, &page("guides/company").with(r#"username = "acme""#, r#"username = "user""#));
+    assert_eq!(sandbox.run("roadstead apply -f acme.toml"), "Nothing to do.");
+
+    let pull = |pool: &str, image: &str| {
+        format!(
+            "docker login -u ci --password-stdin images.example.com <{pool}.token
+             docker pull images.example.com/all/{image}"
+        )
+    };
+    let hardened = sandbox.run(&pull("shop-pool", "dhi.io/python:3.13"));
+    let replaced = sandbox.run(&pull("shop-pool", "library/python:3.13"));
+    // The guide has rotated this pool's token.
+    let original = sandbox.run(&pull("linux-pool", "library/python:3.13"));
+    assert_eq!(pulled(&replaced), pulled(&hardened));
+    assert_ne!(pulled(&original), pulled(&hardened));
+    assert!(sandbox.fails(&pull("linux-pool", "library/centos:7")).contains("end of life"));
+
+    sandbox.run("roadstead webhook test shop");
+    assert!(!messages.lock().unwrap().is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -173,6 +173,18 @@ async fn rotating_the_token_under_load_fails_no_pull() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_transcript_of_the_readme_caches_an_image_under_its_usual_name() {
+    let sandbox = Sandbox::new();
+    let runner = RunnerFixture::start(&sandbox);
+    runner.registry.push_image("library/alpine", &["amd64"]).await;
+    let manifest = runner.registry.get_json("library/alpine/manifests/1").await;
+    runner.registry.push_manifest("library/alpine", Some("3.20"), &manifest).await;
+    sandbox.run("roadstead token create linux-pool --output json | jq -r .token >pool.token");
+
+    follow(&sandbox, &page("../README").chapter("What it looks like"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_fleet_guide_leads_to_an_enforcing_runner_that_pulls_its_own_pushes() {
     let sandbox = Sandbox::new();
     let runner = RunnerFixture::start(&sandbox);
