@@ -225,7 +225,7 @@ fn stories(day: Day, teams: &[Team], dependencies: &[Dependency]) -> Vec<Story> 
         let steps = [
             (
                 StepKind::Routing,
-                "5 upstreams may answer: first `hub`, then `hardened`, then `quay`, then `mcr`, then `ghcr`.",
+                "5 upstreams can serve this name: first `hub`, then `hardened`, then `quay`, then `mcr`, then `ghcr`.",
             ),
             (StepKind::CacheMiss, "It is not in the cache."),
         ];

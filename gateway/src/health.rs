@@ -106,7 +106,7 @@ impl Health {
                 warn!(error = &error as &dyn std::error::Error, "the object store is not usable");
                 Some("the object store is not usable (the log has the reason): new content is served, but not cached")
             }
-            Err(_) => Some("the object store does not answer: new content is served, but not cached"),
+            Err(_) => Some("the object store is not responding: new content is served, but not cached"),
         };
 
         *probed = Some((Instant::now(), problem));
@@ -120,10 +120,10 @@ impl Health {
             problems.push(roadstead_api::OTHER_OWNER);
         }
         if self.session.is_unavailable() {
-            problems.push("the metadata takes no writes: pulls continue, and are recorded later");
+            problems.push("the metadata is not accepting writes: pulls continue, and are recorded later");
         }
         if !self.clock_check.wrong_clocks().is_empty() {
-            problems.push("a clock differs from those of other machines (the log says which): set it");
+            problems.push("a clock differs from those of other machines (the log says which): synchronise it");
         }
         problems
     }
@@ -139,7 +139,7 @@ async fn readyz(State(health): State<Arc<Health>>) -> Result<String, (StatusCode
     }
     if health.is_expelled() {
         let reason =
-            "not ready: the certificate for the cluster has expired: replace the files of --cluster-certificate\n";
+            "not ready: the cluster certificate has expired: replace the files given by --cluster-certificate\n";
         return Err((StatusCode::SERVICE_UNAVAILABLE, reason));
     }
 

@@ -152,11 +152,11 @@ impl TokenEndpoint {
         let expires_at = token.and_then(|token| token.expires_at);
         let step = match (reason, expires_at) {
             (TokenRefusal::Credentials(AuthError::Unknown), Some(at)) => {
-                Step::failure(Cause::SignIn, format!("The client's token has expired at {}.", iso8601::format(at)))
+                Step::failure(Cause::SignIn, format!("The client's token expired at {}.", iso8601::format(at)))
             }
             (TokenRefusal::Credentials(AuthError::Malformed | AuthError::Unknown), _) => Step::failure(
                 Cause::SignIn,
-                "The client's password is no valid token: it is unknown, revoked or expired.",
+                "The client's password is not a valid token: it is unknown, revoked or expired.",
             ),
             (TokenRefusal::Credentials(AuthError::NoRule(job)), _) => {
                 Step::failure(Cause::SignIn, "The CI system confirms the job, but no rule allows it.").with_detail(job)
@@ -322,9 +322,11 @@ fn describe(refusal_reason: &TokenRefusal) -> (StatusCode, &'static str, String)
         TokenRefusal::Body(BodyError::Broken) => {
             (StatusCode::BAD_REQUEST, "UNSUPPORTED", "the form is incomplete".to_owned())
         }
-        TokenRefusal::Body(BodyError::Busy) => {
-            (StatusCode::SERVICE_UNAVAILABLE, "UNAVAILABLE", "too many requests are running: try again later".to_owned())
-        }
+        TokenRefusal::Body(BodyError::Busy) => (
+            StatusCode::SERVICE_UNAVAILABLE,
+            "UNAVAILABLE",
+            "too many requests are running: try again later".to_owned(),
+        ),
         TokenRefusal::Grant => (
             StatusCode::BAD_REQUEST,
             "UNSUPPORTED",
@@ -333,14 +335,12 @@ fn describe(refusal_reason: &TokenRefusal) -> (StatusCode, &'static str, String)
         TokenRefusal::Credentials(error @ AuthError::NoRule(_)) => {
             (StatusCode::UNAUTHORIZED, "UNAUTHORIZED", error.to_string())
         }
-        TokenRefusal::Credentials(AuthError::Unavailable(_)) => {
-            (
-                StatusCode::SERVICE_UNAVAILABLE,
-                "UNAVAILABLE",
-                "the CI system that issued this token does not answer, so the token cannot be checked: try again later"
-                    .to_owned(),
-            )
-        }
+        TokenRefusal::Credentials(AuthError::Unavailable(_)) => (
+            StatusCode::SERVICE_UNAVAILABLE,
+            "UNAVAILABLE",
+            "the CI system that issued this token is unreachable, so the token cannot be verified: try again later"
+                .to_owned(),
+        ),
         TokenRefusal::Credentials(AuthError::Malformed | AuthError::Unknown) => (
             StatusCode::UNAUTHORIZED,
             "UNAUTHORIZED",
@@ -350,7 +350,8 @@ fn describe(refusal_reason: &TokenRefusal) -> (StatusCode, &'static str, String)
         TokenRefusal::CutOff | TokenRefusal::NoSigningKey => (
             StatusCode::SERVICE_UNAVAILABLE,
             "UNAVAILABLE",
-            "this gateway cannot reach the metadata nodes, and issues no tokens without them: see `roadstead cluster status`"
+            "this gateway cannot reach the metadata nodes, and cannot issue tokens without them: see `roadstead \
+             cluster status`"
                 .to_owned(),
         ),
     }

@@ -107,7 +107,7 @@ impl LocalMeta {
             return true;
         }
         let wait = self.group.wait(Some(max_wait));
-        wait.applied_index_at_least(Some(revision.0), "this member catches up").await.is_ok()
+        wait.applied_index_at_least(Some(revision.0), "this member is catching up").await.is_ok()
     }
 
     /// Confirms that this member is the raft leader, and waits until it has applied everything that was committed
@@ -116,7 +116,7 @@ impl LocalMeta {
         match timeout(self.quorum_timeout, self.group.ensure_linearizable(option)).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)))) => Err(not_leader(&forward)),
-            Ok(Err(RaftError::APIError(_))) => Err(unavailable("the leader reaches no quorum")),
+            Ok(Err(RaftError::APIError(_))) => Err(unavailable("the leader cannot reach a quorum")),
             Ok(Err(error)) => Err(unavailable(error)),
             Err(_) => Err(self.no_quorum()),
         }
@@ -233,7 +233,7 @@ fn unavailable(reason: impl std::fmt::Display) -> MetaError {
 }
 
 fn disk_full() -> MetaError {
-    unavailable("the disk of the metadata is full; changes are possible once there is free space")
+    unavailable("the metadata disk is full; free some space to allow changes again")
 }
 
 fn not_leader(forward: &ForwardToLeader<Types>) -> MetaError {

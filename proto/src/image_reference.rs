@@ -50,7 +50,7 @@ pub struct ImageReference {
 
 /// The text is not a valid [`ImageReference`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("is no image reference: write it as for docker pull, such as library/alpine:3.20")]
+#[error("is not a valid image reference: write it as for docker pull, such as library/alpine:3.20")]
 pub struct ImageReferenceError;
 
 /// Whether a word of a command is an option whose value is the next word.

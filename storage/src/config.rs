@@ -144,7 +144,7 @@ pub struct S3Credentials {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
     /// The memory for readers is too small.
-    #[error("the memory for readers of the storage is {0} bytes; at least {READER_MEMORY_MIN} are required")]
+    #[error("the memory for storage readers is {0} bytes; at least {READER_MEMORY_MIN} are required")]
     ReaderBytes(u64),
     #[error("the path of the storage directory is empty")]
     EmptyPath,

@@ -24,7 +24,7 @@ const TRANSFERRED: Metric = Metric {
 const DURATION: Metric = Metric {
     name: "roadstead_storage_operation_duration",
     unit: "s",
-    help: "Time to the first byte of a get, and to the end of any other operation.",
+    help: "Time to the first byte for reads, and to completion for other operations.",
 };
 const LOOKUPS: Metric = Metric {
     name: "roadstead_storage_chunk_lookups",
@@ -34,7 +34,7 @@ const LOOKUPS: Metric = Metric {
 const CAPABILITY: Metric = Metric {
     name: "roadstead_storage_capability",
     unit: "",
-    help: "Capabilities of the object store that the start detected: 1 if present, 0 if not.",
+    help: "Object store capabilities detected at start-up: 1 if present, 0 if not.",
 };
 const DISK_EVENTS: Metric =
     Metric { name: "roadstead_storage_disk_events", unit: "", help: "Reads, failures and evictions of the disk tier." };

@@ -182,7 +182,8 @@ async fn open_bucket(
     warn!(
         bucket = check.bucket,
         cause,
-        "the bucket is unavailable: starting without it; pulls are served from the upstreams, and nothing is stored until it answers"
+        "the bucket is unavailable: starting without it; pulls are served from the upstreams, and nothing is stored \
+         until it recovers"
     );
     check.client.breaker.set_unchecked(Some(cause));
     tokio::spawn(check.repeat_until_passed(objects.clone()));

@@ -164,7 +164,7 @@ async fn invented_backups_neither_stop_nor_displace_the_real_ones() {
     std::os::unix::fs::symlink("/proc/sys/vm/drop_caches", unreadable.join("0.last")).unwrap();
     let before = written();
     until("backups are still written", || written() >= before + 3).await;
-    assert!(server.stop().logged.contains("the secret key does not open"));
+    assert!(server.stop().logged.contains("that the secret key cannot decrypt"));
     let real = files(&world.data("blobs/backups")).into_iter().filter(|file| file.metadata().unwrap().len() > 100);
     assert!(real.count() >= 4);
 }

@@ -36,7 +36,8 @@ pub fn document(endpoints: &[Operation]) -> Value {
         "info": {
             "title": "Roadstead management API",
             "version": env!("CARGO_PKG_VERSION"),
-            "description": "`/api/v4` is the API of GitLab's container virtual registry, `/api/v1` is Roadstead's own.",
+            "description": "`/api/v4` is compatible with GitLab's container virtual registry API. `/api/v1` is \
+                            Roadstead's own API.",
             "license": { "name": "Apache-2.0", "identifier": "Apache-2.0" },
         },
         "servers": [{ "url": "/" }],
@@ -91,7 +92,7 @@ fn operation(endpoint: &Operation, answers: &mut SchemaGenerator) -> Value {
     let tag = if is_gitlab(endpoint) { "v4" } else { "v1" };
     let role = api::Role::from(endpoint.role);
     let description = if endpoint.is_for_workers {
-        "Requires the token of a worker.".to_owned()
+        "Requires a worker token.".to_owned()
     } else {
         format!("Requires the {role} role.")
     };
@@ -174,7 +175,7 @@ fn responses(endpoint: &Operation, answers: &mut SchemaGenerator) -> Value {
     put(StatusCode::BAD_REQUEST, refused("A parameter is missing, malformed, unknown or not allowed", either));
     put(StatusCode::UNAUTHORIZED, message("Missing or invalid credentials"));
     if endpoint.role > Role::Reader || endpoint.is_for_workers {
-        put(StatusCode::FORBIDDEN, message("The caller's role is too low"));
+        put(StatusCode::FORBIDDEN, message("The caller's role does not allow this operation"));
     }
     if endpoint.may_be_missing() {
         put(StatusCode::NOT_FOUND, message("The object does not exist, or belongs to another group"));

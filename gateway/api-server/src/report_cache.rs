@@ -121,7 +121,7 @@ impl<K: Hash + Eq + Send + Sync + 'static, T: Send + Sync + 'static> ReportCache
                         tokio::select! {
                             () = end => {}
                             counted = recount => if let Err(error) = counted {
-                                debug!(?error, "a count in the background failed: the next request starts another");
+                                debug!(?error, "a background report failed; the next request retries it");
                             }
                         }
                         kept.is_recounted.store(false, Ordering::Relaxed);

@@ -196,7 +196,7 @@ where
 {
     match read(Consistency::Linearizable).await {
         Err(error @ (MetaError::Unavailable(_) | MetaError::NotLeader { .. })) => {
-            debug!(%error, "the metadata is read without a quorum");
+            debug!(%error, "reading the metadata without a quorum");
             read(Consistency::Local).await
         }
         answer => answer,

@@ -3,11 +3,11 @@
 roadstead_base::metrics_table!(CacheMetrics {
     downloads: CounterBy(
         "roadstead_downloads",
-        "Finished downloads of blobs, by outcome",
+        "Finished blob downloads, by outcome",
         "outcome",
         &["stored", "not_stored", "handed_over", "stalled", "lease_lost", "abandoned"],
     ),
-    downloads_running: Running("roadstead_downloads_running", "Running downloads of blobs"),
+    downloads_running: Running("roadstead_downloads_running", "Blob downloads in progress"),
     followed: CounterBy(
         "roadstead_downloads_followed",
         "Downloads that followed another gateway, by event: the start and each outcome",
@@ -20,7 +20,7 @@ roadstead_base::metrics_table!(CacheMetrics {
     ),
     prefetches: CounterBy(
         "roadstead_prefetches",
-        "Prefetches of blobs of served manifests, by outcome",
+        "Prefetches of the blobs in served manifests, by outcome",
         "outcome",
         &["fetched", "promoted", "stored", "shared", "running", "failed"],
     ),
@@ -42,13 +42,13 @@ roadstead_base::metrics_table!(CacheMetrics {
     region_bytes: CounterBy("roadstead_region_bytes", "Bytes received from other regions, by region", "region", &[]),
     stale_answers: CounterBy(
         "roadstead_stale_answers",
-        "Tags served past their validity, by reason",
+        "Stale tags served, by reason",
         "reason",
         &["connection", "timeout", "rate_limited", "server_error"],
     ),
     refreshes: CounterBy(
         "roadstead_refreshes",
-        "Tags revalidated before the end of their validity, by outcome",
+        "Tags revalidated before they became stale, by outcome",
         "outcome",
         &["same", "moved", "gone", "elsewhere", "failed"],
     ),
@@ -56,7 +56,10 @@ roadstead_base::metrics_table!(CacheMetrics {
         "roadstead_fleet_gateways",
         "Gateways with an open session, from the last keep-alive response"
     ),
-    fleet_present: Gauge("roadstead_fleet_present", "Whether the metadata answered the last keep-alive: 1 yes, 0 no"),
+    fleet_present: Gauge(
+        "roadstead_fleet_present",
+        "Whether the last keep-alive to the metadata succeeded: 1 yes, 0 no"
+    ),
     wrong_clocks: Gauge(
         "roadstead_wrong_clocks",
         "Clocks that differ from those of the other nodes and gateways, or from those of the upstreams and the bucket",

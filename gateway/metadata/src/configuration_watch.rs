@@ -85,7 +85,7 @@ impl Snapshots {
         if timeout(READ_YOUR_WRITES, applied).await.is_err() {
             warn!(
                 revision = revision.0,
-                "this gateway has not received a change of the configuration in time: it still uses the previous one"
+                "this gateway did not receive a configuration change in time, and still uses the previous configuration"
             );
         }
     }
@@ -118,7 +118,7 @@ impl Snapshots {
         let configuration = self.meta.configuration(Consistency::Local).await?;
         let revision = configuration.revision;
         if revision < at_least.max(self.current().revision) {
-            return Err(MetaError::Unavailable(format!("the node that answered is only at revision {}", revision.0)));
+            return Err(MetaError::Unavailable(format!("the node that responded is only at revision {}", revision.0)));
         }
 
         let snapshot = Snapshot::build(configuration, &self.keyring);
@@ -154,7 +154,7 @@ impl Snapshots {
                         pause = limits::META_RETRY_PAUSE;
                     }
                 }
-                error => warn!(%error, "the watch of the metadata failed: it is opened again"),
+                error => warn!(%error, "the metadata watch failed; reconnecting"),
             }
 
             sleep(pause).await;

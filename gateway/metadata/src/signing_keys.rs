@@ -42,7 +42,9 @@ impl SigningKeys {
         let open = |key: &SigningKey| match keyring.open(Purpose::SigningKey, &key.sealed) {
             Ok(private) => Some((key.id, jwt_crypto::encoding_key(&private)?)),
             Err(error) => {
-                warn!(key = %key.id, %error, "a signing key cannot be decrypted, so this gateway has another secret key; restore the former one, or keep a copy of this one, which encrypts the next backups");
+                warn!(key = %key.id, %error, "a signing key cannot be decrypted, so this gateway has a different \
+                     secret key; restore the previous key, or keep a copy of this one, which will encrypt future \
+                     backups");
                 None
             }
         };

@@ -12,7 +12,7 @@ use roadstead_proto::records::story::Cause;
 roadstead_base::metrics_table!(RecordMetrics {
     audit_dropped: CounterBy(
         "roadstead_audit_dropped",
-        "Pulls and changes that are missing in the audit log or in the statistics, by reason",
+        "Pulls and changes that are missing from the audit log or the statistics, by reason",
         "reason",
         &["queue", "disk", "spool_full", "statistics"],
     ),
@@ -24,11 +24,11 @@ roadstead_base::metrics_table!(RecordMetrics {
     ),
     audit_unverified: Counter(
         "roadstead_audit_unverified",
-        "Files of the audit log that were read and that may have been changed or forged"
+        "Audit log files that failed verification when read, and may have been modified or forged"
     ),
     stories: CounterBy(
         "roadstead_stories",
-        "Requests that failed, were slow or met a fault, by cause",
+        "Requests that failed, were slow or encountered a fault, by cause",
         "cause",
         &causes()
     ),
@@ -42,11 +42,11 @@ fn causes() -> Vec<&'static str> {
 static PULLS: Family = Family::new(
     Counter,
     "roadstead_registry_pulls_total",
-    "Pulls that a registry answered. Each gateway that gets a part of a pull may count it",
+    "Pulls served by a registry. A pull that spans several gateways may be counted by each of them",
 )
 .starting_at_zero();
 static HITS: Family =
-    Family::new(Counter, "roadstead_registry_hits_total", "Pulls that a registry answered without an upstream")
+    Family::new(Counter, "roadstead_registry_hits_total", "Pulls served by a registry without contacting an upstream")
         .starting_at_zero();
 static BYTES: Family = Family::new(
     Counter,
@@ -55,14 +55,14 @@ static BYTES: Family = Family::new(
 )
 .starting_at_zero();
 static WARM_UPS: Family =
-    Family::new(Counter, "roadstead_scheduled_warm_ups_total", "Images of scheduled warm-ups, by outcome")
+    Family::new(Counter, "roadstead_scheduled_warm_ups_total", "Images processed by scheduled warm-ups, by outcome")
         .by(&["outcome"], &[["stored", ""], ["failed", ""]]);
 // The label is called `ns` and not `namespace`, because Prometheus overwrites `namespace` with the Kubernetes
 // namespace.
 static REFUSED_MIRROR_REQUESTS: Family = Family::new(
     Counter,
     "roadstead_mirror_requests_refused_total",
-    "Requests whose `ns` no upstream stands for: docker.io or other",
+    "Mirror requests whose `ns` matches no upstream: docker.io or other",
 )
 .by(&["ns"], &[["docker.io", ""], ["other", ""]]);
 static FAMILIES: &[&Family] = &[&PULLS, &HITS, &BYTES, &WARM_UPS, &REFUSED_MIRROR_REQUESTS];

@@ -56,7 +56,7 @@ pub enum StartError {
     Metadata(#[from] MetaError),
     #[error("the spool directory {path} cannot be created: {source}")]
     Spool { path: std::path::PathBuf, source: std::io::Error },
-    #[error("the directory {path} of the audit log cannot be created: {source}")]
+    #[error("the audit log directory {path} cannot be created: {source}")]
     Audit { path: std::path::PathBuf, source: std::io::Error },
     #[error(transparent)]
     Telemetry(#[from] TelemetryError),

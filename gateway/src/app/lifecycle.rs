@@ -166,7 +166,7 @@ impl Gateway {
         // over.
         fetch.tasks.close();
         if tokio::time::timeout_at(deadline, fetch.tasks.wait()).await.is_err() {
-            warn!("downloads are still running at the end of the drain timeout: they are aborted");
+            warn!("the drain timeout expired; aborting the downloads that are still running");
             blobs.downloads.abort();
         }
 
@@ -175,7 +175,8 @@ impl Gateway {
             let peers_deadline = deadline.max(Instant::now() + limits::LAST_REQUEST_TIMEOUT);
             if tokio::time::timeout_at(peers_deadline, peers).await.is_err() {
                 warn!(
-                    "other gateways still follow downloads of this one at the end of the drain timeout: their connections are closed"
+                    "the drain timeout expired; closing the connections of gateways that still follow downloads from \
+                       this one"
                 );
             }
         }
@@ -188,7 +189,7 @@ impl Gateway {
 
         admin_stop.cancel();
         if admin.await.is_err() {
-            warn!("the task of the admin listener failed");
+            warn!("the admin listener failed");
         }
     }
 }
@@ -208,7 +209,7 @@ fn serve_peers(services: &Services, incoming: Incoming, stop: CancellationToken)
     let routes = Routes::new(PeerServer::new(service));
     tokio::spawn(async move {
         if let Err(error) = listen::serve(routes, incoming, Box::pin(stop.cancelled_owned())).await {
-            error!(%error, "the peer listener failed: other gateways cannot follow the downloads of this one");
+            error!(%error, "the peer listener failed: other gateways cannot follow this gateway's downloads");
         }
     })
 }

@@ -67,7 +67,7 @@ impl ProviderSignIn {
     ) -> Result<Secret, SignInError> {
         let network = ClientNetwork::from(client);
         let Ok(_slot) = tokio::time::timeout(limits::IDENTITY_TIMEOUT, self.sign_ins.take(&network)).await else {
-            return Err(SignInError::Unavailable("too many sign-ins come from this address".to_owned()));
+            return Err(SignInError::Unavailable("too many sign-in attempts from this address".to_owned()));
         };
 
         let result = self.session_token(attempt, code).await.inspect_err(log_failure);
@@ -88,7 +88,7 @@ impl ProviderSignIn {
 
 fn log_failure(error: &SignInError) {
     match error {
-        SignInError::Unavailable(_) => warn!(%error, "sign-in by OpenID Connect failed"),
-        _ => info!(%error, "sign-in by OpenID Connect refused"),
+        SignInError::Unavailable(_) => warn!(%error, "OpenID Connect sign-in failed"),
+        _ => info!(%error, "OpenID Connect sign-in refused"),
     }
 }

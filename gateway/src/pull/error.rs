@@ -234,7 +234,7 @@ fn describe(error: &PullError) -> ErrorResponse {
         )
         .with_header(WWW_AUTHENTICATE, challenge),
         PullError::IdentityUnavailable => unavailable(
-            "the CI system that issued this token does not answer, so the token cannot be checked: try again later",
+            "the CI system that issued this token is unreachable, so the token cannot be verified: try again later",
         ),
         PullError::Disconnected => unavailable(
             "this gateway has been disconnected from the metadata nodes for too long to verify tokens, which may \
@@ -243,7 +243,7 @@ fn describe(error: &PullError) -> ErrorResponse {
         PullError::TooManyRequests => ErrorResponse::plain(
             StatusCode::TOO_MANY_REQUESTS,
             OciCode::Toomanyrequests,
-            "this client has too many unfinished requests at this gateway: wait until some of them end, or ask the \
+            "this client has too many unfinished requests at this gateway: wait for some to finish, or ask the \
              operator to raise requests_per_client",
         )
         .retry_after(None),
@@ -254,8 +254,8 @@ fn describe(error: &PullError) -> ErrorResponse {
              that upstream, or change its URL",
         ),
         PullError::UnknownRegistry => name_unknown(
-            "the virtual registry does not exist, or belongs to another group than the token: check its prefix with \
-             `roadstead registry list`, or the setting mirror_registry for names without a prefix",
+            "the virtual registry does not exist, or is not in the token's group: check its prefix with `roadstead \
+             registry list`, or check the mirror_registry setting if the name has no prefix",
         ),
         PullError::UnknownHost(host, registry) => name_unknown(&unknown_host(host, registry.0)),
         PullError::UnknownNamespace { namespace, .. } => name_unknown(&format!(
@@ -283,8 +283,10 @@ fn describe(error: &PullError) -> ErrorResponse {
             ErrorResponse::plain(StatusCode::FORBIDDEN, OciCode::Denied, format!("{name} may not be pulled: {denial}"))
         }
         PullError::UnprovenNotFound { content, name, error } => {
-            let message =
-                format!("{name} may exist: {error}, but like a proxy or a registry in maintenance; try again");
+            let message = format!(
+                "{name} may exist: {error}, but the response looks like it came from a proxy or a registry under \
+                 maintenance; try again"
+            );
             // `Retry-After` marks the 404 as doubtful. Another Roadstead that uses this one as its upstream then treats
             // it as a failure, and not as "not found".
             ErrorResponse { message, ..describe_fetch_error(*content, name, None, &FetchError::NotFound) }
@@ -303,7 +305,7 @@ fn describe_route_error(error: &RouteError) -> ErrorResponse {
         RouteError::Method => ErrorResponse::plain(
             StatusCode::METHOD_NOT_ALLOWED,
             OciCode::Unsupported,
-            "Roadstead is a pull-through cache and accepts no pushes: push to the upstream registry",
+            "Roadstead is a pull-through cache and does not accept pushes: push to the upstream registry",
         )
         .with_header(ALLOW, "GET, HEAD"),
         RouteError::TooLong => ErrorResponse::plain(
@@ -314,7 +316,7 @@ fn describe_route_error(error: &RouteError) -> ErrorResponse {
         RouteError::Unknown => ErrorResponse::plain(
             StatusCode::NOT_FOUND,
             OciCode::Unsupported,
-            "the path is unknown: pull images from <host>/<prefix>/<image>, with a prefix of `roadstead registry list`",
+            "unknown path: pull images from <host>/<prefix>/<image>; `roadstead registry list` shows the prefixes",
         ),
         RouteError::Namespace(error) => {
             ErrorResponse::plain(StatusCode::BAD_REQUEST, OciCode::NameInvalid, format!("ns {error}"))
@@ -361,8 +363,8 @@ fn describe_not_found(content: RequestedContent, name: &str, hint: Option<&str>,
     let label = content.label();
     let message = match error {
         FetchError::Withdrawn { .. } => format!(
-            "{label} {name}: {error}; if the image has moved to another upstream, delete the cache entries of this \
-             upstream with `roadstead image delete`"
+            "{label} {name}: {error}; if the image has moved to another upstream, delete this upstream's cache entries \
+             with `roadstead image delete`"
         ),
         _ => {
             let hint = hint.map(|hint| format!("; {hint}")).unwrap_or_default();
@@ -396,7 +398,7 @@ fn describe_fetch_error(
 
     if let FetchError::Upstream { upstream, fault: UpstreamFault::QueueFull } = error {
         let reason =
-            format!("too many requests wait for upstream `{upstream}`; try again after the time in Retry-After");
+            format!("too many requests are waiting for upstream `{upstream}`; try again after the time in Retry-After");
         return failed(StatusCode::SERVICE_UNAVAILABLE, OciCode::Unavailable, &reason);
     }
 
@@ -405,7 +407,7 @@ fn describe_fetch_error(
     }
 
     if let FetchError::Upstream { fault: fault @ UpstreamFault::ForeignRealm(_), .. } = error {
-        return failed(StatusCode::BAD_GATEWAY, OciCode::Unavailable, &format!("an upstream fails: {fault}"));
+        return failed(StatusCode::BAD_GATEWAY, OciCode::Unavailable, &format!("an upstream failed: {fault}"));
     }
 
     match error.code() {
@@ -413,7 +415,8 @@ fn describe_fetch_error(
         ErrorCode::ResourceExhausted => failed(
             StatusCode::TOO_MANY_REQUESTS,
             OciCode::Toomanyrequests,
-            "an upstream limits the rate of requests, and there is no cached copy; try again after the time in Retry-After",
+            "an upstream's rate limit was reached, and there is no cached copy; try again after the time in \
+             Retry-After",
         ),
         ErrorCode::DeadlineExceeded => failed(
             StatusCode::GATEWAY_TIMEOUT,
@@ -462,7 +465,7 @@ mod tests {
         assert!(!error.is_upstreams());
         let response = response_to(UpstreamFault::QueueFull);
         assert_eq!((response.status.as_u16(), response.header), (503, Some((RETRY_AFTER, "5".to_owned()))));
-        assert!(response.message.contains("too many requests wait for upstream"), "{}", response.message);
+        assert!(response.message.contains("too many requests are waiting for upstream"), "{}", response.message);
     }
 
     #[test]

@@ -30,7 +30,8 @@ pub(super) fn failed(id: &HeaderValue, error: &PullError) {
         }
         PullError::UnknownNamespace { registry, namespace, .. } => warn!(
             request = ?id, %registry, %namespace,
-            "a mirror request is refused, and the client pulls past the cache: no upstream of the registry stands for its `ns`"
+            "refused a mirror request, so the client bypasses the cache: no upstream of the registry stands for its \
+             `ns`"
         ),
         _ => {}
     }

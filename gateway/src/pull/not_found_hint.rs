@@ -29,7 +29,7 @@ pub(super) fn pull_error(
         Operation::Referrers { .. } => RequestedContent::Referrers,
     };
     let name = match &candidate.replaced {
-        Some(replaced) => format!("{} (which a rule puts in place of {})", candidate.full_name(), replaced.original),
+        Some(replaced) => format!("{} (which replaces {} because of a rule)", candidate.full_name(), replaced.original),
         None => pull.name(candidate.permit.repository()),
     };
     let error = match error {
@@ -67,7 +67,7 @@ fn hint(snapshot: &Snapshot, candidates: &Candidates, candidate: &Candidate) -> 
     let repository = candidate.permit.repository();
     if let Some(owner) = candidate.permit.registry().upstreams.iter().find(|view| view.policy.owns(repository)) {
         return Some(format!(
-            "upstream `{}` owns this name, so that no other upstream is asked",
+            "upstream `{}` owns this name, so no other upstream was tried",
             owner.upstream.settings.name
         ));
     }
@@ -77,7 +77,7 @@ fn hint(snapshot: &Snapshot, candidates: &Candidates, candidate: &Candidate) -> 
         // containerd appends `/v2` to the address of a mirror, unless `override_path` is set.
         if first == "v2" {
             return Some(format!(
-                "did you mean {rest}? The registry address in the configuration of the client must not contain /v2"
+                "did you mean {rest}? The registry address in the client's configuration must not contain /v2"
             ));
         }
 
@@ -102,14 +102,12 @@ fn hint(snapshot: &Snapshot, candidates: &Candidates, candidate: &Candidate) -> 
         view.is_hub() || (settings.stands_for.is_none() && settings.owns.patterns().is_empty())
     });
     if may_have_hub && repository.has_one_segment() {
-        return Some(format!(
-            "the official images of Docker Hub are under library/: did you mean library/{repository}?"
-        ));
+        return Some(format!("Docker Hub's official images are under library/: did you mean library/{repository}?"));
     }
 
     if let Some((_, owner)) = upstreams().find(|(view, _)| view.policy.excludes(repository)) {
         return Some(format!(
-            "upstream `{}` was not asked, because its setting `owns` does not include this name",
+            "upstream `{}` was skipped, because its `owns` setting does not include this name",
             owner.name
         ));
     }
@@ -120,5 +118,8 @@ fn hint(snapshot: &Snapshot, candidates: &Candidates, candidate: &Candidate) -> 
     }
 
     let (other, _) = upstreams().find(|(view, _)| !candidate.permit.allows(view.upstream.id) && !view.is_hub())?;
-    Some(format!("other registries need their host in the name, as in {}", other.full_name(repository)))
+    Some(format!(
+        "for images from other registries, include the host in the name, as in {}",
+        other.full_name(repository)
+    ))
 }

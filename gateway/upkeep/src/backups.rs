@@ -61,7 +61,7 @@ pub enum BackupError {
     Metadata(#[from] MetaError),
     #[error(transparent)]
     Store(#[from] StorageError),
-    #[error("it is encrypted with another secret key: use the key that was in use at its time")]
+    #[error("it is encrypted with another secret key: use the key that was in use when the backup was made")]
     OtherKey,
     #[error("the object {0} is damaged: choose an older backup")]
     Damaged(BackupPart),
@@ -247,11 +247,11 @@ impl Backups {
         let is_own = match check_key(&self.owner.store, &self.keyring, backup).await {
             Ok(()) => true,
             Err(BackupError::OtherKey | BackupError::Damaged(_)) => {
-                warn!(backup = %backup.name, "the secret key does not open a backup in the store; it does not count");
+                warn!(backup = %backup.name, "ignoring a backup in the store that the secret key cannot decrypt");
                 false
             }
             Err(error) => {
-                warn!(backup = %backup.name, %error, "a backup in the store cannot be read; it does not count");
+                warn!(backup = %backup.name, %error, "ignoring a backup in the store that cannot be read");
                 return false;
             }
         };

@@ -38,7 +38,7 @@ impl AgeLimits {
         self.clock_check.session.until_fleet_is_known().await;
         loop {
             if let Err(error) = self.run_due_cleanups().await {
-                debug!(%error, "the age limits could not be applied: this is tried again");
+                debug!(%error, "the age limits could not be applied; retrying later");
             }
             tokio::time::sleep(limits::CHECK_EVERY).await;
         }
@@ -58,7 +58,7 @@ impl AgeLimits {
 
             let group = snapshots.current().group_path(policy.group);
             let Some(confirmed) = self.clock_check.confirmed().await else {
-                info!(group, "a cleanup waits until the bucket or an upstream confirms this gateway's clock");
+                info!(group, "a cleanup is postponed until the bucket or an upstream confirms this gateway's clock");
                 continue;
             };
 

@@ -74,7 +74,7 @@ impl EntryQuota {
         self.clock_check.session.until_fleet_is_known().await;
         loop {
             if let Err(error) = self.enforce_quotas().await {
-                debug!(%error, "the quotas of cache entries could not be checked");
+                debug!(%error, "the cache entry quotas could not be checked");
             }
             sleep(limits::CHECK_EVERY).await;
         }
@@ -107,7 +107,7 @@ impl EntryQuota {
             group = path,
             entries = entries.count,
             quota,
-            "a group exceeds its quota of cache entries: the entries that were unused for longest are dropped"
+            "a group exceeds its cache entry quota; dropping the least recently used entries"
         );
 
         let mut keep = FIRST_ROUND_KEEPS;

@@ -44,7 +44,7 @@ impl FactsQuota {
         loop {
             self.metrics.incomplete_recalls.set(self.snapshots.current().incomplete_recalls);
             if let Err(error) = self.enforce(&mut examined_at).await {
-                debug!(%error, "the quotas of facts could not be checked");
+                debug!(%error, "the quotas for digest records could not be checked");
             }
             sleep(limits::CHECK_EVERY).await;
         }

@@ -123,7 +123,7 @@ impl LimitWatch {
                     self.export(&readings);
                     self.log_warnings(&readings, &mut warned_at);
                 }
-                Err(error) => debug!(%error, "the usage of the limits could not be read"),
+                Err(error) => debug!(%error, "limit usage could not be read"),
             }
             sleep(limits::CHECK_EVERY).await;
         }
@@ -200,7 +200,8 @@ impl LimitWatch {
                 group = group.as_deref(),
                 used = reading.allowance.used,
                 max = reading.allowance.max,
-                "a limit is nearly or fully used: docs/reference/limits.md says what happens and what to do"
+                "a limit has been reached or nearly reached: docs/reference/limits.md explains what happens and what \
+                 to do"
             );
         }
     }

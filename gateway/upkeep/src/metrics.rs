@@ -3,12 +3,12 @@
 roadstead_base::metrics_table!(UpkeepMetrics {
     store_bytes: Gauge(
         "roadstead_store_bytes",
-        "Bytes in the object store of the region: live, or retired and about to be deleted",
+        "Bytes in the region's object store: live, or retired and about to be deleted",
     ),
-    store_objects: Gauge("roadstead_store_objects", "Objects in the object store of the region, by state"),
+    store_objects: Gauge("roadstead_store_objects", "Objects in the region's object store, by state"),
     store_limit: Gauge(
         "roadstead_store_limit_bytes",
-        "What the object store may take. Above 95 % of it, no more layers are stored",
+        "Size limit of the object store. Above 95 % of it, no more layers are stored",
     ),
     other_owner: Gauge(
         "roadstead_store_other_owner",
@@ -35,7 +35,7 @@ roadstead_base::metrics_table!(UpkeepMetrics {
     ),
     backup_age: Gauge(
         "roadstead_backup_age_seconds",
-        "Age of the newest backup of the metadata in the object store; without one, the time since the start",
+        "Age of the newest metadata backup in the object store, or the uptime if there is none",
     ),
-    backup_interval: Gauge("roadstead_backup_interval_seconds", "The configured time between two backups"),
+    backup_interval: Gauge("roadstead_backup_interval_seconds", "Configured interval between backups"),
 });

@@ -58,7 +58,7 @@ pub async fn run(meta: Arc<dyn MetaStore>, clock_check: Arc<ClockCheck>) {
         match sweep(&*meta, confirmed).await {
             Ok(()) => completed_for = state,
             Err(error) => {
-                debug!(%error, "obsolete rows could not be removed from the metadata: this is tried again")
+                debug!(%error, "obsolete rows could not be removed from the metadata; retrying later")
             }
         }
     }

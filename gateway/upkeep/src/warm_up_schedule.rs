@@ -206,7 +206,8 @@ impl WarmUpSchedule {
         let ended_at = self.warm_up.clock.now().0;
         let mut run = WarmUpRun { failed: failures.count, ended_at, ..WarmUpRun::default() };
         for (image, error) in failures.summary() {
-            warn!(registry = %label, image = image.as_str(), error = error.detail(), "an image could not be downloaded ahead: the next scheduled warm-up tries it again");
+            warn!(registry = %label, image = image.as_str(), error = error.detail(), "failed to warm an image; the \
+                 next scheduled warm-up retries it");
             run.images.push(image);
             run.errors.push(error.to_string().chars().take(ERROR_CHARACTERS_MAX).collect());
         }

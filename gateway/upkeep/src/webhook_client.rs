@@ -103,7 +103,8 @@ impl WebhookClient {
     }
 
     pub async fn send_test(&self, group: GroupId, webhook: &Webhook) -> Result<(), String> {
-        let message = json!({ "text": "This is a test. Roadstead sends its notices here.", "notices": [] });
+        let message =
+            json!({ "text": "This is a test message from Roadstead. Notices will be delivered here.", "notices": [] });
         self.send(group, webhook, &format!("test_{}", self.clock.now().0), &message)
             .await
             .map_err(|error| error.to_string())
@@ -148,14 +149,16 @@ impl WebhookClient {
             Ok(
                 status @ (StatusCode::BAD_REQUEST | StatusCode::PAYLOAD_TOO_LARGE | StatusCode::UNPROCESSABLE_ENTITY),
             ) => {
-                return Err(SendError::Rejected(format!("{host} rejects the message with {status}")));
+                return Err(SendError::Rejected(format!("{host} rejected the message with {status}")));
             }
-            Ok(status) if status.is_redirection() => format!("{host} redirects, which is not followed"),
-            Ok(status) => format!("{host} answers with {status}"),
+            Ok(status) if status.is_redirection() => {
+                format!("{host} responded with a redirect, which webhooks do not follow")
+            }
+            Ok(status) => format!("{host} responded with {status}"),
             Err(ExchangeError::Forbidden(forbidden)) => forbidden.to_string(),
             Err(error) => {
                 warn!(webhook = webhook.name, host, %error, "a webhook cannot be reached");
-                format!("{host} does not answer; the gateway's log has the cause")
+                format!("{host} did not respond; the gateway's log has the cause")
             }
         };
         Err(SendError::Failed(cause))

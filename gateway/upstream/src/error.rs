@@ -64,13 +64,13 @@ pub struct UpstreamDenial {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum UpstreamFault {
     /// The connection failed or broke.
-    #[error("it gives no answer; {SEE_LOG}")]
+    #[error("did not respond; {SEE_LOG}")]
     Connection(ConnectionError),
     /// The network policy forbids the address of the upstream, or the address of its redirect or token realm.
-    #[error("it gives no answer; {SEE_LOG}")]
+    #[error("did not respond; {SEE_LOG}")]
     ForbiddenAddress(String),
     /// No response in time.
-    #[error("it gives no answer; {SEE_LOG}")]
+    #[error("did not respond; {SEE_LOG}")]
     Timeout(String),
     /// The upstream responded with 429 Too Many Requests.
     #[error("responded with 429 Too Many Requests")]
@@ -105,7 +105,7 @@ pub enum UpstreamFault {
     #[error("its redirect was not followed; {SEE_LOG}")]
     Redirect(String),
     /// The response violates the protocol.
-    #[error("gave an invalid response; {SEE_LOG}")]
+    #[error("sent an invalid response; {SEE_LOG}")]
     BadAnswer(String),
     /// The content does not match its digest or its size.
     #[error("sent damaged content; {SEE_LOG}")]
@@ -258,10 +258,10 @@ impl UpstreamFault {
         };
         let (cause, text) = match fault {
             Self::Connection(_) | Self::ForbiddenAddress(_) => {
-                (Cause::UpstreamUnavailable, "gives no answer".to_owned())
+                (Cause::UpstreamUnavailable, "does not respond".to_owned())
             }
             Self::RateLimited { .. } => {
-                (Cause::RateLimit, "accepts no more requests: its rate limit is reached".to_owned())
+                (Cause::RateLimit, "rejects the request: its rate limit has been reached".to_owned())
             }
             Self::CredentialsRefused(status) => {
                 (Cause::UpstreamCredentials, format!("refuses the stored credentials ({status})"))
@@ -274,9 +274,9 @@ impl UpstreamFault {
                 (Cause::UpstreamRefusal, format!("refuses it: {}: {}", denial.code, denial.message))
             }
             Self::Damaged(_) => (Cause::DamagedContent, "sends damaged content".to_owned()),
-            Self::Full(_) | Self::QueueFull => (Cause::Overload, format!("cannot be asked: {fault}")),
+            Self::Full(_) | Self::QueueFull => (Cause::Overload, format!("is not contacted: {fault}")),
             _ if fault.code() == ErrorCode::DeadlineExceeded => {
-                (Cause::UpstreamTimeout, "does not answer in time".to_owned())
+                (Cause::UpstreamTimeout, "does not respond in time".to_owned())
             }
             _ => (Cause::UpstreamUnavailable, format!("fails: {fault}")),
         };

@@ -17,12 +17,12 @@ static BYTES: Family =
 static HEADERS: Family = Family::new(
     Histogram(&[0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0]),
     "roadstead_upstream_headers_seconds",
-    "From the start of a request to an upstream to its response headers, or to its timeout",
+    "Time from the start of an upstream request to its response headers or its timeout",
 );
 static DOWNLOADS: Family = Family::new(
     Histogram(&[0.1, 0.3, 1.0, 3.0, 10.0, 30.0, 100.0, 300.0, 1000.0]),
     "roadstead_upstream_download_seconds",
-    "From the response headers to the last byte of a blob that an upstream sent completely",
+    "Time from the response headers to the last byte, for blobs that an upstream sent completely",
 );
 static NOT_SENT: Family = Family::new(
     Counter,
@@ -55,7 +55,7 @@ static CREDENTIALS_REFUSED: Family = Family::new(
 static RENEWAL_FAILS: Family = Family::new(
     Gauge,
     "roadstead_upstream_renewal_failing",
-    "Whether the last renewal of an upstream's password, at a cloud or from a file, has failed",
+    "Whether the last renewal of an upstream's password, from a cloud provider or a file, failed",
 )
 .starting_at_zero();
 static FAMILIES: &[&Family] = &[

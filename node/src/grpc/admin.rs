@@ -180,7 +180,8 @@ impl Admin for Service {
         // If the server stops during the export, the stream ends with an error. Otherwise a truncated snapshot would
         // look complete to the client.
         let closing = self.closing.clone();
-        let is_cut = async move { closing.is_cancelled().then(|| Err(Status::unavailable("the node stops"))) };
+        let is_cut =
+            async move { closing.is_cancelled().then(|| Err(Status::unavailable("the node is shutting down"))) };
         let end = futures::stream::once(is_cut).filter_map(std::future::ready);
         let pieces = pieces.take_until(self.closing.clone().cancelled_owned()).chain(end);
         Ok(Response::new(Box::pin(pieces)))

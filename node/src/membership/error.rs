@@ -15,12 +15,12 @@ pub enum MembershipError {
         cluster: String,
     },
     /// The node has accepted an invitation from a raft group, and waits for that group's leader to add it.
-    #[error("this node waits to be added to cluster {cluster}")]
+    #[error("this node is waiting to be added to cluster {cluster}")]
     Joining {
         /// The name of the raft group that has invited the node.
         cluster: String,
     },
-    #[error("this node is in no cluster yet: initialise it, or add it to one")]
+    #[error("this node is not in a cluster yet: initialise it, or add it to one")]
     NoGroup,
     /// Only the leader can make this change.
     #[error("this node is not the leader; the leader is {}", leader.as_deref().unwrap_or("unknown"))]
@@ -60,8 +60,8 @@ pub enum MembershipError {
     },
     /// A member lost its data directory.
     #[error(
-        "node {node} is a member, and its directory was lost: a member without its votes must not rejoin; remove it, \
-         then add it again"
+        "node {node} is a member, but its data directory was lost, and it cannot safely rejoin without its votes; \
+             remove it, then add it again"
     )]
     DataLost {
         /// The id of the member that lost its data directory.
@@ -87,7 +87,7 @@ pub enum MembershipError {
         node: u64,
     },
     /// The change would leave the group without a voter.
-    #[error("node {node} is the last voter: removing the last member is forbidden")]
+    #[error("node {node} is the last voter, and cannot be removed")]
     LastVoter {
         /// Number of the last voter.
         node: u64,
@@ -99,7 +99,7 @@ pub enum MembershipError {
     #[error("no other voter became the leader in time")]
     NoSuccessor,
     /// There is no quorum, or the node stopped. The change may have been made.
-    #[error("the cluster did not answer: {0}")]
+    #[error("the cluster did not respond: {0}")]
     Unavailable(String),
     #[error("{0}")]
     Invalid(&'static str),

@@ -78,7 +78,7 @@ impl Leadership {
         match timeout(self.timing.change_timeout, self.group.ensure_linearizable(by_heartbeats())).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)))) => Err(not_leader(forward)),
-            Ok(Err(RaftError::APIError(_))) => Err(unavailable("the leader reaches no quorum")),
+            Ok(Err(RaftError::APIError(_))) => Err(unavailable("the leader cannot reach a quorum")),
             Ok(Err(error)) => Err(unavailable(error)),
             Err(_) => Err(no_quorum()),
         }

@@ -157,7 +157,7 @@ impl MembershipChanges {
         }
         if new.address.is_empty() {
             return Err(MembershipError::Invalid(
-                "the address is missing: name the one at which other nodes reach the new node",
+                "the address is missing: specify the address at which other nodes can reach the new node",
             ));
         }
 

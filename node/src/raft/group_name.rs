@@ -52,7 +52,7 @@ pub(crate) enum Misdirected {
     OtherNode { local: u64, target: u64 },
     #[error("this node belongs to cluster {local}, not to cluster {target}")]
     OtherCluster { local: String, target: String },
-    #[error("this node is in no cluster yet")]
+    #[error("this node is not in a cluster yet")]
     NoGroup,
 }
 

@@ -33,7 +33,7 @@ impl SlowMembers {
         let before = late.remove(&node).map_or(0, |late| late.count);
         if round_trip <= limit {
             if before >= LATE_ANSWERS {
-                tracing::info!(node, ?round_trip, "node answers in time again");
+                tracing::info!(node, ?round_trip, "node is responding in time again");
             }
             return;
         }
@@ -45,7 +45,8 @@ impl SlowMembers {
                 node,
                 ?round_trip,
                 ?limit,
-                "node answers too slowly to count for the quorum; writes need a majority of voters within the limit: check the network to it"
+                "node responds too slowly to count towards the quorum; writes need a majority of voters within the \
+                 limit: check the network to it"
             );
         }
     }

@@ -103,7 +103,7 @@ impl Node {
         match timeout(NODE_CALL_TIMEOUT, client.status(pb::StatusRequest { local: true })).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(remote_error(&status)),
-            Err(_) => Err(format!("no answer within {NODE_CALL_TIMEOUT:?}")),
+            Err(_) => Err(format!("no response within {NODE_CALL_TIMEOUT:?}")),
         }
     }
 }
@@ -115,7 +115,7 @@ fn split_status(
     address: &str,
 ) -> Result<(pb::NodeStatus, Option<FleetMessage>), String> {
     let position = response.nodes.iter().position(|status| status.node == node);
-    let position = position.ok_or_else(|| format!("another node answers at {address}"))?;
+    let position = position.ok_or_else(|| format!("a different node is listening at {address}"))?;
     Ok((response.nodes.swap_remove(position), response.fleet))
 }
 

@@ -148,7 +148,7 @@ impl Disk {
         if *self.may_wait.lock() && *self.full_files.borrow() == 1 {
             tracing::error!(
                 file = %path.display(), %error,
-                "the disk is full: this node takes no changes of the metadata until there is free space"
+                "the disk is full: this node accepts no changes to the metadata until there is free space"
             );
         }
     }
@@ -156,7 +156,7 @@ impl Disk {
     fn record_space(&self) {
         self.full_files.send_modify(|files| *files -= 1);
         if *self.full_files.borrow() == 0 {
-            tracing::info!("the disk has free space again: this node takes changes of the metadata");
+            tracing::info!("the disk has free space again: this node accepts changes to the metadata");
         }
     }
 }

@@ -27,7 +27,7 @@ async fn a_waiting_node_founds_a_group_only_once() {
     assert_eq!(net.node(1).status().role, Role::Waiting);
     assert_eq!(net.node(1).cluster(), None);
     let early = net.admin(1).remove_node(pb::RemoveNodeRequest { node: 1 }).await.expect_err("there is no group");
-    assert!(early.message().contains("in no cluster yet"), "{early}");
+    assert!(early.message().contains("not in a cluster yet"), "{early}");
     let cluster = net.admin(1).init(pb::InitRequest {}).await.expect("the group is founded").into_inner().cluster;
     net.node(1).ready().await.expect("it leads");
     assert_eq!(net.node(1).cluster(), Some(cluster.as_str()));
@@ -157,7 +157,7 @@ async fn the_last_voter_cannot_be_removed() {
     let mut net = Net::group(1).await;
     let refused = net.remove(1, 1).await.expect_err("it is the last voter");
     assert_eq!(refused.code(), Code::FailedPrecondition);
-    assert!(refused.message().contains("removing the last member is forbidden"), "{refused}");
+    assert!(refused.message().contains("is the last voter, and cannot be removed"), "{refused}");
     net.start(2).await;
     net.add(1, 2, false).await.expect("a learner");
     assert!(net.remove(1, 1).await.is_err(), "a learner cannot take over");
@@ -220,7 +220,7 @@ async fn a_member_that_lost_its_directory_cannot_rejoin_without_its_removal() {
     net.wipe(wiped);
     net.start(wiped).await;
     let refused = net.add(leader, wiped, true).await.expect_err("its votes are lost");
-    assert!(refused.message().contains("its directory was lost"), "{refused}");
+    assert!(refused.message().contains("its data directory was lost"), "{refused}");
     assert_eq!(net.node(wiped).cluster(), None, "it receives no group name");
     // Only the two members with their data count.
     net.crash(other).await;

@@ -113,7 +113,7 @@ async fn a_member_without_a_quorum_sends_no_progress_events() {
         silence(&mut isolated_watch).await;
         // A new watch would start with the revision of the member.
         let refused = net.watch(isolated).await.expect_err("there is no quorum");
-        assert!(refused.message().contains("no contact with a quorum"), "{refused}");
+        assert!(refused.message().contains("cannot reach a quorum"), "{refused}");
         heartbeat(&mut other_watch).await;
         net.watch(others(leader)[1]).await.expect("the others are a quorum");
         net.heal();

@@ -167,7 +167,9 @@ impl<T: Transport, R: DeserializeOwned> LineReader<T, R> {
         loop {
             if let Some(end) = self.buffer.iter().position(|byte| *byte == b'\n') {
                 let line = serde_json::from_slice(self.buffer.drain(..=end).as_slice());
-                return Ok(line.map_err(|_| ResponseError::Unexpected("with a line that is no JSON".to_owned()))?);
+                return Ok(
+                    line.map_err(|_| ResponseError::Unexpected("with a line that is not valid JSON".to_owned()))?
+                );
             }
             if !read_more::<T>(&mut self.body, &mut self.buffer).await? {
                 return Ok(None);

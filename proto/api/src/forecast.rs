@@ -109,16 +109,17 @@ fn availability(explained: &Explanation, time: &dyn Fn(&Time) -> String) -> (Str
     let failing = find_upstream(explained, explained.asked_first).filter(|first| first.failure.is_some());
     let (answer, consequence) = match (explained.freshness, failing, &explained.fresh_until) {
         (Freshness::Expired, Some(first), _) => {
-            (format!("has expired, and “{}” fails.", first.name), " The copy is too old to be served.")
+            (format!("has expired, and “{}” is failing.", first.name), " The copy is too old to be served.")
         }
-        (Freshness::Stale, Some(first), _) => {
-            (format!("is cached, but “{}” fails.", first.name), " Pulls get the cached copy, which may be out of date.")
-        }
+        (Freshness::Stale, Some(first), _) => (
+            format!("is cached, but “{}” is failing.", first.name),
+            " Pulls get the cached copy, which may be out of date.",
+        ),
         _ if is_partial => ("is partly cached.".to_owned(), " A pull downloads the missing layers."),
         (Freshness::Fresh, _, Some(until)) => (format!("is cached and fresh until {}.", time(until)), ""),
         (Freshness::Fresh, _, None) => ("is cached, and stays fresh.".to_owned(), ""),
         (Freshness::Stale, ..) => {
-            ("is cached, and the next pull checks it.".to_owned(), " If the upstream fails, pulls get this copy.")
+            ("is cached, and the next pull revalidates it.".to_owned(), " If the upstream fails, pulls get this copy.")
         }
         _ => ("is cached, but has expired.".to_owned(), " It is served only if the upstream confirms it."),
     };
@@ -150,11 +151,11 @@ fn without_copy(explained: &Explanation, time: &dyn Fn(&Time) -> String) -> (Str
 
     if let Some(first) = find_upstream(explained, explained.asked_first) {
         if allowed().any(|upstream| upstream.cached) {
-            let detail = "The first upstream that has the image decides what a pull gets.".to_owned();
-            return (format!("is cached, but “{}” is asked first.", first.name), detail);
+            let detail = "Pulls get the image from the first upstream that has it.".to_owned();
+            return (format!("is cached, but “{}” is tried first.", first.name), detail);
         }
         if let Some(failure) = &first.failure {
-            return (format!("is not cached, and “{}” fails.", first.name), sentence(&failure.cause));
+            return (format!("is not cached, and “{}” is failing.", first.name), sentence(&failure.cause));
         }
     }
 
@@ -165,13 +166,13 @@ fn without_copy(explained: &Explanation, time: &dyn Fn(&Time) -> String) -> (Str
     if allowed().any(|upstream| upstream.hidden) {
         return pair(
             "may come from an upstream of another group.",
-            "Whether it is cached there is shown about a minute after a client of your group has pulled it.",
+            "Its cache status appears about a minute after a client in your group has pulled it.",
         );
     }
 
     if let Some(deletion) = &explained.deletion {
         let at = Time::parse(&deletion.at).map(|at| time(&at.into())).unwrap_or_default();
-        let detail = format!("By {}, at {at}. The next pull downloads it again.", account(&deletion.by));
+        let detail = format!("Deleted by {} at {at}. The next pull downloads it again.", account(&deletion.by));
         return ("was deleted from the cache.".to_owned(), detail);
     }
 
@@ -216,12 +217,12 @@ mod tests {
         for (changes, of_upstream, expected) in [
             (json!({}), json!({}), "is not cached."),
             (json!({}), json!({ "not_here": true }), "was not found at any upstream."),
-            (json!({}), json!({ "failure": failure }), "is not cached, and “hub” fails."),
+            (json!({}), json!({ "failure": failure }), "is not cached, and “hub” is failing."),
             (json!({ "refused": "a rule" }), json!({ "verdict": "denied" }), "may not be pulled."),
             (fresh, json!({}), "is cached and fresh until 08:02."),
             (partial, json!({}), "is partly cached."),
-            (stale.clone(), json!({}), "is cached, and the next pull checks it."),
-            (stale, json!({ "failure": failure }), "is cached, but “hub” fails."),
+            (stale.clone(), json!({}), "is cached, and the next pull revalidates it."),
+            (stale, json!({ "failure": failure }), "is cached, but “hub” is failing."),
         ] {
             assert_eq!(
                 headline(&explained(&changes, &of_upstream), &|time| time.as_str()[11..16].to_owned()).0,

@@ -86,7 +86,7 @@ impl FromStr for AcceptedHazards {
                 (_, Ok(kind)) => kinds.push(kind),
                 ("all", _) => kinds.extend_from_slice(HazardKind::ALL),
                 ("none" | "", _) => {}
-                _ => return Err(format!("must be `all`, `none`, or some of {}", Self::all())),
+                _ => return Err(format!("must be `all`, `none`, or one or more of {}", Self::all())),
             }
         }
         Ok(kinds.into_iter().collect())

@@ -14,7 +14,7 @@ pub struct Platform {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("is no platform: write linux/amd64 or linux/arm/v7")]
+#[error("is not a valid platform: write linux/amd64 or linux/arm/v7")]
 pub struct PlatformError;
 
 /// The default is `linux/amd64`, the most common platform.

@@ -319,7 +319,7 @@ mod tests {
 
     #[test]
     fn an_error_names_its_field_unless_it_has_its_own_subject() {
-        assert_eq!(field_message("rules", "are more than 50"), "rules are more than 50");
+        assert_eq!(field_message("rules", "must have at most 50 entries"), "rules must have at most 50 entries");
         let blank = roadstead_proto::configuration::rule::RuleError::new("image", "can't be blank");
         assert_eq!(FieldError::from(RulesError::Rule(1, blank)).to_string(), "rule 1: image can't be blank");
         assert_eq!(field_message("base", "it was changed"), "it was changed");

@@ -38,7 +38,7 @@ pub struct CounterpartName {
 
 /// The text is not a [`CounterpartException`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("is not an exception; write `IMAGE[:TAG] = REPOSITORY[:TAG]` or `IMAGE[:TAG] = none`")]
+#[error("is not a valid mapping; write `IMAGE[:TAG] = REPOSITORY[:TAG]` or `IMAGE[:TAG] = none`")]
 pub struct ExceptionTextError;
 
 /// An upstream's manual mappings from pulled images to their hardened replacements. The first one that matches decides.
@@ -48,7 +48,7 @@ pub struct CounterpartExceptions(Vec<CounterpartException>);
 /// Why texts are not valid [`CounterpartExceptions`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ExceptionsError {
-    #[error("must have at most {} exceptions", EXCEPTIONS_MAX)]
+    #[error("must have at most {} mappings", EXCEPTIONS_MAX)]
     TooMany,
     /// The entry with this number, counted from 1, is invalid.
     #[error("entry {0} {1}")]

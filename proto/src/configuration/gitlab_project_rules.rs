@@ -45,7 +45,7 @@ impl ProjectRules {
 
 /// There are more than [`PROJECT_RULES_MAX`] rules.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("are more than {}", PROJECT_RULES_MAX)]
+#[error("must have at most {} entries", PROJECT_RULES_MAX)]
 pub struct ProjectRulesError;
 
 #[cfg(test)]

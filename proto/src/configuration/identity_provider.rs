@@ -21,7 +21,7 @@ pub struct WebUrl(String);
 /// The text is not a valid [`WebUrl`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "must be an http or https URL without credentials and fragment, with at most {} characters",
+    "must be an http or https URL without credentials or a fragment, of at most {} characters",
     limits::WEB_URL_MAX
 )]
 pub struct WebUrlError;
@@ -120,7 +120,7 @@ pub struct Claims(Vec<Claim>);
 
 /// There are no claims, or more than [`limits::CLAIMS_PER_RULE_MAX`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("must be 1 to {} claims", limits::CLAIMS_PER_RULE_MAX)]
+#[error("must have 1 to {} claims", limits::CLAIMS_PER_RULE_MAX)]
 pub struct ClaimsError;
 
 impl Claims {

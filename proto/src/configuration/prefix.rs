@@ -28,7 +28,8 @@ pub struct Prefix(String);
 
 /// The text is not a valid [`Prefix`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("must be at most {LENGTH_MAX} lower-case letters and digits, with `-` or `_` between them, and none of {}", RESERVED.join(", "))]
+#[error("must be at most {LENGTH_MAX} lower-case letters and digits, optionally separated by `-` or `_`, and must not \
+         be one of {}", RESERVED.join(", "))]
 pub struct PrefixError;
 
 impl Prefix {

@@ -26,5 +26,5 @@ pub struct Webhook {
 /// Parses the address of a webhook, whose authority becomes [`Webhook::host`]. The error does not quote the address.
 pub fn parse_address(address: &str) -> Result<Url, &'static str> {
     let is_valid = |url: &Url| matches!(url.scheme(), "http" | "https") && !url.authority().contains('@');
-    Url::parse(address.trim()).ok().filter(is_valid).ok_or("must be a URL with http or https, and without a user name")
+    Url::parse(address.trim()).ok().filter(is_valid).ok_or("must be an http or https URL without a user name")
 }

@@ -29,8 +29,8 @@ pub enum Reference {
 pub enum NameError {
     /// Not a repository name of the distribution spec.
     #[error(
-        "invalid repository name: expected segments of lower-case letters and digits with single separators (. _ __ -), divided \
-         by /, with at most 255 characters"
+        "invalid repository name: expected segments of lower-case letters and digits with single separators (. _ \
+             __ -), separated by /, with at most 255 characters"
     )]
     Repository,
     /// Not a tag of the distribution spec.

@@ -74,7 +74,7 @@ pub enum Refusal {
     #[error("belonged to another group, whose clients may still use it; `roadstead registry release-prefix` frees it")]
     PrefixReserved,
     /// The initial group cannot be deleted, because it holds the admin token.
-    #[error("is the first one, which has the admin token")]
+    #[error("is the first group, which holds the admin token")]
     FirstGroup,
     /// A group with registries cannot be deleted.
     #[error("still has registries; delete them first")]
@@ -86,7 +86,7 @@ pub enum Refusal {
     #[error("still has tokens; revoke them first")]
     HasTokens,
     /// A group cannot be deleted while CI jobs are assigned to it.
-    #[error("is still named by a claim rule or a rule for GitLab projects; delete those first")]
+    #[error("is still used by a claim rule or a GitLab project rule; delete those first")]
     HasJobRules,
     /// A token with this hash exists.
     #[error("has already been taken")]
@@ -113,7 +113,7 @@ pub enum Refusal {
     #[error("has reached the limit of {0} upstreams")]
     TooManyUpstreams(usize),
     /// The configured limit on identity providers is reached.
-    #[error("the limit of {0} identity providers is reached")]
+    #[error("the limit of {0} identity providers has been reached")]
     TooManyIdentityProviders(usize),
     /// The provider has reached the configured limit on claim rules.
     #[error("has reached the limit of {0} claim rules")]

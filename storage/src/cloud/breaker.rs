@@ -121,7 +121,8 @@ impl Breaker {
             warn!(
                 bucket = self.bucket,
                 cause = roadstead_https::plain_error(&cause),
-                "the bucket fails: requests to it are paused until it answers again, and pulls are served from the upstreams"
+                "the bucket is failing: requests to it are paused until it recovers, and pulls are served from the \
+                 upstreams"
             );
             state.opened_by = Some(cause);
             tokio::spawn(close_when_answered(Arc::downgrade(self), pause));
@@ -155,6 +156,6 @@ async fn close_when_answered(breaker: Weak<Breaker>, pause: Duration) {
     if let Some(breaker) = breaker.upgrade() {
         breaker.answered();
         breaker.state.lock().opened_by = None;
-        info!(bucket = breaker.bucket, "the bucket answers again");
+        info!(bucket = breaker.bucket, "the bucket has recovered");
     }
 }

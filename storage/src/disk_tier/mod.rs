@@ -195,7 +195,8 @@ impl DiskTier {
                 // not, the file was just evicted, or another reader has already reported the damage.
                 if self.remove(object) {
                     self.folder.metrics.count(DiskEvent::Damaged);
-                    tracing::warn!(%object, %error, "a file of the disk tier cannot be used: the object is read from the bucket");
+                    tracing::warn!(%object, %error, "a disk tier file cannot be used; reading the object from the \
+                         bucket");
                 }
                 None
             }
@@ -277,7 +278,7 @@ async fn apply_changes(folder: Arc<Folder>, mut queue: mpsc::Receiver<Change>) {
             if logged_at.is_none_or(|at| at.elapsed() >= WARNING_EVERY) {
                 logged_at = Some(Instant::now());
                 let path = folder.config.path.display();
-                tracing::warn!(%path, %error, "the disk tier cannot be written: more is read from the bucket");
+                tracing::warn!(%path, %error, "cannot write to the disk tier, so more reads go to the bucket");
             }
         }
         folder.metrics.set_usage(folder.usage());

@@ -53,7 +53,8 @@ pub fn volume_of(path: &Path) -> io::Result<Volume> {
 /// A write was refused, because it would leave less than the configured minimum of free disk space.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
 #[error(
-    "the disk has {free} bytes left, and min_free_space keeps {floor} free: free some space, or lower min_free_space"
+    "the disk has {free} bytes left, and min_free_space reserves {floor}: free some space, or lower \
+         min_free_space"
 )]
 struct FreeSpaceError {
     free: u64,

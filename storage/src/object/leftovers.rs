@@ -25,7 +25,7 @@ pub(super) async fn remove(inner: &ObjectStoreState, before: Timestamp) {
         None => remove_probes(inner, before).await.map_err(io::Error::other),
     };
     if let Err(error) = removed {
-        tracing::warn!(%error, "failed to remove what stopped gateways left in the object store; this is tried again");
+        tracing::warn!(%error, "failed to clean up after stopped gateways in the object store; retrying later");
     }
 }
 

@@ -76,7 +76,7 @@ pub(super) async fn abort_unfinished(inner: &ObjectStoreState, begun_before: Tim
         let aborted = abort_recorded(&*inner.store, &**uploads, &record).await;
         Ok(aborted.unwrap_or_else(|error| {
             let error = &error as &dyn std::error::Error;
-            warn!(record = %record.location, error, "failed to abort an unfinished upload; this is tried again");
+            warn!(record = %record.location, error, "failed to abort an unfinished upload; retrying later");
             false
         }))
     });

@@ -57,11 +57,11 @@ fn advice_for_code(code: &str) -> Option<&'static str> {
         "NoSuchBucket" | "ContainerNotFound" => "there is no such bucket: create it, or correct its name",
         "InvalidAccessKeyId" => "the store does not know this access key id: correct it",
         "SignatureDoesNotMatch" => {
-            "the store refuses the signature: the secret key is not that of the access key id, or the region is wrong"
+            "the store refuses the signature: the secret key does not match the access key id, or the region is wrong"
         }
-        "AuthenticationFailed" => "the store refuses the signature: the account key is not that of the account",
+        "AuthenticationFailed" => "the store refuses the signature: the account key does not match the account",
         "AccessDenied" | "AuthorizationFailure" | "AuthorizationPermissionMismatch" => {
-            "the credentials lack a permission: grant those that docs/running/storage.md lists"
+            "the credentials lack a permission: grant the permissions listed in docs/running/storage.md"
         }
         "RequestTimeTooSkewed" => "the clocks of this machine and of the store differ by too much: synchronise them",
         "PermanentRedirect" | "AuthorizationHeaderMalformed" => "the bucket is in another region: correct the region",
@@ -73,7 +73,7 @@ fn advice_for_text(text: &str) -> Option<&'static str> {
     if text.contains("incorrectly configured region") {
         advice_for_code("PermanentRedirect")
     } else if text.contains("invalid peer certificate: UnknownIssuer") {
-        Some("set ca in the settings of the bucket")
+        Some("set `ca` in the bucket's settings")
     } else if let Some(advice) = hop_limit_advice(text) {
         Some(advice)
     } else if text.contains("169.254.169.254") {

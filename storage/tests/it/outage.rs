@@ -139,7 +139,7 @@ async fn a_probe_requires_reads_and_writes() {
 async fn a_store_with_another_format_is_not_opened() {
     for (marker, advice) in [
         ("roadstead-store 1\n", "start with an empty data directory and an empty bucket"),
-        ("roadstead-store 3\n", "upgrade this one"),
+        ("roadstead-store 3\n", "upgrade Roadstead"),
         ("", "choose another bucket"),
         ("another file", "choose another bucket"),
     ] {

@@ -57,8 +57,7 @@ async function story({ newPage, inspect, step }) {
 
   await step("a rule warns it", async () => {
     await click(/^Make a rule for/);
-    await text(/It would have warned in \d+.pulls? of 1.account in 1.team/);
-    await addRule();
+    await text(/It would have warned in \d+.pulls? by 1.account in 1.team/); await addRule();
     const headers = (team) => run(`curl -sfI -u ci:${tokens[team]} http://${HOST}/v2/library/python/manifests/3.13`);
     assert.match(headers("shop"), /^warning: 299 - ".*use dhi.io\/python:3.13 instead"/im);
     assert.doesNotMatch(headers("data"), /warning/i);
@@ -78,7 +77,7 @@ async function story({ newPage, inspect, step }) {
     await page.getByLabel(/^Replace/).check();
     await page.getByLabel("From when").fill(new Date(Date.now() + 3 * 86_400_000).toISOString().slice(0, 10));
     await click("Show whom it would hit");
-    await text(/It would have replaced the image in \d+.pulls? of 1.account/);
+    await text(/It would have replaced the image in \d+.pulls? by 1.account/);
     await inspect(page, "rule-replace");
     // A replacement that does not exist is questioned.
     await page.getByLabel("Image to use instead").fill("dhi.io/python:3.31");
@@ -137,7 +136,7 @@ async function story({ newPage, inspect, step }) {
     await click("Show whom it would hit");
     await inspect(page, "rule-cooldown");
     await click("Add the rule");
-    await text("It would set 1 tag back to an earlier image at once, such as docker.io/library/python:3.13.");
+    await text("It would roll 1 tag back to an earlier image at once, such as docker.io/library/python:3.13.");
     await click("Add it anyway");
     await page.locator(".notice").waitFor();
     assert.equal(pulled("data"), original);

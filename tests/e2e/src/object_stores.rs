@@ -267,7 +267,7 @@ async fn a_full_disk_tier_makes_room_for_a_download() {
         eventually("the layer is kept", async || files(&sandbox.path("data/cache")).len() == kept).await;
         pull_blob(&sandbox, layer);
     }
-    assert!(!roadstead.stop().output().contains("there is no room to keep a download"));
+    assert!(!roadstead.stop().output().contains("there is no room to buffer a download"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

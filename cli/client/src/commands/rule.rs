@@ -339,11 +339,15 @@ mod tests {
         let harmless = RuleTrial { days: 7, upstream_pulls: 100_000, is_complete: true, ..RuleTrial::default() };
         let harmful = RuleTrial { pulls: 91_240, principals: 212, teams: 1, ..harmless.clone() };
         for (trial, rule, expected) in [
-            (&harmless, "warn a", "It would have warned in no pull in the last 7 days, of 100,000 pulls in all.\n"),
+            (
+                &harmless,
+                "warn a",
+                "It would have warned in no pulls in the last 7 days, out of 100,000 pulls in total.\n",
+            ),
             (
                 &harmful,
                 "deny a",
-                "It would have refused 91,240 pulls of 212 accounts in 1 team in the last 7 days.\nA client that",
+                "It would have refused 91,240 pulls by 212 accounts in 1 team in the last 7 days.\nA client that",
             ),
         ] {
             let text = summary(trial, &rule.parse().unwrap());

@@ -86,7 +86,8 @@ async fn an_account_is_not_opened_to_anonymous_clients_unasked() {
         (&format!("upstream update paid --upstream-url https://other.example {account}"), "default", "paid"),
         ("apply -f open.toml", "open", "private"),
     ] {
-        let sentence = format!("`{registry}` can then pull, without a token, all that the account of `{upstream}`");
+        let sentence =
+            format!("`{registry}` could then pull, without a token, everything that the account of `{upstream}`");
         needs_yes(&console, line, &sentence);
     }
     console.does(&words(&format!("upstream update local {account}")));
@@ -142,7 +143,7 @@ async fn owned_names_are_not_left_to_other_upstreams_unasked() {
         ("upstream delete inner", "platform/**, tools/**"),
     ] {
         console.does(&words("apply -f owning.toml"));
-        needs_yes(&console, line, &format!("may then serve the names {names}, which `inner` owns now."));
+        needs_yes(&console, line, &format!("could then serve the names {names}, which `inner` currently owns."));
     }
     console.does(&words("apply -f owning.toml"));
     console.does(&words("upstream update inner --owns platform/** --owns tools/** --owns more/**"));

@@ -46,7 +46,7 @@ fn case(kind: HazardKind) -> Case {
             file: "[[registry]]\nname = 'default'\nanonymous_pull = true",
             page: "/ui/registries/1/edit",
             form: vec![("name", "default"), ("official_images", "true"), ("anonymous_pull", "true")],
-            message: "can then pull, without a token",
+            message: "could then pull, without a token",
         },
         HazardKind::OwnershipLost => Case {
             kind,
@@ -55,7 +55,7 @@ fn case(kind: HazardKind) -> Case {
             file: "[[registry]]\nname = 'default'\nupstreams = ['local']",
             page: "/ui/upstreams/2/remove",
             form: vec![("registry", "1"), ("confirmed", "inner")],
-            message: "may then serve the names platform/**",
+            message: "could then serve the names platform/**",
         },
         HazardKind::SourceChanged => Case {
             kind,
@@ -64,7 +64,7 @@ fn case(kind: HazardKind) -> Case {
             file: "[[registry]]\nname = 'default'\nupstreams = ['second', 'local']",
             page: "/ui/registries/1/move",
             form: vec![("link", "2"), ("position", "1")],
-            message: "could serve other images under the same names",
+            message: "could serve different images under the same names",
         },
         HazardKind::CacheLost => Case {
             kind,
@@ -73,7 +73,7 @@ fn case(kind: HazardKind) -> Case {
             file: "[[upstream]]\nname = 'local'\nurl = 'URL/other'",
             page: "/ui/upstreams/1",
             form: upstream_form(&[("name", "local"), ("url", "URL/other")]),
-            message: "are deleted, also those that it no longer has",
+            message: "are deleted, including those that the upstream no longer has",
         },
         HazardKind::PullsRefused => Case {
             kind,
@@ -91,7 +91,7 @@ fn case(kind: HazardKind) -> Case {
             file: "[[group]]\npath = 'default'\nrules = []",
             page: "/ui/registries/1/rules/delete",
             form: vec![("rule", "require ** passes signed"), ("confirmed", "yes")],
-            message: "that the rules hold back now",
+            message: "that the rules currently hold back",
         },
     }
 }
@@ -124,7 +124,7 @@ fn cases() -> impl Iterator<Item = Case> {
             file: "[[upstream]]\nname = 'first'\nurl = 'http://127.0.0.1:1'\nstands_for = 'HOST'",
             page: "/ui/upstreams/2",
             form: upstream_form(&[("name", "first"), ("url", "http://127.0.0.1:1"), ("stands_for", "HOST")]),
-            message: "could serve other images under the same names",
+            message: "could serve different images under the same names",
         },
         Case {
             kind: HazardKind::PullsRefused,

@@ -50,7 +50,7 @@ async fn a_tag_that_a_new_password_made_stale_has_no_date_in_the_future() {
     console.does(&["image", "warm", "nginx:1.27"]);
     set_password("second");
     let explained = console.does(&["image", "explain", "nginx:1.27"]);
-    assert!(explained.contains("the next pull checks it"), "{explained}");
+    assert!(explained.contains("the next pull revalidates it"), "{explained}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -123,7 +123,7 @@ async fn an_upstream_that_would_take_names_of_one_word_needs_a_confirmation() {
     console.use_the_image().await;
     let add = ["upstream", "add", "own", "http://127.0.0.1:1", "--registry", "1"];
     let refused = console.fails(1, &add);
-    assert!(refused.contains("names of one word") && refused.contains("--yes"), "{refused}");
+    assert!(refused.contains("single-word names") && refused.contains("--yes"), "{refused}");
     assert_eq!(console.json(&["upstream", "list"]).as_array().unwrap().len(), 1);
     console.does(&[&add[..], &["--yes"]].concat());
 }
@@ -201,5 +201,5 @@ async fn the_advice_for_a_missing_password_file_is_to_correct_the_file() {
         &file,
     ]);
     assert!(!console.world.get(&console.roadstead, "manifests/1").await.status().is_success());
-    console.until(|| console.types(&["why", "library/demo:1"]).out.contains("its role or its file")).await;
+    console.until(|| console.types(&["why", "library/demo:1"]).out.contains("keys, role or password file")).await;
 }

@@ -108,7 +108,7 @@ async fn a_doubtful_rule_is_added_only_with_yes() {
     let console = Console::new().await;
     let count = || console.json(&["rule", "list"]).as_array().unwrap().len();
     for (before, (rule, doubt)) in [
-        ("deny quay.io/**", "No upstream stands for the host of quay.io/**"),
+        ("deny quay.io/**", "No upstream serves the host of quay.io/**"),
         ("replace library/demo:1 with library/absent", "library/absent:1 does not exist"),
         ("deny library/demo for shpo", "No team `shpo` has pulled"),
     ]
@@ -168,7 +168,7 @@ async fn a_cooldown_does_not_take_back_unasked_what_clients_have_got() {
     let (console, newer) = with_moved_tag().await;
     assert_eq!(served(&console).await, newer);
     let warning =
-        format!("It would set 1 tag back to an earlier image at once, such as {}.", console.world.full_name(IMAGE));
+        format!("It would roll 1 tag back to an earlier image at once, such as {}.", console.world.full_name(IMAGE));
     let hazards = |rule| console.json(&["rule", "try", rule])["hazards"].clone();
     console.until(|| hazards("cooldown ** 3d")[0]["message"] == warning).await;
     for harmless in ["cooldown ** 0s", "cooldown library/other 3d"] {
@@ -178,7 +178,7 @@ async fn a_cooldown_does_not_take_back_unasked_what_clients_have_got() {
     let rules = "[[group]]\npath = 'default'\nrules = [{ effect = 'cooldown', image = '**', delay = '3d' }]";
     for more in ["", "[[registry]]\nname = 'new'"] {
         let file = console.world.write("rules.toml", &format!("{rules}\n{more}"));
-        assert!(console.fails(1, &["apply", "--file", &file]).contains("It would set 1 tag back"), "{more}");
+        assert!(console.fails(1, &["apply", "--file", &file]).contains("It would roll 1 tag back"), "{more}");
     }
     assert_eq!(served(&console).await, newer);
 
@@ -293,7 +293,7 @@ async fn apply_warns_of_a_doubtful_rule_unless_a_dry_run_would_try_it_without_it
     let warns = |text: &str, flags: &[&str]| {
         let file = console.world.write("rules.toml", text);
         let said = console.does(&[&["apply", "--file", &file], flags].concat());
-        said.contains("Warning about `deny own.example/**`: No upstream stands for the host")
+        said.contains("Warning about `deny own.example/**`: No upstream serves the host")
     };
     assert!(!warns(&format!("{rules}{upstream}"), &["--dry-run"]));
     assert!(warns(rules, &["--dry-run"]));

@@ -41,7 +41,7 @@ async fn invalid_cluster_changes_are_refused() {
         (&first, &["transfer", "--to", "9"], "9"),
         (&first, &["add", "--id", "3", "--address", "127.0.0.1:1"], "127.0.0.1:1"),
         (&first, &["add", "--id", "3", "--address", &waiting.address], "node 2"),
-        (&waiting, &["remove", "--id", "1"], "in no cluster yet"),
+        (&waiting, &["remove", "--id", "1"], "not in a cluster yet"),
     ] {
         let (code, said) = refused(cluster.command(&node.address, words));
         assert_eq!(code, Some(1), "{words:?}: {said}");

@@ -50,7 +50,7 @@ async fn a_pulled_image_with_a_counterpart_is_shown_and_a_rule_is_tried_on_it() 
     for (visitor, may_add) in [(&admin, true), (&reader, false)] {
         let html = visitor.open(&trial).await.html.replace('\u{a0}', " ");
         assert!(
-            html.contains("It would have refused 1 pull of 1 account in 1 team")
+            html.contains("It would have refused 1 pull by 1 account in 1 team")
                 && html.contains("pulls a refused image from its origin"),
             "{html}"
         );

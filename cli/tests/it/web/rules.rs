@@ -41,7 +41,7 @@ async fn a_rule_is_added_in_one_step_or_the_form_says_why_not() {
     // The second value confirms the doubts about another rule.
     for add in ["new", "deny ghcr.io/**"] {
         let html = deny("quay.io/**", add).await.html;
-        assert!(html.contains("No upstream stands for the host of quay.io/**"), "{html}");
+        assert!(html.contains("No upstream serves the host of quay.io/**"), "{html}");
         assert!(html.contains("value=\"deny quay.io/**\">Add it anyway"), "{html}");
     }
     assert_eq!(listed(&admin).await, [""; 0]);

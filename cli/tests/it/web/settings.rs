@@ -74,7 +74,7 @@ async fn jobs_are_accepted_once_their_provider_or_instance_has_a_rule() {
 
     admin.send("/ui/registries/2/delete", &[("confirmed", "shop")]).await;
     let refused = admin.send("/ui/settings/groups/2/delete", &[("confirmed", "yes")]).await;
-    assert!(refused.html.contains("The group “shop” is still named by a claim rule"), "{}", refused.html);
+    assert!(refused.html.contains("The group “shop” is still used by a claim rule"), "{}", refused.html);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -88,7 +88,7 @@ async fn a_rule_that_may_admit_strangers_is_saved_only_after_a_question() {
 
     for (page, field, consequence) in [
         (provider.as_str(), ("claims", "email = *@example.com"), "email_verified=true"),
-        ("/ui/settings/gitlab", ("project", "**"), "Every account of the provider"),
+        ("/ui/settings/gitlab", ("project", "**"), "Every account at the provider"),
     ] {
         let rules = format!("{page}/rules");
         assert!(admin.send(&rules, &[field]).await.html.contains(consequence), "{page}");

@@ -109,7 +109,7 @@ async fn no_form_opens_an_account_to_anonymous_clients_unasked() {
     let world = ServerFixture::new().await;
     let roadstead = world.start();
     let admin = Visitor::admin(&world, &roadstead).await;
-    let (url, warning) = (world.upstream.url() + "/paid", "can then pull, without a token");
+    let (url, warning) = (world.upstream.url() + "/paid", "could then pull, without a token");
     let open = [("name", "default"), ("official_images", "true"), ("anonymous_pull", "true")];
     assert_eq!(admin.send("/ui/registries/1/edit", &open).await.status, 303, "it has no account yet");
 

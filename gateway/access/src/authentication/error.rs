@@ -4,7 +4,7 @@
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AuthError {
     /// The header holds neither Basic nor Bearer credentials, or cannot be parsed.
-    #[error("the Authorization header is neither Basic nor Bearer credentials")]
+    #[error("the Authorization header contains neither Basic nor Bearer credentials")]
     Malformed,
     #[error("the token is unknown, revoked or expired")]
     Unknown,

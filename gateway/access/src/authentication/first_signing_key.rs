@@ -27,7 +27,7 @@ async fn add_signing_key(meta: &dyn MetaStore, snapshots: &Snapshots, keyring: &
         Ok(_) => info!("a signing key for tokens was added"),
         // Another gateway has added a signing key concurrently, so this key is not needed.
         Err(MetaError::Refused(Refusal::Changed)) => {}
-        Err(error) => debug!(%error, "the signing key could not be stored: this is tried again"),
+        Err(error) => debug!(%error, "the signing key could not be stored; retrying"),
     }
     Ok(())
 }

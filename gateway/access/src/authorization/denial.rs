@@ -17,7 +17,7 @@ const COUNTED_RULE_MAX: usize = 400;
 /// of the stored format.
 const GROUP_KEY_PREFIX: &str = "of the group: ";
 
-const RELEASE_HINT: &str = "; a maintainer can end that with `roadstead tag release`";
+const RELEASE_HINT: &str = "; a maintainer can release it with `roadstead tag release`";
 
 /// The refusal of a pull. Its `Display` text is shown to the client.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -243,9 +243,9 @@ impl fmt::Display for Denial {
         match &self.reason {
             Reason::Rule(rule) => match rule.rule.effect {
                 Effect::Replace => {
-                    write!(f, "{rule} replaces it with an image that no upstream of the registry serves")
+                    write!(f, "{rule} replaces it with an image that none of the registry's upstreams serves")
                 }
-                Effect::Pin => write!(f, "{rule} pins it to a digest that is neither cached nor at an upstream"),
+                Effect::Pin => write!(f, "{rule} pins it to a digest that is neither cached nor available upstream"),
                 _ => write!(f, "{rule} forbids it{}", rule.advice()),
             },
             Reason::NotAllowed { upstream } => write!(f, "no filter of upstream `{upstream}` allows it"),
@@ -253,7 +253,7 @@ impl fmt::Display for Denial {
                 write!(f, "it is new, and held until {} by {rule}{}{RELEASE_HINT}", time_text(*until), rule.advice())
             }
             Reason::Unconfirmed(rule) => {
-                write!(f, "{rule} has held it, and its upstream does not confirm that it still exists")
+                write!(f, "{rule} held it, and its upstream has not confirmed that it still exists")
             }
             Reason::Unchecked(rule, Unchecked { digest, check, progress }) => match progress {
                 CheckProgress::Failed(cause) => write!(

@@ -139,7 +139,8 @@ impl TagLists {
                 Ok(UpstreamAnswer::NotHere(_)) => Vec::new(),
                 Err(error) => {
                     if UNLISTED.allows() {
-                        warn!(upstream = %view.label, %repository, %error, "a hardened upstream did not list its tags: the adoption report lacks counterparts");
+                        warn!(upstream = %view.label, %repository, %error, "a hardened upstream did not list its tags, \
+                             so the adoption report may miss hardened equivalents");
                     }
                     failing.insert(view.upstream.id, (), limits::REFETCH_PAUSE);
                     return cached.insert(list_key, TagList::Failed, limits::REFETCH_PAUSE);

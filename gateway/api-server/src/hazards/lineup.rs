@@ -72,7 +72,7 @@ pub(super) fn lost_ownership(old: &Lineup<'_>, new: &Lineup<'_>) -> Vec<Hazard> 
 
         if !lost.is_empty() {
             let message = format!(
-                "Other upstreams, even public ones, may then serve the names {}, which `{}` owns now.",
+                "Other upstreams, including public ones, could then serve the names {}, which `{}` currently owns.",
                 lost.join(", "),
                 former.settings.name
             );
@@ -151,7 +151,7 @@ pub(super) fn moved_images(old: &Lineup<'_>, new: &Lineup<'_>, pulled: &[&Pulled
             add(
                 HazardKind::SourceChanged,
                 &is_from_former,
-                format!("would fail, or come from another upstream than `{name}`"),
+                format!("would fail, or come from an upstream other than `{name}`"),
             );
         } else {
             add(HazardKind::PullsRefused, &is_from_former, format!("would fail without `{name}`"));
@@ -217,16 +217,17 @@ fn by_joining(old: &Lineup<'_>, new: &Upstream) -> Option<String> {
         return None;
     }
 
-    let advice = "its settings `host_only` and `owns` would limit that";
+    let advice = "set `host_only` or `owns` on that upstream to limit this";
     if naming.namespaces().any(|host| host.is_public()) {
         return Some(format!(
-            "names without a host would be looked up at `{name}`, where strangers may register them; {advice}"
+            "names without a host would be looked up at `{name}`, where anyone can register them; {advice}"
         ));
     }
     let has_official_images = old.registry.official_images && hubs.iter().any(|hub| !hub.settings.needs_host());
     has_official_images.then(|| {
         format!(
-            "names of one word, such as python, would be looked up at `{name}` before Docker Hub's official images; {advice}"
+            "single-word names, such as python, would be looked up at `{name}` before Docker Hub's official \
+                 images; {advice}"
         )
     })
 }
@@ -251,7 +252,7 @@ fn by_overtaking(old: &Lineup<'_>, new: &Lineup<'_>, upstream: &Upstream) -> Opt
     let other = later.find(is_overtaken)?;
 
     Some(format!(
-        "`{}` would be asked before `{}`, and could serve other images under the same names",
+        "`{}` would be tried before `{}`, and could serve different images under the same names",
         upstream.settings.name, other.settings.name
     ))
 }
@@ -267,7 +268,7 @@ fn by_leaving(new: &Lineup<'_>, former: &Upstream) -> Option<String> {
 
     let other = new.upstreams.iter().find(|upstream| is_searched(upstream))?;
     Some(format!(
-        "`{}` could serve other images under the names that come from `{}` now",
+        "`{}` could serve different images under the names that currently come from `{}`",
         other.settings.name, former.settings.name
     ))
 }
@@ -332,16 +333,16 @@ mod tests {
         registry.official_images = true;
 
         for (before, after, expected) in [
-            ("1 docker.io", "1 docker.io, 2 a.example", Some("names of one word")),
+            ("1 docker.io", "1 docker.io, 2 a.example", Some("single-word names")),
             ("1 docker.io", "1 docker.io, 2 a.example host-only", None),
             ("1 docker.io", "2 a.example team/**, 1 docker.io", None),
             ("1 docker.io", "1 docker.io, 2 a.example shared team/**", Some("the names team/** would be")),
             ("1 b.example", "1 b.example, 2 a.example", None),
             ("1 a.example:5050", "1 a.example:5050, 2 a.example host-only", Some("no longer come from a.example:5050")),
             ("1 docker.io shared", "1 docker.io shared, 2 docker.io", Some("before the shared upstream")),
-            ("1 quay.io host-only", "1 quay.io", Some("where strangers may register them")),
+            ("1 quay.io host-only", "1 quay.io", Some("where anyone can register them")),
             ("1 a.example", "1 a.example, 2 docker.io", Some("and no longer from `a.example`")),
-            ("1 a.example, 2 docker.io", "2 docker.io, 1 a.example", Some("`docker.io` would be asked before")),
+            ("1 a.example, 2 docker.io", "2 docker.io, 1 a.example", Some("`docker.io` would be tried before")),
             ("1 a.example team/**, 2 docker.io", "2 docker.io, 1 a.example team/**", None),
             ("1 a.example team/**, 2 docker.io", "2 docker.io", Some("the names team/**, which `a.example` owns")),
             ("1 a.example team/a* b/**", "1 a.example team/**", Some("the names b/**, which")),

@@ -101,7 +101,8 @@ impl Examiner {
             let is_confirmed = open_shared_upstreams && self.caller.role == Role::Admin && new.is_shared(upstream);
             if upstream.settings.has_account() && !was_public && !is_confirmed {
                 let message = format!(
-                    "Clients of {registry} can then pull, without a token, all that the account of `{}` can read.",
+                    "Clients of {registry} could then pull, without a token, everything that the account of `{}` can \
+                     read.",
                     upstream.settings.name
                 );
                 hazards.push(Hazard { kind: HazardKind::AccountPublished, message });

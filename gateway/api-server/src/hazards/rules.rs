@@ -200,7 +200,8 @@ impl Effects {
             add(
                 HazardKind::PullsRefused,
                 format!(
-                    "It would refuse {refused} in use at once, such as {example}. With `from DATE`, it warns until then."
+                    "It would refuse {refused} in use at once, such as {example}. Add `from DATE` to only warn \
+                         until that date."
                 ),
             );
         }
@@ -209,7 +210,8 @@ impl Effects {
             add(
                 HazardKind::PullsRefused,
                 format!(
-                    "The check is missing for {unchecked} in use, whose pulls would be refused at once. With `from DATE`, workers check them first."
+                    "The check is missing for {unchecked} in use, whose pulls would be refused at once. Add `from \
+                         DATE` to give workers time to check them first."
                 ),
             );
         }
@@ -217,7 +219,7 @@ impl Effects {
             let tags = counted(self.set_back.len() as u64, "tag");
             add(
                 HazardKind::SourceChanged,
-                format!("It would set {tags} back to an earlier image at once, such as {example}."),
+                format!("It would roll {tags} back to an earlier image at once, such as {example}."),
             );
         }
         if let Some((example, check)) = self.released.first() {
@@ -225,7 +227,8 @@ impl Effects {
             add(
                 HazardKind::CheckSkipped,
                 format!(
-                    "Clients would get {released} that the rules hold back now, such as {example} without the check `{check}`."
+                    "Clients would get {released} that the rules currently hold back, such as {example} without \
+                         the check `{check}`."
                 ),
             );
         }

@@ -13,7 +13,8 @@ use crate::adoption::work_limit::WorkLimit;
 use crate::call::ReportCall;
 use crate::error::ApiError;
 
-const HAS_PREFIX: &str = "has the prefix of a registry; leave it out, and narrow the rule with `in REGISTRY`";
+const HAS_PREFIX: &str =
+    "starts with a registry prefix; remove it, and use `in REGISTRY` to limit the rule to that registry";
 
 /// Checks a rule against the registries in which it would hold.
 pub(crate) struct RuleCheck<'a> {
@@ -90,7 +91,7 @@ impl RuleCheck<'_> {
         if names.is_empty() || names.iter().any(|name| name == pattern) {
             return Ok(pattern.to_owned());
         }
-        Err(ApiError::field(field, format_args!("`{pattern}` can mean several images; write {}", names.join(" or "))))
+        Err(ApiError::field(field, format_args!("`{pattern}` is ambiguous; write {}", names.join(" or "))))
     }
 
     /// Removes the prefix of one of the rule's registries from a pasted name, unless an upstream owns the name. A pattern

@@ -30,7 +30,7 @@ impl RuleCheck<'_> {
         let affected: Vec<_> = self.registries.iter().filter(|registry| serves(registry, &rule.image)).collect();
         if affected.is_empty() {
             return vec![format!(
-                "No upstream stands for the host of {}, so the rule matches no pull.",
+                "No upstream serves the host of {}, so the rule matches no pulls.",
                 rule.image.as_str()
             )];
         }
@@ -48,8 +48,8 @@ impl RuleCheck<'_> {
         {
             let name = &lacking.registry.name;
             return vec![format!(
-                "Registry `{name}` has no upstream for {target}, so it would refuse these pulls. Add the upstream there, or narrow \
-                 the rule to another registry."
+                "Registry `{name}` has no upstream for {target}, so it would refuse these pulls. Add the upstream \
+                 there, or limit the rule to another registry."
             )];
         }
 

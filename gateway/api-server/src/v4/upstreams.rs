@@ -109,7 +109,8 @@ pub(super) fn credentials(call: &SettingsCall, fields: &ConnectionFields) -> Res
         && has_own_secret(password.expose(), &snapshot, &call.services.keyring, &call.services.own_secrets)
     {
         // This is logged as a warning, because the refusal tells the caller that the value is a valid secret.
-        warn!(request = ?call.request, name = call.caller.name().name, "a secret of Roadstead was given as the password of an upstream: replace it unless this caller may know it");
+        warn!(request = ?call.request, name = call.caller.name().name, "one of Roadstead's own secrets was submitted \
+             as an upstream password: rotate it unless this caller is meant to know it");
         return Err(ApiError::field("password", "is a token or key of Roadstead itself, and is not sent to upstreams"));
     }
 
@@ -126,7 +127,8 @@ pub(crate) async fn permitted(call: &SettingsCall, url: &UpstreamUrl) -> Result<
 
     match url.api("").host() {
         Some(Host::Domain(host)) if !call.is_admin() => {
-            info!(request = ?call.request, host, %error, "nothing can be pulled from an upstream: its host name resolves to a closed address");
+            info!(request = ?call.request, host, %error, "nothing can be pulled from an upstream: its host name \
+                 resolves to a blocked address; add its network to allow_upstream_networks");
             Ok(())
         }
         _ => Err(ApiError::field("url", error)),

@@ -91,7 +91,8 @@ pub fn serve(
                     failures += 1;
                     if failure_log.allows() {
                         let times = std::mem::take(&mut failures);
-                        warn!(%error, times, closed, "connections could not be accepted, so idle ones were closed: if too many files are open, raise the limit (ulimit -n)");
+                        warn!(%error, times, closed, "failed to accept connections, so idle ones were closed: if too \
+                             many files are open, raise the limit (ulimit -n)");
                     }
                     sleep(limits::ACCEPT_PAUSE).await;
                 }
@@ -102,7 +103,7 @@ pub fn serve(
         connections.close(CloseMode::Gracefully);
         tasks.close();
         if tokio::time::timeout(drain_timeout, tasks.wait()).await.is_err() {
-            warn!(timeout = ?drain_timeout, "connections are still open at the end of the drain timeout: they are closed");
+            warn!(timeout = ?drain_timeout, "the drain timeout expired; closing the connections that are still open");
             connections.close(CloseMode::AtOnce);
         }
     })

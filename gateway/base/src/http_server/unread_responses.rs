@@ -110,7 +110,7 @@ impl HeldContents {
 
             self.remove(range);
             if LOGGED.allows() {
-                warn!("clients do not read their answers: some were ended, because the memory for them is used up");
+                warn!("some responses were aborted to free memory, because their clients were not reading them");
             }
         }
     }
@@ -128,7 +128,7 @@ impl HeldContents {
 
 /// The response was aborted because its client was not reading it, and other responses needed the memory.
 #[derive(Debug, thiserror::Error)]
-#[error("the client did not read its answer, and the memory was needed for others")]
+#[error("the client did not read its response, and the memory was needed for other responses")]
 pub(super) struct EndedUnread;
 
 /// A large response frame that the client has not read completely. The shared memory budget owns the bytes, and this

@@ -45,7 +45,8 @@ impl Expiring {
             Self::File(certificate) => warn!(
                 certificate,
                 days_left,
-                "the certificate {state}, or another one in its file: replace its files, a restart is not needed"
+                "the certificate {state} (it may be another one in the same file): \
+                 replace the files; no restart is needed"
             ),
             Self::UpstreamCa { id, .. } => warn!(
                 certificate = self.name(),

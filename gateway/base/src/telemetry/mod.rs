@@ -186,7 +186,7 @@ impl Telemetry {
 
         // The token is checked first, so that refused requests do not cause the expensive rendering.
         let (status, body) = if !is_authorized {
-            (StatusCode::UNAUTHORIZED, b"the metrics require the token of --metrics-token-file\n".to_vec())
+            (StatusCode::UNAUTHORIZED, b"the metrics require the token from --metrics-token-file\n".to_vec())
         } else if self.token.is_none() && is_rebound {
             let reason = "without a token, the metrics are for requests to localhost or an IP address: use one of these as the \
                           host, or set --metrics-token-file\n";

@@ -220,7 +220,8 @@ impl SpanExporter for OnRuntime {
         static FAILED: LogLimit = LogLimit::new();
         self.runtime.block_on(self.exporter.export(batch)).inspect_err(|error| {
             if FAILED.allows() {
-                warn!(%error, "spans are lost, because the OTLP receiver does not take them: check OTEL_EXPORTER_OTLP_ENDPOINT");
+                warn!(%error, "spans are being dropped, because the OTLP receiver does not accept them: check \
+                               OTEL_EXPORTER_OTLP_ENDPOINT");
             }
         })
     }

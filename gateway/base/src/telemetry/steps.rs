@@ -11,9 +11,9 @@ pub fn allowed<'a>(upstreams: impl Iterator<Item = &'a str>) -> Step {
     Step::new(
         StepKind::Routing,
         match &names[..] {
-            [] => "No upstream may answer: the registry has none for this name.".to_owned(),
-            [only] => format!("Only upstream {only} may answer: no other one is asked for this name."),
-            _ => format!("{} upstreams may answer: first {}.", names.len(), names.join(", then ")),
+            [] => "The registry has no upstream for this name.".to_owned(),
+            [only] => format!("Only upstream {only} can serve this name."),
+            _ => format!("{} upstreams can serve this name: first {}.", names.len(), names.join(", then ")),
         },
     )
 }
@@ -30,13 +30,16 @@ pub fn replaced(requested: &str, replacement: &str, rule: usize) -> Step {
 
 /// The sentence for a rule that chooses which digest is served for a tag.
 pub fn chosen(rule: impl Display, digest: impl Display) -> Step {
-    Step::new(StepKind::Routing, format!("By {rule}, the tag stands for {digest}."))
+    Step::new(StepKind::Routing, format!("Because of {rule}, the tag resolves to {digest}."))
 }
 
 pub fn taken_over(previous: &str) -> Step {
     Step::new(
         StepKind::Routing,
-        format!("Another upstream has a new image of this name. A cooldown holds it, so the name keeps {previous}."),
+        format!(
+            "Another upstream has a new image with this name. A cooldown holds it, so the name still resolves to \
+             {previous}."
+        ),
     )
 }
 
@@ -48,14 +51,15 @@ pub fn held_is_unconfirmed(digest: impl Display) -> Step {
     Step::new(
         StepKind::Routing,
         format!(
-            "The cooldown of {digest} has ended. Until the upstream confirms that it still has that image, the tag keeps the older one."
+            "The cooldown for {digest} is over. The older image is served until the upstream confirms that it \
+                 still has the new one."
         ),
     )
 }
 
 /// The sentence for a rule that excludes one of several upstreams from a pull.
 pub fn excluded(denial: impl Display) -> Step {
-    Step::new(StepKind::Routing, format!("An upstream is left out: {denial}."))
+    Step::new(StepKind::Routing, format!("An upstream is skipped: {denial}."))
 }
 
 pub fn denied(denial: impl Display) -> Step {
@@ -63,11 +67,11 @@ pub fn denied(denial: impl Display) -> Step {
 }
 
 pub fn cached() -> Step {
-    Step::new(StepKind::Cache, "It is in the cache, and no upstream is asked.")
+    Step::new(StepKind::Cache, "It is in the cache, so no upstream request is needed.")
 }
 
 pub fn unconfirmed() -> Step {
-    Step::new(StepKind::Cache, "A copy is in the cache, but the upstreams have to confirm it.")
+    Step::new(StepKind::Cache, "A copy is in the cache, but must be revalidated with the upstream.")
 }
 
 pub fn not_cached() -> Step {
@@ -75,30 +79,32 @@ pub fn not_cached() -> Step {
 }
 
 pub fn joined() -> Step {
-    Step::new(StepKind::Fetch, "An earlier request already fetches it, and this one waits for the result.")
+    Step::new(StepKind::Fetch, "An earlier request is already fetching it, so this one waits for the result.")
 }
 
 pub fn joined_download(upstream: &str) -> Step {
     Step::new(
         StepKind::Fetch,
-        format!("An earlier request already downloads it from upstream `{upstream}`, and passes the bytes on."),
+        format!(
+            "An earlier request is already downloading it from upstream `{upstream}`, so this one shares the download."
+        ),
     )
 }
 
 pub fn follows() -> Step {
-    Step::new(StepKind::Fetch, "Another gateway already downloads it, and passes the bytes on.")
+    Step::new(StepKind::Fetch, "Another gateway is already downloading it, so this one shares the download.")
 }
 
 pub fn asked(upstream: &str) -> Step {
-    Step::new(StepKind::UpstreamRequest, format!("Upstream `{upstream}` is asked."))
+    Step::new(StepKind::UpstreamRequest, format!("A request is sent to upstream `{upstream}`."))
 }
 
 pub fn not_confirmed_in_time() -> Step {
-    Step::failure(Cause::UpstreamTimeout, "The upstreams do not confirm the cached copy in time.")
+    Step::failure(Cause::UpstreamTimeout, "The upstreams do not revalidate the cached copy in time.")
 }
 
 pub fn answered(upstream: &str, status: impl Display) -> Step {
-    Step::new(StepKind::Fetch, format!("Upstream `{upstream}` answers with {status}."))
+    Step::new(StepKind::Fetch, format!("Upstream `{upstream}` responds with {status}."))
 }
 
 pub fn not_here(upstream: &str) -> Step {
@@ -106,7 +112,7 @@ pub fn not_here(upstream: &str) -> Step {
 }
 
 pub fn else_means(name: &str) -> Step {
-    Step::new(StepKind::Routing, format!("If none of them has it, the name means {name}."))
+    Step::new(StepKind::Routing, format!("If none of them has it, {name} is tried instead."))
 }
 
 /// The sentence for an upstream that denies access. It names both possible reasons, because many registries also deny
@@ -114,7 +120,10 @@ pub fn else_means(name: &str) -> Step {
 pub fn no_access(upstream: &str) -> Step {
     Step::new(
         StepKind::Fetch,
-        format!("Upstream `{upstream}` denies access: it does not have it, or Roadstead may not read it there."),
+        format!(
+            "Upstream `{upstream}` denies access: either the image does not exist there, or Roadstead is not allowed \
+             to read it."
+        ),
     )
 }
 
@@ -126,7 +135,7 @@ pub fn chosen_is_not_cached() -> Step {
 }
 
 pub fn not_stored(cause: impl Display) -> Step {
-    let text = "The gateway cannot store the download: its disk or its object store is full, or fails.";
+    let text = "The gateway cannot store the download: its disk or its object store is full or failing.";
     Step::failure(Cause::Storage, text).with_detail(cause)
 }
 
@@ -140,7 +149,7 @@ pub fn other_owner() -> Step {
 pub fn store_fails() -> Step {
     Step::failure(
         Cause::Storage,
-        "The gateway could not store its last download: its disk or its object store is full, or fails.",
+        "The gateway could not store its last download: its disk or its object store is full or failing.",
     )
 }
 

@@ -61,7 +61,7 @@ pub async fn queue(meta: &dyn MetaStore, runs: Vec<CheckRun>) -> Result<(), Meta
     if let Err(error) = &queued
         && NOT_QUEUED.allows()
     {
-        warn!(%error, "checks could not be queued: their digests are not served");
+        warn!(%error, "checks could not be queued, so their digests are not served");
     }
     queued
 }

@@ -108,7 +108,8 @@ impl HeldImages {
                 if let Err(error) = warm_up.held_image(&permit, digest, &platforms).await
                     && !matches!(error, WarmUpError::Fetch(FetchError::NotFound))
                 {
-                    warn!(repository = %permit.repository(), %digest, error = error.detail(), "an image that a cooldown holds cannot be downloaded ahead");
+                    warn!(repository = %permit.repository(), %digest, error = error.detail(), "failed to prefetch an \
+                         image that is held by a cooldown");
                     started.insert(key.clone(), (), FAILED_DOWNLOAD_PAUSE);
                 }
             }

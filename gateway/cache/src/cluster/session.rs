@@ -135,7 +135,8 @@ impl Session {
             Err(MetaError::Refused(Refusal::NoSession)) => {
                 warn!(
                     session = session.0, gateway = %self.registration.gateway.0,
-                    "the session was lost: this gateway did not reach the metadata for too long, or another process uses the same gateway id"
+                    "the session was lost: this gateway could not reach the metadata for too long, or another process \
+                     uses the same gateway ID"
                 );
                 self.lost(session).await;
             }
@@ -288,7 +289,7 @@ impl Session {
                 // by then.
                 let answer = match tokio::time::timeout(SESSION_TTL, self.exchange(&reporter)).await {
                     Ok(answer) => answer,
-                    Err(_) => Err(MetaError::Unavailable(format!("no answer within {SESSION_TTL:?}"))),
+                    Err(_) => Err(MetaError::Unavailable(format!("no response within {SESSION_TTL:?}"))),
                 };
                 if let Err(error) = answer {
                     debug!(%error, "the session could not be kept alive");
@@ -306,7 +307,7 @@ impl Session {
         if let Some(session) = self.current.lock().await.take()
             && let Err(error) = self.leases.close_session(session).await
         {
-            debug!(%error, "the session could not be closed; it ends by itself");
+            debug!(%error, "the session could not be closed; it will expire");
         }
     }
 }
@@ -393,7 +394,7 @@ impl Drop for HeldLease {
                 // an outage of the metadata store, and an unreleased lease would keep other gateways from downloading
                 // the content.
                 while let Err(error) = session.leases.release(&key, token).await {
-                    debug!(%error, "a lease could not be released: this is tried again");
+                    debug!(%error, "a lease could not be released; retrying");
                     let has_ended = *session.ended.borrow() >= id;
                     if has_ended || !error.code().is_retryable() {
                         break;

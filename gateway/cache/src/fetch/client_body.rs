@@ -148,7 +148,8 @@ impl ClientBody {
             && source.take_if(|source| source.is_stored_meanwhile()).is_none()
         {
             let Some(object) = source.take().and_then(|source| source.object()) else { return Err(failure.clone()) };
-            warn!(%object, error = %failure, "a stored object cannot be read to its end: another source has the rest");
+            warn!(%object, error = %failure, "failed to read a stored object completely; continuing from another \
+                 source");
             trace::step(|| steps::unreadable(failure));
             unreadable = Some(object);
         }

@@ -25,7 +25,7 @@ pub enum FetchError {
     NotFound,
     /// An upstream served this tag before and no longer has it. Upstreams later in the lookup order are not asked, so
     /// that they cannot take over the name.
-    #[error("upstream `{upstream}` delivered it before and does not have it now; no upstream below it is asked")]
+    #[error("upstream `{upstream}` served it before but no longer has it, so later upstreams are not tried")]
     Withdrawn {
         /// Display name of the upstream.
         upstream: String,
@@ -34,14 +34,15 @@ pub enum FetchError {
     /// metadata store is unavailable. The next upstreams are not asked, because they could serve a different image
     /// under a name that clients already use.
     #[error(
-        "upstream `{upstream}` does not have it now, and the metadata does not answer whether it delivered it before; no upstream below it is asked until then"
+        "upstream `{upstream}` does not have it now, and later upstreams are not tried until the metadata is \
+             available to show whether this one served it before"
     )]
     Unconfirmed {
         /// Display name of the upstream.
         upstream: String,
     },
     /// A cooldown or a check applies to the image, and the gateway cannot read the facts that it depends on.
-    #[error("a cooldown or check applies to it, and the metadata that decides about it is unavailable")]
+    #[error("a cooldown or check applies to it, and the metadata needed to evaluate that rule is unavailable")]
     FactsUnavailable,
     /// A new digest cannot be checked, because its group has reached this limit.
     #[error(
@@ -65,10 +66,10 @@ pub enum FetchError {
     #[error("the blob's size changed from {before} to {now} bytes")]
     SizeChanged { before: u64, now: u64 },
     /// The local buffer of a download (in memory or in a temporary file) could not be written or read.
-    #[error("this gateway could not keep the download")]
+    #[error("this gateway could not buffer the download")]
     Spool(SpoolError),
     /// Another gateway is fetching the content and did not finish in time.
-    #[error("another gateway is fetching it and has not finished")]
+    #[error("another gateway is still fetching it")]
     Elsewhere,
     /// A task ended without a result.
     #[error("the work was abandoned")]

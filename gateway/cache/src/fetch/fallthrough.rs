@@ -80,7 +80,8 @@ pub(crate) async fn unless_fetched_before<T>(
         Ok(false) => Ok(UpstreamAnswer::NotHere(miss)),
         Ok(true) => Err(FetchError::Withdrawn { upstream }),
         Err(error) => {
-            warn!(%error, upstream, "cannot check whether an upstream has delivered a name; the next ones are not asked");
+            warn!(%error, upstream, "cannot check whether an upstream has served a name before; later upstreams are \
+                                     not tried");
             Err(FetchError::Unconfirmed { upstream })
         }
     }

@@ -281,7 +281,8 @@ impl Manifests {
                 Ok(LeaseResponse::HeldElsewhere(holder)) => {
                     let wait = until.saturating_duration_since(Instant::now()).min(deadline.remaining());
                     if !self.session.ended(&key, &holder, wait).await && Instant::now() >= until {
-                        info!(repository = %entry.repository, holder = holder.address, "another gateway takes too long for a manifest: asking the upstream too");
+                        info!(repository = %entry.repository, holder = holder.address, "another gateway is slow to \
+                             fetch a manifest; requesting it from the upstream as well");
                         break;
                     }
                 }

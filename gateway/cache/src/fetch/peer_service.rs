@@ -42,7 +42,7 @@ impl PeerService {
     fn find(&self, request: &pb::FollowRequest) -> Result<Option<Arc<Download>>, Status> {
         if request.gateway == self.session.gateway().0 {
             return Err(Status::failed_precondition(
-                "this is the gateway that asks: its peer address is not another's",
+                "the gateway has called itself: each gateway needs its own peer address",
             ));
         }
 

@@ -68,7 +68,8 @@ impl Lister {
                 Err(error) if is_source => return Err(error),
                 Err(error) => {
                     warn!(upstream = %view.label, repository = %permit.repository(), %subject, error = error.detail(),
-                          "an upstream could not list the referrers of a manifest: the list has only those of the other upstreams");
+                          "an upstream could not list the referrers of a manifest; the list includes only those from \
+                           the other upstreams");
                     failed.get_or_insert(error);
                 }
             }

@@ -59,7 +59,8 @@ impl HigherUpstreams {
                 let _running = running;
                 if let Err(error) = higher_upstreams.recheck_upstream(&permit, &tag, position).await {
                     let repository = permit.repository();
-                    debug!(error = error.detail(), %repository, %tag, "cannot ask a higher upstream again for a tag");
+                    debug!(error = error.detail(), %repository, %tag, "cannot recheck a higher-priority upstream for a \
+                         tag");
                 }
             });
         }
@@ -107,7 +108,7 @@ impl HigherUpstreams {
         match tag_request.get(&mut request).await? {
             UpstreamAnswer::Here(_) => info!(
                 registry = %registry.label, %repository, %tag, upstream = %view.label,
-                "a higher upstream has the tag again and serves it from now on"
+                "a higher-priority upstream has the tag again and serves it from now on"
             ),
             UpstreamAnswer::NotHere(miss) => {
                 let forbidden = miss == UpstreamMiss::Forbidden;

@@ -248,7 +248,7 @@ impl TagRequest<'_> {
         if !is_usable(view, &self.state.tag, &entry, now) {
             info!(
                 repository = %self.permit.repository(), tag = %self.state.tag, upstream = %view.label, forbidden,
-                "the upstream no longer delivers a tag; its cached copy is no longer served"
+                "the upstream no longer has a tag; its cached copy is no longer served"
             );
         }
 

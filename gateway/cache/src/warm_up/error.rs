@@ -18,13 +18,13 @@ use crate::fetch::error::FetchError;
 pub enum WarmUpError {
     #[error("this {0}")]
     NoReference(#[from] ImageReferenceError),
-    #[error("its name has the prefix of another registry, number {0}")]
+    #[error("its name starts with the prefix of another registry (ID {0})")]
     OtherRegistry(RegistryId),
     #[error("{}", unknown_host(.0, .1.0))]
     NoUpstream(Namespace, RegistryId),
-    #[error("no upstream of the registry has it; the official image of Docker Hub would be {0}")]
+    #[error("no upstream of the registry has it; for the official Docker Hub image, use {0}")]
     OneWord(RepositoryName),
-    #[error("the registry does not exist, or may not be used")]
+    #[error("the registry does not exist, or you do not have access to it")]
     NoRegistry,
     #[error("{0}")]
     Denied(Arc<Denial>),
@@ -34,21 +34,21 @@ pub enum WarmUpError {
     NoPlatform(String),
     #[error("the image has more than {0} manifests for these platforms")]
     TooManyManifests(usize),
-    #[error("the manifest {0} names neither layers nor further manifests in a form that Roadstead knows")]
+    #[error("the manifest {0} does not list layers or other manifests in a format that Roadstead supports")]
     UnknownManifest(Digest),
     #[error("the upstream has not confirmed the tag, so the stored image may be outdated; `image explain` shows why")]
     Unconfirmed,
     #[error("the image is stored, but its signatures could not be fetched: {0}")]
     Signatures(FetchError),
-    #[error("{0} cannot be stored: the object store is full, is too small for it, or does not answer")]
+    #[error("{0} cannot be stored: the object store is full, too small or unreachable")]
     NotStored(Digest),
     #[error("{}", roadstead_api::OTHER_OWNER)]
     OtherOwner,
-    #[error("deleted again to make room: the images take more than the storage budget")]
+    #[error("evicted again to make room: the images exceed the storage budget")]
     Deleted,
-    #[error("left out, so that the rest of the upstream's rate limit remains for pulls")]
+    #[error("skipped to save the rest of the upstream's rate limit for pulls")]
     RateBudget,
-    #[error("left out, because the run took its whole interval; choose a longer interval")]
+    #[error("skipped because the run used up its whole interval; choose a longer interval")]
     OutOfTime,
     #[error("the metadata could not be read: {0}")]
     Metadata(String),

@@ -216,7 +216,8 @@ impl WarmUp {
                 Err(error) if is_source => return Err(error),
                 Err(_) if !NO_SIGNATURES.allows() => {}
                 Err(error) => {
-                    warn!(upstream = %view.label, repository = %permit.repository(), error = error.detail(), "an upstream could not be asked for the signatures of an image")
+                    warn!(upstream = %view.label, repository = %permit.repository(), error = error.detail(), "failed \
+                         to fetch the signatures of an image from an upstream")
                 }
                 // The image came from an upstream that is accessed with credentials, so the image may be private. Do
                 // not ask the later upstreams for its signatures. A normal pull of this image never reaches them, and
@@ -364,7 +365,8 @@ impl WarmUp {
                 // every request for a signature with an error. `NO_SIGNATURES` limits the rate of the warnings.
                 Err(WarmUpError::Fetch(_)) if !NO_SIGNATURES.allows() => {}
                 Err(WarmUpError::Fetch(error)) => {
-                    warn!(repository = %permit.repository(), %tag, error = error.detail(), "a warm-up leaves out signatures that the upstream does not deliver");
+                    warn!(repository = %permit.repository(), %tag, error = error.detail(), "a warm-up skipped \
+                         signatures that the upstream does not serve");
                 }
                 Err(error) => return Err(error),
             }

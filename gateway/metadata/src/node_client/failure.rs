@@ -43,7 +43,7 @@ impl CallFailure {
     }
 
     pub(super) fn timed_out(address: &str) -> Self {
-        Self::Unknown(MetaError::Unavailable(format!("{address} did not answer in time")))
+        Self::Unknown(MetaError::Unavailable(format!("{address} did not respond in time")))
     }
 
     /// Whether the call may be sent to another member.

@@ -28,7 +28,7 @@ pub(super) struct NoAnswer {
 
 impl NoAnswer {
     fn unreachable() -> Self {
-        MetaError::Unavailable("no metadata node answers".to_owned()).into()
+        MetaError::Unavailable("no metadata node is reachable".to_owned()).into()
     }
 
     fn add(&mut self, failure: CallFailure) {

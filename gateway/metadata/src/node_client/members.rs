@@ -159,7 +159,7 @@ impl Members {
         let mut state = self.state.lock();
         state.nearest = None;
         if !std::mem::replace(&mut state.are_unreachable, true) {
-            warn!(nodes = ?self.names, "no metadata node answers");
+            warn!(nodes = ?self.names, "no metadata node is reachable");
         }
     }
 

@@ -103,6 +103,6 @@ async fn read(
             MetaError::Unavailable(cause) => Err(cause),
             error => Err(error.to_string()),
         },
-        Err(_) => Err(format!("no answer within {PROBE_TIMEOUT:?}")),
+        Err(_) => Err(format!("no response within {PROBE_TIMEOUT:?}")),
     }
 }

@@ -50,7 +50,8 @@ impl AuditedBody {
         if let Some((pull, outcome)) = &mut self.pull {
             let image = &pull.repository;
             let reference = &pull.reference;
-            warn!(request = ?pull.request, %image, %reference, sent = self.sent, %error, "the body of a response failed: the connection is aborted");
+            warn!(request = ?pull.request, %image, %reference, sent = self.sent, %error, "a response body failed; \
+                 aborting the connection");
             outcome.error = Some((self.cause)(error));
         }
     }

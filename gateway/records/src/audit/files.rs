@@ -36,12 +36,12 @@ type TailKey = (SegmentName, Option<u64>);
 /// Why the audit log could not be read or uploaded.
 #[derive(Debug, thiserror::Error)]
 pub enum AuditError {
-    #[error("the spool of the audit log cannot be read")]
+    #[error("the audit log spool cannot be read")]
     Spool(#[from] io::Error),
-    #[error("the object store of the audit log is unavailable")]
+    #[error("the object store that holds the audit log is unavailable")]
     Store(#[from] StorageError),
     /// Too many other queries are running.
-    #[error("too many queries of the audit log are running: try again later")]
+    #[error("too many audit log queries are running: try again later")]
     Busy,
     /// The runtime is shutting down.
     #[error("the process is shutting down")]
@@ -213,7 +213,7 @@ impl AuditFiles {
                 return Ok(None);
             }
             Err(error @ SegmentError::Large { .. }) => {
-                warn!(%error, "a segment of the audit log is skipped");
+                warn!(%error, "skipping an audit log segment");
                 return Ok(None);
             }
             Err(SegmentError::Store(error)) => return Err(error.into()),
@@ -247,7 +247,7 @@ fn report_unverified(metrics: &RecordMetrics, name: &SegmentName) {
     if UNVERIFIED.allows() {
         warn!(
             %name,
-            "a file of the audit log was changed or forged: its records are marked `is_unverified`"
+            "an audit log file was modified or forged: its records are marked `is_unverified`"
         );
     }
 }

@@ -121,7 +121,7 @@ impl AuditRetention {
 
     /// Records the deletion in the audit log itself, where a query through any gateway finds it.
     async fn record_deletion(&self, day: Day, limit: u64) {
-        warn!(%day, limit, "the audit log has reached its part of the storage space: its oldest records were deleted");
+        warn!(%day, limit, "the audit log has reached its share of the storage space: its oldest records were deleted");
         let outcome = format!("ok: the log takes more than {limit} bytes");
         let record = ChangeRecord::by_system(self.clock.now(), "audit_log.delete_day", outcome);
         self.log.change(record.about("audit_log", None, Some(day.to_string()))).await;

@@ -97,7 +97,8 @@ impl Uploader {
                     Duration::MAX
                 }
                 Err(error) => {
-                    warn!(error = &error as &dyn Error, retry_in = ?pause, "audit records could not be uploaded: they wait on this machine");
+                    warn!(error = &error as &dyn Error, retry_in = ?pause, "audit records could not be uploaded; \
+                         keeping them on this machine for a retry");
                     let wait = pause;
                     pause = (pause * 2).min(limits::WORK_RETRY_PAUSE_MAX);
                     wait

@@ -243,7 +243,7 @@ impl AuditWriter {
         });
         if let Some((has_closed, synced)) = tick.await {
             if let Err(error) = synced {
-                warn!(%error, "the spool of the audit log could not be synced to the disk");
+                warn!(%error, "the audit log spool could not be synced to disk");
             }
             if has_closed {
                 self.segment_closed.notify_one();

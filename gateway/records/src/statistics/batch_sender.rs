@@ -103,7 +103,7 @@ impl<B: Buffer> BatchSender<B> {
     async fn send_exclusively(&self, has_failed: &mut bool) -> bool {
         let sent = self.propose_all().await;
         if let Err(error) = &sent {
-            debug!(%error, "{} could not be sent to the metadata: they are sent again later", B::CONTENT);
+            debug!(%error, "{} could not be sent to the metadata; retrying later", B::CONTENT);
         }
 
         *has_failed = sent.is_err();

@@ -146,7 +146,7 @@ impl RunningStory {
         // A stopping gateway also aborts its downloads, which can fail the body just before its connection is closed.
         let has_other_cause = self.failure.as_ref().is_some_and(|failure| failure.cause != Some(Cause::Gateway));
         if !self.is_complete && !has_other_cause && self.log.has_closed_connections() {
-            let text = "The gateway stops, and its drain timeout ends before the response is complete.";
+            let text = "The gateway shuts down, and its drain timeout expires before the response is complete.";
             return at_end(Cause::GatewayStopped, text.to_owned());
         }
 
@@ -172,7 +172,7 @@ impl RunningStory {
             at_end(Cause::Slow, format!("The request takes {elapsed}."))
         } else if steps.last().is_some_and(|step| step.kind == StepKind::UpstreamRequest) {
             let text =
-                format!("The client or its load balancer gives up after {elapsed}, before the upstream has answered.");
+                format!("The client or its load balancer gives up after {elapsed}, before the upstream has responded.");
             at_end(Cause::UpstreamTimeout, text)
         } else {
             at_end(Cause::Slow, format!("The client gives up after {elapsed}."))
@@ -203,8 +203,8 @@ impl RunningStory {
 
         let last = match self.response {
             Some((status, ..)) if !status.is_success() => Some(format!("The client gets {status}.")),
-            Some(_) if !self.is_complete => Some(format!("The body breaks off after {} bytes.", self.sent)),
-            Some(_) if self.sent > 0 => Some(format!("The body is complete, with {} bytes.", self.sent)),
+            Some(_) if !self.is_complete => Some(format!("The response is interrupted after {} bytes.", self.sent)),
+            Some(_) if self.sent > 0 => Some(format!("The response is complete ({} bytes).", self.sent)),
             Some(_) | None => None,
         };
         all.extend(last.map(|text| Step { after: duration, ..Step::new(StepKind::Response, text) }));

@@ -290,7 +290,7 @@ async fn a_gateway_without_metadata_is_ready_and_reports_the_outage() {
     assert_eq!(probe().await, "ready\n");
     world.meta.set_outage(true);
     eventually("the readiness probe reports the outage", async || {
-        probe().await.contains("the metadata takes no writes")
+        probe().await.contains("the metadata is not accepting writes")
     })
     .await;
     assert_eq!(world.get_url(&format!("{}/readyz", world.base())).await.status.as_u16(), 200);

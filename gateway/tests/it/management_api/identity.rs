@@ -74,7 +74,7 @@ async fn invalid_providers_and_rules_are_refused() {
     let good = json!({ "sub": "a" });
     admin.post(RULES, rule(99, good.clone(), 1)).await.not_found();
     admin.post(RULES, rule(id, good, 99)).await.not_found();
-    admin.post(RULES, rule(id, json!({}), 1)).await.refused("claims", "must be 1 to 20 claims");
+    admin.post(RULES, rule(id, json!({}), 1)).await.refused("claims", "must have 1 to 20 claims");
     admin.post(RULES, rule(id, json!({ "sub": "" }), 1)).await.refused("claims", "sub can't be blank");
     admin.post(RULES, rule(id, json!({ "sub": ["a"] }), 1)).await.malformed("claims is invalid");
     admin.post(RULES, rule(id, json!("sub"), 1)).await.malformed("claims is invalid");

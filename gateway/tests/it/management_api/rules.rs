@@ -38,7 +38,7 @@ async fn invalid_rules_are_refused() {
     put(json!([rule("a"), rule("")])).await.refused("filters", "filter 2: image can't be blank");
     let big = put(json!([rule("Big")])).await;
     big.refused("filters", "filter 1: image contains a character that is not allowed");
-    put(json!(vec![rule("a"); 51])).await.refused("filters", "are more than 50");
+    put(json!(vec![rule("a"); 51])).await.refused("filters", "must have at most 50 entries");
     assert_eq!(put(json!(vec![rule("a"); 50])).await.status, 200);
 }
 

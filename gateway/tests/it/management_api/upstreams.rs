@@ -329,7 +329,7 @@ async fn an_upstream_is_created_together_with_its_rules() {
     assert_eq!((row.updated_at, row.settings.rules.as_slice().len()), (row.created_at, 1), "it came with them");
     office.maintainer().post(path, json!({ "name": "n" })).await.malformed("url is missing");
     let many = with(whole, json!({ "filters": vec![json!({ "effect": "deny", "image": "a" }); 51] }));
-    office.maintainer().post(path, many).await.refused("filters", "are more than 50");
+    office.maintainer().post(path, many).await.refused("filters", "must have at most 50 entries");
 }
 
 #[tokio::test]

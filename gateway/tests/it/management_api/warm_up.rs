@@ -41,7 +41,7 @@ async fn a_warm_image_is_pulled_without_the_upstream() {
     );
     for (image, part) in [
         ("team/none", "no upstream"),
-        ("Team", "no image reference"),
+        ("Team", "not a valid image reference"),
         ("quay.io/a/b", "roadstead upstream create quay.io"),
     ] {
         let line = last(&lines.body, image);
@@ -118,7 +118,7 @@ async fn a_manifest_without_known_content_is_not_reported_as_warm() {
     let empty = Manifest::raw("application/vnd.oci.image.index.v1+json", r#"{"schemaVersion":2,"manifests":[]}"#);
     office.world.upstream().push("team/app", "1", &empty);
     let line = warm_up(&office, "team/app:1").await;
-    assert!(line["error"].as_str().unwrap().contains("names neither layers nor further manifests"), "{line}");
+    assert!(line["error"].as_str().unwrap().contains("does not list layers or other manifests"), "{line}");
 }
 
 #[tokio::test]
@@ -186,7 +186,7 @@ async fn images_that_do_not_fit_into_the_budget_are_not_reported_as_warm() {
     let images: Vec<String> = (0..12).map(|number| format!("team/app{number}:1")).collect();
     let lines = office.maintainer().post(PATH, json!({ "images": images })).await;
     let first = last(&lines.body, "team/app0:1");
-    assert!(first["error"].as_str().unwrap().contains("take more than the storage budget"), "{first}");
+    assert!(first["error"].as_str().unwrap().contains("exceed the storage budget"), "{first}");
     assert_eq!(last(&lines.body, "team/app11:1")["is_complete"], true);
 }
 
@@ -212,9 +212,13 @@ async fn a_request_for_too_much_is_refused() {
     let office = ManagementWorld::open().await;
     let texts = |text: &str, count: usize| vec![text.to_owned(); count];
     for (field, reason, body) in [
-        ("images", "are more than 1000", json!({ "images": texts("a", 1001) })),
-        ("images", "have more than 512 characters", json!({ "images": texts(&"a".repeat(513), 1) })),
-        ("platforms", "are more than 20", json!({ "images": ["a"], "platforms": texts("linux/amd64", 21) })),
+        ("images", "must have at most 1000 entries", json!({ "images": texts("a", 1001) })),
+        ("images", "must have at most 512 characters", json!({ "images": texts(&"a".repeat(513), 1) })),
+        (
+            "platforms",
+            "must have at most 20 entries",
+            json!({ "images": ["a"], "platforms": texts("linux/amd64", 21) }),
+        ),
     ] {
         office.maintainer().post(PATH, body.clone()).await.refused(field, reason);
         office.maintainer().put(PATH, body).await.refused(field, reason);
@@ -234,9 +238,13 @@ async fn a_scheduled_image_is_downloaded_without_a_request() {
     let put = office.maintainer().put(PATH, json!({ "images": ["podman pull --creds me:secret team/app:1"] })).await;
     assert_eq!((put.status, &put.body), (200, &scheduled));
     assert_eq!(office.reader().get(PATH).await.body, scheduled);
-    office.maintainer().put(PATH, json!({ "images": ["A"] })).await.refused("images", "\"A\" is no image reference");
+    office
+        .maintainer()
+        .put(PATH, json!({ "images": ["A"] }))
+        .await
+        .refused("images", "\"A\" is not a valid image reference");
     let unknown = json!({ "images": ["a"], "platforms": ["amd64"] });
-    let reason = "\"amd64\" is no platform: write linux/amd64 or linux/arm/v7";
+    let reason = "\"amd64\" is not a valid platform: write linux/amd64 or linux/arm/v7";
     office.maintainer().put(PATH, unknown).await.refused("platforms", reason);
     let layer = image.layers()[0].digest();
     eventually("the layer is downloaded", async || office.world.upstream().counters().of(Kind::BlobGet) >= 2).await;
@@ -289,6 +297,6 @@ async fn a_failed_warm_up_tells_only_admins_about_the_network() {
     };
     let (closed, cause) = errors("closed", "http://127.0.0.1:1").await;
     assert_eq!(closed, errors("open", &open).await.0);
-    assert_eq!(closed, "upstream inner: it gives no answer; the gateway's log has the cause");
+    assert_eq!(closed, "upstream inner: did not respond; the gateway's log has the cause");
     assert!(cause.contains("connection failed"), "{cause}");
 }

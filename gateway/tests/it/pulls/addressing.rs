@@ -171,6 +171,6 @@ async fn a_missing_name_of_one_word_at_a_mirror_points_to_library() {
             GatewayFixture::with(vec![Config::default()], |settings| settings[0].stands_for = stands_for.parse().ok())
                 .await;
         let message = world.get(&manifest("redis", "7")).await.message();
-        assert_eq!(message.contains("official images of Docker Hub are under library/"), has_hint, "{message}");
+        assert_eq!(message.contains("Docker Hub's official images are under library/"), has_hint, "{message}");
     }
 }

@@ -156,7 +156,7 @@ async fn a_prefix_takes_no_request_from_the_mirror() {
     let (id, prefix) = create(&office, "1", "bitnami").await;
     assert_eq!([prefix, create(&office, "1", "my-org").await.1], ["default_bitnami", "my-org"]);
     let chosen = office.admin().patch(&format!("/api/v1/registries/{id}"), json!({ "prefix": "bitnami" })).await;
-    assert!(chosen.body.to_string().contains("could be an account at Docker Hub"), "{}", chosen.body);
+    assert!(chosen.body.to_string().contains("could be a Docker Hub account"), "{}", chosen.body);
 
     for (path, digest) in [
         ("/v2/bitnami/redis/manifests/1", &push(&office, HUB, "bitnami/redis")),

@@ -233,7 +233,7 @@ async fn a_pull_that_outlasts_a_running_check_is_told_to_retry() {
     assert_eq!(waited.status, 429);
     assert!(waited.message().contains("is in progress; retry"), "{waited:?}");
     let why = async || office.maintainer().get("/api/v1/why?cause=check_pending").await.body.to_string();
-    eventually("`why` advises a retry", async || why().await.contains("Pull again")).await;
+    eventually("`why` advises a retry", async || why().await.contains("Retry the pull")).await;
 
     let (served, _) = tokio::join!(office.by_digest("1"), worker.report(&task, true, &[]));
     assert_eq!(served.digest(), new.digest());

@@ -47,13 +47,13 @@ async fn an_outage_keeps_the_older_image_but_does_not_take_back_a_confirmed_one(
     office.world.upstream().set_faults([Fault::status(503, "UNAVAILABLE")]);
     office.wait_days(3).await;
     assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
-    assert!(office.explained("app:1").await["steps"].to_string().contains("Until the upstream confirms"));
+    assert!(office.explained("app:1").await["steps"].to_string().contains("until the upstream confirms"));
 
     office.world.upstream().set_faults([]);
     office.wait_days(1).await;
     assert_eq!(office.pull_after_a_night_with(&image(2)).await, image(2).digest());
     eventually("the confirmation is recorded", async || {
-        !office.explained("app:1").await["steps"].to_string().contains("Until the upstream")
+        !office.explained("app:1").await["steps"].to_string().contains("until the upstream")
     })
     .await;
     office.world.upstream().set_faults([Fault::status(503, "UNAVAILABLE")]);

@@ -81,7 +81,7 @@ async fn a_receiver_that_hangs_redirects_or_is_down_for_an_hour_gets_its_notice_
     office.recall(image(2).digest()).await;
     office.until_first_webhook("pending", |pending| pending == 1).await;
     let redirect = Fault::RedirectTo(elsewhere.address.clone());
-    for (fault, said) in [(Fault::Hang, "does not answer"), (redirect, "redirects"), (Fault::Unavailable, "503")] {
+    for (fault, said) in [(Fault::Hang, "did not respond"), (redirect, "a redirect"), (Fault::Unavailable, "503")] {
         receiver.inbox().fault = Some(fault);
         let before = receiver.inbox().attempts.len();
         office.wait(20 * MINUTE).await;

@@ -137,7 +137,7 @@ async fn pins_do_not_use_up_the_limit_of_rules() {
     assert_eq!(office.pull_as(SHOP, "app:199").await.digest(), pinned.digest());
 
     let one_more = json!({ "add": [rule("warn corp.example/other")] });
-    office.maintainer().patch(RULES, one_more).await.refused("rules", "are more than 128");
+    office.maintainer().patch(RULES, one_more).await.refused("rules", "must have at most 128 entries");
 }
 
 #[tokio::test]

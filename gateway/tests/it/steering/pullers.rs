@@ -64,7 +64,7 @@ async fn the_answer_is_for_maintainers_of_the_group() {
     office.other_maintainer().get("/api/v1/pullers?group_id=1").await.not_found();
     assert_eq!(office.other_maintainer().get("/api/v1/pullers").await.body["pullers"], json!([]));
     let malformed = office.maintainer().get("/api/v1/pullers?image=sha256:12").await;
-    malformed.refused("image", "has `sha256:12`, which is not sha256: and 64 hexadecimal digits");
+    malformed.refused("image", "contains `sha256:12`, which is not sha256: followed by 64 hexadecimal digits");
 }
 
 #[tokio::test]
@@ -80,7 +80,7 @@ async fn a_new_team_has_a_past_and_a_rule_can_name_it() {
     assert_eq!(office.request_as(SHOP, "app/manifests/1").await.status, 403);
     assert_eq!(office.request_as(DATA, "app/manifests/1").await.status, 200);
     let refused = office.maintainer().patch(TEAMS, json!({ "teams": { "a*": ["b"] } })).await;
-    refused.refused("teams", "must have names without `*`, `:` and `,`");
+    refused.refused("teams", "must not have names that contain `*`, `:` or `,`");
 }
 
 #[tokio::test]
@@ -94,5 +94,5 @@ async fn a_pull_is_forgotten_after_90_days_and_an_older_period_is_called_incompl
     office.world.meta.propose(Command::Sweep(office.world.clock.now())).await.unwrap();
     assert_eq!(office.who("").await, ["token:rst_maintainer token:rst_maintainer [] 2"]);
     let answer = office.maintainer().get("/api/v1/pullers?from=1970-01-02").await.body;
-    assert_eq!(answer["missing"], json!(["Pulls are remembered for only 90 days."]));
+    assert_eq!(answer["missing"], json!(["Pull records are kept for only 90 days."]));
 }

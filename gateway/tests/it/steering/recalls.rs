@@ -157,9 +157,9 @@ async fn bad_input_is_refused_and_changes_nothing() {
             "recall",
             json!({ "digests": [image(2).digest(), "sha256:12"], "reason": "a" }),
             "digests",
-            "has `sha256:12`, which is not sha256: and 64 hexadecimal digits",
+            "contains `sha256:12`, which is not sha256: followed by 64 hexadecimal digits",
         ),
-        ("release", json!({ "images": [image(2).digest()] }), "images", "must have full names with a digest"),
+        ("release", json!({ "images": [image(2).digest()] }), "images", "must be full image names with a digest"),
         ("undo", json!({ "digests": [] }), "digests", "must have 1 to 1000 entries"),
     ] {
         office.maintainer().post(&format!("{VERDICTS}/{action}"), change).await.refused(field, reason);
@@ -185,7 +185,7 @@ async fn a_recall_waits_for_the_other_gateways_and_names_one_that_has_lost_conta
         effects["pulled"]["pullers"][0]["principal"], "token:rst_maintainer",
         "it has pulled at the second gateway"
     );
-    assert!(effects["pulled"]["missing"][0].as_str().unwrap().contains("The last to lose contact was lost"));
+    assert!(effects["pulled"]["missing"][0].as_str().unwrap().contains("The last gateway to lose contact was lost"));
     assert_eq!(at_second().await, image(1).digest());
 }
 

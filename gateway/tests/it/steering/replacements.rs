@@ -85,7 +85,7 @@ async fn the_rules_of_the_replacement_hold_and_a_missing_one_is_not_made_up_for(
     for (rules, expected) in [
         (
             json!([rule("replace docker.io/library/python with dhi.io/python")]),
-            "dhi.io/python:3.9 (which a rule puts in place of docker.io/library/python)",
+            "dhi.io/python:3.9 (which replaces docker.io/library/python because of a rule)",
         ),
         (
             json!([rule(REPLACE), rule("deny dhi.io/python")]),
@@ -97,7 +97,7 @@ async fn the_rules_of_the_replacement_hold_and_a_missing_one_is_not_made_up_for(
         ),
         (
             json!([rule("replace docker.io/library/python with gcr.io/python")]),
-            "an image that no upstream of the registry serves",
+            "an image that none of the registry's upstreams serves",
         ),
     ] {
         office.admin().patch(RULES, json!({ "rules": rules })).await;

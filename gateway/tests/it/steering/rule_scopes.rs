@@ -105,7 +105,7 @@ async fn a_new_rule_takes_the_place_of_one_with_its_subject_and_invalid_ones_are
         (RULES, json!({ "add": [rule("deny ** in theirs")] }), "`theirs` does not exist in the group"),
         (RULES, json!({ "add": [rule("deny ** until 1970-01-01")] }), "must be in the future"),
         (RULES, json!({ "add": [{ "effect": "cooldown", "image": "a" }] }), "delay is required"),
-        (RULES, json!({ "rules": vec![rule("deny **"); 129] }), "are more than 128"),
+        (RULES, json!({ "rules": vec![rule("deny **"); 129] }), "must have at most 128 entries"),
         ("/api/v1/upstreams/1", json!({ "filters": [rule("deny a for shop")] }), "add this rule to the group"),
     ] {
         let refused = office.maintainer().patch(path, body).await;

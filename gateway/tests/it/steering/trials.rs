@@ -15,7 +15,7 @@ impl ManagementWorld {
 #[tokio::test]
 async fn a_short_name_is_completed_if_it_can_mean_only_one_image() {
     let office = with_python().await;
-    let choice = "`python` can mean several images; write dhi.io/python or docker.io/library/python";
+    let choice = "`python` is ambiguous; write dhi.io/python or docker.io/library/python";
     office.try_rule("deny python").await.refused("image", choice);
 
     office.admin().patch("/api/v1/upstreams/2", json!({ "host_only": true })).await;
@@ -37,7 +37,7 @@ async fn a_missing_replacement_a_host_without_an_upstream_and_an_unknown_team_ar
     for (text, doubts) in [
         ("replace docker.io/python with dhi.io/python:3.13", json!([])),
         ("replace docker.io/python with dhi.io/python:4", json!(["The replacement dhi.io/python:4 does not exist."])),
-        ("deny quay.io/app", json!(["No upstream stands for the host of quay.io/app, so the rule matches no pull."])),
+        ("deny quay.io/app", json!(["No upstream serves the host of quay.io/app, so the rule matches no pulls."])),
         ("deny dhi.io/python for shop", json!(["No team `shop` has pulled in the last 28 days."])),
     ] {
         assert_eq!(office.try_rule(text).await.body["doubts"], doubts, "{text}");
@@ -86,7 +86,8 @@ async fn a_public_registry_joins_the_search_only_by_choice_or_through_the_api_of
 async fn a_pattern_with_a_prefix_is_refused_and_does_not_become_a_rule_for_everything() {
     let office = with_python().await;
     for text in ["allow all/**", "allow cache.example.com/all/**"] {
-        let advice = "has the prefix of a registry; leave it out, and narrow the rule with `in REGISTRY`";
+        let advice =
+            "starts with a registry prefix; remove it, and use `in REGISTRY` to limit the rule to that registry";
         office.try_rule(text).await.refused("image", advice);
     }
 }

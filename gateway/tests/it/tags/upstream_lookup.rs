@@ -196,7 +196,7 @@ async fn a_repository_of_one_upstream_is_not_served_by_a_lower_one() {
     world.clock.advance(VALIDITY * 60);
     let refused = world.get(&manifest("a", "x")).await;
     assert_eq!(refused.status.as_u16(), 404);
-    assert!(refused.message().contains("delivered it before"), "{}", refused.message());
+    assert!(refused.message().contains("served it before"), "{}", refused.message());
     assert_eq!(world.get(&manifest("a", "new")).await.digest(), public.digest(), "other tags do");
     let entry = EntryRef {
         upstream: UpstreamId(1),
@@ -225,7 +225,7 @@ async fn tag_lists_and_other_registries_do_not_use_the_lower_upstream_either() {
     let is_listed = async || world.meta.entries(&query, Consistency::Local).await.unwrap().total == Some(2);
     eventually("its entries are listed", is_listed).await;
     let list = world.get("a/tags/list").await;
-    assert!(list.status.as_u16() == 404 && list.message().contains("delivered it before"), "{}", list.message());
+    assert!(list.status.as_u16() == 404 && list.message().contains("served it before"), "{}", list.message());
 
     let other = CreateRegistry {
         group: GroupRef::Id(GroupId(1)),
@@ -250,7 +250,7 @@ async fn tag_lists_and_other_registries_do_not_use_the_lower_upstream_either() {
     eventually("the gateway has received the new registry", async || through("v99").await.status.as_u16() == 200).await;
     assert_eq!(through("x").await.status.as_u16(), 404);
     let list = world.get("a/tags/list").await;
-    assert!(list.message().contains("delivered it before"), "also before the purge: {}", list.message());
+    assert!(list.message().contains("served it before"), "also before the purge: {}", list.message());
 }
 
 #[tokio::test]
@@ -314,7 +314,7 @@ async fn an_upstream_that_owns_names_is_asked_for_no_others() {
     assert_eq!(world.get(&manifest("library/nginx", "1")).await.digest(), image(46).digest());
     let missing = world.get(&manifest("team/app", "1")).await;
     assert_eq!(missing.status.as_u16(), 404);
-    assert!(missing.message().contains("upstream `first` was not asked"), "{}", missing.message());
+    assert!(missing.message().contains("upstream `first` was skipped"), "{}", missing.message());
     assert_eq!(world.upstreams[0].counters().total(), 0);
 }
 

@@ -198,7 +198,7 @@ impl ImageUse<'_> {
 
         // Until the last day, the workers may just not have come to it.
         let has_failed = self.blocking_runs(newest, runs).iter().any(|run| run.check == check.as_str());
-        (has_failed || left <= DAY).then_some("lacks a check, and may be refused")
+        (has_failed || left <= DAY).then_some("has not passed a required check, and may be refused")
     }
 
     /// A digest that has passed gets no event for a later failure without findings. Such a failure says more about the
@@ -234,7 +234,8 @@ impl ImageUse<'_> {
 
         let mut events = Vec::new();
         if entry.gone_since.is_some() && self.rules.pin(tag).is_none() {
-            let predicate = "has vanished from its upstream; `roadstead tag pin` keeps the cached image".to_owned();
+            let predicate =
+                "has been removed from its upstream; use `roadstead tag pin` to keep the cached image".to_owned();
             events.push(self.event(EventKind::Vanished, format!("{tag} {}", entry.digest), predicate));
         }
 
@@ -266,7 +267,7 @@ impl ImageUse<'_> {
         }
 
         let subject = format!("{tag} {} {}", new.digest, entry.updated_at.0);
-        let moved = about_new(EventKind::Moved, subject, format!("has moved at its upstream to {short}"));
+        let moved = about_new(EventKind::Moved, subject, format!("now points to {short} at its upstream"));
         events.push(Event { digest: previous.digest, at: Some(entry.updated_at), ..moved });
         events
     }

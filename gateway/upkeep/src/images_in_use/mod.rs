@@ -148,7 +148,7 @@ impl ImagesInUse {
                     self.metrics.check_wait.set(waits.check.as_secs());
                     self.metrics.notice_wait.set(waits.notice.as_secs());
                 }
-                Err(error) => debug!(%error, "the queues of checks and notices could not be read"),
+                Err(error) => debug!(%error, "the check and notice queues could not be read"),
             }
             sleep(MEASURE_EVERY).await;
         }

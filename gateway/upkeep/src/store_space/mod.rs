@@ -308,7 +308,7 @@ impl SpaceManager {
                 // After a failed check, the next one follows soon. The store may belong to another cluster now, but be
                 // handed over to this one at any time.
                 Err(error) => {
-                    debug!(%error, "the object store is not known to be this cluster's");
+                    debug!(%error, "cannot confirm that the object store belongs to this cluster");
                     limits::BUCKET_RETRY_PAUSE
                 }
             };
@@ -378,7 +378,7 @@ impl SpaceManager {
         self.metrics.evicted_bytes.add(bytes);
 
         if objects > 0 {
-            info!(objects, bytes, "images that were not used for longest were evicted from the object store");
+            info!(objects, bytes, "evicted the least recently used images from the object store");
         }
         Ok(bytes)
     }
@@ -406,7 +406,7 @@ impl SpaceManager {
             return Ok(false);
         }
 
-        debug!(objects = objects.len(), "objects were deleted that nothing refers to");
+        debug!(objects = objects.len(), "deleted unreferenced objects");
         self.meta.propose(Command::ForgetRetired { region, objects }).await?;
         Ok(true)
     }
@@ -418,7 +418,8 @@ impl SpaceManager {
         if !is_live && let Err(error) = self.store.delete(&object).await {
             if undeleted.allows() {
                 let error = &error as &dyn std::error::Error;
-                warn!(%object, error, "the object store does not delete objects: check its permissions; this is tried again");
+                warn!(%object, error, "failed to delete objects from the object store and will retry: check its \
+                                       permissions");
             }
             return None;
         }

@@ -125,10 +125,7 @@ impl Scrubber {
         }
 
         if delete && found.unknown_objects > 0 {
-            info!(
-                objects = found.unknown_objects,
-                "the object store has objects that nothing refers to: they are deleted"
-            );
+            info!(objects = found.unknown_objects, "deleting unreferenced objects from the object store");
         }
         Ok(found)
     }
@@ -153,7 +150,7 @@ impl Scrubber {
             Ok(uploads) => info!(uploads, "unfinished uploads of stopped gateways were aborted"),
             Err(error) => {
                 let error = &error as &dyn std::error::Error;
-                warn!(error, "unfinished uploads could not be aborted: the next comparison tries again");
+                warn!(error, "unfinished uploads could not be aborted; the next garbage collection retries");
             }
         }
     }
@@ -241,7 +238,8 @@ impl Scrubber {
         } else {
             warn!(
                 object = %key,
-                "a stored object is missing or damaged, and could not be fetched again: the next pull or verification tries it again"
+                "a stored object is missing or damaged, and could not be fetched again; the next pull or verification \
+                 retries"
             );
         }
         repaired

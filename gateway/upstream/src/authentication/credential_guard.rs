@@ -294,7 +294,7 @@ impl CredentialGuard {
     fn end_pause(&self, state: &mut CredentialState) {
         if let Some(Timed { answer: RefusedCredentials { upstream, label, .. }, .. }) = state.refusal.take() {
             self.metrics.credentials_refused(upstream, false);
-            info!(upstream = %label, "the stored credentials of the upstream are used again");
+            info!(upstream = %label, "the upstream's stored credentials are in use again");
         }
     }
 

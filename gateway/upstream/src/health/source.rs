@@ -226,7 +226,7 @@ impl CircuitBreakers {
             warn!(
                 upstream = %view.label, limit = ?reading.answer.limit, window = ?reading.validity,
                 counted_as = reading.answer.identity.as_deref().unwrap_or_default(),
-                "the rate budget of an upstream is used up: cached tags stay valid until its window ends"
+                "an upstream's rate budget is used up: cached tags stay fresh until the rate limit resets"
             );
         }
 

@@ -193,7 +193,7 @@ impl Passwords {
                 state.renew_at = began.after(renew_in);
 
                 if state.failure.take().is_some() {
-                    info!(upstream = %view.label, "the credentials of the upstream are renewed again");
+                    info!(upstream = %view.label, "renewing the upstream's credentials works again");
                 }
             }
             Err(cause) => {

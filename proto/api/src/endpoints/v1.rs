@@ -26,7 +26,7 @@ use crate::{
 pub const LIST_GROUPS: Endpoint<(), (), Vec<Group>> = Endpoint::get(
     "listGroups",
     "/api/v1/groups",
-    "List the caller's group and those that share upstreams with it, or all for an admin",
+    "List the caller's group and the groups that share upstreams with it (all groups for an admin)",
 )
 .paginated();
 pub const CREATE_GROUP: Endpoint<(), GroupSpec, Group> =
@@ -45,15 +45,18 @@ pub const LIST_REGISTRIES: Endpoint<(), GroupQuery, Vec<FullRegistry>> =
     Endpoint::get("listRegistries", "/api/v1/registries", "List virtual registries").may_be_missing().paginated();
 pub const SHOW_REGISTRY: Endpoint<u64, (), FullRegistry> =
     Endpoint::get("showRegistry", "/api/v1/registries/{id}", "Show all settings of a virtual registry");
-pub const UPDATE_REGISTRY: Endpoint<u64, FullRegistryFields, FullRegistry> =
-    Endpoint::patch("updateRegistry", "/api/v1/registries/{id}", "Change the settings that `/api/v4` does not have");
+pub const UPDATE_REGISTRY: Endpoint<u64, FullRegistryFields, FullRegistry> = Endpoint::patch(
+    "updateRegistry",
+    "/api/v1/registries/{id}",
+    "Change the registry settings that `/api/v4` does not cover",
+);
 pub const REPLACE_REGISTRY_UPSTREAMS: Endpoint<u64, UpstreamOrder, FullRegistry> = Endpoint::put(
     "replaceRegistryUpstreams",
     "/api/v1/registries/{id}/upstreams",
     "Replace the upstreams of a virtual registry in one step",
 );
 pub const RELEASE_PREFIX: Endpoint<String, (), ()> =
-    Endpoint::delete("releasePrefix", "/api/v1/prefixes/{id}", "Free a former prefix of a virtual registry")
+    Endpoint::delete("releasePrefix", "/api/v1/prefixes/{id}", "Release a former prefix of a virtual registry")
         .role(Role::Admin);
 
 // Upstreams and their filters.
@@ -75,12 +78,9 @@ pub const CREATE_UPSTREAM: Endpoint<u64, UpstreamSpec, FullUpstream> = Endpoint:
     "Create an upstream with all its settings and filters in one step",
 )
 .requires(&["url", "name"]);
-pub const CREATE_LINK: Endpoint<(), SharedLinkFields, Link> = Endpoint::post(
-    "createLink",
-    "/api/v1/registry_upstreams",
-    "Add an upstream, also of another group, to a virtual registry",
-)
-.may_be_missing();
+pub const CREATE_LINK: Endpoint<(), SharedLinkFields, Link> =
+    Endpoint::post("createLink", "/api/v1/registry_upstreams", "Add an upstream from any group to a virtual registry")
+        .may_be_missing();
 pub const CREATE_UNLINKED_UPSTREAM: Endpoint<(), UnlinkedUpstreamFields, FullUpstream> = Endpoint::post(
     "createUnlinkedUpstream",
     "/api/v1/upstreams",
@@ -102,7 +102,7 @@ pub const CHANGE_GROUP_RULES: Endpoint<GroupName, RuleChange, Vec<Rule>> = Endpo
     "Add, remove or replace the rules and pins of a group",
 );
 pub const PREVIEW_CHANGES: Endpoint<(), PreviewFields, Preview> =
-    Endpoint::post("previewChanges", "/api/v1/previews", "List the hazards of changes without making them")
+    Endpoint::post("previewChanges", "/api/v1/previews", "Preview the hazards of changes without applying them")
         .success(StatusCode::OK);
 pub const TRY_GROUP_RULE: Endpoint<GroupName, RuleTrialQuery, RuleTrial> = Endpoint::get(
     "tryGroupRule",
@@ -118,12 +118,18 @@ pub const LIST_HELD_TAGS: Endpoint<GroupName, HeldQuery, HeldTags> =
         .paginated();
 pub const LIST_VERDICTS: Endpoint<GroupName, (), Vec<DigestVerdict>> =
     Endpoint::get("listVerdicts", "/api/v1/groups/{id}/verdicts", "List the recalled and released digests").paginated();
-pub const RECALL_DIGESTS: Endpoint<GroupName, Recall, VerdictEffects> =
-    Endpoint::post("recallDigests", "/api/v1/groups/{id}/verdicts/recall", "Stop serving digests")
-        .success(StatusCode::OK);
-pub const RELEASE_IMAGES: Endpoint<GroupName, Release, VerdictEffects> =
-    Endpoint::post("releaseImages", "/api/v1/groups/{id}/verdicts/release", "Let images bypass cooldowns and checks")
-        .success(StatusCode::OK);
+pub const RECALL_DIGESTS: Endpoint<GroupName, Recall, VerdictEffects> = Endpoint::post(
+    "recallDigests",
+    "/api/v1/groups/{id}/verdicts/recall",
+    "Recall digests, so that they are no longer served",
+)
+.success(StatusCode::OK);
+pub const RELEASE_IMAGES: Endpoint<GroupName, Release, VerdictEffects> = Endpoint::post(
+    "releaseImages",
+    "/api/v1/groups/{id}/verdicts/release",
+    "Release images, so that they bypass cooldowns and checks",
+)
+.success(StatusCode::OK);
 pub const UNDO_VERDICTS: Endpoint<GroupName, UndoVerdicts, VerdictEffects> =
     Endpoint::post("undoVerdicts", "/api/v1/groups/{id}/verdicts/undo", "Undo recalls and releases")
         .success(StatusCode::OK);
@@ -133,7 +139,7 @@ pub const UNDO_VERDICTS: Endpoint<GroupName, UndoVerdicts, VerdictEffects> =
 pub const LIST_CHECKS: Endpoint<GroupName, CheckFilter, Vec<CheckResult>> = Endpoint::get(
     "listChecks",
     "/api/v1/groups/{id}/checks",
-    "List the checks of digests, those that have not passed first",
+    "List check results, starting with digests that have not passed",
 )
 .paginated();
 pub const LIST_CHECK_QUEUES: Endpoint<GroupName, (), Vec<CheckQueue>> =
@@ -143,7 +149,7 @@ pub const VOID_CHECKS: Endpoint<GroupName, VoidChecks, VoidedChecks> =
         .role(Role::Admin)
         .success(StatusCode::OK);
 pub const CLAIM_CHECK: Endpoint<(), CheckClaim, Option<CheckTask>> =
-    Endpoint::post("claimCheck", "/api/v1/checks/claim", "Take the next digest of a check, if any is due")
+    Endpoint::post("claimCheck", "/api/v1/checks/claim", "Claim the next digest that is due for a check")
         .for_workers()
         .success(StatusCode::OK);
 pub const EXTEND_CHECK_CLAIM: Endpoint<(), CheckHeartbeat, ()> =
@@ -181,7 +187,7 @@ pub const CREATE_TOKEN: Endpoint<(), TokenSpec, NewToken> =
 pub const SHOW_TOKEN: Endpoint<u64, (), Token> =
     Endpoint::get("showToken", "/api/v1/tokens/{id}", "Show a token").role(Role::Admin);
 pub const ROTATE_TOKEN: Endpoint<u64, RotateToken, NewToken> =
-    Endpoint::post("rotateToken", "/api/v1/tokens/{id}/rotate", "Give a token a new secret, which is shown only once")
+    Endpoint::post("rotateToken", "/api/v1/tokens/{id}/rotate", "Rotate a token; its new secret is shown only once")
         .role(Role::Admin);
 pub const REVOKE_TOKEN: Endpoint<u64, (), ()> =
     Endpoint::delete("revokeToken", "/api/v1/tokens/{id}", "Revoke a token").role(Role::Admin);
@@ -195,8 +201,7 @@ pub const ROTATE_ADMIN_TOKEN: Endpoint<(), (), NewToken> = Endpoint::post(
 )
 .role(Role::Admin);
 pub const LIST_EXPIRIES: Endpoint<(), (), Vec<Expiry>> =
-    Endpoint::get("listExpiries", "/api/v1/expiries", "List certificates and tokens that expire, the earliest first")
-        .paginated();
+    Endpoint::get("listExpiries", "/api/v1/expiries", "List certificates and tokens, sorted by expiry").paginated();
 pub const LIST_SIGNING_KEYS: Endpoint<(), (), Vec<SigningKey>> = Endpoint::get(
     "listSigningKeys",
     "/api/v1/signing_keys",
@@ -204,18 +209,18 @@ pub const LIST_SIGNING_KEYS: Endpoint<(), (), Vec<SigningKey>> = Endpoint::get(
 )
 .role(Role::Admin);
 pub const CREATE_SIGNING_KEY: Endpoint<(), (), SigningKey> =
-    Endpoint::post("createSigningKey", "/api/v1/signing_keys", "Add a key, and sign with it from now")
+    Endpoint::post("createSigningKey", "/api/v1/signing_keys", "Add a signing key and start using it")
         .role(Role::Admin);
 pub const RETIRE_SIGNING_KEY: Endpoint<u64, (), ()> = Endpoint::delete(
     "retireSigningKey",
     "/api/v1/signing_keys/{id}",
-    "Retire a key; if it was the last active one, a new one replaces it",
+    "Retire a signing key; the last active key is replaced with a new one",
 )
 .role(Role::Admin);
 pub const SHOW_SECRETS: Endpoint<(), (), Secrets> =
     Endpoint::get("showSecrets", "/api/v1/secrets", "Show which keys encrypt the stored secrets").role(Role::Admin);
 pub const RESEAL_SECRETS: Endpoint<(), (), Resealed> =
-    Endpoint::post("resealSecrets", "/api/v1/secrets/reseal", "Encrypt all stored secrets with the current key")
+    Endpoint::post("resealSecrets", "/api/v1/secrets/reseal", "Re-encrypt all stored secrets with the current key")
         .role(Role::Admin)
         .success(StatusCode::OK);
 
@@ -254,7 +259,7 @@ pub const SHOW_GITLAB: Endpoint<(), (), GitLab> =
         .role(Role::Admin)
         .may_be_missing();
 pub const REPLACE_GITLAB: Endpoint<(), GitLabChange, GitLab> =
-    Endpoint::put("replaceGitlab", "/api/v1/gitlab", "Accept the job tokens of a GitLab instance")
+    Endpoint::put("replaceGitlab", "/api/v1/gitlab", "Accept job tokens from a GitLab instance")
         .role(Role::Admin)
         .may_be_missing();
 pub const DELETE_GITLAB: Endpoint<(), (), ()> =
@@ -266,16 +271,17 @@ pub const EXPLAIN: Endpoint<(), ExplanationQuery, Explanation> =
     Endpoint::get("explainImage", "/api/v1/explain", "Explain where an image would come from, and who may pull it")
         .may_be_missing();
 pub const SHOW_PULLED: Endpoint<(), PulledQuery, Pulled> =
-    Endpoint::get("showPulled", "/api/v1/pulled", "Show whether a registry has just served an image").may_be_missing();
+    Endpoint::get("showPulled", "/api/v1/pulled", "Show whether a registry has recently served an image")
+        .may_be_missing();
 pub const WHY: Endpoint<(), WhyQuery, Why> =
     Endpoint::get("explainFailedPull", "/api/v1/why", "Find out why a pull failed or was slow");
 
 // Stored images.
 
 pub const SHOW_STORAGE: Endpoint<(), StorageQuery, Storage> =
-    Endpoint::get("showStorage", "/api/v1/storage", "Show the space that stored images take").may_be_missing();
+    Endpoint::get("showStorage", "/api/v1/storage", "Show the storage space used by cached images").may_be_missing();
 pub const COLLECT_GARBAGE: Endpoint<(), GarbageFields, Lines<Garbage>> =
-    Endpoint::post("collectGarbage", "/api/v1/storage/gc", "Delete what nothing refers to")
+    Endpoint::post("collectGarbage", "/api/v1/storage/gc", "Delete unreferenced objects from the object store")
         .role(Role::Admin)
         .json_lines();
 pub const SCRUB: Endpoint<(), (), Lines<Scrub>> =
@@ -293,7 +299,7 @@ pub const LIST_BACKUPS: Endpoint<(), (), Vec<StoredBackup>> =
     Endpoint::get("listBackups", "/api/v1/storage/backups", "List the backups that can be restored, newest first")
         .role(Role::Admin);
 pub const CREATE_BACKUP: Endpoint<(), (), Backup> =
-    Endpoint::post("createBackup", "/api/v1/storage/backups", "Write a backup of the metadata now").role(Role::Admin);
+    Endpoint::post("createBackup", "/api/v1/storage/backups", "Back up the metadata now").role(Role::Admin);
 pub const LIST_IMAGES: Endpoint<(), ImageQuery, Images> =
     Endpoint::get("listImages", "/api/v1/images", "List the cached images with their sizes and pulls")
         .may_be_missing()
@@ -307,9 +313,9 @@ pub const WARM_UP: Endpoint<u64, WarmUpFields, Lines<WarmedImage>> =
     Endpoint::post("warmUp", "/api/v1/registries/{id}/warm_up", "Download images before a client pulls them")
         .json_lines();
 pub const SHOW_WARM_UP: Endpoint<u64, (), ScheduledWarmUp> =
-    Endpoint::get("showWarmUp", "/api/v1/registries/{id}/warm_up", "Show the images that are downloaded regularly");
+    Endpoint::get("showWarmUp", "/api/v1/registries/{id}/warm_up", "Show the warm-up schedule");
 pub const SCHEDULE_WARM_UP: Endpoint<u64, WarmUpSpec, ScheduledWarmUp> =
-    Endpoint::put("scheduleWarmUp", "/api/v1/registries/{id}/warm_up", "Set the images that are downloaded regularly");
+    Endpoint::put("scheduleWarmUp", "/api/v1/registries/{id}/warm_up", "Set the warm-up schedule");
 pub const DELETE_WARM_UP: Endpoint<u64, (), ()> =
     Endpoint::delete("deleteWarmUp", "/api/v1/registries/{id}/warm_up", "Delete the warm-up schedule");
 
@@ -332,11 +338,11 @@ pub const SHOW_ADOPTION: Endpoint<(), AdoptionQuery, Adoption> =
         .may_be_missing()
         .also_csv();
 pub const SHOW_TRAFFIC: Endpoint<(), TrafficQuery, Traffic> =
-    Endpoint::get("showTraffic", "/api/v1/traffic", "Show the traffic over time").may_be_missing();
+    Endpoint::get("showTraffic", "/api/v1/traffic", "Show traffic over time").may_be_missing();
 pub const SHOW_SAVINGS: Endpoint<(), SavingsQuery, Savings> =
-    Endpoint::get("showSavings", "/api/v1/traffic/savings", "Show what the cache has saved").may_be_missing();
+    Endpoint::get("showSavings", "/api/v1/traffic/savings", "Show the savings from the cache").may_be_missing();
 pub const SHOW_PULL_LIMIT_USE: Endpoint<(), TrafficFilter, PullLimitUse> =
-    Endpoint::get("showPullLimitUse", "/api/v1/traffic/pull_limit", "Show who used the pull limits of upstreams")
+    Endpoint::get("showPullLimitUse", "/api/v1/traffic/pull_limit", "Show who consumed each upstream's pull limit")
         .may_be_missing();
 pub const SHOW_REFUSALS: Endpoint<(), TrafficFilter, Refusals> =
     Endpoint::get("showRefusals", "/api/v1/traffic/refusals", "Show the pulls that each rule has refused")

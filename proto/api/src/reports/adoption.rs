@@ -278,12 +278,15 @@ impl RuleTrial {
 
         match (self.principals, self.pulls) {
             (0, _) => {
-                format!("It would have {verb} no pull {period}, of {} in all", counted(self.upstream_pulls, "pull"))
+                format!(
+                    "It would have {verb} no pulls {period}, out of {} in total",
+                    counted(self.upstream_pulls, "pull")
+                )
             }
             (_, 0) => format!(
-                "It would have applied to {accounts} that asked for these images {period} without downloading them"
+                "It would have applied to {accounts} that requested these images {period} without downloading them"
             ),
-            _ => format!("It would have {verb} {} of {accounts} in {teams} {period}", counted(self.pulls, "pull")),
+            _ => format!("It would have {verb} {} by {accounts} in {teams} {period}", counted(self.pulls, "pull")),
         }
     }
 }

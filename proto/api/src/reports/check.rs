@@ -267,7 +267,7 @@ impl CheckResult {
     /// The state in words, such as `failed after a pass, with 3 findings`.
     pub fn summary(&self) -> String {
         let state = match self.state {
-            CheckState::Failed if self.has_passed => "failed after a pass".to_owned(),
+            CheckState::Failed if self.has_passed => "failed after passing".to_owned(),
             CheckState::Accepted if self.accepted_for.is_empty() => "accepted by digest (no regression)".to_owned(),
             CheckState::Accepted => format!("accepted for {} (no regression)", list(&self.accepted_for)),
             state => state.to_string(),

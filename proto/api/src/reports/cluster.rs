@@ -5,8 +5,8 @@ use crate::Time;
 
 /// What an operator is told about an object store that belongs to another cluster.
 pub const OTHER_OWNER: &str = "the object store belongs to another cluster, so nothing is cached: if that cluster has lost its metadata, restore \
-    its backup (`roadstead serve --restore`, `roadstead cluster restore`); if it is gone for good, run `roadstead cache take-over`; if it still \
-    runs, use another bucket or prefix";
+     its backup (`roadstead serve --restore`, `roadstead cluster restore`); if it is gone for good, run `roadstead \
+     cache take-over`; if it is still running, use another bucket or prefix";
 
 /// The state of the cluster, as seen by the gateway that served this request.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -200,7 +200,7 @@ impl Cause {
                 Some(format!("The group that owns the upstream can check it with `roadstead upstream test {name}`."))
             }
             (Self::UpstreamCredentials, Some(name)) => {
-                Some(format!("The command is `roadstead upstream update {name} --password-stdin`."))
+                Some(format!("To do that, run `roadstead upstream update {name} --password-stdin`."))
             }
             (Self::Rule, Some(name)) => Some(format!("`roadstead upstream filter list {name}` shows its filters.")),
             (Self::Rule, None) => registry.map(|id| format!("`roadstead rule list --registry {id}` shows the rules.")),
@@ -212,56 +212,70 @@ impl Cause {
     pub fn general_advice(self) -> &'static str {
         match self {
             Self::UpstreamRenewal => {
-                "Nothing is wrong with the client or its token. The operator corrects the upstream's keys, its role or its file, and the gateway tries again."
+                "Nothing is wrong with the client or its token. An operator needs to fix the upstream's keys, role or \
+                 password file. The gateway then retries automatically."
             }
             Self::UpstreamUnavailable | Self::UpstreamTimeout => {
-                "Nothing is wrong with the client or its token. Pull again later."
+                "Nothing is wrong with the client or its token. Retry the pull later."
             }
             Self::UpstreamCredentials => {
                 "Nothing is wrong with the client or its token. An admin, or a maintainer of the group that owns the upstream, has to replace its password."
             }
-            Self::UpstreamRefusal => "Ask the operator of the upstream, or pull another image.",
-            Self::RateLimit => "Pull again later. `roadstead usage pull-limit` shows who has used up the limit.",
+            Self::UpstreamRefusal => "Contact the upstream's operator, or use a different image.",
+            Self::RateLimit => "Retry the pull later. `roadstead usage pull-limit` shows who has used up the limit.",
             Self::DamagedContent => {
-                "Nothing of it was stored. Pull again; if it repeats, the upstream or a proxy in front of it has a damaged copy."
+                "The damaged content was not cached. Retry the pull. If it fails again, the upstream or a proxy in \
+                 front of it has a damaged copy."
             }
             Self::NotFound => {
-                "Check the registry's prefix, the name and the tag. A private image is also not found if the upstream's account may not read it."
+                "Check the registry's prefix, the name and the tag. A private image is also reported as not found if \
+                 the upstream's account cannot read it."
             }
-            Self::Rule => "Pull another image, or ask a maintainer of the group that owns the rule.",
+            Self::Rule => "Use a different image, or contact a maintainer of the group that owns the rule.",
             Self::CheckPending => {
-                "Pull again: the image is served as soon as it has passed. `roadstead check status` shows whether workers are keeping up."
+                "Retry the pull: the image is served as soon as it passes the check. `roadstead check status` shows \
+                 whether workers are keeping up."
             }
             Self::SignIn => "Run `docker login` with a valid token. An admin can create one.",
-            Self::InvalidRequest => "Correct the name of the image: `roadstead registry list` shows the prefixes.",
-            Self::Overload => "Pull again later. If it repeats, the operator has to raise the limit or add gateways.",
+            Self::InvalidRequest => "Correct the image name. `roadstead registry list` shows the prefixes.",
+            Self::Overload => {
+                "Retry the pull later. If this keeps happening, an operator needs to raise the limit or add gateways."
+            }
             Self::Storage => {
-                "The operator has to check the gateway's disk and the object store: see `roadstead cache du`."
+                "An operator needs to check the gateway's disk and the object store: see `roadstead cache du`."
             }
             Self::GatewayStopped => {
-                "Pull again. A longer `--drain-timeout` lets more downloads end before a gateway stops."
+                "Retry the pull. A longer `--drain-timeout` gives downloads more time to finish before a gateway stops."
             }
             Self::Gateway => {
-                "Pull again. If it repeats, the operator finds more with `roadstead cluster status` and in the log."
+                "Retry the pull. If it fails again, an operator can investigate with `roadstead cluster status` and \
+                 the gateway's log."
             }
             Self::Slow => {
-                "The times of the steps show what took long. A slow body may also be due to the client's network."
+                "The timing of each step shows where the delay was. A slow transfer can also be caused by the client's \
+                 network."
             }
-            Self::ClientDiskFull => "Free space on the machine that pulls, for example with `docker system prune`.",
+            Self::ClientDiskFull => "Free up disk space on the client, for example with `docker system prune`.",
             Self::ClientPlainHttp => {
-                "Give podman, buildah or skopeo `--tls-verify=false`, or add the server to docker's `insecure-registries`. `roadstead client-config` prints the settings. A server with a certificate needs neither."
+                "Pass `--tls-verify=false` to podman, buildah or skopeo, or add the server to docker's \
+                 `insecure-registries`. `roadstead client-config` prints the settings. Neither is needed if the server \
+                 has a TLS certificate."
             }
             Self::ClientPlatform => {
-                "Pull a tag that has this platform, or select another one with `--platform`. If the publisher has added the platform recently, a cooldown may still serve the earlier index: `roadstead tag history` shows that, and `roadstead tag release` ends it."
+                "Pull a tag that supports this platform, or select another platform with `--platform`. If the \
+                 publisher added the platform recently, a cooldown may still be serving the earlier index: check with \
+                 `roadstead tag history`, and end the cooldown with `roadstead tag release`."
             }
             Self::ClientUnpack => {
-                "The client's message has the reason. Check its storage driver and version, and for a rootless client the ranges in `/etc/subuid`."
+                "See the client's error message for the reason. Check its storage driver and version, and for a \
+                 rootless client the ranges in `/etc/subuid`."
             }
             Self::ClientSettings => {
-                "The client's message has the reason. Check the image's name, the client's daemon, its credential helper and its policies."
+                "See the client's error message for the reason. Check the image name, and the client's daemon, \
+                 credential helper and policies."
             }
             Self::ClientConnection => {
-                "Run `roadstead doctor` on the machine that pulls: it checks the address and the certificate."
+                "Run `roadstead doctor` on the client machine to check the address and the certificate."
             }
         }
     }

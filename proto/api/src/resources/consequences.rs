@@ -13,7 +13,7 @@ use super::upstream_spec::UpstreamSpec;
 
 /// The sentence for a change that empties the cache of an upstream.
 pub fn cache_is_lost(upstream: &str) -> String {
-    format!("The cached images of `{upstream}` are deleted, also those that it no longer has.")
+    format!("The cached images of `{upstream}` are deleted, including those that the upstream no longer has.")
 }
 
 /// One sentence for each rule that is deleted if the list `new` replaces `stored`. A changed reason does not count.
@@ -26,7 +26,8 @@ pub fn deleted_rules(stored: &[Rule], new: &[Rule]) -> Vec<String> {
 /// The sentence for a token or a claim rule that gives the role admin in `group`.
 pub fn admin_of_all(group: &GroupName) -> String {
     format!(
-        "The role admin gives full control of all groups, not only of `{group}`; a team needs at most the role maintainer."
+        "The admin role gives full control of all groups, not only of `{group}`; a team needs at most the \
+             maintainer role."
     )
 }
 
@@ -40,10 +41,14 @@ pub fn unexpected_access(
     let is_for_jobs = kind != IdentityProviderKind::Generic;
     let mut all = Vec::from_iter((role == Role::Admin && is_for_jobs).then(|| admin_of_all(group)));
     if claims.values().all(|pattern| pattern.trim_matches(['*', '/']).is_empty()) {
-        all.push(format!("Every account of the provider gets the role {role}."));
+        all.push(format!("Every account at the provider gets the role {role}."));
     }
     if kind == IdentityProviderKind::Kubernetes && role != Role::Reader {
-        all.push("containerd may send these tokens to other registries, which could then change Roadstead.".to_owned());
+        all.push(
+            "containerd may send these tokens to other registries, which could then use them to change Roadstead's \
+             configuration."
+                .to_owned(),
+        );
     }
     if claims.contains_key("email") && claims.get("email_verified").is_none_or(|pattern| pattern != "true") {
         all.push(

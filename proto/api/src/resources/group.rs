@@ -68,7 +68,7 @@ pub struct GroupQuery {
 
 impl GroupSpec {
     pub fn parsed_path(&self) -> Result<domain::GroupPath, FieldError> {
-        let expected = "must be letters, digits, `_`, `-` and `.`, divided by `/`, and not a number";
+        let expected = "must be letters, digits, `_`, `-` and `.`, separated by `/`, and not a number";
         self.path.parse().map_err(|_| invalid("path")(expected))
     }
 }

@@ -32,12 +32,13 @@ const fn public(name: &'static str, label: &'static str, url: &'static str) -> K
 }
 
 const PRIVATE: &str = "Only for private images.";
-const OR_MACHINE: &str = "Empty: the identity of the gateway’s machine or pod. That takes an admin.";
+const OR_MACHINE: &str =
+    "Leave empty to use the identity of the gateway’s machine or pod. This requires the admin role.";
 
 /// The known registries, in the order in which a virtual registry usually asks them.
 pub const KNOWN_REGISTRIES: &[KnownRegistry] = &[
     KnownRegistry {
-        credentials: Some(["Docker ID", "Access token", "Optional. An account has a higher pull limit."]),
+        credentials: Some(["Docker ID", "Access token", "Optional. Signed-in accounts have a higher pull limit."]),
         host_only: false,
         ..public("docker-hub", "Docker Hub", "https://registry-1.docker.io")
     },
@@ -52,7 +53,7 @@ pub const KNOWN_REGISTRIES: &[KnownRegistry] = &[
     },
     public("kubernetes", "Kubernetes (registry.k8s.io)", "https://registry.k8s.io"),
     KnownRegistry {
-        credentials: Some(["Docker ID", "Access token", "dhi.io answers only with a Docker account."]),
+        credentials: Some(["Docker ID", "Access token", "dhi.io requires a Docker account."]),
         hardened: true,
         ..public("dhi", "Docker Hardened Images (dhi.io)", "https://dhi.io")
     },
@@ -64,7 +65,7 @@ pub const KNOWN_REGISTRIES: &[KnownRegistry] = &[
     },
     KnownRegistry {
         auth: AuthMethod::Google,
-        credentials: Some(["User name, _json_key", "Key of a service account (JSON)", OR_MACHINE]),
+        credentials: Some(["User name, _json_key", "Service account key (JSON)", OR_MACHINE]),
         acts_as: Some("Service account to impersonate"),
         ..public("gar", "Google Artifact Registry", "https://europe-west3-docker.pkg.dev")
     },

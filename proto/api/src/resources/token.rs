@@ -147,7 +147,7 @@ impl Caller {
 impl TokenSpec {
     pub fn parsed_check(&self) -> Result<Option<CheckName>, FieldError> {
         if self.check.is_some() && self.role != Role::Reader {
-            return Err(invalid("role")("must be reader for the token of a worker"));
+            return Err(invalid("role")("must be reader for a worker token"));
         }
         self.check.as_deref().map(str::parse).transpose().map_err(invalid("check"))
     }
@@ -160,7 +160,7 @@ impl TokenSpec {
     pub fn check_value(token: &str) -> Result<(), String> {
         let random = token.strip_prefix(domain::TOKEN_PREFIX).unwrap_or_default();
         if !(32..=128).contains(&random.len()) || !random.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
-            return Err(format!("must be `{}` and 32 to 128 random letters and digits", domain::TOKEN_PREFIX));
+            return Err(format!("must be `{}` followed by 32 to 128 random letters and digits", domain::TOKEN_PREFIX));
         }
         Ok(())
     }

@@ -116,13 +116,13 @@ impl WarmUpFields {
     pub fn checked_platforms(&self) -> Result<Vec<Platform>, FieldError> {
         let platforms = self.platforms.as_deref().unwrap_or_default();
         if self.images.len() > WARM_UP_IMAGES_MAX {
-            return Err(invalid("images")(format!("are more than {WARM_UP_IMAGES_MAX}")));
+            return Err(invalid("images")(format!("must have at most {WARM_UP_IMAGES_MAX} entries")));
         }
         if self.images.iter().chain(platforms).any(|text| text.len() > WARM_UP_TEXT_MAX) {
-            return Err(invalid("images")(format!("have more than {WARM_UP_TEXT_MAX} characters")));
+            return Err(invalid("images")(format!("must have at most {WARM_UP_TEXT_MAX} characters")));
         }
         if platforms.len() > WARM_UP_PLATFORMS_MAX {
-            return Err(invalid("platforms")(format!("are more than {WARM_UP_PLATFORMS_MAX}")));
+            return Err(invalid("platforms")(format!("must have at most {WARM_UP_PLATFORMS_MAX} entries")));
         }
 
         if platforms.is_empty() {
@@ -145,7 +145,7 @@ impl WarmUpSpec {
         let platforms = self.warm_up.checked_platforms()?.iter().map(ToString::to_string).collect();
         let images = self.warm_up.image_names();
         if let Some(image) = images.iter().find(|image| image.parse::<ImageReference>().is_err()) {
-            return Err(invalid("images")(format!("{image:?} is no image reference")));
+            return Err(invalid("images")(format!("{image:?} is not a valid image reference")));
         }
 
         let every_hours = self.every_hours.unwrap_or(WARM_UP_HOURS_DEFAULT);

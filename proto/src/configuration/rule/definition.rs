@@ -89,7 +89,7 @@ pub struct RuleFields<'a> {
 /// Why a list of rules is invalid for an upstream or a group.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RulesError {
-    #[error("are more than {0}")]
+    #[error("must have at most {0} entries")]
     TooMany(usize),
     /// The number of the invalid rule, counted from 1, and the reason.
     #[error("rule {0}: {1}")]
@@ -213,10 +213,10 @@ impl Rule {
         }
 
         if fields.teams.len() > TEAMS_MAX {
-            return Err(RuleError::new("teams", format!("are more than {TEAMS_MAX}")));
+            return Err(RuleError::new("teams", format!("must have at most {TEAMS_MAX} entries")));
         }
 
-        let parse_digest = |text: &str| text.parse().map_err(|_| "must be sha256: and 64 hexadecimal digits");
+        let parse_digest = |text: &str| text.parse().map_err(|_| "must be sha256: followed by 64 hexadecimal digits");
         let rule = Self {
             effect,
             image: required("image", fields.image, str::parse)?,
@@ -265,7 +265,7 @@ impl Rule {
                 return Err(RuleError::new(field, format!("is required for the effect {}", effect.name())));
             }
             if is_set && !is_allowed {
-                return Err(RuleError::new(field, format!("does not belong to the effect {}", effect.name())));
+                return Err(RuleError::new(field, format!("cannot be used with the effect {}", effect.name())));
             }
         }
 
@@ -277,7 +277,7 @@ impl Rule {
         if self.effect == Effect::Pin && has_wildcard() {
             return Err(RuleError::new(
                 "image",
-                format!("must be one image, without wildcards, for the effect {}", self.effect.name()),
+                format!("must be a single image, without wildcards, for the effect {}", self.effect.name()),
             ));
         }
         if self.delay > Some(limits::COOLDOWN_MAX) {

@@ -184,7 +184,7 @@ impl Replacement {
         let replaced = image.as_str().trim_end_matches('*');
         let has_wildcard = start != name;
         if has_wildcard && (replaced == image.as_str() || replaced.contains('*')) {
-            return Err("may end with a wildcard only if the image ends with one, and has no other");
+            return Err("may contain only a trailing wildcard, and only if the image pattern ends with one");
         }
 
         let path = split_host(start).map_or(start, |(_, path)| path);

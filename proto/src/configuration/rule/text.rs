@@ -25,7 +25,8 @@ use crate::time::Timestamp;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RuleTextError {
     #[error(
-        "is not a rule; it begins with allow, deny, warn, replace, pin, cooldown, require or exempt, as in 'deny quay.io/**'"
+        "is not a rule; a rule begins with allow, deny, warn, replace, pin, cooldown, require or exempt, as in \
+             'deny quay.io/**'"
     )]
     Effect,
     #[error("is not a rule; write `{} {}`, and optionally `in REGISTRY`, `from DATE`, `until DATE` and `for TEAM, …`", .0.name(), form(*.0))]
@@ -238,22 +239,22 @@ mod tests {
     fn an_error_says_what_to_write() {
         let digest = crate::image::digest::Digest::sha256(b"");
         for (text, expected) in [
-            ("forbid a", "it begins with allow"),
+            ("forbid a", "a rule begins with allow"),
             ("replace a b", "write `replace IMAGE[:TAG] with IMAGE[:TAG]`"),
             ("exempt a", "write `exempt IMAGE[:TAG] from checks`"),
             ("deny a for", "write `deny IMAGE[:TAG]`"),
             ("deny a from monday", "from must be a date"),
             ("deny a from 2027-01-15 until 2027-01-15", "until must be later"),
             ("deny a for b,", "teams can't be blank"),
-            ("replace a with b/**", "instead may end with a wildcard only if"),
-            ("replace */a/* with b/*", "instead may end with a wildcard only if"),
+            ("replace a with b/**", "instead may contain only a trailing wildcard"),
+            ("replace */a/* with b/*", "instead may contain only a trailing wildcard"),
             (&format!("replace a with b@{digest}"), "instead must be an image without a digest"),
             ("cooldown a 31d", "delay must be at most 30 days"),
             ("cooldown a 3", "delay must be a duration"),
             ("require a passes Signed", "check must be 1 to 40 lower-case"),
             (&format!("pin a to {digest}"), "tag is required"),
             (&format!("pin a:1.* to {digest}"), "without wildcards"),
-            (&format!("pin a:1 to {digest} in ci"), "registry does not belong to the effect pin"),
+            (&format!("pin a:1 to {digest} in ci"), "registry cannot be used with the effect pin"),
             ("pin a:1 to sha256:12", "digest must be"),
         ] {
             let error = text.parse::<Rule>().unwrap_err().to_string();

@@ -57,8 +57,8 @@ impl Rules {
                 && rule.from.or(rule.until).is_none()
         };
         if let Some(index) = rules.iter().position(|rule| !is_plain(rule)) {
-            let reason =
-                "an upstream only allows or denies, for all clients and without dates; add this rule to the group";
+            let reason = "a filter can only allow or deny, for all clients and without dates; add this rule to the \
+                          group instead";
             return Err(RulesError::Rule(index + 1, RuleError { field: None, reason: reason.to_owned() }));
         }
 

@@ -79,7 +79,7 @@ fn invalid_files_are_rejected() {
                 "{upstream}url = 'https://a.example'\nfilters = [{}]",
                 "{effect = 'deny', image = 'a'},".repeat(51)
             ),
-            "`filters` of upstream `hub`: are more than 50",
+            "`filters` of upstream `hub`: must have at most 50 entries",
         ),
         (
             format!(
@@ -88,7 +88,7 @@ fn invalid_files_are_rejected() {
             "line 4: unknown field `colour`",
         ),
         ("[[webhook]]\nname = 'chat'\naddress = 'https://a.example/hunter2'".to_owned(), "unknown field `address`"),
-        ("[[webhook]]\nname = 'chat'\naddress_env = 'HUB_PASSWORD'".to_owned(), "address must be a URL"),
+        ("[[webhook]]\nname = 'chat'\naddress_env = 'HUB_PASSWORD'".to_owned(), "address must be an http or https URL"),
         ("[[webhook]]\nname = 'chat'\nsecret_env = 'ROADSTEAD_TOKEN'".to_owned(), "a secret of Roadstead itself"),
         ("[[group]]\npath = 'a'\ncleanup_policy = { cadence = 2 }".to_owned(), "cleanup_policy.cadence"),
         ("[[registry]]\nname = 'ci'\nwarm_up = { images = [], every = 2 }".to_owned(), "unknown field `every`"),

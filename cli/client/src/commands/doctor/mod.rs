@@ -335,7 +335,7 @@ mod tests {
         let now = Timestamp(1_700_000_000_000);
         let readiness = Readiness {
             status: reqwest::StatusCode::OK,
-            text: "ready\nthe object store does not answer\n".to_owned(),
+            text: "ready\nthe object store is not responding\n".to_owned(),
             certificate_expires_at: Some(now.after(std::time::Duration::from_secs(3 * 24 * 3600))),
         };
         let checks = readiness_checks("https://a.example", &readiness, now);
@@ -344,7 +344,7 @@ mod tests {
             found,
             [
                 (Passed, "https://a.example is ready"),
-                (Failed, "the object store does not answer"),
+                (Failed, "the object store is not responding"),
                 (Failed, "it is valid for 3 days"),
             ]
         );

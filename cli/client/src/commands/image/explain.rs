@@ -287,6 +287,6 @@ mod tests {
         explained["freshness"] = "absent".into();
         explained["answered_by"] = Value::Null;
         explained["asked_first"] = 1.into();
-        contains(&text(&explained), &["is cached, but “inner” is asked first."]);
+        contains(&text(&explained), &["is cached, but “inner” is tried first."]);
     }
 }

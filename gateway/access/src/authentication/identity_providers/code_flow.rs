@@ -69,7 +69,7 @@ pub enum SignInError {
     #[error("{0}")]
     Unavailable(String),
     /// The provider's token endpoint refused the request. Holds its error code (RFC 6749 section 5.2).
-    #[error("the token endpoint answered {0:?}")]
+    #[error("the token endpoint responded with {0:?}")]
     Refused(String),
     #[error("the ID token is refused: {0}")]
     IdToken(String),
@@ -213,7 +213,7 @@ impl CodeFlow {
 
         let Ok(Ok(_permit)) = tokio::time::timeout(limits::IDENTITY_TIMEOUT, self.token_requests.acquire()).await
         else {
-            return Err(SignInError::Unavailable("too many sign-ins wait for the token endpoint".to_owned()));
+            return Err(SignInError::Unavailable("too many sign-ins are waiting for the token endpoint".to_owned()));
         };
 
         let response = request::send(&*self.exchange, &url, headers, Some(form)).await?;
@@ -274,7 +274,7 @@ fn identify_person<'a>(claims: &'a Claims, nonce: &str, client_id: &str) -> Resu
     let refused = |reason: &str| SignInError::IdToken(reason.to_owned());
 
     if text("nonce") != Some(nonce) {
-        return Err(refused("its nonce is not that of this sign-in"));
+        return Err(refused("its nonce does not match this sign-in"));
     }
     if text("azp").is_some_and(|party| party != client_id) {
         return Err(refused("it was issued to another client"));

@@ -226,7 +226,7 @@ struct JobResponse {
 
 const NOT_A_JOB: &str = "it is not a job";
 const OTHER_URL: &str =
-    "the job's web_url is not below the configured URL of GitLab; configure the external_url of the GitLab instance";
+    "the job's web_url is outside the configured GitLab URL; configure the external_url of the GitLab instance";
 
 /// Parses GitLab's response to `GET /api/v4/job`. `base` is the URL of the GitLab instance.
 fn parse(base: &Url, body: &[u8]) -> Result<JobLookup, &'static str> {

@@ -45,7 +45,7 @@ pub(super) enum IdTokenRefusal {
     Issuer,
     #[error("its audience is not the configured one")]
     Audience,
-    #[error("its audience is the client id of the web interface, whose provider accepts no CI jobs")]
+    #[error("its audience is the client ID of the web interface, and that provider does not accept CI jobs")]
     WebClient,
     #[error("the provider does not publish its key")]
     Key,

@@ -59,7 +59,7 @@ async fn list_teams(call: Call) -> Result<Reply, ApiError> {
 fn parse_team(name: String, members: &[String]) -> Result<Team, ApiError> {
     let is_pattern = name.parse::<TeamPattern>().is_ok_and(|pattern| pattern.as_str() == name);
     if !is_pattern || name.contains(['*', ':']) {
-        return Err(ApiError::field("teams", "must have names without `*`, `:` and `,`"));
+        return Err(ApiError::field("teams", "must not have names that contain `*`, `:` or `,`"));
     }
 
     let members = members.iter().map(|text| text.parse()).collect::<Result<_, _>>();
@@ -77,7 +77,7 @@ async fn change_teams(call: Call, Teams { teams }: Teams) -> Result<Reply, ApiEr
         teams.into_iter().map(|(name, members)| parse_team(name, &members)).collect::<Result<_, _>>()?;
     let patterns: usize = group.teams.with(&teams).as_slice().iter().map(|team| team.members.len()).sum();
     if patterns > TEAM_PATTERNS_MAX {
-        return Err(ApiError::field("teams", format_args!("may have at most {TEAM_PATTERNS_MAX} patterns together")));
+        return Err(ApiError::field("teams", format_args!("may have at most {TEAM_PATTERNS_MAX} patterns in total")));
     }
 
     let (_, configuration) = call.change(Command::ChangeTeams { group: group.id, teams }).await?;

@@ -125,7 +125,7 @@ fn member_node(status: &NodeStatus, probe: Option<Result<NodeProbe, String>>, ne
     match probe.transpose() {
         Err(error) => ClusterNode { error: Some(error), ..node },
         Ok(_) if is_silent(status) => {
-            ClusterNode { error: problem.or_else(|| Some("it takes no part in the group".to_owned())), ..node }
+            ClusterNode { error: problem.or_else(|| Some("it is not participating in the cluster".to_owned())), ..node }
         }
         Ok(probe) => ClusterNode {
             is_leader: status.role() == NodeRole::Leader && probe.is_none_or(|probe| probe.is_leader),

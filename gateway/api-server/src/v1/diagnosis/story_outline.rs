@@ -44,7 +44,7 @@ pub(super) fn outline(story: &Story) -> Vec<Stage> {
 }
 
 fn access(story: &Story) -> Stage {
-    let reason = if story.has_token() { "Its token is valid." } else { "It needs no token for that." };
+    let reason = if story.has_token() { "Its token is valid." } else { "No token is required." };
     let fact = "The client may use the registry".to_owned();
     Stage { after_ms: 0, fact, reasons: vec![reason.to_owned()], cause: None }
 }
@@ -96,12 +96,14 @@ fn new_detail(step: &Step) -> Option<&str> {
 
 fn usual_reason(story: &Story, step: &Step) -> Option<&'static str> {
     if step.kind == StepKind::CacheMiss {
-        return Some("No earlier pull has stored it, or it was deleted since.");
+        return Some("It has not been pulled before, or has since been deleted from the cache.");
     }
 
     match (Topic::of(step), story.status) {
-        (Topic::Response, 429 | 500..) => Some("Not 404: the image may exist."),
-        (Topic::Response, 400..) => Some("A client that uses Roadstead as a mirror then tries its next registry."),
+        (Topic::Response, 429 | 500..) => Some("This is not a 404, because the image may exist."),
+        (Topic::Response, 400..) => {
+            Some("A client that uses Roadstead as a mirror then falls back to its next registry.")
+        }
         _ => None,
     }
 }

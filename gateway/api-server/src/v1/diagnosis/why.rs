@@ -35,13 +35,15 @@ const STORIES_DEFAULT: usize = 20;
 /// How long an anonymous caller waits before each search of the recorded pull failures. Such searches also run one at a
 /// time, because each reads all records.
 const ANONYMOUS_SEARCH_PAUSE: Duration = Duration::from_millis(200);
-const WENT_ON: &str = " The client printed another error: after a mirror fails, it goes on to the next registry and reports only that one.";
+const WENT_ON: &str = " The client printed a different error: when a mirror fails, the client falls back to the next \
+                       registry and reports only that registry's error.";
 const NAME_THE_IMAGE: &str =
-    " The error is from Docker Hub and names no image: search for the image's name to be sure.";
-const NO_STORY: &str = "The pull may have succeeded, missed Roadstead, or used a registry of another group. Stories are kept for at \
-                        most 7 days. A maintainer sees those of the whole group, and an admin all.";
-const SURVIVED: &str = "A client goes on without a build cache or a signature, and after a retry or a fallback that works. To see the \
-                        failed requests for an image, search for its name.";
+    " The error comes from Docker Hub and does not name an image. Search for the image name to be sure.";
+const NO_STORY: &str = "The pull may have succeeded, bypassed Roadstead, or used another group's registry. Failed \
+                        pulls are kept for at most 7 days. Maintainers see those of their whole group, and admins see \
+                        all of them.";
+const SURVIVED: &str = "Clients carry on if a build cache or a signature is missing, or if a retry or fallback \
+                        succeeds. To see the failed requests for an image, search for its name.";
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![Route::with(v1::WHY, why).or_anonymous(why_without_token)]
@@ -56,7 +58,7 @@ fn parse_query(common: &CommonServices, WhyQuery { text, cause, limit }: WhyQuer
     let text = text.unwrap_or_default();
     let terms = SearchTerms::of(&text).with_prefixes(|prefix| snapshot.prefixes.get(prefix).copied());
     if terms.is_empty() && !text.trim().is_empty() {
-        return Err(ApiError::field("text", "has no request ID, no image and no known message of a client"));
+        return Err(ApiError::field("text", "does not contain a request ID, an image name or a known client error"));
     }
 
     let limit = limit.map_or(STORIES_DEFAULT, |limit| usize::try_from(limit).unwrap_or(STORIES_FOUND_MAX));
@@ -191,9 +193,11 @@ fn build_answer(
     let (cause, summary) = match (at_client, stories.first()) {
         (Some(cause), _) => (Some(cause), summary_at_client(cause)),
         (None, Some(story)) => (Some(story.cause), &*story.summary),
-        (None, None) if terms.is_unauthorized() => (Some(Cause::SignIn), "The client has sent no valid token."),
-        (None, None) if terms.shows_no_failure() => (None, "The text shows no known error that stopped a pull."),
-        (None, None) => (None, "No failed or slow request that the caller may see fits this."),
+        (None, None) if terms.is_unauthorized() => (Some(Cause::SignIn), "The client did not send a valid token."),
+        (None, None) if terms.shows_no_failure() => {
+            (None, "The text does not contain a known error that stopped a pull.")
+        }
+        (None, None) => (None, "No matching failed or slow request is visible to you."),
     };
     let summary = summary.to_owned();
     let cause = cause.map(api::Cause::from);
@@ -231,14 +235,14 @@ fn build_answer(
 
 fn summary_at_client(cause: Cause) -> &'static str {
     match cause {
-        Cause::ClientDiskFull => "The disk of the machine that pulls is full.",
+        Cause::ClientDiskFull => "The client's disk is full.",
         Cause::ClientPlainHttp => "The client expects HTTPS, but the server speaks plain HTTP.",
         Cause::ClientPlatform => {
-            "The image has no variant for the client's platform: its processor and operating system."
+            "The image has no variant for the client's platform (operating system and CPU architecture)."
         }
         Cause::ClientUnpack => "The client has downloaded the image, but cannot unpack it.",
-        Cause::ClientSettings => "The client's own setup stops the pull.",
-        _ => "The client does not reach the server that it names, or does not trust it.",
+        Cause::ClientSettings => "The pull fails because of the client's own configuration.",
+        _ => "The client cannot reach the server, or does not trust its certificate.",
     }
 }
 
@@ -252,7 +256,9 @@ fn unknown_prefix(story: &story::Story) -> Option<String> {
     if !story.has_failed || !looks_like_prefix {
         return None;
     }
-    Some(format!("`{first}` was read as a part of the image's name. If it is meant as a prefix, correct it. "))
+    Some(format!(
+        "`{first}` was treated as part of the image name. If you meant it as a registry prefix, check its spelling. "
+    ))
 }
 
 /// Converts the record of a failed or slow pull to its API form, without the details and names that the caller may not

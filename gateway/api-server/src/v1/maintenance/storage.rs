@@ -57,7 +57,7 @@ async fn back_up(call: MaintenanceCall) -> Result<Reply, ApiError> {
         }
         Err(error) => {
             tracing::warn!(error = &error as &dyn std::error::Error, "the backup of the metadata failed");
-            return Err(ApiError::Unavailable("the backup could not be stored; the gateway's log says why"));
+            return Err(ApiError::Unavailable("the backup could not be stored; see the gateway's log for the cause"));
         }
     };
 

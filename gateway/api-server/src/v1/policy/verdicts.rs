@@ -71,7 +71,7 @@ async fn release(call: ReportCall, request: Release) -> Result<Reply, ApiError> 
     let reason = request.reason.as_deref().map(parse_reason).transpose()?;
     let add = parse_list("images", &request.images, |text| {
         let is_full = |(name, _): &(&str, _)| split_host(name).is_some() && name.parse::<ImageReference>().is_ok();
-        let expected = || ApiError::field("images", "must have full names with a digest");
+        let expected = || ApiError::field("images", "must be full image names with a digest");
         let (name, digest) = text.split_once('@').filter(is_full).ok_or_else(expected)?;
         let released = verdict(&call, VerdictKind::Released, parse_digest("images", digest)?, reason.as_ref());
         Ok(Verdict { name: Some(name.to_owned()), ..released })

@@ -46,7 +46,7 @@ async fn list(call: ReportCall, query: AuditQuery) -> Result<Reply, ApiError> {
         let most = limits::AUDIT_RECORDS_MAX;
         return Err(ApiError::invalid_because(
             "page",
-            format!("is too far down: after {most} records, ask for an earlier `to`"),
+            format!("is beyond the first {most} records; set an earlier `to` to see older ones"),
         ));
     }
 
@@ -61,11 +61,11 @@ async fn list(call: ReportCall, query: AuditQuery) -> Result<Reply, ApiError> {
 pub(crate) fn read_error(error: AuditError) -> ApiError {
     match error {
         AuditError::Busy => {
-            ApiError::Unavailable("your group has too many running queries of the audit log; try again in a moment")
+            ApiError::Unavailable("your group is running too many audit log queries; try again in a moment")
         }
         error => {
             warn!(error = &error as &dyn std::error::Error, "the audit log cannot be read");
-            ApiError::Unavailable("the store of the audit log is unreachable; try again later")
+            ApiError::Unavailable("the object store that holds the audit log is unreachable; try again later")
         }
     }
 }

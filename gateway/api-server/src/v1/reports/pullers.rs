@@ -155,7 +155,10 @@ fn parse_subject(text: &str) -> Result<(Option<Digest>, Option<ImageReference>),
 pub(crate) fn parse_digest(field: &'static str, text: &str) -> Result<Digest, ApiError> {
     let shown: String = text.chars().take(80).collect();
     text.parse().map_err(|_| {
-        ApiError::field(field, format_args!("has `{shown}`, which is not sha256: and 64 hexadecimal digits"))
+        ApiError::field(
+            field,
+            format_args!("contains `{shown}`, which is not sha256: followed by 64 hexadecimal digits"),
+        )
     })
 }
 
@@ -219,20 +222,25 @@ fn reasons_for_gaps(call: &ReportCall, page: &PullersPage, from: u64, until: u64
 
     let mut missing = Vec::new();
     if (1..oldest).contains(&from) {
-        missing.push("Pulls are remembered for only 90 days.".to_owned());
+        missing.push("Pull records are kept for only 90 days.".to_owned());
     }
     if page.is_cut {
-        missing.push("There are too many pulls for one answer; name an image, a team or a shorter period.".to_owned());
+        missing.push(
+            "There are too many pulls for one response. Narrow the search to an image, a team or a shorter period."
+                .to_owned(),
+        );
     }
     if is_in_period(page.dropped_at) {
         missing.push(format!(
-            "Some pulls found no room in the records, last at {}.",
+            "Some pulls were not recorded because the record limit was reached, most recently at {}.",
             time_text(Timestamp(page.dropped_at))
         ));
     }
     if is_in_period(page.restored_at) {
         let at = time_text(Timestamp(page.restored_at));
-        missing.push(format!("A backup was restored at {at}. The pulls just before that are only in the audit log."));
+        missing.push(format!(
+            "A backup was restored at {at}. Pulls from shortly before the restore are only in the audit log."
+        ));
     }
 
     let first_pull = page.rows.iter().map(|row| row.counts().first_pulled_at).min().unwrap_or_default();
@@ -240,7 +248,7 @@ fn reasons_for_gaps(call: &ReportCall, page: &PullersPage, from: u64, until: u64
     if let Some(lost) = lost_in_period.max_by_key(|lost| lost.at) {
         let at = time_text(Timestamp(lost.at));
         missing.push(format!(
-            "A gateway that is killed loses its last minute. The last to lose contact was {}, at {at}.",
+            "A gateway that is killed loses up to a minute of pulls. The last gateway to lose contact was {}, at {at}.",
             lost.gateway
         ));
     }

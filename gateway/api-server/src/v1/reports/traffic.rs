@@ -139,7 +139,7 @@ async fn totals_query(
 
     let (from, to) = filters::span(call, filter.from.as_deref(), filter.to.as_deref())?;
     if filter.from.is_some() && from >= to {
-        return Err(ApiError::field("from", "must be before the end of the time span"));
+        return Err(ApiError::field("from", "must be before the end of the time range"));
     }
 
     call.services.statistics.flush().await;

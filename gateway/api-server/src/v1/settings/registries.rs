@@ -97,8 +97,8 @@ fn check_prefix(call: &SettingsCall, prefix: Option<&Prefix>) -> Result<(), ApiE
     let reason = if !call.is_admin() {
         "can only be set by an admin, because all groups share these names"
     } else if call.services.mirror_registry.is_some() && prefix.is_some_and(Prefix::may_be_hub_account) {
-        "could be an account at Docker Hub, and would take its requests from clients that use Roadstead as a mirror; choose one \
-         with `-` or with at most 3 letters, or set mirror_registry to 0"
+        "could be a Docker Hub account, and would intercept requests for that account from clients that use Roadstead \
+         as a mirror; choose a prefix that contains `-` or has at most 3 letters, or set mirror_registry to 0"
     } else {
         return Ok(());
     };

@@ -83,7 +83,7 @@ impl Blobs {
 
         // If the metadata store is unavailable, a stored copy cannot be located, but the blob can still be downloaded.
         let mut looked_up = metadata.look_up(permit, digest).await.unwrap_or_else(|error| {
-            warn!(%error, %digest, "the metadata cannot tell whether a blob is stored: it is downloaded");
+            warn!(%error, %digest, "cannot look up a blob in the metadata; downloading it");
             DigestLookup::default()
         });
         if let Some(object) = unreadable.last() {

@@ -71,7 +71,8 @@ impl BlobReader {
             Ok(signed) => signed?,
             Err(error) => {
                 let cause = &error as &dyn std::error::Error;
-                warn!(object = %location.key, error = cause, "no URL could be signed: the gateway sends the bytes");
+                warn!(object = %location.key, error = cause, "failed to sign a redirect URL; the gateway sends the \
+                     blob itself");
                 return None;
             }
         };

@@ -90,7 +90,8 @@ impl Interruption {
             Self::Failed(failure) => download.fail(failure),
             Self::HandedOver => return hand_over(download, coordination).await,
             Self::Stalled => {
-                warn!(%digest, %upstream, offset, "a download gets nothing from its upstream; if other gateways do, check the network of this one");
+                warn!(%digest, %upstream, offset, "a download is receiving no data from its upstream; if other \
+                     gateways work, check this gateway's network");
                 changes.add(offset);
                 changes.has_stalled_here = true;
                 return hand_over(download, coordination).await;

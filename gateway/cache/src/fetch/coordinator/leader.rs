@@ -316,7 +316,8 @@ impl Leader {
         match self.store.create_temp_file(object).await {
             Err(error) if download.priority.is_prefetch() => Err(error),
             Err(error) => {
-                warn!(%object, %error, "the store has no file for a download: it is written to the spool folder");
+                warn!(%object, %error, "cannot create a file in the store for a download; writing it to the spool \
+                                        directory");
                 trace::step(|| steps::not_stored(&error));
                 Ok(None)
             }
@@ -384,7 +385,8 @@ async fn reserve_received(
 ) -> Infallible {
     if let Some(reservation) = reservation {
         download.until_received(|bytes| !reservation.resize(bytes)).await;
-        info!(digest = %download.digest(), "the store has no room for a download of unknown size: it is served and not stored");
+        info!(digest = %download.digest(), "the store has no room for a download of unknown size; serving it without \
+                                            storing it");
         upload.cancel();
         download.spool.unback();
     }

@@ -143,7 +143,8 @@ impl LeaseAcquirer {
             // Another gateway holds the download lease and still renews it, but cannot be reached from here. The
             // network between the two is partitioned, so this gateway downloads the blob too.
             if lost_at.elapsed() >= PEER_UNREACHABLE_MAX {
-                warn!(digest = %download.digest(), address = holder.address, "the gateway that leads a download cannot be reached: downloading beside it");
+                warn!(digest = %download.digest(), address = holder.address, "the gateway that leads a download is \
+                     unreachable; downloading independently");
                 return Some(CoordinatorState::Lead(Coordination::Uncoordinated));
             }
 

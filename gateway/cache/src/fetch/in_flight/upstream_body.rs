@@ -206,7 +206,8 @@ impl UpstreamDownload<'_> {
             };
 
             let cause = fault.detail();
-            tracing::info!(digest = %self.download.digest(), offset, cause, ?pause, "a download broke off and is resumed");
+            tracing::info!(digest = %self.download.digest(), offset, cause, ?pause, "a download was interrupted; \
+                 resuming it");
             tokio::time::sleep(pause).await;
 
             let from = if refusals < RANGE_REFUSALS_MAX { offset } else { 0 };
@@ -246,8 +247,10 @@ impl UpstreamDownload<'_> {
                 Ok(Ok(body))
             }
             Ok(UpstreamAnswer::NotHere(not_here)) => {
-                let fault =
-                    UpstreamFault::BadAnswer(format!("began to send the blob and now says {}", not_here.reason()));
+                let fault = UpstreamFault::BadAnswer(format!(
+                    "began to send the blob, but now responds with {}",
+                    not_here.reason()
+                ));
                 Err(self.upstream_failed(fault))
             }
             Err(fault) => Ok(Err(fault)),

@@ -373,13 +373,15 @@ impl HashWorker {
             SpoolTarget::Store(temp_file) => {
                 let object = temp_file.key();
                 if REFUSED.allows() {
-                    warn!(%object, %error, written = self.written, "the store takes no more of a download: it will not be stored");
+                    warn!(%object, %error, written = self.written, "the store stopped accepting a download, so it will \
+                         not be cached");
                 }
                 SpoolTarget::Unnamed(None)
             }
             SpoolTarget::Unnamed(_) | SpoolTarget::Nowhere => {
                 if NO_ROOM.allows() {
-                    warn!(%error, written = self.written, "there is no room to keep a download: it goes straight to its readers");
+                    warn!(%error, written = self.written, "there is no room to buffer a download; streaming it \
+                         directly to its clients");
                 }
                 SpoolTarget::Nowhere
             }

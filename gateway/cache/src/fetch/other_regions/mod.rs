@@ -109,7 +109,7 @@ pub(super) enum CopyError {
     #[error("the copy in region {region}: {source}")]
     Store { region: RegionId, source: StorageError },
     /// No bytes arrived in time.
-    #[error("the copy in region {0} stands still")]
+    #[error("the copy from region {0} has stalled")]
     Silent(RegionId),
 }
 
@@ -207,7 +207,7 @@ impl Regions {
             self.metrics.region_copies.add_with(label(&other.region), "lost", 1);
             self.unreadable.insert(location.key, ());
         } else {
-            warn!(region = %other.region, %why, pause = ?limits::BUCKET_RETRY_PAUSE, "another region is away");
+            warn!(region = %other.region, %why, pause = ?limits::BUCKET_RETRY_PAUSE, "another region is unreachable");
             self.metrics.region_copies.add_with(label(&other.region), "away", 1);
             other.leave_alone(Instant::now() + limits::BUCKET_RETRY_PAUSE);
         }

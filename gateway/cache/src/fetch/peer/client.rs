@@ -33,7 +33,7 @@ pub(crate) enum FollowError {
         reason: String,
     },
     /// The stream ended early.
-    #[error("the gateway at {address} broke off: {reason}")]
+    #[error("the connection to the gateway at {address} was interrupted: {reason}")]
     Broke {
         address: String,
         /// The gRPC status message or a decoding error.
@@ -77,7 +77,7 @@ impl PeerFollower {
         match answered {
             Ok(Ok(response)) => Ok(Self { events: response.into_inner(), address }),
             Ok(Err(status)) => Err(unreachable(status.message().to_owned())),
-            Err(_) => Err(unreachable(format!("no answer within {:?}", PEER_ANSWER_TIMEOUT))),
+            Err(_) => Err(unreachable(format!("no response within {:?}", PEER_ANSWER_TIMEOUT))),
         }
     }
 

@@ -109,7 +109,7 @@ fn fault_from(failed: pb::Failed) -> UpstreamFault {
         (reason, _) if reason.starts_with("breaker_") => {
             let fault = match failed.message.as_str() {
                 "rate_limited" => UpstreamFault::RateLimited { retry_after: wait },
-                "timeout" => UpstreamFault::Timeout("it gave no response a moment ago".to_owned()),
+                "timeout" => UpstreamFault::Timeout("it did not respond a moment ago".to_owned()),
                 "connection" => UpstreamFault::Connection("it failed a moment ago".into()),
                 "credentials_refused" => UpstreamFault::CredentialsRefused(StatusCode::UNAUTHORIZED),
                 _ => UpstreamFault::Status { status: StatusCode::BAD_GATEWAY, retry_after: wait },

@@ -224,7 +224,8 @@ impl Recorder {
             // The write may have succeeded despite the error. Retrying is safe: the retry then finds the object already
             // recorded.
             Err(error) => {
-                warn!(%object, %error, "the metadata did not confirm the record of a stored object: it is recorded later");
+                warn!(%object, %error, "the metadata did not confirm that a stored object was recorded; retrying \
+                                        later");
                 Some(self.record_later(key?, target, content, tag))
             }
         }

@@ -166,7 +166,8 @@ impl PendingWriter {
         if let Some(object) = object
             && let Err(error) = self.metadata.retire(object).await
         {
-            debug!(%error, object = %object.object, "an object without a record stays until the store is compared with the metadata");
+            debug!(%error, object = %object.object, "an unrecorded object remains in the store until the next garbage \
+                 collection");
         }
     }
 }

@@ -61,11 +61,11 @@ async fn a_story_continues_the_steps_that_were_explained() {
     let answer = office.world.get(&manifest("a/b", "1")).await;
     let story = office.maintainer().story(id(&answer)).await;
     let expected = [
-        "2 upstreams may answer: first `first`, then `second`.",
+        "2 upstreams can serve this name: first `first`, then `second`.",
         "It is not in the cache.",
-        "Upstream `first` is asked.",
+        "A request is sent to upstream `first`.",
         "Upstream `first` does not have it.",
-        "Upstream `second` is asked.",
+        "A request is sent to upstream `second`.",
         "Upstream `second` fails: responded with 500 Internal Server Error.",
         "The client gets 502 Bad Gateway.",
     ];
@@ -75,11 +75,11 @@ async fn a_story_continues_the_steps_that_were_explained() {
     let stages: Vec<_> =
         story["outline"].as_array().unwrap().iter().map(|step| [&step["fact"], &step["reasons"]]).collect();
     let outline = json!([
-        ["The client may use the registry", ["It needs no token for that."]],
-        ["2 upstreams may answer", ["First `first`, then `second`."]],
-        ["It is not in the cache", ["No earlier pull has stored it, or it was deleted since."]],
+        ["The client may use the registry", ["No token is required."]],
+        ["2 upstreams can serve this name", ["First `first`, then `second`."]],
+        ["It is not in the cache", ["It has not been pulled before, or has since been deleted from the cache."]],
         ["Upstream `second` fails", ["Responded with 500 Internal Server Error.", expected[3]]],
-        ["The client gets 502 Bad Gateway", ["Not 404: the image may exist."]],
+        ["The client gets 502 Bad Gateway", ["This is not a 404, because the image may exist."]],
     ]);
     assert_eq!(json!(stages), outline);
     assert_eq!(story["upstream"], "second");
@@ -113,7 +113,7 @@ async fn an_error_of_docker_hub_without_an_image_leads_to_the_last_anonymous_fai
     // A reader finds the failures of other clients only by their image.
     let why = office.reader().why(error).await;
     assert_eq!((&why["stories"], &why["is_certain"]), (&json!([]), &false.into()));
-    assert!(why["advice"].to_string().contains("search for the image's name"), "{why}");
+    assert!(why["advice"].to_string().contains("Search for the image name"), "{why}");
 }
 
 #[tokio::test]
@@ -122,7 +122,7 @@ async fn a_failure_at_the_mirror_is_no_cause_if_the_next_registry_has_served_the
     office.reader().story(id(&office.world.get(&manifest("library/a", "1")).await)).await;
     let why = office.admin().why("1: Pulling from library/a\nStatus: Downloaded newer image for a:1").await;
     assert_eq!((&why["cause"], &why["stories"]), (&Value::Null, &json!([])));
-    assert_eq!(why["summary"], "The text shows no known error that stopped a pull.");
+    assert_eq!(why["summary"], "The text does not contain a known error that stopped a pull.");
 }
 
 #[tokio::test]
@@ -132,7 +132,7 @@ async fn a_mistyped_prefix_is_pointed_out() {
         let answer = office.world.get(&manifest(repository, "1")).await;
         office.reader().story(id(&answer)).await;
         let advice = office.reader().why(id(&answer)).await["advice"].to_string();
-        assert_eq!(advice.contains("If it is meant as a prefix"), is_suspected, "{advice}");
+        assert_eq!(advice.contains("If you meant it as a registry prefix"), is_suspected, "{advice}");
     }
 }
 
@@ -318,7 +318,7 @@ async fn only_the_group_of_an_expired_token_learns_that_it_has_expired() {
     let answer = office.world.request_url(Method::GET, &url, &[("authorization", "Bearer rst_old")]).await;
     assert!(answer.message().contains("unknown, revoked or expired"));
     let story = office.other_maintainer().story(id(&answer)).await;
-    assert_eq!(story["summary"], "The client's token has expired at 1970-01-01T00:16:41.000Z.");
+    assert_eq!(story["summary"], "The client's token expired at 1970-01-01T00:16:41.000Z.");
     assert_eq!(story["principal"], "token:old");
     assert_eq!(office.maintainer().why(id(&answer)).await["cause"], Value::Null);
 }

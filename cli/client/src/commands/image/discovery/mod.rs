@@ -426,7 +426,7 @@ mod tests {
                 &["b/c"],
                 "nginx:${UNSET?}: its variables have no",
             ),
-            ("a\nWeb:1\nb\n", &["a", "b"], "Web:1: this is no image reference"),
+            ("a\nWeb:1\nb\n", &["a", "b"], "Web:1: this is not a valid image reference"),
         ] {
             let list = list_of(text);
             assert_eq!(list.images, images, "{text}");
