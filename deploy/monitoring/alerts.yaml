@@ -1,4 +1,4 @@
-# Alert rules of Prometheus for nodes and gateways. Each has a test in alerts.test.yaml, and an entry in the runbook.
+# Prometheus alerting rules for nodes and gateways. Each has a test in alerts.test.yaml, and an entry in the runbook.
 groups:
   - name: roadstead
     rules:
@@ -7,18 +7,18 @@ groups:
         for: 2m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
+          summary: "{{ $labels.instance }} is down"
           runbook: docs/fixing/runbook.md#roadsteaddown
       - alert: RoadsteadNoLeader
         expr: roadstead_node_has_leader == 0
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "Node {{ $labels.instance }} knows no leader"
-          description: If this applies to most nodes, pulls work, but configuration changes and new tokens fail.
+          summary: "Node {{ $labels.instance }} has no leader"
+          description: If most nodes are affected, pulls still work, but configuration changes and new tokens fail.
           runbook: docs/fixing/runbook.md#roadsteadnoleader
       - alert: RoadsteadNodeMissing
-        # By the labels that tell clusters apart.
+        # Grouped by the labels that identify a cluster.
         expr: sum by (cluster, namespace, job) (roadstead_node_ready) < max by (cluster, namespace, job) (roadstead_node_voters)
         for: 5m
         labels: { severity: critical }
@@ -30,33 +30,33 @@ groups:
         expr: changes(roadstead_node_term[30m]) > 3
         labels: { severity: warning }
         annotations:
-          summary: The leader of the cluster changes often
-          description: Check the network between the nodes, and the duration of fsync on their disks.
+          summary: The cluster leader is changing frequently
+          description: Check the network between the nodes, and the fsync latency of their disks.
           runbook: docs/fixing/runbook.md#roadsteadelections
       - alert: RoadsteadWithoutMetadata
         expr: roadstead_fleet_present == 0
         for: 2m
         labels: { severity: warning }
         annotations:
-          summary: "Gateway {{ $labels.instance }} does not reach the metadata"
+          summary: "Gateway {{ $labels.instance }} cannot reach the metadata nodes"
           runbook: docs/fixing/runbook.md#roadsteadwithoutmetadata
       - alert: RoadsteadBypassed
         expr: sum by (cluster, namespace, group, registry) (rate(roadstead_mirror_requests_refused_total{ns="docker.io"}[15m])) > 0
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "Clients of registry {{ $labels.group }}/{{ $labels.registry }} pull from Docker Hub past the cache"
+          summary: "Clients of registry {{ $labels.group }}/{{ $labels.registry }} are bypassing the cache and pulling directly from Docker Hub"
           description: No upstream stands for docker.io. Mark its mirror with `roadstead upstream update NAME --stands-for docker.io`.
           runbook: docs/fixing/runbook.md#roadsteadbypassed
       - alert: RoadsteadPullsFail
-        # A body that breaks off has status 200.
+        # An interrupted response still has status 200.
         expr: >-
           sum by (cluster, namespace) (rate(roadstead_pulls_total{status=~"5.."}[5m]) or rate(roadstead_pull_bodies_broken_total[5m]))
           / sum by (cluster, namespace) (rate(roadstead_pulls_total[5m])) > 0.05
         for: 10m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the pulls fail"
+          summary: "{{ $value | humanizePercentage }} of pulls are failing"
           runbook: docs/fixing/runbook.md#roadsteadpullsfail
       - alert: RoadsteadUpstreamFails
         # 2 is open, and 1 is open except for a probe.
@@ -64,8 +64,8 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "Upstream {{ $labels.group }}/{{ $labels.upstream }} fails"
-          description: Cached images are served. Images that are not cached cannot be pulled.
+          summary: "Upstream {{ $labels.group }}/{{ $labels.upstream }} is failing"
+          description: Cached images are still served. Images that are not cached cannot be pulled.
           runbook: docs/fixing/runbook.md#roadsteadupstreamfails
       - alert: RoadsteadUpstreamSlow
         # The second condition ignores an upstream with a few slow requests and no others.
@@ -75,49 +75,49 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "Half of the requests to upstream {{ $labels.group }}/{{ $labels.upstream }} wait {{ $value | humanizeDuration }} or longer"
+          summary: "The median latency of upstream {{ $labels.group }}/{{ $labels.upstream }} is {{ $value | humanizeDuration }}"
           runbook: docs/fixing/runbook.md#roadsteadupstreamslow
       - alert: RoadsteadCredentialsRefused
         expr: max by (cluster, namespace, group, upstream) (roadstead_upstream_credentials_refused) == 1
         labels: { severity: warning }
         annotations:
-          summary: "Upstream {{ $labels.group }}/{{ $labels.upstream }} refuses its stored credentials"
+          summary: "Upstream {{ $labels.group }}/{{ $labels.upstream }} is rejecting its stored credentials"
           runbook: docs/fixing/runbook.md#roadsteadcredentialsrefused
       - alert: RoadsteadCredentialsNotRenewed
         expr: max by (cluster, namespace, group, upstream) (roadstead_upstream_renewal_failing) == 1
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "Upstream {{ $labels.group }}/{{ $labels.upstream }} gets no new password from its cloud or its file"
+          summary: "Upstream {{ $labels.group }}/{{ $labels.upstream }} cannot renew its password from its cloud provider or password file"
           runbook: docs/fixing/runbook.md#roadsteadcredentialsnotrenewed
       - alert: RoadsteadRateLimit
         expr: roadstead_upstream_rate_remaining < 0.1 * roadstead_upstream_rate_limit
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "Upstream {{ $labels.group }}/{{ $labels.upstream }} accepts {{ $value }} more requests"
+          summary: "Upstream {{ $labels.group }}/{{ $labels.upstream }} has only {{ $value }} requests left in its rate limit"
           runbook: docs/fixing/runbook.md#roadsteadratelimit
       - alert: RoadsteadClockWrong
         expr: roadstead_wrong_clocks > 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} sees a clock that differs from the others"
-          description: Its log names the machine. Cleanups may wait until the clock is right.
+          summary: "{{ $labels.instance }} has detected clock skew"
+          description: Its log names the machine. Cleanups may be postponed until the clock is corrected.
           runbook: docs/fixing/runbook.md#roadsteadclockwrong
       - alert: RoadsteadStorageFull
         expr: sum without (state) (roadstead_store_bytes) > 0.95 * roadstead_store_limit_bytes
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: Nothing more is stored, because the storage is full
+          summary: Storage is full, so new images are not being cached
           runbook: docs/fixing/runbook.md#roadsteadstoragefull
       - alert: RoadsteadStoreOfOtherCluster
         expr: roadstead_store_other_owner == 1
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "Gateway {{ $labels.instance }} caches nothing, because its object store belongs to another cluster"
+          summary: "Gateway {{ $labels.instance }} is not caching anything, because its object store belongs to another cluster"
           description: Restore the backup of that cluster, or run `roadstead cache take-over` if it is gone for good.
           runbook: docs/fixing/runbook.md#roadsteadstoreofothercluster
       - alert: RoadsteadBackupOld
@@ -125,7 +125,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "Gateway {{ $labels.instance }} has seen no backup of the metadata for {{ $value | humanizeDuration }}"
+          summary: "Gateway {{ $labels.instance }} has not seen a metadata backup for {{ $value | humanizeDuration }}"
           runbook: docs/fixing/runbook.md#roadsteadbackupold
       - alert: RoadsteadOpenFiles
         # Other programs have metrics with the same names.
@@ -133,13 +133,13 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its limit of open files"
+          summary: "{{ $labels.instance }} is using {{ $value | humanizePercentage }} of its open file limit"
           runbook: docs/fixing/runbook.md#roadsteadopenfiles
       - alert: RoadsteadAuditDropped
         expr: increase(roadstead_audit_dropped_total[15m]) > 0
         labels: { severity: warning }
         annotations:
-          summary: "Gateway {{ $labels.instance }} drops audit records ({{ $labels.reason }})"
+          summary: "Gateway {{ $labels.instance }} is dropping audit records ({{ $labels.reason }})"
           runbook: docs/fixing/runbook.md#roadsteadauditdropped
       - alert: RoadsteadChecksDelayed
         expr: roadstead_check_wait_seconds > 300
@@ -161,21 +161,21 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The limit {{ $labels.limit }} is {{ $value }}% used"
-          description: The gateway's log names the group. docs/reference/limits.md says what happens at 100%, and what to do.
+          description: The gateway's log names the group. docs/reference/limits.md explains what happens at 100% and what to do.
           runbook: docs/fixing/runbook.md#roadsteadlimitnear
       - alert: RoadsteadIncompleteRecall
         expr: roadstead_incomplete_recalls > 0
         labels: { severity: critical }
         annotations:
           summary: "The platforms of {{ $value }} recalled indexes are still served"
-          description: The configuration had no room for them. Run `roadstead verdict list` to find the incomplete recalls, and repeat them.
+          description: The configuration size limit prevented them from being recalled. Run `roadstead verdict list` to find the incomplete recalls, and repeat them.
           runbook: docs/fixing/runbook.md#roadsteadincompleterecall
       - alert: RoadsteadCertificateExpires
         expr: roadstead_certificate_days_left < 21
         labels: { severity: warning }
         annotations:
           summary: "The certificate {{ $labels.certificate }} of {{ $labels.instance }} expires in {{ $value }} days"
-          description: It may be an intermediate certificate or an authority in the same file. Replace the file; a restart is not needed.
+          description: This may also be an intermediate or CA certificate in the same file. Replace the file; a restart is not needed.
           runbook: docs/fixing/runbook.md#roadsteadcertificateexpires
       - alert: RoadsteadTokenExpires
         expr: min without (instance, pod) (roadstead_token_days_left) < 21
