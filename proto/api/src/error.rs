@@ -17,13 +17,13 @@ names! {
     ApiErrorCode {
         /// The request has no valid token.
         Unauthorized = "unauthorized",
-        /// The token's role is too low.
+        /// The token's role does not allow this operation.
         Forbidden = "forbidden",
         /// The object does not exist, or belongs to another group.
         NotFound = "not_found",
         /// The path does not support this method.
         MethodNotAllowed = "method_not_allowed",
-        /// The body cannot be read, or the parameters do not fit together.
+        /// The body cannot be parsed, or the parameters conflict with each other.
         MalformedRequest = "malformed_request",
         /// A required parameter is missing.
         MissingParameter = "missing_parameter",
@@ -97,15 +97,15 @@ impl ApiErrorCode {
     }
 }
 
-/// The fields that an error response has beside `message` or `error`.
+/// The fields of an error response, in addition to `message` or `error`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ErrorBody {
     /// Why the request failed.
     pub code: ApiErrorCode,
-    /// The parameter at fault. Absent if the error is not about a single parameter.
+    /// The parameter that caused the error. Absent if the error is not about a single parameter.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub field: Option<String>,
-    /// An explanation for people, such as `has already been taken`. Its wording may change.
+    /// A human-readable explanation, such as `has already been taken`. Its wording may change.
     pub reason: String,
     /// The invalid rule, if `field` is a list of rules. Absent otherwise.
     #[serde(default, skip_serializing_if = "Option::is_none")]

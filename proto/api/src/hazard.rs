@@ -21,7 +21,7 @@ names! {
         AccountPublished = "account_published",
         /// Other upstreams could serve names that one upstream owns.
         OwnershipLost = "ownership_lost",
-        /// Pulls that work today could get other images.
+        /// Pulls that currently work could get different images.
         SourceChanged = "source_changed",
         /// The cached images of an upstream would be deleted.
         CacheLost = "cache_lost",
@@ -37,11 +37,11 @@ names! {
 pub struct Hazard {
     /// What the change puts at risk.
     pub kind: HazardKind,
-    /// The consequence, in sentences for people. The wording may change.
+    /// A human-readable description of the consequence. The wording may change.
     pub message: String,
 }
 
-/// A set of kinds. As text, it is their names with commas between them, `all` or `none`.
+/// A set of hazard kinds, written as a comma-separated list of names, `all` or `none`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AcceptedHazards(Vec<HazardKind>);
 
@@ -104,7 +104,7 @@ impl fmt::Display for AcceptedHazards {
 
 // These two types do not implement `Debug`, because a body may contain a password.
 
-/// Changes to try without making them.
+/// Changes to preview without applying them.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 pub struct PreviewFields {
     /// The requests, in order. Each sees the result of the earlier ones. New registries, upstreams and links each get

@@ -88,7 +88,7 @@ pub struct Operation {
     pub summary: &'static str,
     /// The role that a caller needs in the group (tenant) that owns the addressed object.
     pub role: Role,
-    /// Whether it is for the tokens of workers. No other caller may use it, and workers may use no other endpoint.
+    /// Whether the endpoint is for worker tokens. No other caller may use it, and workers may use no other endpoint.
     pub is_for_workers: bool,
     /// Returns the schema of the parameters, which are in the query of a GET or DELETE request, and in the body of any other.
     pub request: Option<fn() -> Value>,
@@ -96,13 +96,13 @@ pub struct Operation {
     /// request.
     pub required: &'static [&'static str],
     pub paginated: bool,
-    /// The status of a successful answer.
+    /// The status of a successful response.
     pub success: StatusCode,
-    /// The schema of a successful answer, unless its status is 204.
+    /// The schema of a successful response, unless its status is 204.
     pub answer: fn(&mut SchemaGenerator) -> Schema,
     /// Whether a query or body parameter refers to an object that may not exist, so that the response can be 404.
     pub names_object: bool,
-    /// The media types of a successful answer.
+    /// The media types of a successful response.
     pub media_types: &'static [&'static str],
 }
 
@@ -126,7 +126,7 @@ pub enum ParameterLocation {
 /// The requested page of a list.
 #[derive(JsonSchema)]
 pub struct PageFields {
-    /// Page number, from 1.
+    /// The page number, starting at 1.
     pub page: Option<i64>,
     /// Entries per page, at most 100. Default: 20.
     pub per_page: Option<i64>,

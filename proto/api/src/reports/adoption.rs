@@ -36,7 +36,7 @@ pub struct Adoption {
     /// The pull counts of each team. The team with the largest share of pulls that could use a hardened image comes
     /// first.
     pub teams: Vec<TeamAdoption>,
-    /// The requested images that have a hardened equivalent, the most requested first. An image is listed once for each
+    /// The requested images that have a hardened equivalent, most requested first. An image is listed once for each
     /// virtual registry.
     pub images: Vec<ReplaceableImage>,
     /// The number of images whose hardened equivalent is still being looked up. They count as having none until a later
@@ -80,7 +80,7 @@ pub struct AdoptionCounts {
     pub replaceable_pulls: u64,
 }
 
-/// The pulls of seven days.
+/// The pulls in a seven-day period.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AdoptionWeek {
     /// The first day, UTC.
@@ -175,8 +175,8 @@ pub struct PrincipalPulls {
     pub refused: u64,
     /// When the client last requested the image.
     pub last_pulled_at: Time,
-    /// The rule of the group that refuses or replaces the image for this client, or else one that warns of
-    /// it. Absent if there is no such rule, and when a new rule is tested against past pulls.
+    /// The group rule that refuses or replaces the image for this client, or otherwise one that warns about it. Absent
+    /// if there is no such rule, and when a new rule is tested against past pulls.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rule: Option<AppliedRule>,
 }
@@ -209,7 +209,8 @@ pub struct RuleTrialQuery {
 pub struct RuleTrial {
     /// The rule as text. For a group, its names are completed to full names.
     pub rule: String,
-    /// Signs of a mistake, such as a replacement that does not exist. Commands and forms ask for a confirmation.
+    /// Warnings about likely mistakes, such as a replacement that does not exist. Commands and forms ask for
+    /// confirmation.
     pub doubts: Vec<String>,
     /// The hazards of adding the rule to the group. Empty for an upstream's filter.
     pub hazards: Vec<Hazard>,

@@ -71,7 +71,7 @@ pub struct PullLine {
     pub method: String,
     /// The requested repository; `*` if pulls from several repositories were merged into this record.
     pub image: String,
-    /// The full name of the image. Absent if the pull failed, and its name may mean images at several hosts.
+    /// The full name of the image. Absent if the pull failed and the name could refer to images at several hosts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
     /// The requested tag or digest; `*` if pulls of several were merged into this record.
@@ -81,7 +81,7 @@ pub struct PullLine {
     /// The full name of the image that the client named, if a rule has replaced it with `image`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub requested: Option<String>,
-    /// The text of the `Warning` header, by which a rule has told the client something about the image.
+    /// The text of the `Warning` header that a rule sent to the client.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
     /// The ID of the upstream that the content came from.
@@ -95,7 +95,7 @@ pub struct PullLine {
     /// Why the pull failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// The host that a mirror request has named in `ns`, if the pull failed because no upstream stands for it.
+    /// The host in the `ns` parameter of a mirror request, if the pull failed because no upstream stands for it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unknown_host: Option<String>,
     /// Body bytes sent since the previous record of the same request.
@@ -131,7 +131,7 @@ pub struct ChangeLine {
     /// if there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rules: Option<RuleChanges>,
-    /// `ok`, or the reason of the failure.
+    /// `ok`, or the reason for the failure.
     pub outcome: String,
 }
 

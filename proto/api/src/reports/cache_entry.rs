@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::Time;
 use crate::entry_id::entry_id;
 
-/// One cached answer of one upstream: a manifest under a tag, a manifest under a digest, or a blob.
+/// A cached response from an upstream: a manifest under a tag, a manifest under a digest, or a blob.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CacheEntry {
     /// The opaque ID of the cache entry.
@@ -46,8 +46,8 @@ pub struct CacheEntryQuery {
     /// Filter by `relative_path` (substring match). A leading slash is allowed.
     #[schemars(length(max = limits::REPOSITORY_NAME_MAX))]
     pub search: Option<String>,
-    /// List the reserved tags instead. A tag is reserved if the upstream delivered it before the upstream's cache was
-    /// purged, or its URL or user name changed. Upstreams with a lower priority are not asked for such a tag until its
+    /// List the reserved tags instead. A tag is reserved if the upstream served it before the upstream's cache was
+    /// purged, or its URL or user name changed. Upstreams with a lower priority are not tried for such a tag until its
     /// entry is deleted. GitLab does not have this parameter.
     pub reserved: Option<bool>,
 }

@@ -14,7 +14,7 @@ pub struct CheckResult {
     pub check: String,
     /// The full name of the image.
     pub name: String,
-    /// A tag that has led to the digest; null if none is known.
+    /// A tag that has pointed to the digest; null if none is known.
     pub tag: Option<String>,
     /// The digest.
     pub digest: String,
@@ -22,13 +22,14 @@ pub struct CheckResult {
     pub state: CheckState,
     /// Whether any run has passed. The digest is then served despite later failures.
     pub has_passed: bool,
-    /// The tags that serve the digest although it has failed, because it has no findings that their baseline lacks.
+    /// The tags that serve the digest despite the failed check, because it has no findings beyond those of their
+    /// baseline.
     pub accepted_for: Vec<String>,
-    /// The names of the worker tokens on whose results the pass or the acceptance relies.
+    /// The names of the worker tokens that reported the results on which the pass or acceptance is based.
     pub passed_by: Vec<String>,
-    /// When the last run ended, or else when the check was requested.
+    /// When the last run finished, or when the check was requested if no run has finished.
     pub at: Time,
-    /// The end of the program's output. Lists have only its last line.
+    /// The end of the program's output. Lists include only the last line.
     pub output: String,
     /// The number of findings; null if the check reports none.
     pub findings: Option<u32>,
@@ -39,17 +40,17 @@ pub struct CheckResult {
 }
 
 names! {
-    /// How far a check of a digest is.
+    /// The state of a check for one digest.
     CheckState {
-        /// No worker has taken it.
+        /// No worker has claimed the check yet.
         Waiting = "waiting",
-        /// Its first run has begun.
+        /// The first run is in progress.
         Running = "running",
-        /// The last run has failed. It is repeated.
+        /// The last run failed, and will be retried.
         Failed = "failed",
-        /// The scan has failed, but the digest is served because it is no regression.
+        /// The scan failed, but the digest is served because it is not a regression.
         Accepted = "accepted",
-        /// The last run has passed.
+        /// The last run passed.
         Passed = "passed",
     }
 }
@@ -57,15 +58,15 @@ names! {
 names! {
     /// How severe a finding is.
     Severity from checks::Severity {
-        /// The scanner gives no severity.
+        /// The scanner did not report a severity.
         Unknown = "unknown",
         /// A CVSS score below 4.
         Low = "low",
-        /// A CVSS score from 4.
+        /// A CVSS score of at least 4, but below 7.
         Medium = "medium",
-        /// A CVSS score from 7.
+        /// A CVSS score of at least 7, but below 9.
         High = "high",
-        /// A CVSS score from 9.
+        /// A CVSS score of 9 or higher.
         Critical = "critical",
     }
 }
@@ -73,10 +74,10 @@ names! {
 /// A vulnerability, or another problem that a scan has reported.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Finding {
-    /// Its ID, such as `CVE-2027-1234`.
+    /// The ID of the finding, such as `CVE-2027-1234`.
     #[schemars(length(max = checks::FINDING_MAX))]
     pub id: String,
-    /// Its severity.
+    /// The severity of the finding.
     pub severity: Severity,
 }
 
@@ -105,20 +106,20 @@ pub struct CheckQueue {
     pub check: String,
     /// The digests that pulls are waiting for, because they are refused or get an older image.
     pub awaited: QueuedChecks,
-    /// The other digests that lack the check, such as images in use before the date of a rule.
+    /// The other digests that still need the check, such as images in use before a rule takes effect.
     pub background: QueuedChecks,
-    /// The digests whose regular repetition is due.
+    /// The digests that are due for a periodic recheck.
     pub repeats: QueuedChecks,
-    /// When a worker last took a digest or reported on one; null if never.
+    /// When a worker last claimed a digest or reported on one; null if never.
     pub worker_active_at: Option<Time>,
 }
 
-/// Digests that are due, and that no worker has taken.
+/// Digests that are due for a check, and that no worker has claimed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct QueuedChecks {
-    /// Their number. Counting stops at 100,000.
+    /// The number of digests. Counting stops at 100,000.
     pub count: u64,
-    /// Since when the oldest of them has been due; null if there are none.
+    /// When the oldest digest became due; null if there are none.
     pub since: Option<Time>,
 }
 
@@ -138,32 +139,32 @@ pub struct VoidChecks {
 pub struct VoidedChecks {
     /// The number of checks that were queued again.
     pub requeued: u64,
-    /// How many of them have lost their pass. Their digests are not served until they pass again.
+    /// How many of the requeued checks had passed before. Their digests are not served until they pass again.
     pub passes: u64,
 }
 
-/// Asks for the next digest of a check.
+/// A request for the next digest to check.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct CheckClaim {
-    /// The check of the worker's token.
+    /// The check that the worker token was created for.
     #[schemars(length(max = 40))]
     pub check: String,
 }
 
-/// A digest that a worker is to check. Another worker gets it after 30 seconds without a heartbeat.
+/// A digest for a worker to check. It is reassigned to another worker after 30 seconds without a heartbeat.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 pub struct CheckTask {
     /// The full name of the image.
     pub name: String,
     /// The digest.
     pub digest: String,
-    /// The reference by which the worker pulls it, without Roadstead's host.
+    /// The reference that the worker pulls, without Roadstead's host.
     pub reference: String,
-    /// The password for that pull. It is valid for an hour, and not for the API.
+    /// The password for that pull. It is valid for an hour, and cannot be used with the management API.
     pub password: String,
 }
 
-/// Says that a worker is still checking the digest that it has claimed.
+/// Reports that a worker is still checking the digest that it has claimed.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct CheckHeartbeat {
     /// The full name of the image.
@@ -185,9 +186,9 @@ pub struct CheckReport {
     #[serde(default)]
     #[schemars(length(max = checks::OUTPUT_MAX))]
     pub output: String,
-    /// All findings of a scan that ran to its end. The 1,000 most severe ones are kept.
+    /// All findings of a completed scan. The 1,000 most severe ones are kept.
     pub findings: Option<Vec<ReportedFinding>>,
-    /// When the digest is checked again if it is in use: after 30 days at the latest. Default: in a day.
+    /// Seconds until the digest is rechecked if it is still in use; at most 30 days. Default: one day.
     pub again_in_seconds: Option<u32>,
 }
 

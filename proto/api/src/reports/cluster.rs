@@ -18,7 +18,8 @@ pub struct Cluster {
     pub has_leader: bool,
     /// The regions that have a gateway. The region of the gateway that served this request comes first.
     pub regions: Vec<Region>,
-    /// The connected gateways, by name. One that stops answering leaves the list after some seconds.
+    /// The connected gateways, sorted by name. A gateway that stops responding is removed from the list after a few
+    /// seconds.
     pub gateways: Vec<ClusterGateway>,
     /// The nodes that store the metadata. If no node returns the member list, only the nodes in this gateway's
     /// configuration are listed. Empty if the gateway keeps the metadata in its own process.
@@ -43,12 +44,12 @@ pub struct Region {
     pub evicted_until: Option<Time>,
     /// Whether layers are served without being stored, for lack of space; false for other regions.
     pub is_full: bool,
-    /// Whether writes to the store fail; false for other regions.
+    /// Whether writes to the store are failing; false for other regions.
     pub is_failing: bool,
     /// Whether the object store belongs to another cluster or region, so that nothing is cached in it. Always false for
     /// regions other than this gateway's.
     pub has_other_owner: bool,
-    /// The backups of the metadata in the store; null if they are turned off, and for other regions.
+    /// The metadata backups in the store; null if backups are disabled, and for other regions.
     pub backups: Option<Backups>,
 }
 
@@ -64,9 +65,9 @@ pub struct Backups {
 /// A backup of the metadata that has been written to the object store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Backup {
-    /// The name by which `--restore` selects it.
+    /// The name of the backup, as passed to `--restore`.
     pub name: String,
-    /// Its size in the store.
+    /// The size of the backup in the store, in bytes.
     pub bytes: u64,
 }
 
@@ -117,7 +118,7 @@ pub struct ClusterNode {
     pub version: Option<String>,
     /// A problem that keeps the node from working although it responds, such as a full disk; null if there is none.
     pub problem: Option<String>,
-    /// By how many changes the node lags behind the most up-to-date node; null if it did not respond.
+    /// How many changes the node is behind the most up-to-date node; null if it did not respond.
     pub lag: Option<u64>,
     /// The node's response time in milliseconds; null if it did not respond, or if its address is not in this gateway's
     /// configuration.

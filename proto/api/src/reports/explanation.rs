@@ -15,7 +15,7 @@ pub struct Explanation {
     pub image: String,
     /// The repository that a pull gets. It differs from the requested one if a rule replaces the image.
     pub repository: String,
-    /// The full name of that repository, at the upstream that has it or is asked first.
+    /// The full name of that repository, at the upstream that has it or is tried first.
     pub name: String,
     /// The tag or digest.
     pub reference: String,
@@ -40,7 +40,7 @@ pub struct Explanation {
     pub fresh_until: Option<Time>,
     /// The ID of the upstream that the cached copy came from; null if there is no usable copy.
     pub answered_by: Option<u64>,
-    /// The upstream that a pull would ask first; null if it would ask none.
+    /// The upstream that a pull would try first; null if it would contact none.
     pub asked_first: Option<u64>,
     /// Whether the manifest is in the object store of this region.
     pub stored: bool,
@@ -48,7 +48,7 @@ pub struct Explanation {
     pub stored_elsewhere: bool,
     /// How much of the image is stored. For an index, there is one item for each platform whose manifest is stored.
     pub stored_images: Vec<StoredImage>,
-    /// The upstreams in the order they are asked.
+    /// The upstreams in lookup order.
     pub upstreams: Vec<ExplainedUpstream>,
     /// Whether a pull needs a token, according to the settings of the registry and the gateway.
     pub needs_token: bool,
@@ -79,7 +79,7 @@ impl Explanation {
     }
 }
 
-/// What the rules of the group do to a pull.
+/// How the group's rules affect a pull.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct RuleOutcome {
@@ -102,9 +102,9 @@ pub struct TagDigest {
     pub digest: String,
     /// When Roadstead first saw the tag point to this digest.
     pub first_seen_at: Time,
-    /// Until when a cooldown rule keeps this new digest from being served; null if no rule holds it back.
+    /// When the cooldown for this new digest expires; null if no rule holds it back.
     pub held_until: Option<Time>,
-    /// The verdict on the digest; null if it has none.
+    /// The recall or release of the digest; null if there is none.
     pub verdict: Option<VerdictKind>,
     /// A required check that the digest has not passed; null if there is none.
     pub missing_check: Option<String>,
@@ -143,13 +143,13 @@ pub struct StoredImage {
 names! {
     /// Whether the cached copy may be served.
     Freshness {
-        /// The cached copy is served without asking the upstream.
+        /// The cached copy is served without contacting the upstream.
         Fresh = "fresh",
-        /// The upstream is asked first. The cached copy is served if that request fails.
+        /// The cached copy is revalidated with the upstream first, and served if that request fails.
         Stale = "stale",
         /// The cached copy is too old to be served.
         Expired = "expired",
-        /// No cached copy can be served before an upstream is asked.
+        /// There is no cached copy that can be served without contacting an upstream.
         Absent = "absent",
     }
 }
@@ -163,21 +163,21 @@ pub struct ExplainedUpstream {
     pub name: String,
     /// The URL of the upstream.
     pub url: String,
-    /// The upstream's position in the virtual registry, from 1. The upstream at 1 is asked first.
+    /// The upstream's position in the virtual registry. The upstream at position 1 is tried first.
     pub position: usize,
     /// Whether the upstream's filters allow the image. `not_owner` means that the upstream is skipped: it is restricted
     /// to other image names, or this name is reserved for another upstream.
     pub verdict: Verdict,
-    /// The rule that decided; null if none matched.
+    /// The filter that decided the outcome; null if none matched.
     pub rule: Option<DecidingRule>,
     /// Whether the cache has the image from this upstream.
     pub cached: bool,
-    /// Whether the tag is reserved for this upstream, because the upstream delivered it before its cache was purged or
-    /// invalidated. Upstreams with a lower priority are then not asked for the tag.
+    /// Whether the tag is reserved for this upstream, because the upstream served it before its cache was purged or
+    /// invalidated. Upstreams with a lower priority are then not tried for the tag.
     pub reserved: bool,
-    /// Whether the upstream did not have the image when it was last asked.
+    /// Whether the upstream did not have the image at the last lookup.
     pub not_here: bool,
-    /// Whether this upstream delivered the tag, but the image has since been evicted from the cache.
+    /// Whether this upstream served the tag, but the image has since been evicted from the cache.
     pub evicted: bool,
     /// Whether the upstream's cached data for the image is hidden from the caller, because another group owns the
     /// upstream.
@@ -187,7 +187,7 @@ pub struct ExplainedUpstream {
 }
 
 names! {
-    /// The decision of the rules of an upstream.
+    /// The outcome of an upstream's filters.
     Verdict {
         Allowed = "allowed",
         Denied = "denied",
@@ -228,7 +228,7 @@ pub struct ExplanationQuery {
     pub team: Option<String>,
 }
 
-/// A query whether an image was recently pulled through a virtual registry.
+/// Asks whether an image was recently pulled through a virtual registry.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct PulledQuery {
     /// The ID of the virtual registry that the image is pulled through.
@@ -246,7 +246,7 @@ pub struct PulledQuery {
 pub struct Pulled {
     /// Whether the audit log has a successful request for the image.
     pub pulled: bool,
-    /// The time of the gateway, in milliseconds since 1970.
+    /// The gateway's current time, in milliseconds since the Unix epoch.
     pub now_ms: u64,
     /// How many seconds it takes until pulls through other gateways appear in the audit log; 0 if the region has only
     /// this gateway.

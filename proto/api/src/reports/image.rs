@@ -15,10 +15,11 @@ pub struct ImageQuery {
     /// Filter by full name or by repository (exact match).
     #[schemars(length(max = limits::REPOSITORY_NAME_MAX))]
     pub image: Option<String>,
-    /// Filter by repository (substring match). A text with `.` or `:` may also match the host in the full name.
+    /// Filter by repository (substring match). A value that contains `.` or `:` may also match the host in the full
+    /// name.
     #[schemars(length(max = limits::REPOSITORY_NAME_MAX))]
     pub search: Option<String>,
-    /// Filter by the digest of a manifest, or by its beginning. Without an algorithm, `sha256:` is assumed.
+    /// Filter by manifest digest or digest prefix. Without an algorithm, `sha256:` is assumed.
     #[schemars(length(max = limits::NAME_MAX))]
     pub digest: Option<String>,
     /// Filter by kind.
@@ -38,7 +39,7 @@ pub struct Images {
     pub total_images: u64,
     /// The size of those images in bytes. A layer or manifest that several images share counts once.
     pub total_bytes: u64,
-    /// If `search` matches nothing, the full name of a repository that differs by one typing error; otherwise null.
+    /// If `search` matches nothing, the full name of a repository that differs from it by one typo; otherwise null.
     pub similar: Option<String>,
     /// False if a size limit was reached, so that some images or pull counts are missing.
     pub is_complete: bool,
@@ -72,7 +73,8 @@ pub struct Image {
     pub upstream_id: u64,
     /// The name of the upstream.
     pub upstream_name: String,
-    /// The first virtual registry that uses the upstream, preferably of its own group; null if the caller sees none.
+    /// The first virtual registry that uses the upstream, preferably in the same group; null if none is visible to the
+    /// caller.
     pub registry_id: Option<u64>,
     /// The size of the repository's cached manifests, configurations and layers, in bytes.
     pub bytes: u64,
@@ -94,7 +96,7 @@ pub struct Image {
     pub hardened: bool,
     /// Whether a hardened image could replace one of the pulled tags.
     pub replaceable: bool,
-    /// The whole digest that the filter `digest` matched; null without that filter.
+    /// The full digest that the `digest` filter matched; null without that filter.
     pub digest: Option<String>,
 }
 
@@ -109,8 +111,7 @@ pub struct ImageDetailsQuery {
 /// The tags and pulls of a repository at the upstreams of a virtual registry.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ImageDetails {
-    /// The cached content of the repository from each upstream, in the order in which the upstreams are asked.
-    /// Upstreams of other groups are left out.
+    /// The cached content of the repository from each upstream, in lookup order. Upstreams of other groups are omitted.
     pub stored: Vec<Image>,
     /// The tags whose manifest is stored, the most pulled first.
     pub tags: Vec<ImageTag>,
@@ -127,7 +128,7 @@ pub struct ImageDetails {
 pub struct ImageTag {
     /// The name of the tag.
     pub tag: String,
-    /// The upstream that delivered the tag.
+    /// The upstream that served the tag.
     pub upstream_id: u64,
     /// The digest that the tag points to.
     pub digest: String,

@@ -12,10 +12,11 @@ use crate::{DigestVerdict, GroupName, Time, UsageFormat, csv};
 /// it in the mode `enforce`. It only affects reports: the refusals of such a client are not listed as possible pulls.
 pub const NO_FALLBACK_HEADER: &str = "roadstead-no-fallback";
 
-/// Asks who has got which digest.
+/// Selects the pulls to report.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct PullersQuery {
-    /// A digest, a finding such as `CVE-2027-1234`, or an image as for `docker pull`. Without a tag, all tags. Default: all images.
+    /// A digest, a finding such as `CVE-2027-1234`, or an image as for `docker pull`. An image without a tag matches
+    /// all tags. Default: all images.
     #[schemars(length(max = limits::REQUEST_TARGET_MAX))]
     pub image: Option<String>,
     /// Filter by team.
@@ -23,22 +24,23 @@ pub struct PullersQuery {
     pub team: Option<String>,
     /// Filter by group.
     pub group_id: Option<GroupName>,
-    /// Leaves out clients whose last pull was before this time or day. Default: 90 days ago.
+    /// Excludes clients whose last pull was before this time or day. Default: 90 days ago.
     #[schemars(length(max = TIME_MAX))]
     pub from: Option<String>,
-    /// Leaves out clients whose first pull was after this time or day.
+    /// Excludes clients whose first pull was after this time or day.
     #[schemars(length(max = TIME_MAX))]
     pub to: Option<String>,
-    /// The format of the response. CSV has only the clients, and the header `X-Incomplete` if any may be missing.
+    /// The format of the response. CSV lists only the clients, and sets the `X-Incomplete` header if any may be
+    /// missing.
     pub format: Option<UsageFormat>,
 }
 
-/// Who has got which digest, at any gateway.
+/// Who pulled each digest, across all gateways.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Pullers {
-    /// One sentence for each reason why the answer may be incomplete.
+    /// One sentence for each reason why the result may be incomplete.
     pub missing: Vec<String>,
-    /// The verdict on the digest, if the query names one.
+    /// The recall or release of the digest, if the query names a digest.
     pub verdict: Option<DigestVerdict>,
     /// How many images were searched, if the query names a finding.
     pub scans: Option<ScanCoverage>,
@@ -50,7 +52,7 @@ pub struct Pullers {
     pub refused: Vec<Puller>,
 }
 
-/// How much of a fleet a search for a finding has covered.
+/// How many of the images in use were covered by a search for a finding.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ScanCoverage {
     /// The number of images that were pulled in the last 90 days.
@@ -70,17 +72,17 @@ pub struct Puller {
     pub principal: String,
     /// The full name of the image.
     pub name: String,
-    /// The tags by which the client has got the digest. Empty if it only asked for the digest.
+    /// The tags through which the client pulled the digest. Empty if it only pulled by digest.
     pub tags: BTreeSet<String>,
     /// The digest of the index, or of the manifest if the client got no index.
     pub digest: String,
     /// Whether that digest is recalled in the group.
     pub is_recalled: bool,
-    /// When the client first got it.
+    /// When the client first pulled the digest.
     pub first_at: Time,
-    /// When the client last got it.
+    /// When the client last pulled the digest.
     pub last_at: Time,
-    /// How often. A client that only checked that its copy is current counts too.
+    /// The number of pulls, including those in which the client only checked that its copy was current.
     pub pulls: u64,
 }
 

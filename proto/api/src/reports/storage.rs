@@ -6,7 +6,7 @@ use crate::{GroupName, Time};
 /// Most entries in `Storage::uses`.
 pub const STORAGE_USES_MAX: usize = 1000;
 
-/// The space that stored images take in the region of the gateway.
+/// The space used by stored images in the gateway's region.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Storage {
     /// The name of the region that the report covers.
@@ -19,11 +19,11 @@ pub struct Storage {
     pub limit_bytes: Option<u64>,
     /// Whether all stored objects were counted. Counting stops after ten seconds.
     pub is_complete: bool,
-    /// The space that each group, registry, upstream or repository takes, largest first. At most 1000 items.
+    /// The space used by each group, registry, upstream or repository, largest first. At most 1000 items.
     pub uses: Vec<StorageUse>,
 }
 
-/// The space that the images of a group, registry, upstream or repository take. A layer that several of these images
+/// The space used by the images of a group, registry, upstream or repository. A layer that several of these images
 /// share counts once.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct StorageUse {
@@ -79,7 +79,7 @@ pub struct Garbage {
     pub young_bytes: u64,
     /// Bytes that are deleted as soon as no client reads them.
     pub reclaimable_bytes: u64,
-    /// Whether the collection has ended.
+    /// Whether the garbage collection has finished.
     pub is_complete: bool,
     /// Why the garbage collection ended early.
     pub error: Option<String>,

@@ -31,7 +31,7 @@ pub struct Why {
     /// What to do next.
     pub advice: String,
     /// Whether the query's text clearly identifies the first request in `stories`: by its ID, or by an image or digest
-    /// that matches no other request. If false, that record may be of another pull.
+    /// that matches no other request. If false, that record may belong to a different pull.
     pub is_certain: bool,
     /// False if the metadata nodes have no quorum. The newest failure records of other gateways are then missing.
     pub is_complete: bool,
@@ -54,12 +54,12 @@ pub struct CauseCount {
     pub first_at: Time,
 }
 
-/// What happened to a request that failed, was slow or met a fault.
+/// What happened to a request that failed, was slow or encountered a fault.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Story {
     /// When the request ended.
     pub at: Time,
-    /// The request ID, which the gateway's log lines of the pull contain.
+    /// The request ID, which also appears in the gateway's log lines for this pull.
     pub request_id: String,
     /// The gateway that served the request.
     pub gateway: String,
@@ -67,7 +67,8 @@ pub struct Story {
     pub registry_id: Option<u64>,
     /// The repository; null for a sign-in that names none.
     pub repository: Option<String>,
-    /// Its full name. Null if it may mean images at several hosts, or if the caller has no token.
+    /// The full name of the repository. Null if it could refer to images at several hosts, or if the caller has no
+    /// token.
     pub name: Option<String>,
     /// The tag or digest; null for a sign-in or a list of tags.
     pub reference: Option<String>,
@@ -82,7 +83,7 @@ pub struct Story {
     pub status: Option<u16>,
     /// Whether the client did not get what it requested.
     pub failed: bool,
-    /// Why the request failed, was slow or met a fault.
+    /// Why the request failed, was slow or encountered a fault.
     pub cause: Cause,
     /// The description of the one step in `steps` that explains the request's outcome.
     pub summary: String,
@@ -90,8 +91,8 @@ pub struct Story {
     pub upstream: Option<String>,
     /// What happened, in order.
     pub steps: Vec<Step>,
-    /// The steps, summarised in at most five stages: access, choice of upstreams, cache, the upstreams' answers, and
-    /// the response.
+    /// The steps, summarised in at most five stages: access, choice of upstreams, cache, upstream requests, and the
+    /// response.
     pub outline: Vec<Stage>,
     /// The ID of the request's OpenTelemetry trace; null if traces are not exported.
     pub trace_id: Option<String>,
@@ -134,9 +135,9 @@ impl Step {
 names! {
     /// Why a pull failed, was slow, or had to work around a fault.
     Cause from domain::Cause {
-        /// An upstream is unreachable, or answers with an error.
+        /// An upstream is unreachable, or responds with an error.
         UpstreamUnavailable = "upstream_unavailable",
-        /// An upstream does not answer in time.
+        /// An upstream does not respond in time.
         UpstreamTimeout = "upstream_timeout",
         /// The stored credentials of an upstream do not work.
         UpstreamCredentials = "upstream_credentials",
@@ -144,7 +145,7 @@ names! {
         UpstreamRenewal = "upstream_renewal",
         /// An upstream refuses the image, and gives a reason.
         UpstreamRefusal = "upstream_refusal",
-        /// The rate limit of an upstream is reached.
+        /// An upstream's rate limit has been reached.
         RateLimit = "rate_limit",
         /// A blob or manifest does not match its digest or its size.
         DamagedContent = "damaged_content",
@@ -158,27 +159,27 @@ names! {
         SignIn = "sign_in",
         /// The request names no known registry, or is invalid.
         InvalidRequest = "invalid_request",
-        /// The gateway has too many requests.
+        /// The gateway is overloaded.
         Overload = "overload",
-        /// The disk or the object store of the gateway is full, or fails.
+        /// The gateway's disk or object store is full or failing.
         Storage = "storage",
         /// The gateway stopped during the response.
         GatewayStopped = "gateway_stopped",
-        /// Another failure of a gateway, of the metadata or of an identity provider.
+        /// Another failure in a gateway, the metadata or an identity provider.
         Gateway = "gateway",
-        /// Nothing failed, but the request took long.
+        /// Nothing failed, but the request was slow.
         Slow = "slow",
-        /// The disk of the client is full.
+        /// The client's disk is full.
         ClientDiskFull = "client_disk_full",
-        /// The client does not reach the gateway.
+        /// The client cannot reach the gateway.
         ClientConnection = "client_connection",
-        /// The client expects HTTPS, and the server speaks plain HTTP.
+        /// The client expects HTTPS, but the server uses plain HTTP.
         ClientPlainHttp = "client_plain_http",
-        /// The image has no variant for the platform of the client.
+        /// The image has no variant for the client's platform.
         ClientPlatform = "client_platform",
-        /// The client has got the image, and cannot unpack it.
+        /// The client downloaded the image, but cannot unpack it.
         ClientUnpack = "client_unpack",
-        /// The command, the settings or the daemon of the client stop the pull.
+        /// The pull fails because of the client's command, settings or daemon.
         ClientSettings = "client_settings",
     }
 }

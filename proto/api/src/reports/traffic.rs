@@ -44,7 +44,7 @@ pub struct SavingsQuery {
     pub filter: TrafficFilter,
     /// List the savings by this field.
     pub group_by: Option<TrafficGrouping>,
-    /// What downloading 10⁹ bytes from an upstream costs, in any currency. Default: 0.05.
+    /// The cost of downloading 1 GB (10⁹ bytes) from an upstream, in any currency. Default: 0.05.
     #[schemars(range(min = 0, max = 1_000_000))]
     pub price_per_gb: Option<f64>,
 }
@@ -109,11 +109,11 @@ pub struct TrafficPeriod {
     pub owner: TrafficOwner,
     /// Pulls, including those of clients that already had the image.
     pub pulls: u64,
-    /// Pulls served without asking an upstream.
+    /// Pulls served without contacting an upstream.
     pub hits: u64,
-    /// Requests of clients that failed, without those that a rule refused.
+    /// Client requests that failed, excluding those that a rule refused.
     pub failed_pulls: u64,
-    /// Requests of clients that a rule refused.
+    /// Client requests that a rule refused.
     pub refused_pulls: u64,
     /// Bytes that clients received, including downloads that were redirected to the object store.
     pub served_bytes: u64,
@@ -123,7 +123,7 @@ pub struct TrafficPeriod {
     pub saved_bytes: i64,
     /// Requests to upstreams.
     pub upstream_requests: u64,
-    /// The number of upstream requests that got no usable response, or whose download broke off.
+    /// The number of upstream requests that got no usable response, or whose download was interrupted.
     pub upstream_faults: u64,
     /// Requests that were not sent, because the upstream was paused after faults.
     pub paused_requests: u64,
@@ -160,7 +160,7 @@ pub struct SavingsPart {
 pub struct Saved {
     /// Pulls, including those of clients that already had the image.
     pub pulls: u64,
-    /// Pulls served without asking an upstream.
+    /// Pulls served without contacting an upstream.
     pub hits: u64,
     /// Bytes that clients received, including downloads that were redirected to the object store.
     pub served_bytes: u64,
@@ -168,7 +168,7 @@ pub struct Saved {
     pub downloaded_bytes: u64,
     /// Served minus downloaded bytes.
     pub saved_bytes: i64,
-    /// The price of the saved bytes.
+    /// The cost of the saved bytes.
     pub saved_money: f64,
     /// How long it would have taken to download the saved bytes, at each upstream's speed in the reported period.
     /// Upstreams that sent nothing in that period are left out; null if none sent anything.
@@ -226,7 +226,7 @@ pub struct RefusedPulls {
     /// refused the pulls.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group_rule: Option<String>,
-    /// Requests of clients that the rule refused.
+    /// Client requests that the rule refused.
     pub refused_pulls: u64,
 }
 

@@ -31,7 +31,7 @@ pub struct Usage {
     pub principal: Option<String>,
     /// Pulls, including those of clients that already had the image.
     pub pulls: u64,
-    /// Pulls served without asking an upstream.
+    /// Pulls served without contacting an upstream.
     pub hits: u64,
     /// Bytes sent, including layers.
     pub bytes: u64,
@@ -54,8 +54,8 @@ pub struct AuditQuery {
     pub registry_id: Option<u64>,
     /// Filter by upstream.
     pub upstream_id: Option<u64>,
-    /// Filter by image. A text with `*` is a wildcard pattern. A text with `:` must match the end of the name. Any
-    /// other text matches as a substring. An upstream's host at its start selects that host's images.
+    /// Filter by image. A value that contains `*` is a wildcard pattern, and one that contains `:` must match the end
+    /// of the name. Any other value matches as a substring. Start with an upstream's host to select that host's images.
     #[schemars(length(max = limits::PATTERN_MAX))]
     pub image: Option<String>,
     /// Filter by principal, such as `token:ci` (substring match), or by a whole team, such as `team:shop`.
@@ -67,7 +67,7 @@ pub struct AuditQuery {
     /// error contains it.
     #[schemars(length(max = limits::NAME_MAX))]
     pub error: Option<String>,
-    /// Only mirror requests that failed because no upstream stands for this host. An empty text selects any host.
+    /// Only mirror requests that failed because no upstream stands for this host. An empty string selects any host.
     #[schemars(length(max = limits::NAME_MAX))]
     pub unknown_host: Option<String>,
 }
@@ -83,8 +83,8 @@ pub struct UsageQuery {
     pub to: Option<String>,
     /// Filter by registry.
     pub registry_id: Option<u64>,
-    /// Filter by image. A text with `*` is a wildcard pattern. A text with `:` must match the end of the name. Any
-    /// other text matches as a substring. An upstream's host at its start selects that host's images.
+    /// Filter by image. A value that contains `*` is a wildcard pattern, and one that contains `:` must match the end
+    /// of the name. Any other value matches as a substring. Start with an upstream's host to select that host's images.
     #[schemars(length(max = limits::PATTERN_MAX))]
     pub image: Option<String>,
     /// Filter by group.

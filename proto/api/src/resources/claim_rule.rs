@@ -54,7 +54,7 @@ pub struct ClaimRule {
 pub struct ClaimRuleSpec {
     /// The identity provider whose ID tokens the rule applies to.
     pub provider_id: u64,
-    /// The claims that a token must have: 1 to 20 names, with a pattern of the value for each.
+    /// The claims that a token must have: 1 to 20 names, each with a pattern that the value must match.
     pub claims: BTreeMap<String, String>,
     /// The group that a job belongs to if its ID token matches the rule.
     pub group_id: GroupName,

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::Time;
 use crate::spec::{FieldError, Spec, invalid};
 
-/// A group's cleanup policy, which regularly deletes cached images that have not been used for some days.
+/// A group's cleanup policy, which regularly deletes cached images that have not been used for a set number of days.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CleanupPolicy {
     /// The ID of the group that the policy applies to.
@@ -63,7 +63,7 @@ pub struct CleanupPolicySpec {
     pub cadence: Option<i64>,
     /// Whether each run is recorded in the audit log.
     pub notify_on_success: Option<bool>,
-    /// Has no effect: a run does not fail.
+    /// Has no effect, because a cleanup run never fails.
     pub notify_on_failure: Option<bool>,
 }
 

@@ -28,7 +28,7 @@ pub struct GitLabSpec {
     /// The URL of the instance.
     #[schemars(length(max = limits::WEB_URL_MAX))]
     pub url: String,
-    /// The rules that give the CI jobs of each GitLab project a group and a role. The most specific rule decides.
+    /// The rules that assign a group and a role to the CI jobs of each GitLab project. The most specific rule wins.
     pub rules: Vec<ProjectRule>,
 }
 

@@ -44,11 +44,12 @@ pub enum GroupName {
     Path(String),
 }
 
-/// The teams that a group has named.
+/// The teams that a group has defined.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Teams {
-    /// For each name, patterns of the team's GitLab groups and projects, GitHub repositories, Kubernetes namespaces and
-    /// tokens, such as `acme/shop-*` or `token:shop`. In a change, an empty list deletes the team, and other teams stay.
+    /// Maps each team name to patterns for its GitLab groups and projects, GitHub repositories, Kubernetes namespaces
+    /// and tokens, such as `acme/shop-*` or `token:shop`. In a change, an empty list deletes the team, and teams that
+    /// are not listed are kept.
     pub teams: BTreeMap<String, Vec<String>>,
 }
 

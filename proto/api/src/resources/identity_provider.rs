@@ -35,7 +35,7 @@ pub struct IdentityProviderSpec {
     /// The `aud` claim of the provider's ID tokens.
     #[schemars(length(max = limits::NAME_MAX), extend("pattern" = LINE))]
     pub audience: String,
-    /// The URL of the provider's signing keys (JWKS). Default: found by discovery at the issuer.
+    /// The URL of the provider's signing keys (JWKS). Default: discovered from the issuer.
     #[schemars(length(max = limits::WEB_URL_MAX))]
     pub jwks_url: Option<String>,
 }

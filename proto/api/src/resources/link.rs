@@ -11,7 +11,7 @@ pub struct Link {
     pub registry_id: u64,
     /// The ID of the upstream that the virtual registry uses.
     pub upstream_id: u64,
-    /// The upstream's position in the registry, from 1. The upstream at 1 is asked first.
+    /// The upstream's position in the registry. The upstream at position 1 is tried first.
     pub position: u32,
 }
 

@@ -34,7 +34,7 @@ pub struct Registry {
 pub struct RegistryWithUpstreams {
     #[serde(flatten)]
     pub common: Registry,
-    /// The upstreams of the virtual registry, in the order in which they are asked.
+    /// The upstreams of the virtual registry, in lookup order.
     pub registry_upstreams: Vec<RegistryUpstream>,
 }
 
@@ -43,13 +43,13 @@ pub struct RegistryWithUpstreams {
 pub struct FullRegistry {
     #[serde(flatten)]
     pub common: Registry,
-    /// Whether pulls need no token.
+    /// Whether pulls are allowed without a token.
     pub anonymous_pull: bool,
     /// Whether pulls need a token. This follows from `anonymous_pull` and from the gateway's own setting.
     pub needs_token: bool,
-    /// Whether even clients on other machines need no token.
+    /// Whether clients on other machines can also pull without a token.
     pub is_public: bool,
-    /// The upstreams of the virtual registry, in the order in which they are asked.
+    /// The upstreams of the virtual registry, in lookup order.
     pub registry_upstreams: Vec<RegistryUpstream>,
     /// The path prefix that an admin has chosen, such as `ci` in `cache.example/ci/library/python`; null if the prefix
     /// is derived from the registry's name.
@@ -72,7 +72,7 @@ pub struct FullRegistry {
 pub struct RegistryUpstream {
     /// The ID of the link between the registry and the upstream.
     pub id: u64,
-    /// The upstream's position in the registry, from 1. The upstream at 1 is asked first.
+    /// The upstream's position in the registry. The upstream at position 1 is tried first.
     pub position: u32,
     /// The ID of the upstream.
     pub upstream_id: u64,
@@ -92,10 +92,10 @@ pub struct RegistryFields {
 /// The settings of a virtual registry that the GitLab-compatible API (`/api/v4`) does not support.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FullRegistryFields {
-    /// Whether pulls need no token.
+    /// Whether pulls are allowed without a token.
     pub anonymous_pull: Option<bool>,
-    /// The path prefix of the virtual registry, such as `ci` in `cache.example/ci/library/python`; only for admins.
-    /// Without one, or with an empty text, it follows from the name and the group.
+    /// The path prefix of the virtual registry, such as `ci` in `cache.example/ci/library/python`; only admins can set
+    /// it. If omitted or empty, it is derived from the name and the group.
     #[schemars(length(max = limits::NAME_MAX))]
     pub prefix: Option<String>,
     /// Whether a one-word name such as `alpine` falls back to `library/alpine` at Docker Hub, if no upstream has it.
@@ -156,8 +156,7 @@ impl Spec for RegistrySpec {
 /// All upstreams of a virtual registry.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct UpstreamOrder {
-    /// The IDs of the upstreams, in the order in which they are asked. Only an admin can add an upstream of another
-    /// group.
+    /// The IDs of the upstreams, in lookup order. Only an admin can add an upstream of another group.
     pub upstream_ids: Vec<u64>,
     /// Confirms that clients without a token may pull from the added upstreams of other groups. Only for admins.
     pub open_shared_upstreams: Option<bool>,

@@ -14,11 +14,11 @@ use crate::spec::{FieldError, Spec};
 pub struct Rule {
     /// What the rule does to a matching pull.
     pub effect: Effect,
-    /// A pattern of images; `**` also matches slashes. For a group it has the host, as in `docker.io/library/*`.
+    /// An image pattern; `**` also matches slashes. In a group rule it includes the host, as in `docker.io/library/*`.
     pub image: String,
-    /// A pattern of tags; null matches all tags and digests.
+    /// A tag pattern; null matches all tags and digests.
     pub tag: Option<String>,
-    /// The image to use instead. With `replace`, clients get it; otherwise they are told about it.
+    /// The image to use instead. A `replace` rule serves it, and other rules recommend it to the client.
     pub instead: Option<String>,
     /// Why the rule exists; shown with a refusal or a warning.
     pub reason: Option<String>,
@@ -26,13 +26,13 @@ pub struct Rule {
     /// `anonymous`. Default: all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub teams: Option<Vec<String>>,
-    /// The name of the only virtual registry in which the rule holds. Default: all registries of the group.
+    /// Limits the rule to the virtual registry with this name. Default: all registries of the group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub registry: Option<String>,
-    /// A date or a time in UTC, such as `2027-01-15`. Before it, the rule only warns.
+    /// When the rule takes effect: a date or a time in UTC, such as `2027-01-15`. Until then, the rule only warns.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
-    /// A date or a time in UTC at which the rule ends.
+    /// When the rule expires: a date or a time in UTC.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<String>,
     /// The digest for `pin`.
@@ -44,7 +44,7 @@ pub struct Rule {
     /// For `cooldown`: whether the first digest of a tag, and pulls by digest, are held too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub strict: Option<bool>,
-    /// For `require`: the name of the check, or `nothing` to exempt the images from the checks of wider rules.
+    /// For `require`: the name of the check, or `nothing` to exempt the images from checks that broader rules require.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub check: Option<String>,
 }
@@ -72,7 +72,7 @@ names! {
 /// The rules of a group, as files and Terraform declare them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RulesSpec {
-    /// All rules of the group: at most 128, and any number of pins. Pins that the list omits are kept.
+    /// All rules of the group: at most 128, plus any number of pins. Existing pins that are not in the list are kept.
     pub rules: Option<Vec<Rule>>,
 }
 
@@ -104,7 +104,7 @@ pub struct RuleChange {
 /// All filters of an upstream.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct FilterList {
-    /// The filters in order, at most 50. The most specific one that matches decides.
+    /// The filters in order, at most 50. The most specific match wins.
     pub filters: Vec<Rule>,
     /// Guards against concurrent edits: the change is refused unless this equals the upstream's current `updated_at`.
     #[serde(default, skip_serializing_if = "Option::is_none")]

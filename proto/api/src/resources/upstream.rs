@@ -59,22 +59,22 @@ pub struct FullUpstream {
     pub common: Upstream,
     /// Seconds that a tag stays fresh; 0 means forever.
     pub cache_validity_seconds: u64,
-    /// For how many more seconds a tag that is no longer fresh is served while the upstream fails.
+    /// How many seconds a stale tag is still served while the upstream is failing.
     pub stale_if_error_seconds: u64,
-    /// What happens to a cached tag when the upstream answers 404.
+    /// What happens to a cached tag when the upstream responds with 404.
     pub on_not_found: OnNotFound,
     /// What happens to a pull when the upstream fails.
     pub on_error: OnError,
     /// The filters that allow or deny images.
     pub filters: Vec<Rule>,
-    /// Patterns of the images that are reserved for this upstream: a virtual registry asks no other upstream for them.
-    /// If the list is not empty, this upstream is asked for no other images.
+    /// Patterns of the images that only this upstream may serve. If the list is not empty, the upstream serves no other
+    /// images.
     pub owns: Vec<String>,
-    /// Certificate authorities (PEM) that are trusted for this upstream in addition; null if none.
+    /// Additional CA certificates (PEM) that are trusted for this upstream; null if none.
     pub ca: Option<String>,
     /// The registry that the upstream is a mirror of, such as `docker.io`; null if none.
     pub stands_for: Option<String>,
-    /// Whether the upstream is asked only if the image name contains its host, as in `ghcr.io/org/app`.
+    /// Whether the upstream is used only if the image name includes its host, as in `ghcr.io/org/app`.
     pub host_only: bool,
     /// Where the upstream's password comes from.
     pub auth: AuthMethod,
@@ -137,12 +137,12 @@ pub struct UpstreamPosition {
     pub id: u64,
     /// The ID of the virtual registry that uses the upstream.
     pub registry_id: u64,
-    /// The upstream's position in the registry, from 1. The upstream at 1 is asked first.
+    /// The upstream's position in the registry. The upstream at position 1 is tried first.
     pub position: u32,
 }
 
 names! {
-    /// What happens to a cached tag when the upstream answers 404.
+    /// What happens to a cached tag when the upstream responds with 404.
     #[derive(Default)]
     OnNotFound from domain::OnNotFound {
         /// The cached tag is served for 24 more hours.
@@ -160,7 +160,7 @@ names! {
         /// The pull fails.
         #[default]
         Stop = "stop",
-        /// The next upstream is asked.
+        /// The next upstream is tried.
         Next = "next",
     }
 }

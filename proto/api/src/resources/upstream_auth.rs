@@ -30,15 +30,16 @@ names! {
 /// How an upstream gets a password that changes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AuthFields {
-    /// Where the upstream's password comes from: it is stored (`password`), in a `file`, or renewed at `aws`, `google`
-    /// or `azure`. For a cloud, user name and password are its keys; without them, the identity of the machine is used,
-    /// which takes an admin. Default: `password`.
+    /// Where the upstream's password comes from: stored with the upstream (`password`), read from a `file`, or obtained
+    /// from `aws`, `google` or `azure`. For a cloud provider, the user name and password are its access keys. Without
+    /// them, the machine's identity is used, which requires the admin role. Default: `password`.
     pub auth: Option<AuthMethod>,
-    /// The role to assume (`aws`), the service account to impersonate (`google`), the client ID of a managed identity (`azure`), or the
-    /// user name (`file`). An empty text removes it.
+    /// The role to assume (`aws`), the service account to impersonate (`google`), the client ID of a managed identity
+    /// (`azure`), or the user name (`file`). An empty string removes it.
     #[schemars(length(max = TEXT_MAX))]
     pub auth_as: Option<String>,
-    /// For `file`: the absolute path of the password on each gateway, below its `auth_file_dir`; only for admins. An empty text removes it.
+    /// For `file`: the absolute path of the password file on each gateway, below its `auth_file_dir`; only admins can
+    /// set it. An empty string removes it.
     #[schemars(length(max = TEXT_MAX))]
     pub auth_file: Option<String>,
 }

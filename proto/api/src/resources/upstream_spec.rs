@@ -34,14 +34,14 @@ const HOUR: u64 = 3600;
 /// The address of an upstream and the credentials for it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ConnectionFields {
-    /// The address of the registry: http or https, at most 255 characters. A path prefix is kept. A new address empties
-    /// the cache of the upstream, and never gets the stored credentials.
+    /// The URL of the registry: http or https, at most 255 characters. A path prefix is kept. Changing the URL empties
+    /// the upstream's cache, and the stored credentials are never sent to the new one.
     #[schemars(length(max = limits::UPSTREAM_URL_MAX))]
     pub url: Option<String>,
-    /// User name for the upstream registry, which needs a password; at most 16 KiB.
+    /// The user name for the upstream registry, at most 16 KiB. Requires a password.
     #[schemars(length(max = limits::CREDENTIAL_MAX))]
     pub username: Option<String>,
-    /// At most 16 KiB, and may have several lines. Never returned.
+    /// The password, at most 16 KiB. It may have several lines, and is never returned.
     #[serde(default, with = "crate::secret_field")]
     #[schemars(with = "Option<String>", length(max = limits::CREDENTIAL_MAX))]
     pub password: Option<Secret>,
@@ -52,10 +52,10 @@ pub struct ConnectionFields {
 pub struct UpstreamFields {
     #[serde(flatten)]
     pub connection: ConnectionFields,
-    /// Its name, at most 255 characters.
+    /// The name of the upstream, at most 255 characters.
     #[schemars(length(max = limits::NAME_MAX), extend("pattern" = LINE))]
     pub name: Option<String>,
-    /// Free text of at most 1024 characters.
+    /// A free-text description of the upstream, at most 1024 characters.
     #[schemars(length(max = limits::DESCRIPTION_MAX))]
     pub description: Option<String>,
     /// Hours that a tag stays fresh; 0 means forever. Default: 24.
@@ -73,41 +73,41 @@ pub struct UpstreamSpec {
     pub cache_validity_seconds: Option<i64>,
     /// How much longer a tag is served while the upstream fails. Default: 7 days.
     pub stale_if_error_seconds: Option<i64>,
-    /// When the upstream fails, the pull fails (`stop`) or the next upstream is asked (`next`). Default: `stop`.
+    /// Whether an upstream failure fails the pull (`stop`) or the next upstream is tried (`next`). Default: `stop`.
     pub on_error: Option<OnError>,
-    /// When the upstream answers 404 for a cached tag, it is served for 24 more hours (`stale`) or no longer (`gone`). Default:
-    /// `stale`.
+    /// Whether a cached tag is served for 24 more hours (`stale`) or no longer served (`gone`) when the upstream
+    /// responds with 404. Default: `stale`.
     pub on_not_found: Option<OnNotFound>,
-    /// The registry that it is a mirror of, such as `docker.io`. An empty text removes it.
+    /// The registry that this upstream mirrors, such as `docker.io`. An empty string removes it.
     #[schemars(length(max = limits::NAME_MAX))]
     pub stands_for: Option<String>,
-    /// Whether it is asked only by pulls that name its host, such as `PREFIX/ghcr.io/org/app`. Default: true for a new
-    /// upstream at a well-known public registry other than Docker Hub, else false.
+    /// Whether the upstream is used only for pulls that include its host, such as `PREFIX/ghcr.io/org/app`.
+    /// Default: true for a new upstream at a well-known public registry other than Docker Hub, otherwise false.
     pub host_only: Option<bool>,
-    /// A host on another domain that may get the credentials as its token endpoint. An empty text removes it. Unless an admin sets
-    /// it, a new one removes the stored credentials, as a new address does.
+    /// A token endpoint host on another domain that may receive the credentials. An empty string removes it. Unless an
+    /// admin makes the change, a new host clears the stored credentials, as a new URL does.
     #[schemars(length(max = limits::NAME_MAX))]
     pub token_host: Option<String>,
-    /// Patterns of images that only this upstream is asked for, such as `platform/**`; at most 50. If there are any, it is
-    /// asked for no others.
+    /// Patterns of the images that only this upstream may serve, such as `platform/**`; at most 50. If there are any,
+    /// the upstream serves no other images.
     pub owns: Option<Vec<String>>,
-    /// Whether its images count as hardened in the adoption report. Default: false.
+    /// Whether the upstream's images count as hardened in the adoption report. Default: false.
     pub hardened: Option<bool>,
-    /// Exceptions that name the images here that replace others, such as `golang:* = golang:1.25-dev` or `library/foo = none`; at
-    /// most 200. The first one that matches decides.
+    /// Manual mappings from images to their hardened equivalents at this upstream, such as `golang:* = golang:1.25-dev`
+    /// or `library/foo = none`; at most 200. The first match wins.
     pub counterparts: Option<Vec<String>>,
-    /// Certificate authorities (PEM) to trust for this upstream, besides those of the system. An empty text removes them.
+    /// CA certificates (PEM) to trust for this upstream, in addition to the system's. An empty string removes them.
     #[schemars(length(max = limits::UPSTREAM_CA_MAX))]
     pub ca: Option<String>,
-    /// At most 50 filters that allow or deny images. The most specific one that matches decides, and one `allow` filter denies
-    /// everything else.
+    /// At most 50 filters that allow or deny images. The most specific match wins. If there is any `allow` filter,
+    /// images that match no filter are denied.
     pub filters: Option<Vec<Rule>>,
 }
 
 /// Creates an upstream that no virtual registry uses yet.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct UnlinkedUpstreamFields {
-    /// The group it belongs to.
+    /// The group that the upstream belongs to.
     pub group_id: GroupName,
     #[serde(flatten)]
     pub settings: UpstreamSpec,

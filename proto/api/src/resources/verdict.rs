@@ -5,24 +5,25 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Pullers, Time};
 
-/// A statement about a digest that decides whether it is served.
+/// A recall or release of a digest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DigestVerdict {
-    /// What the verdict says.
+    /// Whether the digest is recalled or released.
     pub kind: VerdictKind,
     /// The digest of a manifest.
     pub digest: String,
-    /// The group in which the verdict holds; null for all groups.
+    /// The group that the verdict applies to; null for all groups.
     pub group_id: Option<u64>,
-    /// The full name under which it holds; null for a digest that a person has recalled, which is refused under all names.
+    /// The full image name that the verdict applies to; null for a digest that a person has recalled, which is refused
+    /// under all names.
     pub name: Option<String>,
     /// The index that was recalled, if this digest is one of its platforms.
     pub cause: Option<String>,
     /// Who made the verdict; empty if it has a `cause`.
     pub author: String,
-    /// Why it was made.
+    /// The reason for the verdict.
     pub reason: Option<String>,
-    /// When it was made.
+    /// When the verdict was made.
     pub at: Time,
     /// Whether some platforms of this recalled index are still served, because the configuration was too full to
     /// record them. Repeat the recall to complete it.
@@ -30,11 +31,11 @@ pub struct DigestVerdict {
 }
 
 names! {
-    /// What a verdict says about a digest.
+    /// Whether a verdict is a recall or a release.
     VerdictKind from domain::VerdictKind {
-        /// A person has stopped it.
+        /// The digest is blocked.
         Recalled = "recalled",
-        /// A person lets it pass cooldowns and checks.
+        /// The digest bypasses cooldowns and checks.
         Released = "released",
     }
 }
@@ -42,12 +43,12 @@ names! {
 /// Stops serving digests.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct Recall {
-    /// 1 to 1000 digests. They need not have been seen yet.
+    /// 1 to 1000 digests. Roadstead does not need to have seen them yet.
     pub digests: Vec<String>,
-    /// Why they are recalled. Clients see it.
+    /// The reason for the recall, which is shown to clients.
     #[schemars(length(max = limits::RULE_NOTE_MAX))]
     pub reason: String,
-    /// Whether to recall them in all groups; needs the role admin.
+    /// Whether to recall the digests in all groups. Requires the admin role.
     #[serde(default)]
     pub all_groups: bool,
     /// Whether to recall a digest even if the cache knows it only as an image ID or a layer.
@@ -60,7 +61,7 @@ pub struct Recall {
 pub struct Release {
     /// 1 to 1000 images, each as `FULL NAME@DIGEST`.
     pub images: Vec<String>,
-    /// Why they are released. The audit log shows it.
+    /// The reason for the release, which is shown in the audit log.
     #[schemars(length(max = limits::RULE_NOTE_MAX))]
     pub reason: Option<String>,
 }
@@ -70,7 +71,7 @@ pub struct Release {
 pub struct UndoVerdicts {
     /// 1 to 1000 digests. Their verdicts are deleted, with the recalls that they have caused.
     pub digests: Vec<String>,
-    /// Whether to undo recalls that were made for all groups; needs the role admin.
+    /// Whether to undo recalls that were made for all groups. Requires the admin role.
     #[serde(default)]
     pub all_groups: bool,
 }
@@ -80,7 +81,7 @@ pub struct UndoVerdicts {
 pub struct VerdictEffects {
     /// The platforms and indexes that were recalled with the given digests.
     pub also_recalled: Vec<String>,
-    /// The platforms that are still served, because an earlier index has them too.
+    /// The platforms that are still served, because an earlier index also includes them.
     pub spared: Vec<String>,
     /// The given indexes whose platforms could not all be recalled with them. Recall those by their own digests.
     pub incomplete: Vec<String>,
@@ -90,16 +91,16 @@ pub struct VerdictEffects {
     pub tags: Vec<TagFallback>,
     /// The gateways that have not confirmed the change, and may still serve the digests.
     pub unconfirmed_gateways: Vec<String>,
-    /// Who has got the recalled digests.
+    /// Who pulled the recalled digests.
     pub pulled: Pullers,
 }
 
-/// What a tag gets after a recall.
+/// What a tag resolves to after a recall.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct TagFallback {
     /// The full name with the tag.
     pub image: String,
-    /// The digest that it gets now; null if pulls are refused.
+    /// The digest that the tag now resolves to; null if pulls are refused.
     pub digest: Option<String>,
 }
 

@@ -14,7 +14,7 @@ pub struct WarmUpFields {
     /// At most 1,000 images, such as `nginx:1.27` or `quay.io/prometheus/prometheus`.
     #[schemars(length(max = WARM_UP_IMAGES_MAX), inner(length(max = WARM_UP_TEXT_MAX)))]
     pub images: Vec<String>,
-    /// The platforms to download of multi-platform images. Default: `linux/amd64`.
+    /// The platforms to download for multi-platform images. Default: `linux/amd64`.
     #[schemars(length(max = WARM_UP_PLATFORMS_MAX), inner(length(max = WARM_UP_TEXT_MAX)))]
     pub platforms: Option<Vec<String>>,
 }
@@ -24,10 +24,10 @@ pub struct WarmUpFields {
 pub struct WarmUpSpec {
     #[serde(flatten)]
     pub warm_up: WarmUpFields,
-    /// Hours between two downloads, 1 to 720. Default: 24.
+    /// Hours between runs, 1 to 720. Default: 24.
     #[schemars(range(min = 1, max = WARM_UP_HOURS_MAX))]
     pub every_hours: Option<u32>,
-    /// Also downloads all tags that clients have pulled in this many days, 1 to 30.
+    /// Also downloads all tags that clients have pulled within this many days, 1 to 30.
     #[schemars(range(min = 1, max = PULLED_DAYS_MAX))]
     pub pulled_days: Option<u32>,
 }
@@ -37,11 +37,11 @@ pub struct WarmUpSpec {
 pub struct ScheduledWarmUp {
     /// Image references as in a Kubernetes manifest.
     pub images: Vec<String>,
-    /// The platforms to download of multi-platform images.
+    /// The platforms to download for multi-platform images.
     pub platforms: Vec<String>,
-    /// Hours between two downloads.
+    /// Hours between runs.
     pub every_hours: u32,
-    /// The tags that were pulled in this many days are downloaded too; absent if not.
+    /// Tags that were pulled within this many days are also downloaded; absent if this is disabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pulled_days: Option<u32>,
     /// The most recently finished download of the scheduled images, in any region; absent until one has finished.
@@ -52,7 +52,7 @@ pub struct ScheduledWarmUp {
 /// The result of one run of a scheduled warm-up, which downloads images before clients pull them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct WarmUpRun {
-    /// When the warm-up run ended.
+    /// When the warm-up run finished.
     pub ended_at: Time,
     /// The number of images that could not be downloaded.
     pub failed: u64,

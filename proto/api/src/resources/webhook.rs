@@ -5,28 +5,28 @@ use serde::{Deserialize, Serialize};
 
 use crate::Time;
 
-/// A receiver of notices.
+/// An HTTP endpoint that receives notices.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Webhook {
-    /// Its name.
+    /// The name of the webhook.
     pub name: String,
-    /// The host of its address. The rest is secret.
+    /// The host in the webhook's URL. The rest of the URL is secret.
     pub host: String,
-    /// The teams whose images it is told about; empty for all.
+    /// The teams whose notices the webhook receives; empty for all teams.
     pub teams: Vec<String>,
-    /// Whether it is told that a tag has moved.
+    /// Whether the webhook is notified when a tag moves to a new digest.
     pub reports_moves: bool,
-    /// The number of notices that it has not accepted yet.
+    /// The number of notices that are waiting to be delivered.
     pub pending: u64,
-    /// The number of notices that were given up, because it did not accept them for days.
+    /// The number of notices that were dropped, because they could not be delivered for days.
     pub dropped: u64,
-    /// When it last accepted notices; null if never.
+    /// When notices were last delivered; null if never.
     pub delivered_at: Option<Time>,
-    /// Why the last attempt has failed; null if it has succeeded.
+    /// Why the last delivery attempt failed; null if it succeeded.
     pub error: Option<String>,
 }
 
-/// Adds a webhook, or replaces the one of this name.
+/// Adds a webhook, or replaces the one with the same name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct WebhookSpec {
     #[serde(flatten)]
@@ -35,7 +35,7 @@ pub struct WebhookSpec {
     #[serde(default, with = "crate::secret_field", skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>", length(max = 2000))]
     pub address: Option<Secret>,
-    /// The key of its signatures: `whsec_` and 24 to 64 bytes in Base64. Default: a new random one.
+    /// The signing secret: `whsec_` followed by 24 to 64 bytes in Base64. Default: randomly generated.
     #[serde(default, with = "crate::secret_field", skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>", length(max = 100))]
     pub secret: Option<Secret>,
@@ -43,12 +43,12 @@ pub struct WebhookSpec {
     #[serde(default)]
     #[schemars(length(max = 50))]
     pub teams: Vec<String>,
-    /// Whether it is told that a tag has moved.
+    /// Whether the webhook is notified when a tag moves to a new digest.
     #[serde(default)]
     pub reports_moves: bool,
 }
 
-/// Changes a webhook. A field that is left out keeps its value.
+/// Changes a webhook. Omitted fields keep their values.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct WebhookChange {
     #[serde(flatten)]
@@ -57,14 +57,14 @@ pub struct WebhookChange {
     #[serde(default, with = "crate::secret_field", skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>", length(max = 2000))]
     pub address: Option<Secret>,
-    /// The key of its signatures: `whsec_` and 24 to 64 bytes in Base64.
+    /// The signing secret: `whsec_` followed by 24 to 64 bytes in Base64.
     #[serde(default, with = "crate::secret_field", skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>", length(max = 100))]
     pub secret: Option<Secret>,
     /// Patterns of teams or projects, as in a rule; empty for all.
     #[schemars(length(max = 50))]
     pub teams: Option<Vec<String>>,
-    /// Whether it is told that a tag has moved.
+    /// Whether the webhook is notified when a tag moves to a new digest.
     pub reports_moves: Option<bool>,
 }
 
@@ -79,6 +79,6 @@ pub struct WebhookName {
 /// The secret of a webhook that was just added.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 pub struct WebhookSecret {
-    /// The key of its signatures, as Standard Webhooks describes it. No other response contains it.
+    /// The signing secret, as defined by Standard Webhooks. No other response contains it.
     pub secret: String,
 }
