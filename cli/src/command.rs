@@ -12,8 +12,9 @@ use crate::startup::restore::BackupSelector;
 use crate::{cluster, gateway, healthcheck, help, kubernetes, node, serve, tls, verbs};
 
 const AFTER_HELP: &str = "\
-Without a command, `roadstead [OPTIONS]` runs `roadstead serve [OPTIONS]`. By default, it listens on 127.0.0.1:8080, stores its
-data in ./roadstead-data and pulls from Docker Hub and other public registries. `roadstead help COMMAND` explains a command.
+Without a command, `roadstead [OPTIONS]` runs `roadstead serve [OPTIONS]`. By default, it listens on 127.0.0.1:8080,
+stores its data in ./roadstead-data and pulls from Docker Hub and other public registries. Run `roadstead help
+COMMAND` for details about a command.
 
 Exit codes: 0 success; 1 failure; 64 invalid command line or configuration.";
 
@@ -33,25 +34,26 @@ struct CommandLine {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Serve pulls, with gateway, metadata and blobs in one process
+    /// Run a standalone server, with the gateway, metadata and storage in one process
     #[command(long_about = with_precedence(serve::LONG_ABOUT), after_long_help = serve::AFTER_LONG_HELP)]
     Serve {
         #[command(flatten)]
         options: Overrides<PullOptions>,
-        /// Start from a backup in the object store, unless the data directory has metadata: the newest one, or the one with this name
+        /// Restore the newest backup in the object store, or the one with this name; ignored if the data directory
+        /// already has metadata
         #[arg(long, value_name = "BACKUP", env = "ROADSTEAD_RESTORE", num_args = 0..=1, default_missing_value = "newest", hide_short_help = true)]
         restore: Option<BackupSelector>,
     },
-    /// Serve pulls as one of several gateways of a cluster
+    /// Run a gateway, which serves pulls in a cluster
     #[command(long_about = with_precedence(gateway::LONG_ABOUT), after_long_help = gateway::AFTER_LONG_HELP)]
     Gateway(Overrides<gateway::GatewayOptions>),
-    /// Store the metadata of a cluster, as one of its nodes
+    /// Run a node, which stores a cluster's metadata
     #[command(long_about = with_precedence(node::LONG_ABOUT), after_long_help = node::AFTER_LONG_HELP)]
     Node(Overrides<node::NodeOptions>),
     /// Administer a cluster
     #[command(long_about = cluster::LONG_ABOUT)]
     Cluster(Box<cluster::Flags>),
-    /// Create the certificates of a cluster
+    /// Create certificates for a cluster
     #[command(long_about = tls::LONG_ABOUT)]
     Tls(tls::Flags),
     #[command(flatten)]
@@ -59,13 +61,13 @@ pub(crate) enum Command {
     /// Install the provider for Terraform and OpenTofu
     #[command(subcommand, long_about = roadstead_terraform::LONG_ABOUT)]
     TerraformProvider(roadstead_terraform::Command),
-    /// Run in Kubernetes: for the Helm chart, and as the credential provider of the kubelet
+    /// Run the Helm chart's helpers, or the kubelet credential provider
     #[command(subcommand, long_about = kubernetes::LONG_ABOUT)]
     Kubernetes(Box<kubernetes::Command>),
-    /// Check whether the process of this container is ready
+    /// Check whether the Roadstead process in this container is ready
     #[command(long_about = healthcheck::LONG_ABOUT)]
     Healthcheck,
-    /// Answer docker, podman, buildah and skopeo as their credential helper
+    /// Act as the credential helper for docker, podman, buildah and skopeo
     #[command(hide = true, long_about = credential_helper::LONG_ABOUT)]
     CredentialHelper {
         #[arg(value_enum)]
@@ -115,7 +117,7 @@ fn in_plain_words(error: clap::Error) -> clap::Error {
         _ => match cause.split_once(" is not in ").and_then(|(_, range)| range.split_once("..")) {
             // clap reports the allowed range, such as `1..=65535`. An upper bound with more than four digits is assumed
             // to be just the maximum of the integer type, so only the lower bound is shown.
-            Some((least, most)) if most.len() > "=1000".len() => format!("out of range; the least is {least}"),
+            Some((least, most)) if most.len() > "=1000".len() => format!("out of range; the minimum is {least}"),
             Some((least, most)) => format!("expected {least} to {}", most.trim_start_matches('=')),
             None => return error,
         },
@@ -226,12 +228,12 @@ mod tests {
     fn every_command_has_a_long_help_text() {
         for (words, part) in [
             (&["serve"][..], "The first start creates group `default` (1) and registry 1"),
-            (&["gateway"], "The data directory of a gateway contains nothing that cannot be restored"),
+            (&["gateway"], "A gateway's data directory holds nothing irreplaceable"),
             (&["node"], "A node with an empty data directory waits"),
-            (&["cluster"], "Each command calls one node"),
-            (&["tls"], "A certificate names a"),
+            (&["cluster"], "Each command connects to one node"),
+            (&["tls"], "A certificate identifies a"),
             (&["registry"], "ROADSTEAD_TOKEN"),
-            (&["upstream", "filter"], "The most specific filter that matches decides"),
+            (&["upstream", "filter"], "the most specific one wins"),
             (&["upstream", "add"], "--password-stdin"),
             (&["apply"], "Prints a line for each difference"),
             (&["doctor"], "whether it falls back to the origin"),

@@ -13,9 +13,9 @@ use crate::startup::banner::reachable;
 pub(crate) const LONG_ABOUT: &str = "\
 Check whether the server, gateway or node in this container is ready.
 
-Requests /readyz at the address of --admin-listen. Without ROADSTEAD_ADMIN_LISTEN, the default addresses are tried:
-127.0.0.1:8081 of a server or gateway, and 127.0.0.1:7001 of a node. Exits with 0 if the process is ready, and with 1
-otherwise.";
+Requests /readyz at the address of --admin-listen. If ROADSTEAD_ADMIN_LISTEN is not set, the default addresses are
+tried: 127.0.0.1:8081 for a server or gateway, and 127.0.0.1:7001 for a node. Exits with 0 if the process is ready,
+and with 1 otherwise.";
 
 /// Timeout of one request to `/readyz`.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -26,7 +26,7 @@ pub(crate) struct Plan(Vec<SocketAddr>);
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HealthError {
-    #[error("nothing answers at {address}: {reason}")]
+    #[error("no response from {address}: {reason}")]
     NoAnswer { address: SocketAddr, reason: String },
     /// The server answered `/readyz` with an error status. The string is the body of the response.
     #[error("{0}")]

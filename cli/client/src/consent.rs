@@ -16,7 +16,7 @@ use crate::error::{InputError, Result};
 // Not a doc comment: clap would print it instead of the description of the command that flattens this struct.
 #[derive(Debug, Clone, Copy, Default, clap::Args)]
 pub struct Consent {
-    /// Do not ask for a confirmation; without a terminal, a command that would ask fails
+    /// Skip confirmation prompts; without this flag, a command that needs confirmation fails if there is no terminal
     #[arg(short, long)]
     pub(crate) yes: bool,
 }
@@ -34,7 +34,7 @@ impl Consent {
             return Ok(());
         }
         if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
-            bail!("nothing was changed. {} Confirm that with {flags}", consequences.join(" "));
+            bail!("nothing was changed. {} To confirm, run the command again with {flags}", consequences.join(" "));
         }
         let lines: Vec<_> = consequences.iter().flat_map(|sentence| wrapped(sentence, LINE_WIDTH)).collect();
         write!(io::stderr(), "{}\nContinue? [y/N] ", lines.join("\n"))?;
@@ -50,7 +50,8 @@ impl Consent {
 pub struct Acceptance {
     #[command(flatten)]
     consent: Consent,
-    /// Do not ask, and fail if the change has a hazard of another kind; kinds such as `cache_lost,source_changed`, or `none`
+    /// Skip prompts and accept only these kinds of hazard, such as `cache_lost,source_changed` or `none`; any other
+    /// kind fails the command
     #[arg(long, value_name = "KINDS")]
     accept: Vec<AcceptedHazards>,
 }
@@ -79,7 +80,7 @@ impl Acceptance {
         if self.is_unattended() {
             ensure!(
                 messages.is_empty(),
-                "nothing was changed. {} Confirm that with --accept {needed}",
+                "nothing was changed. {} To confirm, run the command again with --accept {needed}",
                 shown(&messages.join(" "))
             );
             return Ok(accepted);

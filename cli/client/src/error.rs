@@ -21,12 +21,12 @@ pub enum InputError {
     #[error("cannot read {}", path.display())]
     Read { path: PathBuf, source: std::io::Error },
     /// An `update` command was run without any flag that changes a setting.
-    #[error("no change is given; see `roadstead {0} --help`")]
+    #[error("nothing to change; see `roadstead {0} --help`")]
     NoChange(&'static str),
     /// Only one of the upstream's user name and password was given.
-    #[error("only {0} is given; set both a user name and a password")]
+    #[error("only {0} was given; set both a user name and a password")]
     IncompleteCredentials(&'static str),
-    #[error("cannot read the certificate authorities from {}", path.display())]
+    #[error("cannot read the CA certificates from {}", path.display())]
     Authorities { path: PathBuf, source: std::io::Error },
     #[error("cannot read standard input")]
     Stdin(#[source] std::io::Error),
@@ -38,15 +38,15 @@ pub(crate) enum ClientError {
     Absent { kind: &'static str, name: String, advice: String },
     /// Two upstreams on the server have the name that the file of `apply` or `export` uses.
     #[error(
-        "{object} is ambiguous, because the upstreams {first} and {second} have this name; rename one with \
+        "{object} is ambiguous, because upstreams {first} and {second} both have this name; rename one with \
          `roadstead upstream update {second} --name NAME`"
     )]
     Ambiguous { object: String, first: u64, second: u64 },
     /// A long operation, such as a garbage collection, ended early. The fields are the name of the operation and the
     /// reason.
-    #[error("{0} has ended early: {1}; run the command again")]
+    #[error("{0} ended early: {1}; run the command again")]
     Interrupted(&'static str, String),
-    #[error("{0} is no image: write it as for docker pull, such as library/alpine:3.20")]
+    #[error("{0} is not an image name; write it as you would for docker pull, such as library/alpine:3.20")]
     NoImage(String),
 }
 

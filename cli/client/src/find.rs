@@ -162,7 +162,7 @@ fn position<T: Named>(all: &[T], name: &str, names: &Names) -> Result<usize> {
     match matches[..] {
         [] => bail!(ClientError::Absent { kind, name, advice: format!("; see `roadstead {kind} list`") }),
         [index] => Ok(index),
-        _ => bail!("several objects are named {kind} `{name}`: use one of {}", listed(all, matches, names)),
+        _ => bail!("more than one {kind} is named `{name}`; use one of {}", listed(all, matches, names)),
     }
 }
 

@@ -33,12 +33,12 @@ pub use runtimes::hosts_toml::HostsToml;
 /// The end of the help text of every command.
 const AFTER_HELP: &str = "\
 Environment:
-  ROADSTEAD_URL    as --url
-  ROADSTEAD_TOKEN  the token; default for a server on this machine: the content of
+  ROADSTEAD_URL    same as --url
+  ROADSTEAD_TOKEN  the token; for a server on this machine, it defaults to the contents of
                    ./roadstead-data/admin-token
-  ROADSTEAD_CA     as --ca
+  ROADSTEAD_CA     same as --ca
 
-Exit codes: 0 success; 1 failure; 64 the command line, a file or the environment is invalid.";
+Exit codes: 0 success; 1 failure; 64 invalid command line, file or environment.";
 
 /// The management commands, as parsed from the command line.
 #[derive(Debug, clap::Subcommand)]
@@ -46,57 +46,57 @@ Exit codes: 0 success; 1 failure; 64 the command line, a file or the environment
 pub enum Command {
     /// Show the pulls of the last day, the registries, and the upstreams that fail
     Status(WithFlags<NoFlags>),
-    /// Print a link that signs in to the web interface
+    /// Print a sign-in link for the web interface
     Ui(WithFlags<NoFlags>),
     /// List, explain, download, recall and delete images, and show who pulled them
     Image(WithSubcommand<image::Command>),
-    /// Show who pulled and changed what
+    /// Show the audit log of pulls and changes
     #[command(long_about = audit::LONG_ABOUT)]
     Audit(WithFlags<audit::Flags>),
-    /// List, create and delete groups, which keep tenants apart
+    /// Manage groups, which isolate tenants from each other
     #[command(long_about = group::LONG_ABOUT)]
     Group(WithSubcommand<group::Command>),
     /// Manage teams, which group clients in reports and rules
     #[command(long_about = team::LONG_ABOUT)]
     Team(WithSubcommand<team::Command>),
-    /// Create, show, change and delete virtual registries
+    /// Manage virtual registries
     Registry(WithSubcommand<registry::Command>),
-    /// Create, show, change, test, order and delete upstreams
+    /// Manage upstreams, the registries that images come from
     Upstream(WithSubcommand<upstream::Command>),
-    /// Create, list, delete and try rules, which warn of images, or replace, refuse or hold them
+    /// Manage rules that warn about, replace, deny or hold images
     Rule(WithSubcommand<rule::Command>),
-    /// Run the worker of a check, such as cosign or a scanner, and list its results
+    /// Run checks such as cosign or a scanner, and list their results
     Check(WithSubcommand<check::Command>),
-    /// Create, list, test and delete the webhooks that are told about images in use
+    /// Manage webhooks, which receive notices about images in use
     Webhook(WithSubcommand<webhook::Command>),
-    /// Show the history of a tag, roll it back, or release a digest from its cooldown
+    /// Show a tag's history, roll it back, or release a held digest
     Tag(WithSubcommand<tag::Command>),
-    /// List and undo the recalls and releases of digests
+    /// List and undo recalls and releases
     Verdict(WithSubcommand<verdict::Command>),
-    /// Show how many pulls use hardened images, and which teams and images are left
+    /// Show how many pulls use hardened images, and who has yet to switch
     #[command(long_about = adoption::LONG_ABOUT)]
     Adoption(WithFlags<adoption::Flags>),
-    /// Create, list, rotate and revoke tokens
+    /// Create, show, rotate and revoke tokens
     Token(WithSubcommand<token::Command>),
     /// Let CI jobs, pods and people sign in with their own identity
     SignIn(WithSubcommand<sign_in::Command>),
     /// Create and list backups of the metadata
     #[command(long_about = backup::LONG_ABOUT)]
     Backup(WithFlags<backup::Flags>),
-    /// Manage the keys that encrypt secrets, and those that sign tokens
+    /// Manage encryption keys and token signing keys
     Key(WithSubcommand<key::Command>),
-    /// Show the entries of the cache and their space, verify them, and collect garbage
+    /// Inspect, verify and clean up the cache
     Cache(WithSubcommand<cache::Command>),
-    /// Manage the images that a registry downloads regularly
+    /// Manage the images that a registry downloads on a schedule
     WarmUp(WithSubcommand<warm_up::Command>),
-    /// Manage after how many days unused images are deleted
+    /// Manage when unused images are deleted
     CleanupPolicy(WithSubcommand<cleanup_policy::Command>),
-    /// Find out why a pull failed or was slow, from what the client printed
+    /// Find out why a pull failed or was slow
     #[command(long_about = why::LONG_ABOUT)]
     Why(WithFlags<why::Flags>),
-    /// Show what the cache has saved, its use over time, who used a pull limit, and faults of upstreams
+    /// Show cache savings, and who uses up an upstream's pull limit
     Usage(WithSubcommand<usage::Command>),
-    /// Apply the configuration in a file
+    /// Apply a configuration file
     #[command(long_about = apply::LONG_ABOUT)]
     Apply(WithFlags<apply::Flags>),
     /// Print the configuration as a file for `apply`, or as Terraform code
@@ -107,7 +107,7 @@ pub enum Command {
     /// Sign in to the server, so that docker, podman, buildah and skopeo can pull from it
     #[command(long_about = login::LONG_ABOUT)]
     Login(WithFlags<NoFlags>),
-    /// Remove the login of the server
+    /// Remove the saved login for the server
     Logout(WithFlags<NoFlags>),
     /// Check a server, and whether this machine's docker, containerd and podman pull through it
     #[command(long_about = doctor::LONG_ABOUT)]
@@ -205,7 +205,7 @@ pub async fn run(command: Command, variable: impl Fn(&str) -> Option<OsString>) 
         }
         Command::Webhook(WithSubcommand { command, .. }) => {
             if let webhook::Command::Create { .. } | webhook::Command::Update { .. } = command {
-                url_flag::reject_foreign_url(&access, &variable, "give the webhook's address on standard input")?;
+                url_flag::reject_foreign_url(&access, &variable, "pass the webhook's address on standard input")?;
             }
             say(webhook::run(&api()?, command).await?);
         }

@@ -10,7 +10,7 @@ use roadstead_cli_common::text_forms::{UNKNOWN, aligned, shown};
 pub(super) use roadstead_proto::text::size;
 use serde_json::Value;
 
-pub(super) const INCOMPLETE: &str = "A limit has cut the usage data, so the numbers are too low.\n";
+pub(super) const INCOMPLETE: &str = "The usage data was truncated at a limit, so these numbers are too low.\n";
 
 /// The result of a command, both as text and as JSON. `--output` selects which one is printed.
 #[derive(Debug)]
@@ -66,7 +66,7 @@ pub(super) fn table(head: &[&str], lines: impl ExactSizeIterator<Item = Vec<Stri
     match count {
         0 => String::new(),
         _ if count <= limit => format!("\n{}", aligned(head, lines)),
-        _ => format!("\n{}`--limit {count}` lists all.\n", aligned(head, lines.take(limit))),
+        _ => format!("\n{}Use `--limit {count}` to list all.\n", aligned(head, lines.take(limit))),
     }
 }
 

@@ -41,8 +41,8 @@ pub enum PasswordError {
     /// The file or variable given for the password holds one of Roadstead's own secrets, such as the admin token. It is
     /// refused, because a password is sent to the upstream.
     #[error(
-        "{0} holds a secret of Roadstead itself, which must not be sent to another server; keep the upstream's password in a \
-         variable or file of its own"
+        "{0} holds one of Roadstead's own secrets, which must not be sent to another server; keep the upstream's \
+         password in a separate variable or file"
     )]
     Own(String),
     #[error(transparent)]
@@ -126,7 +126,7 @@ mod tests {
             .map(|name| PasswordFlags { password_env: Some(name.to_owned()), ..PasswordFlags::default() });
         for flags in [file, own, alias] {
             let refused = flags.read(|_| Some("rst_own".into())).unwrap_err().to_string();
-            assert!(refused.contains("holds a secret of Roadstead itself") && !refused.contains("rst_"), "{refused}");
+            assert!(refused.contains("holds one of Roadstead's own secrets") && !refused.contains("rst_"), "{refused}");
         }
     }
 

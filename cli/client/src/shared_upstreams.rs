@@ -46,7 +46,7 @@ pub(super) async fn note(api: &Api) -> Result<String> {
         return Ok(String::new());
     }
     Ok(format!(
-        "\nOnly its own group sees and deletes the cache of an upstream, so this leaves out {}.\n",
+        "\nOnly the group that owns an upstream can see or delete its cache, so this omits {}.\n",
         shared.join(", ")
     ))
 }

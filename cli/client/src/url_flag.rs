@@ -23,7 +23,7 @@ pub(crate) fn reject_foreign_url(
         && server_url(access.url.as_deref(), variable)? != server_url(None, variable)?
     {
         bail!(InputError::Invalid(format!(
-            "--url is the address of Roadstead, and differs from ROADSTEAD_URL; {remedy}, or set ROADSTEAD_URL"
+            "--url is the address of Roadstead, but it differs from ROADSTEAD_URL; {remedy}, or set ROADSTEAD_URL"
         )));
     }
     Ok(())

@@ -10,7 +10,7 @@ pub enum Format {
     /// A table
     #[default]
     Table,
-    /// The JSON that the server sent
+    /// The server's JSON response
     Json,
 }
 

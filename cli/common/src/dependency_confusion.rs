@@ -41,13 +41,14 @@ pub fn warnings<'a>(upstreams: impl Iterator<Item = OrderedUpstream<'a>>) -> Vec
 
         let public = public.name;
         let remedy = if private.is_hardened {
-            "set its `owns` to `*` (--owns '*') if its images have names of one word, such as python; library/python then stays public"
+            "set its `owns` to `*` (--owns '*') if its images have one-word names such as python; library/python \
+             then stays public"
         } else {
-            "list its images in `owns`, such as with --owns 'my-team/**'"
+            "list its images in `owns`, for example with --owns 'my-team/**'"
         };
         warnings.push(format!(
-            "upstream `{}` looks private and is asked before `{public}` for every image, so its outage can stop public \
-             images, and public images can take its names: {remedy}",
+            "upstream `{}` looks private and is asked before `{public}` for every image, so an outage there can \
+             block public images, and public images can take over its names: {remedy}",
             private.name
         ));
     }

@@ -37,7 +37,7 @@ pub fn after_parsing(error: &clap::Error) -> ExitCode {
 
 /// Standard output could not be written.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot write the result to standard output: {0}; the command itself has succeeded")]
+#[error("cannot write the result to standard output: {0}; the command itself succeeded")]
 pub struct OutputError(#[source] io::Error);
 
 /// Writes a result to standard output. A reader that stops early, such as `head`, is not an error.

@@ -47,8 +47,8 @@ pub fn read(path: &Path) -> io::Result<Option<PrivateFile>> {
 pub fn close(path: &Path) -> String {
     match fs::set_permissions(path, Permissions::from_mode(OWNER_ONLY)) {
         Ok(()) => format!(
-            "other users of this machine could read or write {}; they no longer can, but replace the secret if one of them \
-             may have read it",
+            "other users on this machine could read or write {}; its permissions have been fixed, but replace the \
+             secret if someone may have read it",
             path.display()
         ),
         Err(_) => exposed(path),
@@ -58,7 +58,7 @@ pub fn close(path: &Path) -> String {
 /// Builds the warning that other users can read a secret file. It includes a command to correct the permissions.
 pub fn exposed(path: &Path) -> String {
     format!(
-        "other users of this machine can read or write {}; run: chmod 600 {}",
+        "other users on this machine can read or write {}; run: chmod 600 {}",
         path.display(),
         shell_word(path.display())
     )
@@ -71,7 +71,7 @@ pub fn read_own(path: &Path) -> io::Result<Option<PrivateFile>> {
     let owner = fs::symlink_metadata(path)?.uid();
     if owner != geteuid().as_raw() && owner != 0 {
         return Err(io::Error::other(format!(
-            "it belongs to another user, with the id {owner}, who may know the secret; remove it, or run: chown {} {}",
+            "it belongs to another user (ID {owner}), who may know the secret; remove it, or run: chown {} {}",
             geteuid().as_raw(),
             shell_word(path.display())
         )));
@@ -167,7 +167,7 @@ mod tests {
         fs::write(&path, " text \n").unwrap();
         fs::set_permissions(&path, Permissions::from_mode(0o640)).unwrap();
         assert!(read(&path).unwrap().unwrap().open_to_others);
-        assert!(close(&path).contains("they no longer can"));
+        assert!(close(&path).contains("its permissions have been fixed"));
         assert!(!read(&path).unwrap().unwrap().open_to_others);
     }
 }

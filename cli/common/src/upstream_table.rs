@@ -90,7 +90,7 @@ fn api_value(field: &Field, written: &toml::Value) -> Result<Value, String> {
 pub fn whole_seconds(text: &str) -> Result<Value, String> {
     let span: DurationText = text.parse()?;
     if span.0.subsec_nanos() != 0 {
-        return Err(format!("`{text}` is not whole seconds"));
+        return Err(format!("`{text}` is not a whole number of seconds"));
     }
     Ok(seconds(span).into())
 }

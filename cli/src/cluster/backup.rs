@@ -66,8 +66,8 @@ pub(super) async fn snapshot(admin: &NodeAdmin, out: &Path, local: bool) -> Resu
 
     partial.finish().with_context(failed)?;
     Ok(format!(
-        "Wrote {size} bytes to {}. The file contains names, addresses and encrypted passwords: store it and the secret key where \
-         only you can read them.\n",
+        "Wrote {size} bytes to {}. The file contains names, addresses and encrypted passwords, so store it and the \
+         secret key where only you can read them.\n",
         shell_word(out.display())
     ))
 }
@@ -106,11 +106,11 @@ pub(super) async fn restore(restore: &Restore, origin: Origin) -> Result<String>
     let data_dir = shell_word(data_dir.display());
     let address = shell_word(address);
     Ok(format!(
-        "Created {data_dir} for cluster {cluster}, with node {node_id} as its only member.\n\n\
-         Next, start this node, and add other nodes with empty data directories:\n\n  \
-         roadstead node --node-id {node_id} --data-dir {data_dir} --address {address} ...\n  \
-         roadstead cluster add --node {address} --id NUMBER --address HOST:PORT\n\n\
-         Tokens that were revoked or replaced since the snapshot are valid again: check `roadstead token list`.\n"
+        "Created {data_dir} for cluster {cluster}, with node {node_id} as its only member.\n\nNext, start this node, \
+         and add other nodes with empty data directories:\n\n  roadstead node --node-id {node_id} --data-dir \
+         {data_dir} --address {address} ...\n  roadstead cluster add --node {address} --id NUMBER --address \
+         HOST:PORT\n\nTokens that were revoked or replaced since the snapshot are valid again, so review `roadstead \
+         token list`.\n"
     ))
 }
 

@@ -59,7 +59,8 @@ impl NodeAdmin {
     pub(super) fn timed_out(&self, action: &str, timeout: Duration) -> Error {
         let node = &self.node;
         anyhow!(
-            "cannot {action}: {node} did not respond within {timeout:?}; the request may have been executed: see `roadstead cluster status`"
+            "cannot {action}: {node} did not respond within {timeout:?}; the request may have been processed, so \
+             check `roadstead cluster status`"
         )
     }
 
@@ -72,9 +73,9 @@ impl NodeAdmin {
         match status.code() {
             Code::PermissionDenied | Code::Unauthenticated => {
                 let advice = if self.has_identity {
-                    "use a certificate of the role admin: roadstead tls issue --role admin"
+                    "use a certificate with the admin role: roadstead tls issue --role admin"
                 } else {
-                    "set a certificate with --cluster-ca, --cluster-certificate and --cluster-key"
+                    "provide a certificate with --cluster-ca, --cluster-certificate and --cluster-key"
                 };
                 anyhow!("cannot {action}: {node} denied access: {message}; {advice}")
             }
@@ -87,7 +88,8 @@ impl NodeAdmin {
             // A status with a source error comes from the transport. A status that the node sent has no source.
             _ if std::error::Error::source(status).is_some() => {
                 anyhow!(
-                    "cannot {action}: the connection to {node} was lost ({reason}); the request may have been executed; {}",
+                    "cannot {action}: the connection to {node} was lost ({reason}); the request may have been \
+                     processed; {}",
                     self.advice()
                 )
             }
@@ -97,7 +99,8 @@ impl NodeAdmin {
 
     fn advice(&self) -> &'static str {
         if self.has_identity {
-            "start the node, or set --node to another one; its certificate must have the role node and the same authority"
+            "start the node, or set --node to another one; its certificate must have the node role and come from the \
+             same CA"
         } else {
             "start the node, or set --node to another one; if it uses TLS, set --cluster-ca, --cluster-certificate and --cluster-key"
         }

@@ -13,9 +13,9 @@ use crate::startup::restore::BackupSelector;
 pub(crate) const LONG_ABOUT: &str = "\
 Administer a cluster: initialize it, add and remove nodes, show its status, and save its metadata.
 
-Each command calls one node. It can be any node, because nodes forward requests to the leader if necessary. If the nodes use
-TLS, the command needs a certificate of the role `admin`: set --cluster-ca, --cluster-certificate and --cluster-key, or
-the environment variables below.";
+Each command connects to one node. Any node will do, because nodes forward requests to the leader. If the nodes use
+TLS, the command needs a certificate with the `admin` role: set --cluster-ca, --cluster-certificate and
+--cluster-key, or the environment variables below.";
 
 const AFTER_HELP: &str = "\
 Environment:
@@ -42,7 +42,7 @@ pub(crate) struct Flags {
 pub(crate) enum Command {
     #[command(flatten)]
     Call(NodeCommand),
-    /// Create the data directory for the first node of a new cluster from a backup or a snapshot file, without calling a node
+    /// Create the data directory for a new cluster's first node from a backup or a snapshot file; works offline
     Restore(Restore),
 }
 
@@ -54,8 +54,8 @@ pub(crate) enum NodeCommand {
         #[command(flatten)]
         access: NodeAccess,
 
-        /// Another node that will join. If it already is in a cluster, none is initialized: the called node may have lost its data. Can be
-        /// repeated
+        /// Another node that will join; can be repeated. If it is already in a cluster, no new cluster is created,
+        /// because the node at --node may have lost its data
         #[arg(long = "other", value_name = "HOST:PORT")]
         others: Vec<HostPort>,
     },
@@ -77,33 +77,33 @@ pub(crate) enum NodeCommand {
         #[command(flatten)]
         access: NodeAccess,
 
-        /// The number of the new node: its --node-id
+        /// The new node's --node-id
         #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
         id: u64,
 
-        /// The address at which other nodes reach the new node: its --address
+        /// The new node's --address, at which other nodes can reach it
         #[arg(long, value_name = "HOST:PORT")]
         address: HostPort,
 
-        /// Add the node without a vote. It receives all metadata and serves reads
+        /// Add the node as a non-voting member, which receives all metadata and serves reads
         #[arg(long)]
         learner: bool,
     },
-    /// Remove a node, which may be unreachable
+    /// Remove a node, even if it is unreachable
     Remove {
         #[command(flatten)]
         access: NodeAccess,
 
-        /// The number of the node to remove
+        /// The ID of the node to remove
         #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
         id: u64,
     },
-    /// Transfer the leadership to another node
+    /// Transfer leadership to another node
     Transfer {
         #[command(flatten)]
         access: NodeAccess,
 
-        /// The number of the new leader [default: the node with the most recent log]
+        /// The ID of the new leader [default: the node with the most recent log]
         #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
         to: Option<u64>,
     },
@@ -116,7 +116,7 @@ pub(crate) enum NodeCommand {
         #[arg(long, value_name = "FILE")]
         out: PathBuf,
 
-        /// Save the state of the called node, even if it has no contact with the other nodes. The state may be outdated
+        /// Save the contacted node's own state, even if it cannot reach the other nodes. The state may be outdated
         #[arg(long)]
         local: bool,
     },
@@ -140,7 +140,7 @@ impl NodeCommand {
 #[derive(Debug, Clone, clap::Args)]
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct NodeAccess {
-    /// The address of the node to call [default: 127.0.0.1:7000] [environment: ROADSTEAD_NODE]
+    /// The address of the node to connect to [default: 127.0.0.1:7000] [environment: ROADSTEAD_NODE]
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) node: Option<HostPort>,
 
@@ -151,11 +151,12 @@ pub(crate) struct NodeAccess {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Restore {
-    /// The configuration file of a gateway, which names the bucket and the secret key. Its environment variables apply too
+    /// A gateway's configuration file, which specifies the bucket and the secret key. The gateway's environment
+    /// variables also apply
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
 
-    /// The backup in the bucket, such as 2027-01-15T080000Z
+    /// The name of the backup in the bucket, such as 2027-01-15T080000Z
     #[arg(long, value_name = "NAME", default_value = "newest")]
     pub(crate) backup: BackupSelector,
 
@@ -163,7 +164,7 @@ pub(crate) struct Restore {
     #[arg(long, value_name = "FILE", conflicts_with_all = ["config", "backup"])]
     pub(crate) snapshot: Option<PathBuf>,
 
-    /// Succeed without a change if the data directory is not empty
+    /// Succeed without changing anything if the data directory is not empty
     #[arg(long)]
     pub(crate) if_empty: bool,
 
@@ -171,7 +172,7 @@ pub(crate) struct Restore {
     #[arg(long, value_name = "DIRECTORY")]
     pub(crate) data_dir: PathBuf,
 
-    /// The number of the node that will use the directory
+    /// The ID of the node that will use the directory
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) node_id: u64,
 

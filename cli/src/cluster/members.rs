@@ -32,8 +32,8 @@ pub(crate) async fn init(admin: &NodeAdmin, others: Vec<HostPort>) -> Result<Str
         if !cluster.is_empty() {
             // Either the node to initialise has lost its data, or the cluster was already initialised on another node.
             bail!(
-                "no cluster was initialized, because {other} already is in cluster {cluster}; if {node} has lost its data, remove it there with \
-                 `roadstead cluster remove --node {}`, and add it again",
+                "no cluster was initialized, because {other} is already in cluster {cluster}; if {node} has lost its \
+                 data, remove it from that cluster with `roadstead cluster remove --node {}`, and add it again",
                 shell_word(&other)
             );
         }
@@ -85,7 +85,7 @@ pub(crate) async fn add(admin: &NodeAdmin, node: u64, address: &HostPort, voter:
         }
     }
 
-    Ok(if voter { format!("Node {node} is a voter now.\n") } else { format!("Node {node} is a learner now.\n") })
+    Ok(if voter { format!("Node {node} is now a voter.\n") } else { format!("Node {node} is now a learner.\n") })
 }
 
 /// Describes how far `node` has got in joining the raft cluster, such as `learner, catching up: 10 of 90 entries`.
@@ -93,7 +93,7 @@ pub(crate) async fn add(admin: &NodeAdmin, node: u64, address: &HostPort, voter:
 fn stage(cluster: &StatusResponse, node: u64) -> Option<String> {
     let status = cluster.nodes.iter().find(|status| status.node == node)?;
     if !status.error.is_empty() {
-        return Some(format!("no answer: {}", status.error));
+        return Some(format!("no response: {}", status.error));
     }
     if status.voter {
         return Some("promoted to voter".to_owned());
@@ -112,8 +112,8 @@ pub(super) async fn remove(admin: &NodeAdmin, node: u64) -> Result<String> {
     let mut client = admin.client()?;
     admin.response("remove the node", CALL_TIMEOUT, client.remove_node(RemoveNodeRequest { node })).await?;
     Ok(format!(
-        "Removed node {node} from the cluster. Stop it, and do not use its data directory again. A node that replaces it needs a \
-         new number.\n"
+        "Removed node {node} from the cluster. Stop it, and do not reuse its data directory. A replacement node \
+         needs a new ID.\n"
     ))
 }
 
@@ -122,7 +122,7 @@ pub(super) async fn transfer(admin: &NodeAdmin, to: Option<u64>) -> Result<Strin
     let mut client = admin.client()?;
     let request = TransferLeaderRequest { to: to.unwrap_or(0) };
     let response = admin.response("transfer the leadership", CALL_TIMEOUT, client.transfer_leader(request)).await?;
-    Ok(format!("Node {} is the leader now.\n", response.leader))
+    Ok(format!("Node {} is now the leader.\n", response.leader))
 }
 
 #[cfg(test)]
@@ -140,7 +140,10 @@ mod tests {
         let new = NodeStatus { node: 2, role: NodeRole::Learner.into(), applied: Some(7), ..NodeStatus::default() };
         assert_eq!(stage_of(new.clone()).unwrap(), "learner, catching up: 7 of 900 entries");
         assert_eq!(stage_of(NodeStatus { voter: true, ..new.clone() }).unwrap(), "promoted to voter");
-        assert_eq!(stage_of(NodeStatus { error: "refused".to_owned(), ..new.clone() }).unwrap(), "no answer: refused");
+        assert_eq!(
+            stage_of(NodeStatus { error: "refused".to_owned(), ..new.clone() }).unwrap(),
+            "no response: refused"
+        );
         assert_eq!(stage_of(NodeStatus { node: 3, ..new }), None);
     }
 }

@@ -77,7 +77,7 @@ pub(crate) fn plan(flags: Flags, variable: impl Fn(&str) -> Option<OsString>) ->
     };
     let identity = cluster_tls.identity(ProcessRole::Admin).map_err(|error| {
         let text = format!(
-            "{}; without flags, the files are those of {CA_VARIABLE}, {CERTIFICATE_VARIABLE} and {KEY_VARIABLE}",
+            "{}; without flags, the paths are read from {CA_VARIABLE}, {CERTIFICATE_VARIABLE} and {KEY_VARIABLE}",
             sentence(&*error)
         );
         error.context(text)

@@ -35,8 +35,8 @@ pub(super) fn table(status: &StatusResponse, now: Timestamp) -> String {
 
     text.push('\n');
     match &status.fleet {
-        None => text.push_str("The gateways are unknown, because no leader answers.\n"),
-        Some(fleet) if fleet.gateways.is_empty() => text.push_str("No gateway is connected.\n"),
+        None => text.push_str("The gateways cannot be listed, because no leader is reachable.\n"),
+        Some(fleet) if fleet.gateways.is_empty() => text.push_str("No gateways are connected.\n"),
         Some(fleet) => {
             text.push_str(&aligned(&GATEWAYS, fleet.gateways.iter().map(|gateway| gateway_line(gateway, now))))
         }
@@ -89,7 +89,7 @@ fn node_line(node: &NodeStatus, end: Option<u64>, now: Timestamp) -> Vec<String>
     vec![
         node.node.to_string(),
         shown(&node.address),
-        if has_answered { role(node).to_owned() } else { "no answer".to_owned() },
+        if has_answered { role(node).to_owned() } else { "no response".to_owned() },
         if node.voter { "yes" } else { "no" }.to_owned(),
         number(node.applied),
         number(lag(node, end)),

@@ -88,7 +88,7 @@ fn missing_values_are_shown_as_unknown() {
     let without_leader = StatusResponse { cluster: String::new(), leader: 0, fleet: None, ..cluster() };
     let text = table(&without_leader, NOW);
     assert!(text.starts_with("The node is not in a cluster yet"), "{text}");
-    assert!(text.ends_with("The gateways are unknown, because no leader answers.\n"), "{text}");
+    assert!(text.ends_with("The gateways cannot be listed, because no leader is reachable.\n"), "{text}");
     let text = table(&StatusResponse { leader: 0, ..cluster() }, NOW);
     assert!(text.contains("term 4, leader unknown\n"), "{text}");
 

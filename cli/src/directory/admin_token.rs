@@ -34,7 +34,8 @@ pub(crate) enum AdminTokenError {
     File { path: PathBuf, source: io::Error },
     /// The file does not contain a token.
     #[error(
-        "{} does not contain a valid admin token; correct it, or remove the file and `roadstead serve` generates a new token",
+        "{} does not contain a valid admin token; correct it, or remove the file so that `roadstead serve` generates \
+         a new token",
         path.display()
     )]
     NoToken { path: PathBuf },

@@ -110,7 +110,8 @@ impl DataDirectory {
             let name = file.content.expose();
             if !is_plain_name(name) {
                 bail!(
-                    "{} does not contain a valid gateway id; remove it, and the next start generates a new id",
+                    "{} does not contain a valid gateway ID; remove the file so that the next start generates a new \
+                     ID",
                     path.display()
                 );
             }
@@ -150,8 +151,8 @@ pub(crate) fn prepare(path: &Path) -> io::Result<()> {
 
     if is_open(path)? {
         warn!(
-            "other users of this machine have access to the data directory: run `chmod go-rwx {}`, unless it also holds files \
-             of other programs; then set another --data-dir",
+            "other users on this machine have access to the data directory; run `chmod go-rwx {}`, or set another \
+             --data-dir if other programs also keep files there",
             shell_word(path.display())
         );
     }

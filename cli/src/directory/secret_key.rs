@@ -42,7 +42,9 @@ fn read_with(
 
     match Keyring::from_hex(text.expose()) {
         Ok(keyring) => Ok(Some(SecretKey { keyring, origin, warning })),
-        Err(source) => bail!("{origin} holds no secret key: {source}; set it to the key of this server or cluster"),
+        Err(source) => {
+            bail!("{origin} does not contain a secret key: {source}; set it to the key of this server or cluster")
+        }
     }
 }
 
@@ -60,7 +62,7 @@ pub(crate) fn obtain(path: &Path, environment: Option<&Secret>, stored: &Configu
     // be decrypted.
     if let Some(upstream) = stored.upstreams.iter().find(|upstream| upstream.settings.credentials.is_some()) {
         bail!(
-            "the stored password of upstream `{}` is sealed under a key that is not here; restore {} from a backup, \
+            "the stored password of upstream `{}` is encrypted with a key that is missing; restore {} from a backup, \
              or set {SECRET_KEY_VARIABLE}",
             upstream.settings.name,
             path.display()
@@ -68,8 +70,9 @@ pub(crate) fn obtain(path: &Path, environment: Option<&Secret>, stored: &Configu
     }
     if !stored.signing_keys.is_empty() {
         bail!(
-            "the secret key of this server is not here, and its backups need it; restore {}, or set {SECRET_KEY_VARIABLE}. If it is lost, \
-             write a new one (openssl rand -hex 32) to that file, and keep a copy",
+            "this server's secret key is missing, and its backups cannot be read without it; restore {}, or set \
+             {SECRET_KEY_VARIABLE}. If the key is lost, write a new one (openssl rand -hex 32) to that file, and \
+             keep a copy",
             path.display()
         );
     }
@@ -91,8 +94,8 @@ impl SecretKey {
                 && let Err(source) = self.keyring.open(Purpose::UpstreamPassword, &credentials.password)
             {
                 bail!(
-                    "the stored password of upstream `{}` cannot be opened with the key of {}: {source}; \
-                     use the key with which the password was stored",
+                    "the stored password of upstream `{}` cannot be decrypted with the key from {}: {source}; use \
+                     the key that the password was stored with",
                     upstream.settings.name,
                     self.origin
                 );

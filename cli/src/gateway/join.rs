@@ -51,7 +51,7 @@ pub(crate) async fn join(
 
         if last_warning.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL) {
             last_warning = Some(Instant::now());
-            tracing::warn!(%error, "waiting for the nodes: not ready until one answers");
+            tracing::warn!(%error, "waiting for the nodes: not ready until one responds");
         }
         if stop.run_until_cancelled(tokio::time::sleep(POLL_EVERY)).await.is_none() {
             return Ok(None);
@@ -85,8 +85,9 @@ async fn join_with_quorum(
 
     if let Some(token) = credentials.token {
         let replaces = has_other_admin_token(&configured.configuration, token).then(|| {
-            "the admin token of this gateway has replaced the stored one, which is never accepted again: set the new one on all \
-             gateways".to_owned()
+            "this gateway's admin token has replaced the stored one, which will never be accepted again: set the new \
+             token on all gateways"
+                .to_owned()
         });
         configured.warnings.extend(put_admin_token(meta, token).await?.or(replaces));
     }
@@ -108,11 +109,12 @@ async fn join_without_quorum(
     credentials.key.prove(&configuration)?;
 
     let mut warnings = vec![format!(
-        "the nodes have no quorum ({error}): this gateway uses the configuration of one node, and changes nothing"
+        "the nodes have no quorum ({error}): this gateway is using the configuration from a single node, and cannot \
+         make changes"
     )];
     if credentials.token.is_some_and(|token| has_other_admin_token(&configuration, token)) {
-        let warning = "the admin token of this gateway is not the stored one, and is not accepted: if it is a new one, restart this \
-                       gateway when the nodes have a quorum";
+        let warning = "this gateway's admin token differs from the stored one and is not accepted: if the token is \
+                       new, restart this gateway once the nodes have a quorum";
         warnings.push(warning.to_owned());
     }
 

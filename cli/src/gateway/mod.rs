@@ -45,12 +45,13 @@ pub(crate) fn plan(options: Overrides<GatewayOptions>, variable: impl Fn(&str) -
 /// settings are not valid.
 pub(crate) fn backup_source(config: Option<&Path>, variable: Variable<'_>) -> Result<BackupSource> {
     let options = Overrides::<GatewayOptions>::of_environment(config)
-        .context("an environment variable is not valid; `roadstead gateway --check-config` names it")?;
+        .context("an environment variable is invalid; run `roadstead gateway --check-config` to find out which")?;
     let GatewayOptions { cluster, pulls, .. } = options.merge()?;
     let storage = resolve_storage(&pulls.storage, variable)?;
     if storage.bucket.is_none() && cluster.shared_directory.is_none() {
         bail!(
-            "no bucket is configured; set --config to the configuration file of a gateway, or --snapshot to a snapshot file"
+            "no bucket is configured; set --config to a gateway's configuration file, or --snapshot to a snapshot \
+             file"
         );
     }
 
@@ -67,7 +68,7 @@ pub(crate) fn run(plan: Plan) -> Result<()> {
 
 async fn serve(plan: Plan, shutdown: CancellationToken) -> Result<()> {
     let Some(Started { gateway, pulls, admin, banner, directory }) = start::start(plan, &shutdown).await? else {
-        tracing::info!("ended while it waited for the nodes");
+        tracing::info!("stopped while waiting for the nodes");
         return Ok(());
     };
 

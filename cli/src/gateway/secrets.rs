@@ -17,8 +17,8 @@ pub(crate) fn key(environment: Option<&Secret>, file: Option<&Path>, default: Pa
     let path = file.map_or(default, Path::to_owned);
     let key = secret_key::read(&path, environment)?;
     let missing = format!(
-        "there is no secret key: all gateways of a cluster have the same one; create it once (openssl rand -hex 32), and set \
-         {SECRET_KEY_VARIABLE}, or write it to {} or to the file of --secret-key-file",
+        "there is no secret key; all gateways in a cluster must share one. Create it once (openssl rand -hex 32), \
+         then set {SECRET_KEY_VARIABLE}, or write it to {} or to the file that --secret-key-file names",
         path.display()
     );
     key.context(missing)
@@ -63,7 +63,7 @@ mod tests {
         assert!(missing.contains(&named.display().to_string()), "{missing}");
         std::fs::write(&named, "hunter2").unwrap();
         let wrong = key(None, Some(&named), default.clone()).unwrap_err().to_string();
-        assert!(wrong.contains("holds no secret key") && !wrong.contains("hunter2"), "{wrong}");
+        assert!(wrong.contains("does not contain a secret key") && !wrong.contains("hunter2"), "{wrong}");
         let environment = Secret::new(KEY);
         assert_eq!(key(Some(&environment), Some(&named), default).unwrap().origin, SECRET_KEY_VARIABLE);
     }

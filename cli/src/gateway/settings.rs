@@ -81,12 +81,12 @@ fn gateway_id(name: String) -> Result<GatewayId> {
     if is_plain_name(&name) {
         Ok(GatewayId(name))
     } else {
-        bail!("the gateway id `{name}` cannot be used; take 1 to 64 letters, digits, `-`, `_` and `.`")
+        bail!("the gateway ID `{name}` is invalid; use 1 to 64 letters, digits, `-`, `_` and `.`")
     }
 }
 
 fn region(name: &str) -> Result<RegionId> {
-    name.parse().map_err(|error| anyhow!("the region `{name}` cannot be used: {error}"))
+    name.parse().map_err(|error| anyhow!("the region `{name}` is invalid: {error}"))
 }
 
 fn validate_cluster_settings(settings: &Settings, cluster: &ClusterSettings) -> Result<()> {
@@ -95,7 +95,8 @@ fn validate_cluster_settings(settings: &Settings, cluster: &ClusterSettings) -> 
 
     if nodes.is_empty() {
         bail!(
-            "no node is configured; set --node HOST:PORT or `nodes` in [cluster], or use `roadstead serve`, which needs none"
+            "no node is configured; set --node HOST:PORT or `nodes` in [cluster], or use `roadstead serve`, which \
+             does not need nodes"
         );
     }
 
@@ -111,7 +112,8 @@ fn validate_cluster_settings(settings: &Settings, cluster: &ClusterSettings) -> 
         ),
         Some(address) if address.is_unspecified() => {
             bail!(
-                "--peer-address {address} is an unspecified address, to which other gateways cannot connect; set it to a specific one"
+                "--peer-address {address} is an unspecified address, which other gateways cannot connect to; use a \
+                 specific address"
             );
         }
         _ => {}
@@ -123,7 +125,8 @@ fn validate_cluster_settings(settings: &Settings, cluster: &ClusterSettings) -> 
              --shared-directory to a directory that all gateways share"
         ),
         (Some(_), Some(_)) => bail!(
-            "[storage] has a bucket and --shared-directory is set; blobs are stored in one of them, so remove the other"
+            "both a bucket in [storage] and --shared-directory are set; blobs can be stored in only one place, so \
+             remove one of them"
         ),
         _ => {}
     }

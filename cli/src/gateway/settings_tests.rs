@@ -37,8 +37,8 @@ fn the_example_is_the_defaults() {
 #[test]
 fn invalid_settings_are_refused_with_a_reason() {
     for (arguments, part) in [
-        (&["--gateway-id", "a b"][..], "the gateway id `a b` cannot be used"),
-        (&["--region", "EU"], "the region `EU` cannot be used"),
+        (&["--gateway-id", "a b"][..], "the gateway ID `a b` is invalid"),
+        (&["--region", "EU"], "the region `EU` is invalid"),
         (&["--peer-listen", "0.0.0.0:7100"], "set --peer-address HOST:PORT"),
         (&["--peer-address", "0.0.0.0:1"], "other gateways cannot connect"),
         (&["--peer-listen", "127.0.0.1:8080"], "--peer-listen and --listen are both"),
@@ -52,7 +52,7 @@ fn invalid_settings_are_refused_with_a_reason() {
     for (arguments, file, part) in [
         (&MINIMUM[2..], "", "no node is configured"),
         (&MINIMUM[..2], "", "no bucket is configured"),
-        (&MINIMUM[..], "[storage.s3]\nbucket = 'b'", "[storage] has a bucket and --shared-directory is set"),
+        (&MINIMUM[..], "[storage.s3]\nbucket = 'b'", "both a bucket in [storage] and --shared-directory are set"),
         (&MINIMUM[..], "[cluster]\nnodes = ['here']", "line 2: `here` is not HOST:PORT"),
     ] {
         let error = resolved(arguments, file).unwrap_err().to_string();
@@ -65,6 +65,6 @@ fn insecure_allows_connections_without_tls() {
     let addresses =
         ["--node", "node.example:7000", "--peer-listen", "0.0.0.0:7100", "--peer-address", "gw-a.example:7100"];
     let open = |insecure: &str| resolved(&[&MINIMUM[..], &addresses, &[insecure]].concat(), "");
-    assert!(open("--insecure=false").unwrap_err().to_string().contains("there is no TLS"));
+    assert!(open("--insecure=false").unwrap_err().to_string().contains("TLS is not configured"));
     assert!(open("--insecure").is_ok());
 }

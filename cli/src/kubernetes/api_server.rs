@@ -28,13 +28,13 @@ pub(super) enum Resource {
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ApiServerError {
-    #[error("{0} is not set; this command runs in a pod")]
+    #[error("{0} is not set; this command must run in a pod")]
     Variable(&'static str),
-    #[error("cannot read {}; this command runs in a pod with the token of a service account", path.display())]
+    #[error("cannot read {}; this command must run in a pod with a service account token", path.display())]
     Account { path: PathBuf, source: std::io::Error },
-    #[error("the certificate authority of the Kubernetes API cannot be used")]
+    #[error("the Kubernetes API's CA certificate is invalid")]
     Authority(#[from] PemError),
-    #[error("the Kubernetes API does not respond")]
+    #[error("the Kubernetes API is not responding")]
     Request(#[from] reqwest::Error),
     #[error("the Kubernetes API responded with {status}: {message}")]
     Response { status: StatusCode, message: String },

@@ -19,8 +19,10 @@ struct Request {
 }
 
 pub(super) fn respond(input: impl Read) -> Result<Value> {
-    let Request { image, service_account_token } = serde_json::from_reader(input)
-        .context("standard input has no CredentialProviderRequest; the kubelet runs this command")?;
+    let Request { image, service_account_token } = serde_json::from_reader(input).context(
+        "standard input does not contain a CredentialProviderRequest; this command is meant to be run by the \
+         kubelet",
+    )?;
     if service_account_token.is_empty() {
         bail!("the kubelet sent no token; set `tokenAttributes` for this provider, which needs Kubernetes 1.34");
     }

@@ -14,15 +14,15 @@ The kubelet runs `credential-provider`. The other commands belong to the Helm ch
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
-    /// Answer the kubelet as its credential provider: the password is the token of the pod's service account
+    /// Act as the kubelet's credential provider, using the pod's service account token as the password
     CredentialProvider,
-    /// Create the missing Secrets of a release, replace its stuck pods, and make its nodes members of the cluster
+    /// Create a release's missing Secrets, replace its stuck pods, and add its nodes to the cluster
     #[command(hide = true)]
     Setup(Setup),
     /// Fail if nodes that a release is about to stop are still members of the cluster
     #[command(hide = true)]
     Check(Check),
-    /// Write containerd's hosts.toml for some registries, and remove it at SIGTERM
+    /// Write containerd's hosts.toml for the given registries, and remove it on SIGTERM
     #[command(hide = true)]
     Mirror(Mirror),
 }
@@ -33,23 +33,23 @@ pub(crate) struct Setup {
     #[arg(long, value_name = "SECRET")]
     pub(crate) keys: Option<String>,
 
-    /// The Secret to create for a certificate authority, which then issues the certificates of nodes and gateways
+    /// The Secret to create for a CA, which then issues the node and gateway certificates
     #[arg(long, value_name = "SECRET")]
     pub(crate) authority: Option<String>,
 
-    /// The Secret with the certificate of the nodes
+    /// The Secret that holds the nodes' certificate
     #[arg(long, value_name = "SECRET")]
     pub(crate) node_certificate: String,
 
-    /// The Secret with the certificate of the gateways
+    /// The Secret that holds the gateways' certificate
     #[arg(long, value_name = "SECRET")]
     pub(crate) gateway_certificate: String,
 
-    /// The StatefulSet of the nodes
+    /// The nodes' StatefulSet
     #[arg(long, value_name = "NAME")]
     pub(crate) stateful_set: String,
 
-    /// A voter to call. If none is in a cluster, the first one initializes it. Can be repeated
+    /// A voter to connect to; can be repeated. If none is in a cluster yet, the first one initializes it
     #[arg(long = "node", value_name = "HOST:PORT", required = true)]
     pub(crate) nodes: Vec<HostPort>,
 
@@ -64,7 +64,7 @@ pub(crate) struct Setup {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Check {
-    /// The highest number of a node that keeps running
+    /// The highest node ID that keeps running
     #[arg(long, value_name = "NUMBER")]
     pub(crate) replicas: u64,
 
@@ -72,11 +72,11 @@ pub(crate) struct Check {
     #[arg(long = "node", value_name = "NUMBER=HOST:PORT")]
     pub(crate) nodes: Vec<Member>,
 
-    /// The StatefulSet of the nodes, for the advice
+    /// The nodes' StatefulSet, used in error messages
     #[arg(long, value_name = "NAME")]
     pub(crate) stateful_set: String,
 
-    /// Its namespace, for the advice
+    /// The StatefulSet's namespace, used in error messages
     #[arg(long, value_name = "NAME")]
     pub(crate) namespace: String,
 
@@ -86,7 +86,8 @@ pub(crate) struct Check {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Mirror {
-    /// The address of a virtual registry. The name of a Service is resolved, because machines do not use the cluster's DNS
+    /// The address of a virtual registry. A Service name is resolved first, because machines do not use the cluster's
+    /// DNS
     #[arg(long, value_name = "URL")]
     pub(crate) url: reqwest::Url,
 
@@ -94,7 +95,7 @@ pub(crate) struct Mirror {
     #[arg(long, value_name = "DIRECTORY")]
     pub(crate) directory: PathBuf,
 
-    /// Registries as in image names, such as docker.io
+    /// Registry hosts as they appear in image names, such as docker.io
     #[arg(value_name = "REGISTRY")]
     pub(crate) registries: Vec<String>,
 }

@@ -24,7 +24,7 @@ pub(super) async fn add_missing(identity: &Identity, flags: &Setup) -> Result<()
             progress(format_args!("initialized the cluster on {first}"));
             (admin, StatusResponse::default())
         }
-        (None, _) => bail!("the nodes to join are in no cluster yet"),
+        (None, _) => bail!("the nodes to join are not in a cluster yet"),
     };
 
     // Existing members are skipped. Adding a voter again changes nothing, but the call fails while that node is down.
@@ -45,7 +45,8 @@ pub(super) async fn check_removed(identity: Option<Identity>, flags: &Check) -> 
     let pods: Vec<&Member> = nodes.iter().filter(|node| node.address.to_string().to_socket_addrs().is_ok()).collect();
     if pods.is_empty() && ("kubernetes.default.svc", 443).to_socket_addrs().is_err() {
         bail!(
-            "the members cannot be found, because this pod resolves no names; repair that, or repeat the change with --no-hooks"
+            "cannot find the members, because DNS does not work in this pod; fix that, or repeat the change with \
+             --no-hooks"
         );
     }
 
@@ -60,7 +61,7 @@ pub(super) async fn check_removed(identity: Option<Identity>, flags: &Check) -> 
         }
         // An unreachable cluster does not block a change that stops no pod, because that change may be what repairs the
         // cluster.
-        Err(_) => return Ok("The cluster does not respond, but no pod is stopped.\n"),
+        Err(_) => return Ok("The cluster is not responding, but this change stops no pods.\n"),
     };
 
     let is_stopped_member = |number: &u64| number > replicas && status.nodes.iter().any(|node| node.node == *number);
@@ -74,21 +75,21 @@ pub(super) async fn check_removed(identity: Option<Identity>, flags: &Check) -> 
     if !removals.is_empty() {
         // The message is a single line, because Helm 4 prints line breaks as escape sequences.
         bail!(
-            "this change would stop nodes that are still members, and the cluster could lose its quorum; first remove them: {}; then \
-             repeat the change; then delete their volumes: `{deletion}`. Helm keeps a refused rollback pending: to give it up, roll \
-             back to the deployed revision",
+            "this change would stop nodes that are still members, and the cluster could lose its quorum; first \
+             remove them: {}; then repeat the change, and delete their volumes: `{deletion}`. Helm keeps a refused \
+             rollback pending; to abandon it, roll back to the deployed revision",
             removals.join(", ")
         );
     }
 
     if let Some(node) = blocking_voter(&status) {
         bail!(
-            "node {node} does not answer, so the restart of another one would lose the quorum; first repair or replace it. If this change is \
-             the repair, or restarts no node, repeat it with --no-hooks"
+            "node {node} is not responding, so restarting another node would lose the quorum; repair or replace it \
+             first. If this change is the repair, or restarts no nodes, repeat it with --no-hooks"
         );
     }
 
-    Ok("No member is stopped.\n")
+    Ok("This change stops no members.\n")
 }
 
 /// Returns a raft voter that is down, if a rolling restart of the pods would lose the quorum because of it.

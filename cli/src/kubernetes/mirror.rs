@@ -49,7 +49,8 @@ fn write_hosts_files(directory: &Path, registries: &[String], url: &Url) -> Resu
     let path = |registry: &String| directory.join(registry).join(FILE);
     if let Some(registry) = registries.iter().find(|registry| path(registry).exists() && !is_own(&path(registry))) {
         bail!(
-            "the machine has a hosts.toml of its own for {registry}; remove it, or remove {registry} from machines.mirrors"
+            "the machine already has its own hosts.toml for {registry}; remove it, or remove {registry} from \
+             machines.mirrors"
         );
     }
 
@@ -110,7 +111,7 @@ mod tests {
         replace(&directory.join("quay.io"), "server = 'https://other.example'").unwrap();
 
         mirror("docker.io").unwrap();
-        assert!(mirror("quay.io").unwrap_err().to_string().contains("has a hosts.toml of its own for quay.io"));
+        assert!(mirror("quay.io").unwrap_err().to_string().contains("has its own hosts.toml for quay.io"));
         mirror("ghcr.io").unwrap();
         let exist = || ["docker.io", "ghcr.io", "quay.io"].map(|registry| directory.join(registry).exists());
         assert_eq!(exist(), [false, true, true]);

@@ -25,7 +25,7 @@ pub(super) async fn create_missing(api: &ApiServer, flags: &Setup) -> Result<()>
     if let Some(name) = &flags.keys
         && api.get(Resource::Secret, name).await?.is_none()
     {
-        let random = || crate::random::hex(32).context("the operating system provides no random numbers");
+        let random = || crate::random::hex(32).context("the operating system's random number generator failed");
         let keys = json!({"secret-key": random()?, "admin-token": random()?, "metrics-token": random()?});
         create(api, name, "Opaque", &keys).await?;
     }
@@ -48,8 +48,8 @@ pub(super) async fn create_missing(api: &ApiServer, flags: &Setup) -> Result<()>
             && secret_value(&secret, "ca.crt")? != ca
         {
             bail!(
-                "the Secret {name} is missing, and {other} is from another authority than that in {authority_name}; delete {other} too, \
-                 and restart all pods"
+                "the Secret {name} is missing, and {other} was issued by a different CA than the one in \
+                 {authority_name}; delete {other} too, and restart all pods"
             );
         }
 
@@ -69,7 +69,7 @@ pub(super) async fn identity(api: &ApiServer, name: &str) -> Result<Identity> {
         certificate: secret_value(&secret, "tls.crt")?,
         key: Secret::new(secret_value(&secret, "tls.key")?),
     })
-    .context("the certificate of the nodes cannot be used")
+    .context("the nodes' certificate is invalid")
 }
 
 /// Returns the Secret with the certificate authority, and creates it if it is missing. It is stored before any

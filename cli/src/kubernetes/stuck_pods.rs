@@ -26,12 +26,13 @@ pub(super) async fn replace(api: &ApiServer, stateful_set: &str, members: &[Memb
     }
 
     let stuck = stuck(&pods, &set["status"]["updateRevision"]).context(format!(
-        "no pod of the StatefulSet {stateful_set} runs with the current specification; see `kubectl describe pods`"
+        "no pod in the StatefulSet {stateful_set} is running with the current specification; see `kubectl describe \
+         pods`"
     ))?;
     for pod in stuck {
         let name = pod["metadata"]["name"].as_str().unwrap_or_default();
         api.delete(Resource::Pod, name, pod).await?;
-        progress(format_args!("deleted the pod {name}, which had an earlier specification and did not run"));
+        progress(format_args!("deleted the pod {name}, which had an outdated specification and was not running"));
     }
     Ok(())
 }

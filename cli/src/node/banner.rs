@@ -39,9 +39,9 @@ impl fmt::Display for Banner {
 
         if cluster.is_none() {
             let address = shell_word(address);
-            writeln!(f, "\nIt waits to be a member. Found a cluster with it:\n")?;
+            writeln!(f, "\nThis node is not in a cluster yet. To create a new cluster with it, run:\n")?;
             writeln!(f, "  roadstead cluster init --node {address}")?;
-            writeln!(f, "\nor add it to one, by any of its nodes:\n")?;
+            writeln!(f, "\nTo add it to an existing cluster, run this against any member:\n")?;
             writeln!(f, "  roadstead cluster add --node HOST:PORT --id {node} --address {address}")?;
         }
         writeln!(f)

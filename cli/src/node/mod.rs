@@ -99,7 +99,7 @@ async fn serve(settings: Settings, shutdown: CancellationToken) -> Result<()> {
             std::future::pending::<()>().await;
         };
         tokio::select! {
-            served = &mut serving => served.context("nodes and gateways cannot be served"),
+            served = &mut serving => served.context("cannot serve nodes and gateways"),
             () = ending => Ok(()),
             reason = node.stopped() => {
                 shutdown.cancel();

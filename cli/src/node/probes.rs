@@ -42,7 +42,8 @@ impl Probes {
         let status = self.node.status();
         if status.role == Role::Waiting {
             return Err(
-                "in no cluster yet: `roadstead cluster init` founds one, `roadstead cluster add` adds this node to one",
+                "not in a cluster yet: create one with `roadstead cluster init`, or add this node to one with \
+                 `roadstead cluster add`",
             );
         }
         if status.is_disk_full {
@@ -55,7 +56,7 @@ impl Probes {
         // The zero timeout polls the future once, because a probe must not wait until the node is ready.
         match tokio::time::timeout(Duration::ZERO, self.node.ready()).await {
             Ok(Ok(())) => Ok(()),
-            Ok(Err(_)) => Err("stopped; the log says why"),
+            Ok(Err(_)) => Err("stopped; see the log for the cause"),
             Err(_) => Err("catching up"),
         }
     }
@@ -76,7 +77,7 @@ impl RequestHandler for Probes {
                 Err(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {why}\n")).into_response(),
             },
             "/metrics" => self.metrics(&request.head, request.client).await,
-            _ => (StatusCode::NOT_FOUND, "here are /livez, /readyz and /metrics\n").into_response(),
+            _ => (StatusCode::NOT_FOUND, "available endpoints: /livez, /readyz and /metrics\n").into_response(),
         }
     }
 }
@@ -84,9 +85,9 @@ impl RequestHandler for Probes {
 // Prometheus gauges with the raft status of this node. They are updated for each scrape.
 roadstead_base::metrics_table!(Gauges {
     ready: Gauge("roadstead_node_ready", "Whether this node answers by the state of its cluster"),
-    leads: Gauge("roadstead_node_leads", "Whether this node leads"),
+    leads: Gauge("roadstead_node_leads", "Whether this node is the leader"),
     has_leader: Gauge("roadstead_node_has_leader", "Whether this node knows of a leader"),
-    voters: Gauge("roadstead_node_voters", "Voters of the cluster, as this node knows them"),
+    voters: Gauge("roadstead_node_voters", "Number of voters in the cluster, as seen by this node"),
     term: Gauge("roadstead_node_term", "Raft term"),
     committed: Gauge("roadstead_node_committed_index", "Last entry that is known to be committed"),
     applied: Gauge("roadstead_node_applied_index", "Last entry that was applied"),

@@ -22,7 +22,7 @@ use crate::settings::{metrics_token, write_options};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, clap::Args)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct NodeOptions {
-    /// Number of this node in the cluster, from 1. Required. Never reuse the number of a removed node
+    /// This node's ID in the cluster, starting at 1. Required. Never reuse the ID of a removed node
     #[arg(long, value_name = "NUMBER")]
     pub(crate) node_id: u64,
 
@@ -42,12 +42,12 @@ pub(crate) struct NodeOptions {
     #[arg(long, value_name = "IP:PORT", value_parser = listen_address)]
     pub(crate) admin_listen: SocketAddr,
 
-    /// Certificate (PEM) of that listener, followed by its intermediate certificates. Without it, it uses plain HTTP. Changed
-    /// files are used without a restart
+    /// Certificate chain (PEM) for the admin listener, which otherwise uses plain HTTP. Reloaded automatically when the
+    /// file changes
     #[arg(long, value_name = "FILE")]
     pub(crate) tls_certificate: Option<PathBuf>,
 
-    /// Private key (PEM) of that certificate
+    /// Private key (PEM) for that certificate
     #[arg(long, value_name = "FILE")]
     pub(crate) tls_key: Option<PathBuf>,
 
@@ -55,7 +55,7 @@ pub(crate) struct NodeOptions {
     #[arg(long, value_name = "FILE")]
     pub(crate) metrics_token_file: Option<PathBuf>,
 
-    /// Allow connections between machines without TLS. Every machine that reaches this node can then change everything
+    /// Allow connections between machines without TLS. Any machine that can reach this node then has full control
     #[arg(long, value_name = "BOOL", action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) insecure: bool,
 
@@ -111,7 +111,7 @@ pub(crate) fn resolve(options: NodeOptions) -> Result<Settings> {
 
     let NodeOptions { node_id, data_dir, listen, address, admin_listen, insecure, .. } = &options;
     if *node_id == 0 {
-        bail!("this node has no number; set --node-id to a unique one for each node of the cluster: 1, 2, 3");
+        bail!("this node has no ID; set --node-id to a number that is unique in the cluster, such as 1, 2 or 3");
     }
     if data_dir.as_os_str().is_empty() {
         bail!("--data-dir is empty; set it to the directory for all data");
@@ -127,13 +127,14 @@ pub(crate) fn resolve(options: NodeOptions) -> Result<Settings> {
             "--listen {listen} is an unspecified address; set --address HOST:PORT to the address at which other nodes reach this one"
         ),
         Some(address) if address.is_unspecified() => bail!(
-            "--address {address} is an unspecified address, to which other nodes cannot connect; set it to a specific one"
+            "--address {address} is an unspecified address, which other nodes cannot connect to; use a specific \
+             address"
         ),
         _ => {}
     }
 
     if identity.is_none() && !listen.ip().to_canonical().is_loopback() && !insecure {
-        bail!("--listen {listen} is no loopback address, and {NO_TLS}");
+        bail!("--listen {listen} is not a loopback address, and {NO_TLS}");
     }
 
     Ok(Settings { options, identity, certificate, metrics_token })
@@ -174,11 +175,11 @@ mod tests {
     #[test]
     fn invalid_settings_are_refused_with_a_reason() {
         for (arguments, part) in [
-            (&["--node-id", "0"][..], "has no number"),
+            (&["--node-id", "0"][..], "has no ID"),
             (&["--admin-listen", "127.0.0.1:7000"], "--listen and --admin-listen are both"),
             (&["--listen", "0.0.0.0:7000"], "set --address HOST:PORT"),
             (&["--address", "[::]:7000"], "other nodes cannot connect"),
-            (&["--listen", "10.0.0.1:7000"], "is no loopback address, and there is no TLS"),
+            (&["--listen", "10.0.0.1:7000"], "is not a loopback address, and TLS is not configured"),
         ] {
             let error = resolved(arguments, if arguments[0] == "--node-id" { "" } else { "node_id = 1" });
             let error = error.unwrap_err().to_string();

@@ -1,15 +1,15 @@
 //! The prose that `roadstead serve --help` prints before and after the list of options.
 
 pub(crate) const LONG_ABOUT: &str = "\
-Serve pulls: gateway, metadata and blobs in one process.
+Run a standalone server, with the gateway, metadata and storage in one process.
 
-The first start creates group `default` (1) and registry 1 with the upstreams of --upstream or [[upstream]], or with Docker Hub,
-MCR, Quay, GHCR and registry.k8s.io. After that, the stored configuration applies: if later starts configure other upstreams, Roadstead prints a warning
-and ignores them.
+The first start creates group `default` (1) and registry 1 with the upstreams from --upstream or [[upstream]], or
+with Docker Hub, MCR, Quay, GHCR and registry.k8s.io. After that, the stored configuration applies: if you later
+start with different upstreams, Roadstead prints a warning and ignores them.
 
-Clients pull from <listen>/all/<image>. If --listen is a loopback address, pulls need no token.
-On other addresses, and with --public-url or --trusted-proxy, they need a token. Create one with `roadstead token create`,
-and run `docker login` with any user name and the token as the password.";
+Clients pull from <listen>/all/<image>. If --listen is a loopback address, pulls need no token. On other addresses,
+and with --public-url or --trusted-proxy, they need a token. Create one with `roadstead token create`, and run
+`docker login` with any user name and the token as the password.";
 
 pub(crate) const AFTER_LONG_HELP: &str = "\
 Environment:
@@ -22,16 +22,16 @@ Files in the data directory:
   node/        metadata: raft log and state
   blobs/       stored blobs, by digest
   cache/       copies of blobs in the bucket; may be deleted at any time
-  spool/       downloads that are not in the bucket yet; may be deleted while no process runs
-  audit/       audit records of the last minute
+  spool/       downloads that are not in the bucket yet; may be deleted while the server is stopped
+  audit/       audit records from the last minute
   admin-token  admin token (mode 0600)
   secret-key   key that encrypts upstream passwords (mode 0600); keep a copy elsewhere
   gateway-id   name of this gateway
   lock         locked while a process uses the directory
 
 Signals:
-  The first SIGTERM or SIGINT starts a graceful shutdown: no new pulls, running ones may end (drain_timeout), exit code 0. The
-  second one ends the process at once.
+  The first SIGTERM or SIGINT starts a graceful shutdown: new pulls are refused, running pulls may
+  finish (drain_timeout), and the exit code is 0. A second signal exits immediately.
 
 Examples:
   roadstead serve

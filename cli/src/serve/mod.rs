@@ -69,7 +69,7 @@ async fn serve(plan: Plan, shutdown: CancellationToken) -> Result<()> {
                 shutdown.cancel();
                 serving.await;
                 Err(anyhow!(
-                    "the metadata node stopped: {reason}; check the disk that the data directory is on, then start again"
+                    "the metadata node stopped: {reason}; check the disk that holds the data directory, then restart"
                 ))
             }
         }

@@ -77,7 +77,7 @@ pub(crate) async fn start(plan: Plan, listeners: &Listeners, stop: &Cancellation
 
     if node.status().voters.iter().any(|voter| *voter != id) {
         bail!(
-            "{} belongs to a cluster of several nodes; start `roadstead node` and `roadstead gateway`, and disable `serve`",
+            "{} belongs to a multi-node cluster; run `roadstead node` and `roadstead gateway` instead of `serve`",
             directory.node().display()
         );
     }

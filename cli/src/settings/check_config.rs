@@ -45,16 +45,16 @@ fn deviations(settings: &Settings) -> Vec<String> {
     }
     if !is_loopback(*listen) && trusted_proxies.is_empty() && settings.certificate.is_none() {
         deviations.push(format!(
-                "clients connect to {listen} without TLS, and their tokens can be intercepted: set --tls-certificate and --tls-key, or \
-                 use a proxy with TLS, and add it to trusted_proxies"
-            ));
+            "clients connect to {listen} without TLS, so their tokens can be intercepted: set --tls-certificate \
+             and --tls-key, or use a TLS proxy and add it to trusted_proxies"
+        ));
     }
 
     if settings.public_url.as_ref().is_some_and(|url| url.as_str().starts_with("http:")) {
-        deviations.push("public_url is not https: the tokens of clients can be intercepted".to_owned());
+        deviations.push("public_url is not https, so clients' tokens can be intercepted".to_owned());
     }
     if settings.oidc_client.as_ref().is_some_and(|client| client.issuer.as_str().starts_with("http:")) {
-        deviations.push("the issuer of [oidc] is not https: sign-ins can be intercepted and forged".to_owned());
+        deviations.push("the issuer in [oidc] is not https, so sign-ins can be intercepted and forged".to_owned());
     }
 
     if !is_loopback(*admin_listen) && settings.metrics_token.is_none() {
@@ -78,9 +78,7 @@ fn deviations(settings: &Settings) -> Vec<String> {
     })));
 
     for network in settings.transport.network.opened().iter().filter(|network| network.prefix_len() < 8) {
-        deviations.push(format!(
-            "allow_upstream_networks contains {network}, which is more than the addresses of registries"
-        ));
+        deviations.push(format!("allow_upstream_networks contains {network}, which is broader than registries need"));
     }
 
     deviations

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, clap::Args)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct ClusterOptions {
-    /// Address of a node, or a DNS name of several nodes. May be repeated
+    /// Address of a node, or a DNS name that resolves to several nodes. Can be repeated
     #[arg(long = "node", value_name = "HOST:PORT", value_delimiter = ',')]
     pub(crate) nodes: Vec<HostPort>,
 
@@ -23,7 +23,7 @@ pub(crate) struct ClusterOptions {
     #[arg(long, value_name = "NAME")]
     pub(crate) region: String,
 
-    /// Listen address for other gateways, which follow the downloads of this one [default: 127.0.0.1:7100]
+    /// Listen address for other gateways, which share this gateway's downloads [default: 127.0.0.1:7100]
     #[arg(long, value_name = "IP:PORT", value_parser = listen_address)]
     pub(crate) peer_listen: SocketAddr,
 
@@ -31,7 +31,8 @@ pub(crate) struct ClusterOptions {
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) peer_address: Option<HostPort>,
 
-    /// Directory for blobs that all gateways share, instead of a bucket: on a network file system, or on one machine
+    /// Directory that all gateways share for blobs, instead of a bucket; on a network file system, or local if they run
+    /// on one machine
     #[arg(long, value_name = "DIRECTORY")]
     pub(crate) shared_directory: Option<PathBuf>,
 
@@ -43,7 +44,7 @@ pub(crate) struct ClusterOptions {
     #[arg(long, value_name = "FILE")]
     pub(crate) admin_token_file: Option<PathBuf>,
 
-    /// Allow connections between machines without TLS. Every machine that reaches a node can then change everything
+    /// Allow connections between machines without TLS. Any machine that can reach a node then has full control
     #[arg(long, value_name = "BOOL", action = ArgAction::Set, num_args = 0..=1, require_equals = true,
         default_missing_value = "true")]
     pub(crate) insecure: bool,

@@ -14,19 +14,20 @@ use super::storage_options::is_default;
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, clap::Args)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct OidcOptions {
-    /// Issuer of the OpenID Connect provider at which people sign in, such as `https://gitlab.example.com`
+    /// Issuer URL of the OpenID Connect provider that people sign in with, such as `https://gitlab.example.com`
     #[arg(id = "oidc-issuer", long, value_name = "URL")]
     issuer: Option<String>,
-    /// Client id at that provider. The claim rules of the identity provider with this issuer and this audience decide on access
+    /// Client ID at that provider. Access is decided by the claim rules of the identity provider with this issuer and
+    /// audience
     #[arg(id = "oidc-client-id", long, value_name = "ID")]
     client_id: Option<String>,
-    /// File with the client secret; none for a public client
+    /// File with the client secret; omit for a public client
     #[arg(id = "oidc-client-secret-file", long, value_name = "FILE")]
     client_secret_file: Option<PathBuf>,
     /// Environment variable with the client secret
     #[arg(id = "oidc-client-secret-env", long, value_name = "VARIABLE")]
     client_secret_env: Option<String>,
-    /// Scope to request besides `openid`, `profile` and `email`, such as `groups`. May be repeated
+    /// Scope to request in addition to `openid`, `profile` and `email`, such as `groups`. Can be repeated
     #[arg(id = "oidc-scopes", long = "oidc-scope", value_name = "SCOPE", value_delimiter = ',')]
     scopes: Vec<String>,
     /// A secret that is written directly in the file. It is parsed only to reject it with a better message than
@@ -56,9 +57,9 @@ impl OidcOptions {
             env: self.client_secret_env.as_deref(),
         };
 
-        let issuer = issuer
-            .parse()
-            .map_err(|error| anyhow!("the issuer of [oidc] {error}; write it as the provider does in its ID tokens"))?;
+        let issuer = issuer.parse().map_err(|error| {
+            anyhow!("the issuer in [oidc] {error}; write it exactly as it appears in the provider's ID tokens")
+        })?;
         Ok(Some(OidcClient { issuer, id, secret: secret.read(variable)?, scopes: self.scopes.clone() }))
     }
 }

@@ -32,12 +32,12 @@ pub(crate) struct PullOptions {
     #[arg(long, value_name = "IP:PORT", value_parser = listen_address)]
     pub(crate) admin_listen: SocketAddr,
 
-    /// Certificate (PEM) of the HTTP listeners, followed by its intermediate certificates. Without it, they use plain HTTP. Changed
-    /// files are used without a restart
+    /// Certificate chain (PEM) for the HTTP listeners, which otherwise use plain HTTP. Reloaded automatically when the
+    /// file changes
     #[arg(long, value_name = "FILE")]
     pub(crate) tls_certificate: Option<PathBuf>,
 
-    /// Private key (PEM) of that certificate
+    /// Private key (PEM) for that certificate
     #[arg(long, value_name = "FILE")]
     pub(crate) tls_key: Option<PathBuf>,
 
@@ -53,42 +53,44 @@ pub(crate) struct PullOptions {
     #[arg(long, value_name = "FORMAT", value_enum)]
     pub(crate) log_format: LogFormat,
 
-    /// Registry for image names without a prefix, as Docker requests them from a mirror and containerd with `?ns=`; 0 for none
-    /// [default: 1]
+    /// ID of the registry that serves image names without a prefix, as sent by Docker to a mirror and by containerd
+    /// with `?ns=`; 0 for none [default: 1]
     #[arg(long, value_name = "NUMBER")]
     pub(crate) mirror_registry: u64,
 
-    /// URL at which clients reach this server, such as `https://images.example.com`. Clients are sent there for tokens. Required
-    /// behind a proxy that terminates TLS and is not a --trusted-proxy [default: the host of each request, over http]
+    /// URL at which clients reach this server and request tokens, such as `https://images.example.com`. Required behind
+    /// a proxy that terminates TLS and is not a --trusted-proxy [default: the host of each request, over http]
     #[arg(long, value_name = "URL")]
     pub(crate) public_url: Option<String>,
 
-    /// Network of proxies and load balancers in front of this server, such as `10.0.1.0/28` or `192.168.1.7`, without clients. May be repeated.
-    /// `X-Forwarded-For`, `-Proto` and `-Host` are trusted from these addresses only
+    /// Network of the proxies and load balancers in front of this server, such as `10.0.1.0/28` or `192.168.1.7`; it
+    /// must not contain clients. `X-Forwarded-For`, `-Proto` and `-Host` are trusted only from these addresses. Can be
+    /// repeated
     #[arg(long = "trusted-proxy", value_name = "CIDR", value_delimiter = ',')]
     pub(crate) trusted_proxies: Vec<Network>,
 
-    /// Whether pulls from all registries work without a token. If false, a registry can still allow that for itself [default: false;
-    /// for `serve`, true on this machine if --listen is a loopback address and neither --trusted-proxy nor --public-url is set]
+    /// Whether all registries allow pulls without a token. If false, individual registries can still allow them
+    /// [default: false; for `serve`, true on this machine if --listen is a loopback address and neither --trusted-proxy
+    /// nor --public-url is set]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub(crate) anonymous_pull: Option<bool>,
 
-    /// File with certificate authorities (PEM) to trust for upstreams, besides those of the system
+    /// File with additional CA certificates (PEM) to trust for upstreams
     #[arg(long, value_name = "FILE")]
     pub(crate) upstream_ca: Option<PathBuf>,
 
-    /// Directory with the password files of upstreams. An admin can send any file below it to an upstream as its `auth_file`
-    /// [default: none, so that no file is read]
+    /// Directory that holds the password files for upstreams. An admin can send any file under it to an upstream as its
+    /// `auth_file` [default: none, so no files are read]
     #[arg(long, value_name = "DIRECTORY", hide_short_help = true)]
     pub(crate) auth_file_dir: Option<PathBuf>,
 
-    /// Network in which upstreams may have addresses besides public ones, such as `10.0.0.0/8` or `192.168.1.7`. May be repeated.
-    /// Also applies to redirects and token realms
+    /// Non-public network that upstreams may be in, such as `10.0.0.0/8` or `192.168.1.7`. Also applies to redirects
+    /// and token realms. Can be repeated
     #[arg(long = "allow-upstream-network", value_name = "CIDR", value_delimiter = ',')]
     pub(crate) allow_upstream_networks: Vec<Network>,
 
-    /// The TTL: how long a tag is served before its upstream is asked again, such as `30m`, `24h` or `7d`; 0 for ever. For upstreams
-    /// without a TTL of their own. Applies on the first start only [default: 24h]
+    /// Default TTL for upstreams: how long a tag is served before it is revalidated, such as `30m`, `24h` or `7d`; 0
+    /// never revalidates. Applies on the first start only [default: 24h]
     #[arg(long, value_name = "DURATION")]
     pub(crate) cache_validity: DurationText,
 
@@ -100,30 +102,31 @@ pub(crate) struct PullOptions {
     #[arg(long, value_name = "DURATION", hide_short_help = true)]
     pub(crate) drain_timeout: DurationText,
 
-    /// Free space to keep on the disk of the data directory. Below it, pulls work and nothing more is stored [default: 512MiB]
+    /// Free space to keep on the data directory's disk. Below this, pulls still work but nothing new is stored
+    /// [default: 512MiB]
     #[arg(long, value_name = "SIZE", hide_short_help = true)]
     pub(crate) min_free_space: SizeText,
 
-    /// Space that the stored images of this region may take, such as `200GB`. Above it, the least recently used images are deleted
-    /// [default: none for a bucket; a directory keeps its volume below 85 % full]
+    /// Maximum size of this region's stored images, such as `200GB`. Above it, the least recently used images are
+    /// evicted [default: unlimited for a bucket; a directory keeps its volume below 85 % full]
     #[arg(long, value_name = "SIZE")]
     pub(crate) storage_budget: Option<SizeText>,
 
-    /// Time between two backups of the metadata to the object store; 0s turns them off [default: 4h]
+    /// Interval between metadata backups to the object store; 0s turns them off [default: 4h]
     #[arg(long, value_name = "DURATION", hide_short_help = true)]
     pub(crate) backup_interval: DurationText,
 
-    /// Images that are not evicted while their group stays within its fair share of the storage budget, such as
-    /// `group platform/ci base/**` or `upstream docker-hub library/python:3.*`. Without an owner, those of the group `default`. May be
-    /// repeated
+    /// Images to protect from eviction while their group stays within its fair share of the storage budget, such as
+    /// `group platform/ci base/**` or `upstream docker-hub library/python:3.*`. A pattern without an owner applies to
+    /// the group `default`. Can be repeated
     #[arg(long = "protected-image", value_name = "IMAGE", value_delimiter = ',', hide_short_help = true)]
     pub(crate) protected_images: Vec<ProtectedImages>,
 
-    /// Memory for blobs that are pulled often [default: a quarter of the machine's memory, or of the container's limit]
+    /// Memory for frequently pulled blobs [default: a quarter of the machine's memory, or of the container's limit]
     #[arg(long, value_name = "SIZE", hide_short_help = true)]
     pub(crate) blob_memory: Option<SizeText>,
 
-    /// With a bucket: space in the data directory for copies of blobs; 0 for none [default: half of the free space]
+    /// Disk space for local copies of blobs from the bucket; 0 turns them off [default: half of the free space]
     #[arg(long, value_name = "SIZE", hide_short_help = true)]
     pub(crate) blob_disk: Option<SizeText>,
 
@@ -131,11 +134,12 @@ pub(crate) struct PullOptions {
     #[arg(long, value_name = "SIZE", hide_short_help = true)]
     pub(crate) manifest_memory: SizeText,
 
-    /// Number of blobs that are downloaded concurrently before a client requests them; at most 32, 0 for none [default: 4]
+    /// Number of blobs to prefetch concurrently, before a client requests them; at most 32, and 0 turns prefetching off
+    /// [default: 4]
     #[arg(long, value_name = "NUMBER", hide_short_help = true)]
     pub(crate) prefetch: usize,
 
-    /// Whether slow downloads continue by several connections [default: true]
+    /// Whether to speed up slow downloads with parallel connections [default: true]
     #[arg(long, value_name = "BOOL", action = clap::ArgAction::Set, hide_short_help = true)]
     pub(crate) parallel_ranges: bool,
 
@@ -155,12 +159,13 @@ pub(crate) struct PullOptions {
     #[arg(long, value_name = "NUMBER", hide_short_help = true)]
     pub(crate) entries_per_group: u64,
 
-    /// Maximum number of concurrent requests of a client: an account, or an address without one [default: 10000]
+    /// Maximum number of concurrent requests per account, or per address for anonymous clients [default: 10000]
     #[arg(long, value_name = "NUMBER", hide_short_help = true)]
     pub(crate) requests_per_client: usize,
 
-    /// Upstream, such as `quay=https://quay.io`. May be repeated; they are asked in this order. Replaces the `[[upstream]]` list of
-    /// the configuration file. Applies on the first start only [default: Docker Hub, MCR, Quay, GHCR and registry.k8s.io]
+    /// An upstream, such as `quay=https://quay.io`. Can be repeated, in lookup order. Replaces the `[[upstream]]` list
+    /// in the configuration file. Applies on the first start only [default: Docker Hub, MCR, Quay, GHCR and
+    /// registry.k8s.io]
     #[arg(long = "upstream", value_name = "NAME=URL")]
     #[serde(rename = "upstream")]
     pub(crate) upstreams: Vec<UpstreamTable>,

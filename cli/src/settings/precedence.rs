@@ -21,7 +21,7 @@ struct ConfigurationFile {
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
 
-    /// Validate the settings and the files that they name, print them, and exit
+    /// Validate the settings and the files that they refer to, print the settings, and exit
     #[arg(long)]
     check_config: bool,
 }

@@ -45,8 +45,8 @@ impl SecretReference<'_> {
         let Self { table, key, .. } = self;
         if self.is_in_configuration {
             bail!(
-                "{table} has its {key} in the configuration file; keep it in a file or an environment variable, \
-                 and set `{key}_file` or `{key}_env`"
+                "the {key} of {table} must not be written in the configuration file; keep it in a separate file or \
+                 an environment variable, and set `{key}_file` or `{key}_env`"
             );
         }
 

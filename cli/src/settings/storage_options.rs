@@ -56,25 +56,26 @@ pub(crate) struct S3Options {
     /// Name of the bucket
     #[arg(id = "storage-s3-bucket", long, value_name = "NAME")]
     pub(crate) bucket: Option<String>,
-    /// Prefix of all object names
+    /// Prefix for all object names
     #[arg(id = "storage-s3-prefix", long, value_name = "PREFIX")]
     pub(crate) prefix: Option<String>,
     /// Region of the bucket
     #[arg(id = "storage-s3-region", long, value_name = "NAME")]
     pub(crate) region: Option<String>,
-    /// URL of the service, if it is not Amazon's
+    /// Endpoint URL, for services other than Amazon S3
     #[arg(id = "storage-s3-endpoint", long, value_name = "URL")]
     pub(crate) endpoint: Option<String>,
-    /// Whether requests have the bucket in the path instead of the host name [default: true with an endpoint]
+    /// Whether to use path-style URLs, with the bucket in the path instead of the host name [default: true with an
+    /// endpoint]
     #[arg(id = "storage-s3-path-style", long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub(crate) path_style: Option<bool>,
-    /// Whether the endpoint may be without TLS
+    /// Whether to allow an endpoint without TLS
     #[arg(id = "storage-s3-allow-http", long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub(crate) allow_http: Option<bool>,
-    /// File with certificate authorities (PEM) to trust besides those of the system
+    /// File with additional CA certificates (PEM) to trust
     #[arg(id = "storage-s3-ca", long, value_name = "FILE")]
     pub(crate) ca: Option<PathBuf>,
-    /// Access key id [default: the credentials that Amazon's own tools would use]
+    /// Access key ID [default: the standard AWS credential chain]
     #[arg(id = "storage-s3-access-key-id", long, value_name = "ID")]
     pub(crate) access_key_id: Option<String>,
     /// File with the secret access key
@@ -97,19 +98,19 @@ pub(crate) struct GcsOptions {
     /// Name of the bucket
     #[arg(id = "storage-gcs-bucket", long, value_name = "NAME")]
     pub(crate) bucket: Option<String>,
-    /// Prefix of all object names
+    /// Prefix for all object names
     #[arg(id = "storage-gcs-prefix", long, value_name = "PREFIX")]
     pub(crate) prefix: Option<String>,
-    /// URL of the service
+    /// Endpoint URL
     #[arg(id = "storage-gcs-endpoint", long, value_name = "URL")]
     pub(crate) endpoint: Option<String>,
-    /// Whether the endpoint may be without TLS
+    /// Whether to allow an endpoint without TLS
     #[arg(id = "storage-gcs-allow-http", long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub(crate) allow_http: Option<bool>,
-    /// File with certificate authorities (PEM) to trust besides those of the system
+    /// File with additional CA certificates (PEM) to trust
     #[arg(id = "storage-gcs-ca", long, value_name = "FILE")]
     pub(crate) ca: Option<PathBuf>,
-    /// Key file of a service account [default: the application default credentials]
+    /// Service account key file [default: the application default credentials]
     #[arg(id = "storage-gcs-credentials-file", long, value_name = "FILE")]
     pub(crate) credentials_file: Option<PathBuf>,
 }
@@ -124,22 +125,22 @@ pub(crate) struct AzureOptions {
     /// Name of the container
     #[arg(id = "storage-azure-container", long, value_name = "NAME")]
     pub(crate) container: Option<String>,
-    /// Prefix of all object names
+    /// Prefix for all object names
     #[arg(id = "storage-azure-prefix", long, value_name = "PREFIX")]
     pub(crate) prefix: Option<String>,
-    /// URL of the service
+    /// Endpoint URL
     #[arg(id = "storage-azure-endpoint", long, value_name = "URL")]
     pub(crate) endpoint: Option<String>,
-    /// Whether the endpoint may be without TLS
+    /// Whether to allow an endpoint without TLS
     #[arg(id = "storage-azure-allow-http", long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub(crate) allow_http: Option<bool>,
-    /// File with certificate authorities (PEM) to trust besides those of the system
+    /// File with additional CA certificates (PEM) to trust
     #[arg(id = "storage-azure-ca", long, value_name = "FILE")]
     pub(crate) ca: Option<PathBuf>,
-    /// File with the key of the account [default: the managed identity]
+    /// File with the account key [default: the managed identity]
     #[arg(id = "storage-azure-account-key-file", long, value_name = "FILE")]
     pub(crate) account_key_file: Option<PathBuf>,
-    /// Environment variable with the key of the account
+    /// Environment variable with the account key
     #[arg(id = "storage-azure-account-key-env", long, value_name = "VARIABLE")]
     pub(crate) account_key_env: Option<String>,
     /// A secret that is written directly in the file. It is parsed only to reject it with a better message than
@@ -157,13 +158,13 @@ pub(crate) struct RedirectOptions {
     /// Whether clients are redirected to the bucket for large blobs [default: never]
     #[arg(id = "storage-redirect-mode", long, value_name = "MODE", value_enum)]
     pub(crate) mode: RedirectMode,
-    /// Network of clients that reach the bucket and may be redirected. May be repeated
+    /// Network whose clients can reach the bucket and may be redirected. Can be repeated
     #[arg(id = "storage-redirect-networks", long, value_name = "CIDR", value_delimiter = ',')]
     pub(crate) networks: Vec<Network>,
-    /// Minimum size of blobs for which clients are redirected [default: 16MiB]
+    /// Minimum blob size for redirects [default: 16MiB]
     #[arg(id = "storage-redirect-min-size", long, value_name = "SIZE")]
     pub(crate) min_size: SizeText,
-    /// How long the URL of a redirect is valid, from 10s to 24h [default: 5m]
+    /// How long a redirect URL is valid, from 10s to 24h [default: 5m]
     #[arg(id = "storage-redirect-expiry", long, value_name = "DURATION")]
     pub(crate) expiry: DurationText,
     /// URL of the bucket for clients, if it differs from the one that Roadstead uses

@@ -16,8 +16,9 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use serde::{Deserialize, Serialize};
 
 /// Why an address of the cluster that other machines can reach is refused, and what to do about it.
-pub(crate) const NO_TLS: &str = "there is no TLS: every client that connects to it could read and change \
-    everything; set --cluster-ca, --cluster-certificate and --cluster-key (`roadstead tls` creates the files), or --insecure in an isolated network";
+pub(crate) const NO_TLS: &str = "TLS is not configured, so any client that connects could read and change everything; \
+                                 set --cluster-ca, --cluster-certificate and --cluster-key (`roadstead tls` creates \
+                                 the files), or use --insecure in an isolated network";
 
 // Certificates between nodes, gateways and administrators. Either all three files are named or none. `[cluster_tls]` in
 // the configuration file.
@@ -25,15 +26,15 @@ pub(crate) const NO_TLS: &str = "there is no TLS: every client that connects to 
 #[derive(Debug, Default, Clone, PartialEq, Eq, Serialize, Deserialize, clap::Args)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct ClusterTlsOptions {
-    /// Certificate authority (PEM) of the nodes, gateways and administrators, as `roadstead tls init` creates it
+    /// CA certificate (PEM) for nodes, gateways and administrators, as created by `roadstead tls init`
     #[arg(id = "cluster-ca", long, value_name = "FILE")]
     pub(crate) ca: Option<PathBuf>,
 
-    /// Certificate (PEM) of this process, as `roadstead tls issue` creates it
+    /// This process's certificate (PEM), as created by `roadstead tls issue`
     #[arg(id = "cluster-certificate", long, value_name = "FILE")]
     pub(crate) certificate: Option<PathBuf>,
 
-    /// Private key (PEM) of that certificate
+    /// Private key (PEM) for that certificate
     #[arg(id = "cluster-key", long, value_name = "FILE")]
     pub(crate) key: Option<PathBuf>,
 }
@@ -66,8 +67,8 @@ impl ClusterTlsOptions {
         check_certificates("--cluster-certificate", &certificate, &pem.certificate)?;
         verify(&pem.authority, &pem.certificate, role).map_err(|reason| {
             anyhow!(
-                "the certificate {} does not prove the role {role}: {reason}; create one with: roadstead tls \
-                 issue --role {role}",
+                "the certificate {} is not valid for the role {role}: {reason}; create one with: roadstead tls issue \
+                 --role {role}",
                 certificate.display()
             )
         })?;
@@ -136,8 +137,8 @@ fn check_certificates(flag: &'static str, path: &Path, pem: &str) -> Result<()> 
 pub(crate) fn verify(authority: &str, certificate: &str, role: ProcessRole) -> Result<(), String> {
     let mut roots = RootCertStore::empty();
     for root in CertificateDer::pem_slice_iter(authority.as_bytes()) {
-        let root = root.map_err(|error| format!("the authority cannot be read: {error}"))?;
-        roots.add(root).map_err(|error| format!("the authority cannot be used: {error}"))?;
+        let root = root.map_err(|error| format!("the CA certificate cannot be read: {error}"))?;
+        roots.add(root).map_err(|error| format!("the CA certificate cannot be used: {error}"))?;
     }
 
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(certificate.as_bytes()).collect();
@@ -147,11 +148,11 @@ pub(crate) fn verify(authority: &str, certificate: &str, role: ProcessRole) -> R
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider)
         .build()
-        .map_err(|error| format!("the authority cannot be used: {error}"))?;
+        .map_err(|error| format!("the CA certificate cannot be used: {error}"))?;
     let name = ServerName::try_from(role.host()).expect("the names of roles are DNS names");
     verifier.verify_server_cert(leaf, between, &name, &[], UnixTime::now()).map(drop).map_err(|error| match error {
         rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer) => {
-            "the authority of --cluster-ca has not signed it".to_owned()
+            "it was not signed by the CA in --cluster-ca".to_owned()
         }
         other => other.to_string(),
     })

@@ -50,8 +50,8 @@ pub(crate) fn read(tables: &[ConnectionTable]) -> Result<Vec<OriginConnection>> 
         let host = table.host.parse().with_context(|| format!("host of [[upstream_connection]] number {number}"))?;
         if connections.iter().any(|other| other.host.overlaps(&host)) {
             bail!(
-                "two [[upstream_connection]] tables are for `{host}` (without a port, a table is for 443 and \
-                 80); merge them into one"
+                "two [[upstream_connection]] tables apply to `{host}` (a table without a port applies to ports 443 \
+                 and 80); merge them into one"
             );
         }
         connections.push(read_one(host, table)?);

@@ -41,7 +41,11 @@ pub(crate) fn resolve(
     variable: Variable<'_>,
 ) -> Result<Vec<InitialUpstream>> {
     if tables.len() > limits::UPSTREAMS_PER_REGISTRY {
-        bail!("{} upstreams are configured; a registry has at most {}", tables.len(), limits::UPSTREAMS_PER_REGISTRY);
+        bail!(
+            "{} upstreams are configured, but a registry can have at most {}",
+            tables.len(),
+            limits::UPSTREAMS_PER_REGISTRY
+        );
     }
 
     let mut upstreams: Vec<InitialUpstream> = Vec::new();
@@ -83,9 +87,7 @@ fn resolve_one(
     })?;
 
     if table.group.as_ref().is_some_and(|group| group != "default" && group != "1") {
-        bail!(
-            "upstream `{name}` has another `group` than `default`, which is the only one that the first start creates"
-        );
+        bail!("upstream `{name}` has a `group` other than `default`, but the first start creates only that group");
     }
 
     let credentials = credentials(&name, table, variable)?;
@@ -102,8 +104,8 @@ fn resolve_one(
 
 pub(super) fn own_secret_error(name: &str) -> anyhow::Error {
     anyhow!(
-        "the password of upstream `{name}` is a secret of Roadstead itself, which must not be sent to another \
-         server; keep the password in a variable or file of its own"
+        "the password of upstream `{name}` is one of Roadstead's own secrets, which must not be sent to another \
+         server; keep the password in a separate variable or file"
     )
 }
 

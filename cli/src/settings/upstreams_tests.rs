@@ -82,7 +82,7 @@ fn a_file_may_say_more() {
     assert_eq!(upstream.settings.rules.as_slice().len(), 1);
     let invalid = in_file("filters = [{ effect = 'deny', image = 'Big' }]").unwrap_err().to_string();
     assert!(invalid.starts_with("`filters` of upstream `hub`: filter 1: image"), "{invalid}");
-    assert!(in_file("group = 'other'").unwrap_err().to_string().contains("has another `group` than `default`"));
+    assert!(in_file("group = 'other'").unwrap_err().to_string().contains("has a `group` other than `default`"));
 }
 
 #[test]
@@ -110,11 +110,11 @@ fn half_a_sign_in_is_refused() {
         ("password_env = 'HUB_PASSWORD'", "has a password but no user name"),
         ("username = 'me'\npassword_env = 'A'\npassword_file = 'b'", "has both"),
         ("username = 'me'\npassword_env = 'ABSENT'", "environment variable ABSENT, which is not set"),
-        ("username = 'me'\npassword_env = 'ROADSTEAD_ADMIN_TOKEN'", "is a secret of Roadstead itself"),
+        ("username = 'me'\npassword_env = 'ROADSTEAD_ADMIN_TOKEN'", "is one of Roadstead's own secrets"),
         ("username = 'me'\npassword_file = '/nowhere/at/all'", "from /nowhere/at/all"),
         ("username = ''\npassword_env = 'HUB_PASSWORD'", "has a password but no user name"),
         ("username = 'a:b'\npassword_env = 'HUB_PASSWORD'", "upstream `hub`: username must not contain a colon"),
-        ("username = 'me'\npassword = 'hunter2'", "has its password in the configuration file"),
+        ("username = 'me'\npassword = 'hunter2'", "must not be written in the configuration file"),
     ] {
         let error = in_file(text).unwrap_err().to_string();
         assert!(error.contains(part), "{error}");

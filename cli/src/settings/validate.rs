@@ -76,7 +76,10 @@ pub(crate) struct RoleDefaults {
 /// Validates the options, and reads the files and variables that they name.
 pub(crate) fn resolve(mut options: PullOptions, role: RoleDefaults, variable: Variable<'_>) -> Result<Settings> {
     if options.cluster.is_some() || options.cluster_tls.is_some() {
-        bail!("[cluster] and [cluster_tls] are for `roadstead gateway`; start that with this file, or remove them");
+        bail!(
+            "[cluster] and [cluster_tls] apply only to `roadstead gateway`; run that command with this file, or \
+             remove them"
+        );
     }
 
     let data_dir = options.data_dir.get_or_insert_with(|| role.data_dir.into()).clone();
@@ -97,13 +100,14 @@ pub(crate) fn resolve(mut options: PullOptions, role: RoleDefaults, variable: Va
     }
     if options.prefetch > PREFETCH_MAX {
         bail!(
-            "prefetch is {}; at most {PREFETCH_MAX} blobs are prefetched at a time, and 0 disables it",
+            "prefetch is {}, but at most {PREFETCH_MAX} blobs can be prefetched at a time; use 0 to turn prefetching \
+             off",
             options.prefetch
         );
     }
     if let Some(budget) = options.storage_budget.filter(|budget| budget.0 < STORE_SIZE_MIN) {
         bail!(
-            "the storage budget is {budget}; write at least {}, such as 200GB, or remove it",
+            "the storage budget is {budget}; set it to at least {}, such as 200GB, or remove it",
             SizeText(STORE_SIZE_MIN)
         );
     }
@@ -204,7 +208,7 @@ fn secret_key(text: OsString) -> Result<Secret> {
     match text.to_str().ok_or(SealError::Key).and_then(Keyring::from_hex) {
         Ok(keyring) => Ok(keyring.to_hex()),
         Err(error) => bail!(
-            "{SECRET_KEY_VARIABLE} cannot be used: {error}; set it to such a key, or unset it to use a generated one"
+            "{SECRET_KEY_VARIABLE} is invalid: {error}; set it to a valid key, or unset it to use a generated one"
         ),
     }
 }

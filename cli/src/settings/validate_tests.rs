@@ -43,7 +43,10 @@ fn the_example_is_the_defaults() {
 fn prefetch_has_a_maximum() {
     assert!(settings(&[], "prefetch = 32").is_ok());
     let error = refused(&["--prefetch", "33"], "");
-    assert_eq!(error, "prefetch is 33; at most 32 blobs are prefetched at a time, and 0 disables it");
+    assert_eq!(
+        error,
+        "prefetch is 33, but at most 32 blobs can be prefetched at a time; use 0 to turn prefetching off"
+    );
 }
 
 #[test]
@@ -68,9 +71,13 @@ fn invalid_settings_are_refused_with_a_reason() {
         (&["--upstream-ca", "/nowhere/at/all"], "", "from /nowhere/at/all"),
         (&["--public-url", "images.example"], "", "the public url `images.example` must be an http or https URL"),
         (&[], "data_dir = ''", "--data-dir is empty"),
-        (&["--storage-budget", "0"], "", "the storage budget is 0B; write at least 1MiB, such as 200GB, or remove it"),
+        (
+            &["--storage-budget", "0"],
+            "",
+            "the storage budget is 0B; set it to at least 1MiB, such as 200GB, or remove it",
+        ),
         (&[], "storage_budget = '200'", "the storage budget is 200B"),
-        (&[], "[cluster]\nregion = 'eu'", "are for `roadstead gateway`"),
+        (&[], "[cluster]\nregion = 'eu'", "apply only to `roadstead gateway`"),
         (&[], "\nport = 1", "roadstead.toml, line 2: unknown field `port`"),
         (
             &["--upstream", "a=http://10.1.2.3:5000"],
@@ -106,7 +113,7 @@ fn no_upstream_gets_a_secret_of_the_same_configuration() {
     assert_eq!(with_password("password"), Ok(()));
     for name in ["metrics", "bucket"] {
         let error = with_password(name).unwrap_err();
-        assert!(error.contains("the password of upstream `a` is a secret of Roadstead itself"), "{error}");
+        assert!(error.contains("the password of upstream `a` is one of Roadstead's own secrets"), "{error}");
     }
 }
 

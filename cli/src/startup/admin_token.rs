@@ -14,24 +14,24 @@ use roadstead_proto::metadata::{MetaError, MetaStore};
 pub(crate) async fn put_admin_token(meta: &dyn MetaStore, token: &Secret) -> Result<Option<String>, ConfigureError> {
     if !is_random_token(token) {
         let warning =
-            format!("the admin token of this process could be guessed, and is not accepted: set it to {RANDOM_TOKEN}");
+            format!("this process's admin token is too easy to guess and is not accepted: set it to {RANDOM_TOKEN}");
         tracing::warn!("{warning}");
         return Ok(Some(warning));
     }
 
     let reason = match meta.propose(Command::SetAdminToken(TokenHash::of(token.expose()))).await {
         Ok(_) => return Ok(None),
-        Err(MetaError::Refused(Refusal::FormerAdminToken)) => "was replaced or revoked, and is not accepted",
+        Err(MetaError::Refused(Refusal::FormerAdminToken)) => "was replaced or revoked, and is no longer accepted",
         Err(MetaError::Refused(Refusal::TokenTaken)) => {
-            "is the value of another token, and does not become the admin token"
+            "is already used by another token, so it cannot become the admin token"
         }
         Err(MetaError::Refused(Refusal::NoGroup(_))) => return Err(ConfigureError::NoGroup),
         Err(error) => return Err(error.into()),
     };
 
     let warning = format!(
-        "the admin token of this process {reason}: set the current admin token in its place, or a new random one, which \
-         then replaces the current one"
+        "this process's admin token {reason}: set it to the current admin token, or to a new random value that will \
+         replace the current one"
     );
     tracing::warn!("{warning}");
     Ok(Some(warning))

@@ -149,7 +149,7 @@ impl Banner {
             None => write!(f, "  Listens at   {}", reachable(self.listen))?,
         }
         if self.listen.ip().is_unspecified() {
-            write!(f, "  (and port {} of every other address of this machine)", self.listen.port())?;
+            write!(f, "  (and on port {} of this machine's other addresses)", self.listen.port())?;
         }
         writeln!(f)?;
 
@@ -161,7 +161,7 @@ impl Banner {
 
         writeln!(f, "  Web UI       {}/ui/", self.url())?;
         let token = match &self.token {
-            None => "none is set here; the stored one counts".to_owned(),
+            None => "not set here; the stored token is used".to_owned(),
             Some(AdminTokenSource::File(path)) => format!("in {}", path.display()),
             Some(AdminTokenSource::Environment { unused: None }) => format!("from {ADMIN_TOKEN_VARIABLE}"),
             Some(AdminTokenSource::Environment { unused: Some(path) }) => {
@@ -178,7 +178,7 @@ impl Banner {
 
     fn write_sign_in_link(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(link) = &self.sign_in_link else {
-            return writeln!(f, "\n`roadstead ui` prints a link that signs in to the web interface.");
+            return writeln!(f, "\nRun `roadstead ui` to get a sign-in link for the web interface.");
         };
 
         let minutes = SIGN_IN_LINK_LIFETIME.as_secs() / 60;
@@ -196,7 +196,7 @@ impl Banner {
 
         let docker_host = self.docker_desktop_host().unwrap_or_else(|| self.host());
         if !self.anonymous_pull {
-            writeln!(f, "\nPulls need a token. Create one that can only read, and sign in with it as the password:\n")?;
+            writeln!(f, "\nPulls need a token. Create a read-only token, and use it as the password to sign in:\n")?;
             let create = format!("roadstead token create laptop --url {}", shell_word(self.url()));
             match &self.token {
                 Some(AdminTokenSource::File(path)) => {
@@ -262,7 +262,7 @@ Roadstead {version} is ready.
   Metrics      http://127.0.0.1:8081/metrics
   Data         /data
 
-`roadstead ui` prints a link that signs in to the web interface.
+Run `roadstead ui` to get a sign-in link for the web interface.
 
 The first command to try:
 
@@ -294,7 +294,7 @@ The first command to try:
         let open = Banner { listen: "0.0.0.0:8080".parse().unwrap(), anonymous_pull: false, ..banner() };
         let shown = open.to_string();
         for part in [
-            "Pull prefix  127.0.0.1:8080/all/  (and port 8080 of every other address",
+            "Pull prefix  127.0.0.1:8080/all/  (and on port 8080 of this machine's other addresses",
             "Pulls need a token.",
             "roadstead token create laptop --url http://127.0.0.1:8080 --token-file /data/admin-token\n",
             "docker login --username laptop 127.0.0.1:8080\n",
@@ -312,7 +312,7 @@ The first command to try:
     fn a_gateway_says_what_it_belongs_to_and_that_it_has_no_token_of_its_own() {
         let details = vec![("Nodes", "a.example:7000".to_owned())];
         let shown = Banner { token: None, details, anonymous_pull: false, ..banner() }.to_string();
-        let part = "  Admin token  none is set here; the stored one counts\n  Nodes        a.example:7000\n  Metrics";
+        let part = "  Admin token  not set here; the stored token is used\n  Nodes        a.example:7000\n  Metrics";
         assert!(shown.contains(part), "{shown}");
         assert!(shown.contains("\n  roadstead token create laptop --url http://127.0.0.1:8080\n"), "{shown}");
     }

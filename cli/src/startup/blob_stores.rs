@@ -58,7 +58,7 @@ pub(crate) async fn open(
     // has a faster network, and serves more reads at once.
     config.reader_bytes = config.reader_bytes.max(config.memory_bytes / 8);
 
-    let failed = "the stored blobs cannot be opened";
+    let failed = "cannot open the blob store";
     let opened = roadstead_storage::open(&config, keys, meter).await.context(failed)?;
     if settings.storage.redirects.is_some() && signs_no_urls(&opened) {
         bail!(

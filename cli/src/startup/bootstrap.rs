@@ -25,17 +25,17 @@ pub(crate) struct Configured {
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConfigureError {
-    #[error("the configuration cannot be read or written")]
+    #[error("cannot read or write the configuration")]
     Metadata(#[from] MetaError),
     /// The metadata contains no group although one was just created.
-    #[error("the metadata holds no group; start with an empty --data-dir, or restore this one from a copy")]
+    #[error("the metadata contains no groups; start with an empty --data-dir, or restore this one from a copy")]
     NoGroup,
     #[error(
-        "the password of upstream `{0}` is the secret key or the admin token, which must not be sent to another server; keep the \
-         password in a file of its own"
+        "the password of upstream `{0}` is the secret key or the admin token, which must not be sent to another \
+         server; keep the password in a separate file"
     )]
     OwnSecret(String),
-    #[error("an upstream's password cannot be sealed")]
+    #[error("cannot encrypt an upstream's password")]
     Seal(#[from] SealError),
 }
 
@@ -79,8 +79,9 @@ pub(crate) fn settings_without_effect(settings: &Settings, configuration: &Confi
     if let Some(id) = settings.mirror_registry()
         && configuration.registry(id).is_none()
     {
-        warnings
-            .push(format!("mirror_registry is {id}, which does not exist: image names without a prefix are not found"));
+        warnings.push(format!(
+            "mirror_registry is {id}, which does not exist, so pulls of image names without a prefix will fail"
+        ));
     }
 
     let has_owner = |ProtectedImages(images): &ProtectedImages| {

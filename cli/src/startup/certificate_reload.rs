@@ -185,7 +185,7 @@ async fn watch(mut files: CertificateFiles, expiries: Expiries) {
             Err(error) if failures == 2 => warn!(
                 certificate,
                 reason = sentence(&*error),
-                "the certificate files cannot be used: new connections use the certificate that was read before"
+                "the new certificate files cannot be used: new connections keep using the previous certificate"
             ),
             Ok(false) | Err(_) => {}
         }

@@ -46,7 +46,10 @@ pub(crate) async fn bind(address: SocketAddr, flag: &'static str) -> Result<(Tcp
 fn reason(source: &io::Error, flag: &str) -> String {
     match source.kind() {
         io::ErrorKind::AddrInUse => {
-            format!("another process listens there ({source}); stop it, or choose another address with {flag}")
+            format!(
+                "the address is already in use ({source}); stop the other process, or choose another address with \
+                 {flag}"
+            )
         }
         io::ErrorKind::AddrNotAvailable => {
             format!("this machine does not have this address ({source}); choose another one with {flag}")

@@ -46,7 +46,7 @@ impl RequestHandler for StartingProbes {
     async fn answer(&self, request: IncomingRequest) -> Response {
         match request.head.uri.path() {
             "/livez" => alive(),
-            _ => (StatusCode::SERVICE_UNAVAILABLE, [(RETRY_AFTER, "5")], "not ready: no node has answered yet\n")
+            _ => (StatusCode::SERVICE_UNAVAILABLE, [(RETRY_AFTER, "5")], "not ready: no node has responded yet\n")
                 .into_response(),
         }
     }

@@ -40,7 +40,7 @@ pub(crate) fn run<F: Future<Output = Result<()>>>(
     raise_open_files();
     disable_huge_pages();
 
-    let refused = "the process cannot be set up";
+    let refused = "cannot set up the process";
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().context(refused)?;
     let traces = runtime.block_on(async { TraceExport::start(name) })?;
     let ended = runtime.block_on(async {

@@ -20,7 +20,7 @@ pub(crate) fn observe(meter: &Meter, role: &'static str) {
     let constant = |name: &'static str, help: &'static str| meter.u64_gauge(name).with_description(help).build();
     constant("roadstead_build_info", "Always 1, with the version and the role of the process")
         .record(1, &[KeyValue::new("version", env!("CARGO_PKG_VERSION")), KeyValue::new("role", role)]);
-    constant("process_start_time_seconds", "Start of the process, in seconds since 1970")
+    constant("process_start_time_seconds", "Start time of the process, in seconds since the Unix epoch")
         .record(SystemClock.now().0 / 1000, &[]);
 
     let gauge = |name: &'static str, help: &'static str, read: fn() -> Option<u64>| {
@@ -34,21 +34,21 @@ pub(crate) fn observe(meter: &Meter, role: &'static str) {
             })
             .build();
     };
-    gauge("roadstead_machine_processors", "Processors of the machine, or the limit of the container", processors);
+    gauge("roadstead_machine_processors", "Number of CPUs on the machine, or the container's CPU limit", processors);
     gauge(
         "roadstead_machine_memory_bytes",
-        "Memory of the machine, or the limit of the container",
+        "Total memory of the machine, or the container's memory limit",
         default_blob_memory::total_bytes,
     );
     gauge("process_resident_memory_bytes", "Resident memory", || read_proc_status("VmRSS:").map(|kib| kib * 1024));
     gauge("process_virtual_memory_bytes", "Virtual memory", || read_proc_status("VmSize:").map(|kib| kib * 1024));
-    gauge("process_threads", "Threads of the operating system", || read_proc_status("Threads:"));
+    gauge("process_threads", "Number of operating system threads", || read_proc_status("Threads:"));
     gauge("process_open_fds", "Open file descriptors", open_files);
-    gauge("process_max_fds", "Limit of open file descriptors", || getrlimit(Resource::Nofile).current);
+    gauge("process_max_fds", "Maximum number of open file descriptors", || getrlimit(Resource::Nofile).current);
 
     meter
         .f64_observable_counter("process_cpu_seconds")
-        .with_description("Processor time in user and system mode")
+        .with_description("Total user and system CPU time")
         .with_callback(|counter| {
             if let Some(seconds) = fs::read_to_string("/proc/self/stat").ok().and_then(|stat| cpu_seconds(&stat)) {
                 counter.observe(seconds, &[]);

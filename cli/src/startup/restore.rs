@@ -56,7 +56,8 @@ impl BackupSource {
     ) -> Result<Self> {
         let Some(SecretKey { keyring, .. }) = secret_key::read(&key_file, key)? else {
             bail!(
-                "a restore needs the secret key of the backup: write it to {}, or set {SECRET_KEY_VARIABLE}",
+                "a restore needs the secret key that the backup was encrypted with: write it to {}, or set \
+                 {SECRET_KEY_VARIABLE}",
                 key_file.display()
             );
         };
@@ -81,7 +82,7 @@ impl BackupSource {
         for backup in all[ahead..].iter().chain(&all[..ahead]) {
             match backups::check_key(&self.store, &self.keyring, backup).await {
                 Err(BackupError::OtherKey | BackupError::Damaged(_)) => {
-                    progress(format_args!("skipping the backup {}: the secret key does not open it", backup.name));
+                    progress(format_args!("skipping the backup {}: the secret key cannot decrypt it", backup.name));
                 }
                 _ => return backup,
             }
@@ -104,7 +105,7 @@ impl BackupSource {
             BackupSelector::Newest => self.newest(&all).await,
             BackupSelector::Named(wanted) => {
                 let found = all.iter().find(|backup| backup.name == wanted);
-                found.context(format!("there is no backup {wanted}; these exist: {existing}"))?
+                found.context(format!("there is no backup {wanted}; available backups: {existing}"))?
             }
         };
         progress(format_args!("backups in {}: {existing}", self.name));
@@ -132,7 +133,8 @@ pub(crate) async fn restore_if_new(
     if !roadstead_node::is_unused(&node.data_dir).context(UNWRITABLE)? {
         let path = node.data_dir.display();
         return Ok(Some(format!(
-            "--restore has no effect, because {path} has metadata: remove the flag, or move that folder away to restore"
+            "--restore has no effect, because {path} already contains metadata: remove the flag, or move that \
+             directory elsewhere to restore"
         )));
     }
 
@@ -143,7 +145,8 @@ pub(crate) async fn restore_if_new(
     tracing::info!(%backup, "restored a backup of the metadata");
 
     Ok(Some(format!(
-        "the backup {backup} is restored; the admin token named here replaces the one in that backup. Repeat the recalls and revocations since then, which `roadstead audit --kind change` lists"
+        "the backup {backup} was restored, and this server's admin token replaces the one in the backup. Repeat any \
+         recalls and revocations made since then; `roadstead audit --kind change` lists them"
     )))
 }
 

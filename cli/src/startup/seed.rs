@@ -48,7 +48,7 @@ pub(crate) fn difference(configured: &[InitialUpstream], stored: &[&Upstream], k
 
         let keys = ignored_keys(upstream, stored, keyring);
         if !keys.is_empty() {
-            differences.push(format!("{name} is stored with another {}", keys.join(", ")));
+            differences.push(format!("{name} is stored with a different {}", keys.join(", ")));
         }
     }
     if differences.is_empty() {
@@ -57,8 +57,8 @@ pub(crate) fn difference(configured: &[InitialUpstream], stored: &[&Upstream], k
 
     Some(format!(
         "the configured upstreams differ from the stored ones and are ignored: {}. --upstream, --cache-validity and \
-         [[upstream]] apply on the first start only. `roadstead export` shows the stored ones, and `roadstead upstream` or \
-         `roadstead apply` changes them",
+         [[upstream]] apply on the first start only. Use `roadstead export` to see the stored upstreams, and \
+         `roadstead upstream` or `roadstead apply` to change them",
         differences.join("; ")
     ))
 }

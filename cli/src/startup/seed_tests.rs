@@ -69,9 +69,9 @@ async fn a_setting_that_is_not_in_effect_is_named() {
     let (_, upstreams) = first_registry(&configuration).unwrap();
     let changes: [(Change, &str); 5] = [
         (|upstreams| upstreams[0].settings.name.push('x'), "docker-hubx is not stored"),
-        (|upstreams| upstreams[0].settings.url = "https://other.example".parse().unwrap(), "another url"),
-        (|upstreams| upstreams[0].settings.validity = Duration::from_secs(1), "another cache_validity"),
-        (|upstreams| upstreams[0].settings.on_error = OnError::Next, "another on_error"),
+        (|upstreams| upstreams[0].settings.url = "https://other.example".parse().unwrap(), "a different url"),
+        (|upstreams| upstreams[0].settings.validity = Duration::from_secs(1), "a different cache_validity"),
+        (|upstreams| upstreams[0].settings.on_error = OnError::Next, "a different on_error"),
         (|upstreams| upstreams[1].credentials.as_mut().unwrap().password = Secret::new("other"), "or password"),
     ];
     for (change, expected) in changes {
@@ -91,18 +91,18 @@ async fn another_key_or_none_is_refused_where_something_is_sealed() {
     let obtain = |environment: Option<&Secret>| secret_key::obtain(&path, environment, &configuration);
 
     let lost = obtain(None).unwrap_err().to_string();
-    assert!(lost.contains("`mcr` is sealed under a key that is not here"), "{lost}");
+    assert!(lost.contains("`mcr` is encrypted with a key that is missing"), "{lost}");
     assert!(!path.exists());
     let other = Keyring::generate().unwrap().to_hex();
     let wrong = obtain(Some(&other)).unwrap_err().to_string();
-    assert!(wrong.contains("cannot be opened with the key of ROADSTEAD_SECRET_KEY"), "{wrong}");
+    assert!(wrong.contains("cannot be decrypted with the key from ROADSTEAD_SECRET_KEY"), "{wrong}");
     assert!(obtain(Some(&keyring.to_hex())).is_ok());
 
     std::fs::write(&path, "nonsense").unwrap();
-    assert!(obtain(None).unwrap_err().to_string().contains("holds no secret key"));
+    assert!(obtain(None).unwrap_err().to_string().contains("does not contain a secret key"));
     std::fs::write(&path, keyring.to_hex().expose()).unwrap();
     std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o644)).unwrap();
-    assert!(obtain(None).unwrap().warning.unwrap().contains("they no longer can"));
+    assert!(obtain(None).unwrap().warning.unwrap().contains("its permissions have been fixed"));
 }
 
 #[tokio::test]

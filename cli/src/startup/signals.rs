@@ -17,12 +17,12 @@ pub(crate) fn watch(shutdown: CancellationToken) -> io::Result<()> {
         let (name, _) = signals.next().await;
         tracing::info!(
             signal = name,
-            "shutting down: no new pulls, running ones may end; a second signal ends the process at once"
+            "shutting down: refusing new pulls and waiting for running ones; send a second signal to exit immediately"
         );
         shutdown.cancel();
 
         let (name, number) = signals.next().await;
-        tracing::warn!(signal = name, "exiting at once: running pulls are aborted");
+        tracing::warn!(signal = name, "exiting immediately: running pulls are aborted");
         std::process::exit(ENDED_BY_SIGNAL + number);
     });
     Ok(())

@@ -16,11 +16,11 @@ use roadstead_rpc::ProcessRole;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AuthorityError {
-    #[error("the private key of the authority is invalid")]
+    #[error("the CA's private key is invalid")]
     Key(#[source] rcgen::Error),
     #[error("cannot create the certificate")]
     Create(#[from] rcgen::Error),
-    #[error("the operating system provides no random numbers: {0}")]
+    #[error("the operating system's random number generator failed: {0}")]
     Random(String),
 }
 
@@ -160,7 +160,7 @@ mod tests {
         let error = verify(&roots, &certificate, ProcessRole::Admin).unwrap_err();
         assert!(error.contains("not valid for name"), "{error}");
         let error = verify(&roots, &issued(&other, now(), YEAR), ProcessRole::Node).unwrap_err();
-        assert!(error.contains("has not signed it"), "{error}");
+        assert!(error.contains("was not signed by the CA"), "{error}");
         let error = verify(&roots, &issued(&trusted, now() - YEAR, YEAR / 2), ProcessRole::Node).unwrap_err();
         assert!(error.contains("expired"), "{error}");
         // The key alone defines the authority.

@@ -75,7 +75,7 @@ impl Files {
             Ok(text) => Ok(text),
             Err(source) if source.kind() == io::ErrorKind::NotFound => {
                 bail!(
-                    "there is no authority in {}: {} is missing; create an authority with `roadstead tls init`, or set --dir",
+                    "there is no CA in {}: {} is missing; create a CA with `roadstead tls init`, or set --dir",
                     self.0.display(),
                     path.display()
                 )
@@ -90,11 +90,12 @@ impl Files {
 fn already_exists_error(name: &str, path: PathBuf) -> Error {
     if name == AUTHORITY {
         anyhow!(
-            "{} already exists and is not overwritten, because its certificates would become invalid; use it, or set another --dir",
+            "{} already exists and was not overwritten, because the certificates that it signed would become \
+             invalid; use it, or set another --dir",
             path.display()
         )
     } else {
-        anyhow!("{} already exists and is not overwritten; set another --name, or move the file", path.display())
+        anyhow!("{} already exists and was not overwritten; set another --name, or move the file", path.display())
     }
 }
 

@@ -10,12 +10,12 @@ const DIRECTORY: &str = "./roadstead-tls";
 /// The introduction that `roadstead tls --help` prints. `command.rs` sets it on the subcommand. If it were set on the
 /// `Flags` struct, clap would overwrite it with the description of a flattened struct.
 pub(crate) const LONG_ABOUT: &str = "\
-Create the certificate authority of a cluster, and the certificates that it signs.
+Create a certificate authority (CA) for a cluster, and issue certificates from it.
 
-Nodes, gateways and administrators authenticate to each other with certificates of one authority. A certificate names a role
-and not a host, so that it stays valid when addresses change. Certificates from another tool work as well. They need the DNS
-name (subjectAltName) node.roadstead.internal, gateway.roadstead.internal or admin.roadstead.internal, and must allow the use
-as server and as client certificate.";
+Nodes, gateways and administrators authenticate to each other with certificates from the same CA. A certificate
+identifies a role rather than a host, so it stays valid when addresses change. Certificates from another tool work
+as well. They need the DNS name (subjectAltName) node.roadstead.internal, gateway.roadstead.internal or
+admin.roadstead.internal, and must be valid for both server and client authentication.";
 
 const AFTER_HELP: &str = "\
 Examples:
@@ -39,17 +39,17 @@ pub(crate) enum Command {
         #[arg(long, value_name = "DIRECTORY", default_value = DIRECTORY)]
         dir: PathBuf,
 
-        /// How long the authority is valid
+        /// How long the CA is valid
         #[arg(long, value_name = "DURATION", default_value = "3650d")]
         valid: DurationText,
     },
-    /// Create a certificate and its private key, signed by the authority
+    /// Create a private key and a certificate signed by the CA
     Issue {
-        /// The role that the certificate proves: node, gateway or admin
+        /// The certificate's role: node, gateway or admin
         #[arg(long, value_name = "ROLE")]
         role: ProcessRole,
 
-        /// The common name of the certificate, and the name of its files [default: the role]
+        /// The certificate's common name, which is also used for its file names [default: the role]
         #[arg(long, value_name = "NAME")]
         name: Option<String>,
 

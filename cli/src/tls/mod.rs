@@ -91,8 +91,8 @@ fn issue(files: Files, role: ProcessRole, name: String, valid: Duration) -> Resu
     // `ca.key` and `ca.pem` do not belong together, or if the authority has expired.
     if let Err(reason) = verify(&certificate, &issued.certificate, role) {
         bail!(
-            "a certificate signed with {} is not valid under {}: {reason}; the two files belong to different authorities, or the \
-             authority has expired",
+            "a certificate signed with {} is not valid under {}: {reason}; the two files belong to different CAs, or \
+             the CA has expired",
             files.authority_key().display(),
             files.authority().display()
         );
@@ -100,8 +100,8 @@ fn issue(files: Files, role: ProcessRole, name: String, valid: Duration) -> Resu
 
     files.write(&name, &issued.certificate, &issued.key)?;
     Ok(format!(
-        "Issued a certificate of the role {role}:\n\n  {}\n  {}  its private key\n\n\
-         Next, use both files with the certificate of the authority. Do not copy the key of the authority:\n\n  {}\n",
+        "Issued a certificate for the role {role}:\n\n  {}\n  {}  its private key\n\nNext, use both files together \
+         with the CA certificate. Do not copy the CA's private key:\n\n  {}\n",
         files.certificate(&name).display(),
         files.key(&name).display(),
         example_command(&files, role, &name)

@@ -77,9 +77,9 @@ impl Code {
         let label = self.new_label(schema, object);
         let head = format!("resource \"{}\" \"{label}\"", schema.type_name());
         let comment = if schema.name == "webhook" {
-            Some("The stored address stays. To send another, set address_wo and address_wo_version.")
+            Some("The stored address is kept. To change it, set address_wo and address_wo_version.")
         } else if field(object, "username").is_string() {
-            Some("The stored password stays. To send another, set password_wo and password_wo_version.")
+            Some("The stored password is kept. To change it, set password_wo and password_wo_version.")
         } else {
             None
         };

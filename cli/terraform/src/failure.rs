@@ -63,7 +63,7 @@ impl From<ApiError> for Failure {
 
         if !error.hazards().is_empty() {
             let kinds = AcceptedHazards::default().and(error.hazards());
-            return Self::new(format!("{error} To accept that, add {kinds} to the provider's `accept_hazards`."));
+            return Self::new(format!("{error} To accept this, add {kinds} to the provider's `accept_hazards`."));
         }
 
         Self { field: error.refusal().and_then(|body| body.field.clone()), text: error.to_string() }

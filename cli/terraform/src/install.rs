@@ -15,7 +15,7 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 pub(super) fn run(mirror: Option<PathBuf>) -> Result<()> {
     let of_user = || env::home_dir().map(|home| home.join(".terraform.d/plugins"));
-    let mirror = mirror.or_else(of_user).context("there is no home directory; set HOME, or name a directory")?;
+    let mirror = mirror.or_else(of_user).context("there is no home directory; set HOME, or specify a directory")?;
     let directory = mirror.join(SOURCE).join(VERSION).join(platform());
     let path = directory.join(format!("{PROGRAM}_v{VERSION}"));
     copy_program(&directory, &path).with_context(|| format!("cannot install the provider as {}", path.display()))?;

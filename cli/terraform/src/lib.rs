@@ -36,16 +36,17 @@ const SOURCE: &str = "terraform.local/roadstead/roadstead";
 pub const LONG_ABOUT: &str = "\
 Install the provider for Terraform and OpenTofu.
 
-The provider is a copy of this program. `roadstead export --format terraform` prints the configuration of a server as code for it.";
+The provider is a copy of this program. `roadstead export --format terraform` prints a server's configuration as
+Terraform code.";
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
-    /// Copy this program to where `terraform init` finds it
+    /// Copy this program to a directory where `terraform init` can find it
     Install {
-        /// Where to install it: a directory that Terraform searches for providers [default: ~/.terraform.d/plugins]
+        /// A directory that Terraform searches for providers [default: ~/.terraform.d/plugins]
         directory: Option<PathBuf>,
     },
-    /// Answer the Terraform process that started this program
+    /// Serve the plugin protocol to the Terraform process that started this program
     #[command(hide = true)]
     Serve,
 }

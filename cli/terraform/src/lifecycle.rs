@@ -50,7 +50,10 @@ pub(super) trait Resource: Sync {
     /// Reads the object whose `id` attribute has this text. Resources whose objects have no number override it.
     async fn find(&self, server: &Server<'_>, id: &str) -> Result<Option<Object>, Failure> {
         let not_a_number = |_| {
-            Failure::new(format!("the ID `{}` is not a number; the `list` commands of `roadstead` show IDs", shown(id)))
+            Failure::new(format!(
+                "the ID `{}` is not a number; use the `list` commands of `roadstead` to find IDs",
+                shown(id)
+            ))
         };
         self.read(server, id.parse::<u64>().map_err(not_a_number)?).await
     }
@@ -157,7 +160,7 @@ async fn with_retries<T, F: Future<Output = Result<T, ApiError>>>(
 pub(super) async fn check_absent(resource: &dyn Resource, server: &Server<'_>, id: u64) -> Result<(), Failure> {
     match resource.read(server, id).await? {
         Some(_) => {
-            Err(Failure::new(format!("cannot {}: it exists already; import it with the ID {id}", server.action)))
+            Err(Failure::new(format!("cannot {}: it already exists; import it with the ID {id}", server.action)))
         }
         None => Ok(()),
     }

@@ -42,8 +42,9 @@ const SOCKET: &str = "socket";
 const START_FAILED: &str = "cannot start the provider";
 
 pub(super) fn run() -> Result<()> {
-    env::var_os(STARTED_BY_TERRAFORM)
-        .context("this is the Terraform provider of Roadstead, and only Terraform starts it; run `terraform init`")?;
+    env::var_os(STARTED_BY_TERRAFORM).context(
+        "this is Roadstead's Terraform provider, which is meant to be started by Terraform; run `terraform init`",
+    )?;
     tokio::runtime::Builder::new_current_thread().enable_all().build().context(START_FAILED)?.block_on(serve())
 }
 

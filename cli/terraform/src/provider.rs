@@ -65,7 +65,7 @@ impl Provider {
     pub(super) async fn upgrade(self: Arc<Self>, request: UpgradeRequest) -> StateResponse {
         let upgraded = resources::find(&request.type_name).and_then(|resource| {
             let stored = serde_json::from_slice(&request.raw_state.unwrap_or_default().json);
-            let stored = stored.map_err(|_| Failure::new("the state of the resource is damaged"))?;
+            let stored = stored.map_err(|_| Failure::new("the resource's state is corrupt"))?;
             Ok(Some(State { attributes: select(&resource.schema().attributes, &stored), ..State::default() }))
         });
         state_response(&request.type_name, upgraded)
@@ -149,7 +149,7 @@ impl Provider {
             match objects.as_slice() {
                 [object] => Ok(Some(State { attributes: select(&schema.attributes, object), ..State::default() })),
                 [] => Err(Failure::new(format!("there is no {subject}, or the token has no access to it"))),
-                _ => Err(Failure::new(format!("there is more than one {subject}; rename one, or write its ID"))),
+                _ => Err(Failure::new(format!("there is more than one {subject}; rename one, or use its ID"))),
             }
         };
         state_response(&request.type_name, found.await)
@@ -240,7 +240,8 @@ impl Provider {
                 && caller.role != Role::Admin
             {
                 return Err(Failure::new(format!(
-                    "cannot read {} {id}: it belongs to group {group}, and the token `{}` to group {}; use a token of that group, or an admin's",
+                    "cannot read {} {id}: it belongs to group {group}, but the token `{}` belongs to group {}; use a \
+                     token from that group, or an admin token",
                     schema.noun(),
                     shown(&caller.name),
                     caller.group_id

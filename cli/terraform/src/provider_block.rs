@@ -22,22 +22,29 @@ pub(super) fn schema() -> Schema {
         name: "provider",
         description: "Manages the groups, virtual registries, upstreams and tokens of a Roadstead server.",
         attributes: vec![
-            Attribute::optional("url", Type::Text, "The URL of the server. Default: `ROADSTEAD_URL`, else `http://127.0.0.1:8080`."),
+            Attribute::optional(
+                "url",
+                Type::Text,
+                "The URL of the server. Defaults to `ROADSTEAD_URL`, or `http://127.0.0.1:8080` if that is not set.",
+            ),
             Attribute::optional(
                 "token",
                 Type::Text,
-                "A token with the role admin, or maintainer for the objects of one group. Default: `ROADSTEAD_TOKEN`, else the token of `roadstead login`.",
+                "An admin token, or a maintainer token to manage a single group. Defaults to `ROADSTEAD_TOKEN`, or \
+                 the token saved by `roadstead login`.",
             )
             .sensitive(),
             Attribute::optional(
                 "ca",
                 Type::Text,
-                "Certificate authorities (PEM) to trust for the server, besides those of the system. Default: the file that `ROADSTEAD_CA` names.",
+                "Additional CA certificates (PEM) to trust when connecting to the server. Defaults to the file that \
+                 `ROADSTEAD_CA` points to.",
             ),
             Attribute::optional(
                 ACCEPT_HAZARDS,
                 Type::List(Box::new(Type::OneOf(HazardKind::ALL.iter().map(|kind| kind.name()).collect()))),
-                "The kinds of hazards that changes may have. A change with another hazard fails, and names its kind. Default: `ROADSTEAD_ACCEPT_HAZARDS`, with commas between the kinds, else none.",
+                "The kinds of hazard to accept. A change with any other hazard fails, and the error names its kind. \
+                 Defaults to the comma-separated list in `ROADSTEAD_ACCEPT_HAZARDS`, or none.",
             ),
         ],
     }
@@ -55,7 +62,7 @@ pub(super) fn connect(config: &Object) -> Result<Api, Failure> {
 
     let mut connection = Connection::find(access, variable).map_err(|error| match error {
         ServerAccessError::NoToken(_) if text("token").is_some() => {
-            Failure::invalid("token", "must be one word of ASCII characters")
+            Failure::invalid("token", "must consist of ASCII characters without spaces")
         }
         ServerAccessError::Url { .. } if text("url").is_some() => Failure::of_command(&error).about("url"),
         _ => Failure::of_command(&error),

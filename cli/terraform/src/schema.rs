@@ -233,7 +233,7 @@ impl Attribute {
             sentences.push(format!("Default: `{}`.", self.default_value()));
         }
         if self.replaces {
-            sentences.push("A change replaces the resource.".to_owned());
+            sentences.push("Changing this forces a new resource.".to_owned());
         }
         sentences.join(" ")
     }
@@ -307,7 +307,7 @@ impl Type {
         let mut items = value.as_array().into_iter().flatten();
         match self {
             _ if value.is_null() => Err("must not contain null".to_owned()),
-            Self::Number | Self::Id(_) if !value.is_u64() => Err("must be a whole number, and not negative".to_owned()),
+            Self::Number | Self::Id(_) if !value.is_u64() => Err("must be a non-negative whole number".to_owned()),
             Self::OneOf(names) if !names.iter().any(|name| value == name) => {
                 Err(format!("must be one of `{}`", names.join("`, `")))
             }

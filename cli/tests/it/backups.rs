@@ -88,7 +88,7 @@ async fn serve_gets_its_tokens_and_its_cache_back_from_the_store_and_the_key() {
     server.stop();
     assert!(Roadstead::start(restore()).stop().printed.contains("--restore has no effect"));
     std::fs::remove_file(world.path("roadstead-data/secret-key")).unwrap();
-    assert!(ended(restore()).1.contains("its backups need it"), "a new key would hide the loss");
+    assert!(ended(restore()).1.contains("its backups cannot be read without it"), "a new key would hide the loss");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -68,7 +68,7 @@ async fn a_second_signal_exits_at_once() {
     let roadstead = world.start();
     let (_response, _) = slow_pull(&world, &roadstead).await;
     roadstead.signal(Signal::TERM);
-    roadstead.logged("a second signal ends the process at once");
+    roadstead.logged("send a second signal to exit immediately");
     roadstead.signal(Signal::INT);
     let ended = roadstead.ended();
     assert_eq!(ended.code, Some(130), "{}", ended.logged);

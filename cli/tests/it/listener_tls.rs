@@ -59,7 +59,7 @@ async fn a_replaced_certificate_is_used_without_a_restart() {
     // Half of the change is no reason to stop using the previous certificate.
     let signed = second.server(&[]).unwrap();
     world.write("tls.pem", &signed.certificate);
-    roadstead.logged("the certificate files cannot be used");
+    roadstead.logged("the new certificate files cannot be used");
     world.client = client(&first);
     world.pull(&roadstead, TAG).await;
 
@@ -94,7 +94,7 @@ async fn the_health_check_needs_no_token_and_the_metrics_do() {
     roadstead.stop();
     let (code, said) = refused(healthcheck());
     assert_eq!(code, Some(1), "{said}");
-    assert!(said.contains("nothing answers at"), "{said}");
+    assert!(said.contains("no response from"), "{said}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

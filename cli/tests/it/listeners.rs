@@ -14,7 +14,7 @@ async fn an_address_in_use_is_reported_before_anything_is_written() {
         let args = ["serve", flag, &address, other, "127.0.0.1:0", "--data-dir", "data"];
         let (code, said) = refused(command(&world.path(""), &args));
         assert_eq!(code, Some(1), "{said}");
-        assert!(said.contains(&format!("cannot listen on {address}: another process listens there")), "{said}");
+        assert!(said.contains(&format!("cannot listen on {address}: the address is already in use")), "{said}");
         assert!(said.contains(flag), "{said}");
     }
     assert!(!world.path("data").exists());

@@ -57,7 +57,7 @@ fn an_authority_is_not_overwritten_and_its_key_is_private() {
         }
         let (code, told) = refused(command(directory.path(), &["tls", "init", "--dir", "ca"]));
         assert_eq!(code, Some(1), "{told}");
-        assert!(told.contains("ca/ca.key already exists and is not overwritten"), "{told}");
+        assert!(told.contains("ca/ca.key already exists and was not overwritten"), "{told}");
     }
     assert_eq!(std::fs::read(&key).unwrap(), before);
 }
@@ -74,11 +74,7 @@ fn a_certificate_is_not_overwritten_and_its_use_is_printed() {
 
     for (args, code, part) in [
         (&["--role", "gateway", "--name", "gw-a"][..], 1, "gw-a.key already exists"),
-        (
-            &["--role", "node", "--dir", "elsewhere"],
-            1,
-            "there is no authority in elsewhere: elsewhere/ca.pem is missing",
-        ),
+        (&["--role", "node", "--dir", "elsewhere"], 1, "there is no CA in elsewhere: elsewhere/ca.pem is missing"),
         (&["--role", "captain"], 64, "unknown role `captain`; expected node, gateway or admin"),
         (&["--role", "node", "--name", "../node"], 64, "--name `../node` cannot be used"),
         (&["--role", "node", "--name", "ca"], 64, "--name `ca` cannot be used"),
@@ -100,7 +96,7 @@ fn an_authority_key_must_match_its_certificate() {
     std::fs::copy(other.file("ca.pem"), authority.file("ca.pem")).unwrap();
     let (code, told) = refused(command(authority.directory(), &["tls", "issue", "--role", "node"]));
     assert_eq!(code, Some(1), "{told}");
-    assert!(told.contains("the two files belong to different authorities"), "{told}");
+    assert!(told.contains("the two files belong to different CAs"), "{told}");
     assert!(!authority.file("node.pem").exists() && !authority.file("node.key").exists());
 }
 

@@ -7,8 +7,8 @@ use roadstead_testkit::{Roadstead, command, refused};
 async fn invalid_flags_are_refused_with_an_explanation() {
     let world = ServerFixture::new().await;
     for (args, part) in [
-        (&["--listen", "8080"][..], "write an IP address and a port"),
-        (&["--admin-listen", "localhost"], "write an IP address and a port"),
+        (&["--listen", "8080"][..], "expected an IP address and a port"),
+        (&["--admin-listen", "localhost"], "expected an IP address and a port"),
         (&["--upstream", "https://quay.io"], "upstream number 1 has no valid name; write --upstream as NAME=URL"),
         (&["--upstream", "a=quay.io"], "the url of upstream `a` cannot be used"),
         (&["--upstream", "a=https://user:hunter2@quay.io"], "must not contain credentials"),
@@ -38,7 +38,7 @@ async fn an_invalid_file_is_refused_with_the_line() {
         ("port = 8080", "line 1: unknown field `port`"),
         (
             "[[upstream]]\nname = 'a'\nurl = 'https://a.example'\npassword = 'hunter2'",
-            "has its password in the configuration",
+            "must not be written in the configuration",
         ),
         (
             "[[upstream]]\nname = 'a'\nurl = 'https://a.example'\nusername = 'me'\npassword_env = 'ABSENT_PASSWORD'",

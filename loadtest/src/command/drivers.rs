@@ -29,10 +29,10 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Access to the server")]
 pub(super) struct AccessArgs {
-    /// Certificate authorities to trust beside those of the system, in PEM form.
+    /// Additional CA certificates (PEM) to trust.
     #[arg(long, value_name = "FILE")]
     ca: Option<PathBuf>,
-    /// The platform to select if an image has several.
+    /// The platform to select from multi-platform images.
     #[arg(long, value_name = "OS/ARCH", default_value = "linux/amd64")]
     platform: Platform,
 }
@@ -54,10 +54,10 @@ impl AccessArgs {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// The machine that runs `run --drivers`. It decides where this driver sends its token.
+    /// The machine that runs `run --drivers`. It controls which servers this driver sends its token to.
     #[arg(value_name = "HOST:PORT")]
     leader: String,
-    /// Other addresses of a server for this driver, such as those of its region.
+    /// Alternative server addresses for this driver, such as those in its region.
     #[arg(long = "server", value_name = "[NAME=]ADDRESS,…")]
     servers: Vec<Named>,
     #[command(flatten)]
@@ -84,7 +84,10 @@ impl Link {
 
     async fn send(&mut self, message: &impl Serialize) -> anyhow::Result<()> {
         let line = serde_json::to_string(message)? + "\n";
-        self.stream.write_all(line.as_bytes()).await.with_context(|| format!("the driver at {} has left", self.peer))
+        self.stream
+            .write_all(line.as_bytes())
+            .await
+            .with_context(|| format!("the driver at {} disconnected", self.peer))
     }
 
     /// Reads the next line of JSON from the other load driver. `None` when the connection is closed. Cancel safe: a
@@ -97,7 +100,7 @@ impl Link {
 
     async fn expect<T: DeserializeOwned>(&mut self) -> anyhow::Result<T> {
         let received = async { timeout(SILENCE_MAX, self.receive()).await??.context("the connection is closed") }.await;
-        received.with_context(|| format!("the driver at {} does not answer; its output may say why", self.peer))
+        received.with_context(|| format!("the driver at {} is not responding; check its output", self.peer))
     }
 }
 
@@ -127,7 +130,7 @@ impl Drivers {
                 Ok(Greeting { version, machine }) => {
                     ensure!(
                         version == VERSION,
-                        "the driver at {} has version {version}, and this one {VERSION}",
+                        "the driver at {} runs version {version}, but this one runs {VERSION}",
                         link.peer
                     );
                     drivers.machines.push(format!("{machine}, at {}", link.peer.ip()));
@@ -197,8 +200,7 @@ pub(crate) async fn join(Args { leader, servers, access }: Args) -> anyhow::Resu
     while let Some(order) = link.receive::<Option<Job>>().await? {
         let Some(mut job) = order else { continue };
         for own in &servers {
-            if own.position(&job.servers).context("--server has to name one of the servers of the test")? == job.server
-            {
+            if own.position(&job.servers).context("--server must name one of the servers under test")? == job.server {
                 job.prefixes = own.prefixes()?;
             }
         }
@@ -218,12 +220,12 @@ pub(crate) async fn join(Args { leader, servers, access }: Args) -> anyhow::Resu
                 }
                 order = link.receive::<()>() => match order? {
                     Some(()) => stop.cancel(),
-                    None => bail!("the driver at {leader} has ended during a load; its output may say why"),
+                    None => bail!("the driver at {leader} stopped during a load; check its output"),
                 },
             }
         }
     }
 
-    eprintln!("The test has ended. The report is at {leader}.");
+    eprintln!("The test has finished. The report is on {leader}.");
     Ok(())
 }

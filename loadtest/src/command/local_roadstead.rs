@@ -134,7 +134,7 @@ impl LocalRoadstead {
         while self.printed.recv().await.is_some() {}
         let log = fs::read_to_string(self.directory().join("log")).unwrap_or_default();
         let last: Vec<_> = log.lines().skip(log.lines().count().saturating_sub(10)).collect();
-        format!("{} has ended. The end of its log:\n{}", self.program.display(), last.join("\n"))
+        format!("{} has exited. The end of its log:\n{}", self.program.display(), last.join("\n"))
     }
 }
 
@@ -149,7 +149,8 @@ impl Drop for LocalRoadstead {
 }
 
 fn random_hex() -> anyhow::Result<String> {
-    let bytes: [u8; 32] = ring::rand::generate(&SystemRandom::new()).context("the system has no randomness")?.expose();
+    let bytes: [u8; 32] =
+        ring::rand::generate(&SystemRandom::new()).context("the system's random number generator failed")?.expose();
     Ok(bytes.map(|byte| format!("{byte:02x}")).concat())
 }
 

@@ -22,13 +22,13 @@ pub(crate) enum Command {
     ///
     /// It runs the program in ROADSTEAD_BIN, or the `roadstead` beside this one. Ctrl-C ends it and deletes its data.
     Demo,
-    /// Run a load test. Exits with 0 if all thresholds hold, and with 2 if one is missed.
+    /// Run a load test. Exits with 0 if all thresholds are met, and with 2 otherwise.
     Run(Box<run::Args>),
-    /// Take a share of a test that `run --drivers` leads on another machine.
+    /// Join a test that `run --drivers` is leading on another machine.
     Join(drivers::Args),
     /// List the built-in scenarios, or print one as a file to edit.
     Scenario(run::ScenarioArgs),
-    /// Serve synthetic images as a registry, without a load.
+    /// Serve synthetic images as a registry, without generating load.
     Upstream(Box<upstream::Args>),
 }
 

@@ -49,7 +49,8 @@ impl Plan {
                 && event.upstream.is_none()
                 && self.commands.iter().all(|(name, _)| *name != event.name)
         });
-        idle.map(|event| format!("The driver did nothing at the event “{}”, which had no --on.", event.name)).collect()
+        idle.map(|event| format!("The event “{}” had no --on command, so the driver did nothing.", event.name))
+            .collect()
     }
 }
 
@@ -180,15 +181,16 @@ impl Turn<'_> {
 
         let advice = match self.upstream {
             _ if reason.contains(" 401 ") || reason.contains(" 403 ") => {
-                format!("Put a token that may pull, or USER:PASSWORD, into {}.", token_variable(self.position))
+                format!("Set {} to a token that can pull, or to USER:PASSWORD.", token_variable(self.position))
             }
-            Some(upstream) if !reason.contains("no complete answer") => {
+            Some(upstream) if !reason.contains("incomplete response") => {
                 format!(
-                    "The server needs the synthetic upstream at {} as its upstream, and has to reach it (--upstream-listen).",
+                    "The server must use the synthetic upstream at {} as its upstream, and be able to reach it \
+                     (--upstream-listen).",
                     upstream.url()
                 )
             }
-            _ => "Check the address, the names of the images, and for TLS --ca.".to_owned(),
+            _ => "Check the address and the image names. If the server uses TLS, also check --ca.".to_owned(),
         };
         bail!("cannot warm the cache at {}: {reason}\n{advice}", self.server.prefixes.join(", "))
     }
@@ -265,7 +267,7 @@ impl Turn<'_> {
         if let Some(event) = later.next()
             && !self.server.is_baseline
         {
-            return Err(anyhow!("the load ended before the event “{}”, which did not happen", event.name));
+            return Err(anyhow!("the load ended before the event “{}” could happen", event.name));
         }
         Ok(())
     }
@@ -294,7 +296,7 @@ impl Turn<'_> {
             let mut shell = std::process::Command::new("sh");
             shell.args(["-c", command]).stdout(std::io::stderr());
             let status = spawn_blocking(move || shell.status()).await??;
-            ensure!(status.success(), "the command of the event “{name}” failed: {status}");
+            ensure!(status.success(), "the command for the event “{name}” failed: {status}");
         }
         Ok(())
     }

@@ -27,51 +27,53 @@ const THRESHOLD_MISSED: u8 = 2;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-ROADSTEAD_TOKEN has the token or USER:PASSWORD for the first server, ROADSTEAD_TOKEN_2 for the second, and so on.
+Set ROADSTEAD_TOKEN to the token or USER:PASSWORD for the first server, ROADSTEAD_TOKEN_2 for the second, and so on.
 
 Examples:
   roadstead-loadtest run --scenario laptop --start-roadstead --html report.html
   roadstead-loadtest run --scenario nine-o-clock --server https://cache.example/virtual_registries/container/2 --html report.html
   roadstead-loadtest run --runners 20 --time 30s registry.example/library/alpine:3.20")]
 pub(crate) struct Args {
-    /// Images that the server has, in place of the scenario's synthetic ones: NAME[:TAG]. Without --server, each begins with its host.
+    /// Real images to pull instead of the scenario's synthetic ones, as NAME[:TAG]. Without --server, each name must
+    /// include its host.
     #[arg(value_name = "IMAGE", required_unless_present = "scenario")]
     images: Vec<String>,
-    /// A built-in scenario (see the command `scenario`), or a file.
+    /// A built-in scenario (see the `scenario` command), or a scenario file.
     #[arg(long, value_name = "NAME|FILE")]
     scenario: Option<String>,
-    /// What stands before the name of an image in a pull. Runners spread over several addresses, and try the next when one fails. Repeat the
-    /// flag to compare servers; thresholds apply to the first.
+    /// The prefix that comes before the image name in a pull. With several addresses, runners are spread across them
+    /// and fail over to the next. Repeat the flag to compare servers; thresholds apply to the first.
     #[arg(long = "server", value_name = "[NAME=]ADDRESS,…")]
     servers: Vec<Named>,
-    /// Test a temporary Roadstead on this machine: the program in ROADSTEAD_BIN, or the `roadstead` beside this one.
+    /// Start a temporary Roadstead on this machine and test it, using ROADSTEAD_BIN or the `roadstead` next to this
+    /// program.
     #[arg(long, conflicts_with_all = ["images", "servers", "monitors", "upstream_listen", "drivers"])]
     start_roadstead: bool,
-    /// Do not repeat the pulls without a cache, as a test of one server with synthetic images otherwise does.
+    /// Skip the baseline without a cache, which otherwise runs when one server is tested with synthetic images.
     #[arg(long)]
     no_baseline: bool,
-    /// Where to read the machine, processor time and memory of a server: URLs of Prometheus metrics, or IDs of local processes.
+    /// Where to read a server's hardware, CPU time and memory usage: Prometheus metrics URLs, or local process IDs.
     #[arg(long = "monitor", value_name = "[NAME=]URL|PID,…")]
     monitors: Vec<Named>,
-    /// Where the synthetic images are served. The server under test needs this as its upstream.
+    /// The address to serve synthetic images on. The server under test must use it as its upstream.
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:5000")]
     upstream_listen: SocketAddr,
-    /// A shell command to run at the scenario's event of this name. Can be repeated.
+    /// A shell command to run when the scenario's event with this name occurs. Can be repeated.
     #[arg(long = "on", value_name = "EVENT=COMMAND")]
     commands: Vec<String>,
-    /// How often each server is measured. The servers take turns.
+    /// How many times to measure each server. The servers take turns.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: u32,
     /// The number of machines that share the load, including this one. The others run `join`.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
     drivers: u32,
-    /// Where the other drivers join.
+    /// The address that other drivers connect to.
     #[arg(long, value_name = "IP:PORT", default_value = "0.0.0.0:5050")]
     drivers_listen: SocketAddr,
     /// Write the report as one HTML page.
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
-    /// Write the report as JSON. With `-`, it is printed in place of the tables.
+    /// Write the report as JSON. Pass `-` to print it instead of the tables.
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
     #[command(flatten)]
@@ -83,25 +85,25 @@ pub(crate) struct Args {
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "For each load of the scenario")]
 struct LoadArgs {
-    /// The number of runners, on all drivers together.
+    /// The total number of runners across all drivers.
     #[arg(long)]
     runners: Option<u64>,
-    /// How long new pulls begin, such as `30s`. Without it and --pulls, each runner pulls each image once.
+    /// How long to keep starting pulls, such as `30s`. Without this or --pulls, each runner pulls each image once.
     #[arg(long, value_name = "DURATION", value_parser = span)]
     time: Option<Span>,
     /// The number of pulls.
     #[arg(long)]
     pulls: Option<u64>,
-    /// Pulls per second, however fast the server answers (open loop).
+    /// Pulls per second, regardless of how fast the server responds (open loop).
     #[arg(long)]
     rate: Option<f64>,
     /// What the runners request.
     #[arg(long)]
     client: Option<ClientKind>,
-    /// Threshold: the time in which 99 % of the pulls are complete.
+    /// Threshold: the time within which 99 % of pulls must complete.
     #[arg(long, value_name = "DURATION", value_parser = span)]
     max_p99: Option<Span>,
-    /// Do not verify digests, which takes most of the driver's processor time.
+    /// Skip digest verification, which takes most of the driver's CPU time.
     #[arg(long)]
     no_verify: bool,
 }
@@ -184,17 +186,18 @@ impl Args {
         if self.images.is_empty() {
             ensure!(
                 !scenario.images.is_empty(),
-                "the scenario has no [[image]]: add one, or name images of the server"
+                "the scenario has no [[image]]: add one, or pass the names of real images"
             );
             ensure!(
                 !self.servers.is_empty() || self.start_roadstead,
-                "--server is missing: the address of the registry, as it stands before an image in a pull. For a trial on this machine, use --start-roadstead"
+                "--server is missing: set it to the prefix that comes before the image name in a pull. To test on \
+                 this machine, use --start-roadstead"
             );
         } else {
             let needs_upstream = scenario.events().any(|event| event.rebuild.is_some() || event.upstream.is_some());
             ensure!(
                 !needs_upstream,
-                "the events of this scenario change the synthetic upstream, so it cannot pull other images"
+                "this scenario's events change the synthetic upstream, so it cannot pull other images"
             );
         }
 
@@ -206,8 +209,9 @@ impl Args {
         let mut commands = Vec::new();
         for text in &self.commands {
             let known = text.split_once('=').filter(|(name, _)| scenario.events().any(|event| event.name == *name));
-            let (name, command) = known
-                .with_context(|| format!("--on {text}: expected the name of an event of the scenario before `=`"))?;
+            let (name, command) = known.with_context(|| {
+                format!("--on {text}: expected the name of one of the scenario's events before `=`")
+            })?;
             commands.push((name.to_owned(), command.to_owned()));
         }
 
@@ -233,10 +237,11 @@ impl Args {
         if plan.servers.len() == 1 && !self.no_baseline {
             if self.drivers > 1 && (listen.ip().is_loopback() || listen.ip().is_unspecified()) {
                 eprintln!(
-                    "The pulls are not repeated without a cache: other drivers cannot reach {listen} (--upstream-listen)."
+                    "Skipping the baseline without a cache, because other drivers cannot reach {listen} \
+                     (--upstream-listen)."
                 );
             } else {
-                eprintln!("Each load is repeated without a cache. --no-baseline leaves that out.");
+                eprintln!("Each load is repeated without a cache. Use --no-baseline to skip that.");
                 plan.servers.push(Server { is_baseline: true, ..Server::at("no cache", &url) });
             }
         }
@@ -342,7 +347,7 @@ async fn test(args: Args, has_begun: &Cell<bool>, stop: &CancellationToken) -> a
 async fn interrupted(has_begun: &Cell<bool>, stop: &CancellationToken) -> std::io::Result<()> {
     tokio::signal::ctrl_c().await?;
     if has_begun.get() {
-        eprintln!("\nCompleting the running pulls. Press Ctrl-C again to end without a report.");
+        eprintln!("\nWaiting for the running pulls. Press Ctrl-C again to exit without a report.");
         stop.cancel();
         tokio::signal::ctrl_c().await?;
     }

@@ -75,9 +75,9 @@ impl Server {
         for monitor in monitors {
             ensure!(
                 !monitor.values.concat().contains('@'),
-                "--monitor takes no password, because the report contains the command line"
+                "--monitor must not contain a password, because the report includes the command line"
             );
-            let server = monitor.position(&names).context("--monitor has to name one of the servers")?;
+            let server = monitor.position(&names).context("--monitor must name one of the servers")?;
             servers[server].monitors.extend(monitor.values.iter().cloned());
         }
         Ok(servers)

@@ -186,7 +186,7 @@ impl Scenario {
             let earlier = &self.images[..index];
             ensure!(
                 is_valid_image_name(name),
-                "the name of the image `{name}` may have only lower-case letters, digits and hyphens"
+                "the image name `{name}` may contain only lower-case letters, digits and hyphens"
             );
             ensure!(!has_family(earlier, name), "two images have the name `{name}`");
             if let Some(base) = base {
@@ -232,15 +232,18 @@ fn require_family(families: &[ImageFamily], name: &str) -> anyhow::Result<()> {
 
 impl Load {
     pub(super) fn check(&self) -> anyhow::Result<()> {
-        ensure!((1..=RUNNERS_MAX).contains(&self.runners), "`runners` must be 1 to {RUNNERS_MAX}");
-        ensure!(self.rate.is_none_or(|rate| (0.001..=1e7).contains(&rate)), "`rate` must be 0.001 to 10,000,000");
-        ensure!((0.0..=10.0).contains(&self.zipf), "`zipf` must be 0 to 10");
+        ensure!((1..=RUNNERS_MAX).contains(&self.runners), "`runners` must be between 1 and {RUNNERS_MAX}");
+        ensure!(
+            self.rate.is_none_or(|rate| (0.001..=1e7).contains(&rate)),
+            "`rate` must be between 0.001 and 10,000,000"
+        );
+        ensure!((0.0..=10.0).contains(&self.zipf), "`zipf` must be between 0 and 10");
         ensure!(self.address != Some(0), "`address` counts from 1");
 
         for Event { at, name, upstream, .. } in &self.events {
             ensure!(
                 at.0.is_zero() || self.time.is_none_or(|time| at.0 < time.0),
-                "the event “{name}” is after the end"
+                "the event “{name}” is scheduled after the load ends"
             );
             if let Some(change) = upstream {
                 change.check()?;
@@ -269,7 +272,10 @@ mod tests {
             ("[[load]]\ntime = 'soon'", "`soon` is not a valid duration"),
             ("[[load]]\nrate = nan", "in the load “Pulls”: `rate` must be"),
             ("[[load]]\nimages = ['app']", "no earlier [[image]] has the name `app`"),
-            ("[[load]]\ntime = '1s'\nevent = [{ at = '2s', name = 'late' }]", "“late” is after the end"),
+            (
+                "[[load]]\ntime = '1s'\nevent = [{ at = '2s', name = 'late' }]",
+                "“late” is scheduled after the load ends",
+            ),
             ("image = [{ name = 'a', layers = ['9GB'], count = 9000 }]\n[[load]]", "at most 10000 images and 1 TiB"),
         ] {
             let checked =

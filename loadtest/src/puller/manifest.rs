@@ -46,7 +46,7 @@ pub enum ManifestError {
     /// Not JSON, or not of the expected shape.
     #[error("cannot parse the manifest: {0}")]
     Malformed(#[from] serde_json::Error),
-    #[error("the answer is neither an image manifest nor an index")]
+    #[error("the response is neither an image manifest nor an index")]
     NoImage,
     /// The image index has no entry for the requested platform.
     #[error("the index has no image for the platform {0}")]

@@ -29,11 +29,11 @@ pub enum Kind {
 /// Why a pull failed.
 #[derive(Debug, thiserror::Error)]
 pub enum PullError {
-    #[error("{kind}: no complete answer: {cause}")]
+    #[error("{kind}: incomplete response: {cause}")]
     NoAnswer { kind: Kind, cause: String },
     #[error("{kind}: the server responded with {status}")]
     Refused { kind: Kind, status: reqwest::StatusCode },
-    #[error("{kind}: the server sent another range than the requested one")]
+    #[error("{kind}: the server sent a different range than was requested")]
     WrongRange { kind: Kind },
     #[error("{kind}: the content does not match the digest {expected}")]
     WrongDigest { kind: Kind, expected: String },

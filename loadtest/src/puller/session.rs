@@ -30,7 +30,7 @@ const TIMER_TOLERANCE: Duration = Duration::from_millis(5);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "snake_case")]
 pub enum ClientKind {
-    /// Whole images. Asks `/v2/` first, and opens a connection for each request.
+    /// Whole images. Requests `/v2/` first, and opens a new connection for each request.
     Docker,
     /// Whole images, over connections that last for one pull.
     Containerd,
@@ -71,7 +71,7 @@ impl Access {
             let read = CertificateDer::pem_file_iter(ca).with_context(|| format!("cannot read {}", ca.display()))?;
             ensure!(
                 roots.add_parsable_certificates(read.flatten()).0 > 0,
-                "{} has no certificate in PEM form",
+                "{} contains no PEM certificate",
                 ca.display()
             );
         }

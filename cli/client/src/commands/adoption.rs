@@ -15,24 +15,25 @@ use crate::names::Names;
 use crate::output::{CommandOutput, INCOMPLETE, cell, image, joined, table, time};
 
 pub(crate) const LONG_ABOUT: &str = "\
-Show how many pulls use hardened images, and which teams and images are left.
+Show how many pulls use hardened images, and which teams and images have yet to switch.
 
-Pulls from an upstream count as hardened after `roadstead upstream update UPSTREAM --hardened`. Another image could be replaced if
-that upstream has a repository of the same name with a tag of the same or a newer version, or if `--counterparts` names one.
-Refused requests for such an image count too, because a client with a mirror then gets it elsewhere.";
+To count an upstream's images as hardened, run `roadstead upstream update UPSTREAM --hardened`. An image has a
+hardened counterpart if that upstream has a repository of the same name with the same or a newer version, or if
+`--counterparts` maps it to one. Refused requests for such an image are counted too, because a client that uses a
+mirror then pulls the image from its origin.";
 
 #[derive(Debug, clap::Args)]
 pub struct Flags {
-    /// The start, rounded to whole weeks: a date such as 2026-11-01, or a duration before now
+    /// Start of the report, rounded to whole weeks: a date such as 2026-11-01, or a duration before now
     #[arg(long = "from", value_name = "TIME", default_value = "28d", value_parser = days_since)]
     days: u32,
-    /// Only the pulls of this group, by its number or path
+    /// Only include pulls in this group, by ID or path
     #[arg(long, conflicts_with = "registry")]
     group: Option<GroupName>,
-    /// Only the pulls from this registry, by number or name
+    /// Only include pulls from this registry, by ID or name
     #[arg(long)]
     registry: Option<String>,
-    /// Most teams and images to list
+    /// Maximum number of teams and images to list
     #[arg(long, value_name = "NUMBER", default_value_t = 20)]
     limit: usize,
 }
@@ -48,7 +49,8 @@ pub async fn run(api: &Api, flags: Flags) -> Result {
 
 fn adoption_text(adoption: &Adoption, names: &Names, limit: usize) -> String {
     if adoption.hardened_upstreams.is_empty() {
-        return "No upstream of a registry is marked as hardened. Mark one with `roadstead upstream update UPSTREAM --hardened`.\n"
+        return "No registry has an upstream that is marked as hardened. Mark one with `roadstead upstream update \
+             UPSTREAM --hardened`.\n"
             .to_owned();
     }
     if adoption.total.pulls == 0 {
@@ -57,7 +59,7 @@ fn adoption_text(adoption: &Adoption, names: &Names, limit: usize) -> String {
 
     let mut text = summary(adoption);
     let weeks = adoption.weeks.iter().map(|week| share_row(cell(&week.to), week.counts));
-    let _ = write!(text, "\n{}", aligned(&["WEEK UNTIL", "PULLS", "HARDENED", "COULD BE"], weeks));
+    let _ = write!(text, "\n{}", aligned(&["WEEK ENDING", "PULLS", "HARDENED", "COULD BE"], weeks));
 
     let has_groups = adoption.teams.windows(2).any(|pair| pair[0].group_id != pair[1].group_id);
     let of_group = |name: String, group| if has_groups { format!("{name} ({})", names.group(group)) } else { name };
@@ -140,7 +142,8 @@ fn summary(adoption: &Adoption) -> String {
         let images = counted(adoption.failed_images, "image");
         let _ = writeln!(
             text,
-            "{images} could not be checked: a hardened upstream did not list its tags. See `roadstead upstream list`."
+            "{images} could not be checked, because a hardened upstream did not list its tags. See `roadstead \
+             upstream list`."
         );
     }
     if !adoption.is_complete {

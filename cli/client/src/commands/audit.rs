@@ -16,10 +16,10 @@ use crate::error::Result;
 use crate::output::{Column, CommandOutput, cell, rows, seconds, short_image};
 
 pub(crate) const LONG_ABOUT: &str = "\
-Show who pulled and changed what, newest first, by default in the last 30 days.
+Show the audit log of pulls and changes, newest first. By default, it covers the last 30 days.
 
-A maintainer reads the records of its group, and an admin all. A change shows its old and new values, but never a password. With
-`--output json`, a pull has one record for each manifest that the client requested.
+Maintainers see their own group's records, and admins see all records. A change shows its old and new values, but
+never a password. With `--output json`, a pull has one record for each manifest that the client requested.
 
 Examples:
   roadstead audit --kind change --upstream docker-hub
@@ -27,21 +27,21 @@ Examples:
 
 #[derive(Debug, clap::Args)]
 pub struct Flags {
-    /// Only pulls, or only changes
+    /// Show only pulls, or only changes
     #[arg(long, value_parser = named(RecordKind::ALL, RecordKind::name))]
     kind: Option<RecordKind>,
-    /// Only pulls that failed; with `--kind change`, only changes that failed
+    /// Show only failed pulls, or only failed changes with `--kind change`
     #[arg(long)]
     failed: bool,
-    /// Only pulls of this image: a part of its name, or a pattern with *
+    /// Show only pulls of this image; accepts part of a name, or a pattern with *
     #[arg(long)]
     image: Option<String>,
-    /// Only this token, job or person, by a part of its name; or a team, as team:NAME
+    /// Show only this token, job or person (part of the name is enough), or a team as team:NAME
     #[arg(long, value_name = "NAME")]
     principal: Option<String>,
     #[command(flatten)]
     filter: FilterFlags,
-    /// Most pulls and changes to list
+    /// Maximum number of records to list
     #[arg(long, value_name = "NUMBER", default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..))]
     limit: u16,
 }
@@ -66,7 +66,7 @@ fn what(row: &AuditRow) -> String {
     let details = row.details().into_iter().flat_map(|detail| wrapped(&cell(detail), DETAIL_WIDTH));
     lines.extend(details.map(|line| format!("  {line}")));
     if row.is_unverified() {
-        lines.push("  The file of this record may have been changed.".to_owned());
+        lines.push("  The file that holds this record may have been modified.".to_owned());
     }
     lines.join("\n")
 }
@@ -81,10 +81,10 @@ pub async fn run(api: &Api, flags: Flags) -> Result {
 
     let (found, unread_before) = read_newest_rows(api, query, limit.into()).await?;
     if let Some(time) = unread_before {
-        progress(format_args!("These are the newest records. `--to {}` continues with older ones.", cell(time)));
+        progress(format_args!("These are the newest records. Use `--to {}` to see older ones.", cell(time)));
     }
 
-    let text = if found.is_empty() { "No record fits.\n".to_owned() } else { rows(&COLUMNS, &found) };
+    let text = if found.is_empty() { "No matching records.\n".to_owned() } else { rows(&COLUMNS, &found) };
     let records: Vec<&Record> = found.iter().flat_map(|row| row.records().iter().rev()).collect();
     Ok(CommandOutput::new(text, json!(records)))
 }

@@ -11,7 +11,8 @@ use crate::error::Result;
 use crate::find;
 use crate::output::{CommandOutput, size, time};
 
-const OFF: &str = "Images are kept until the storage is full. `roadstead cleanup-policy update --unused-for 30d` sets an age limit.\n";
+const OFF: &str = "Images are kept until the storage is full. To set an age limit, run `roadstead cleanup-policy \
+                   update --unused-for 30d`.\n";
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
@@ -21,10 +22,10 @@ pub enum Command {
     /// Set the cleanup policy
     #[command(alias = "create")]
     Update {
-        /// Regularly delete the images that were not pulled for this long, such as 30d
+        /// Delete images that have not been pulled for this long, such as 30d
         #[arg(long, value_name = "DURATION")]
         unused_for: DurationText,
-        /// The time between runs: 1d, 7d, 14d, 30d or 90d [default: unchanged, or 7d]
+        /// How often the cleanup runs: 1d, 7d, 14d, 30d or 90d [default: unchanged, or 7d]
         #[arg(long, value_name = "DURATION")]
         every: Option<DurationText>,
         #[command(flatten)]
@@ -36,7 +37,7 @@ pub enum Command {
 
 #[derive(Debug, clap::Args)]
 pub struct Scope {
-    /// The group, by number or path [default: that of the default registry]
+    /// The group, by ID or path [default: the default registry's group]
     #[arg(long)]
     group: Option<GroupName>,
 }
@@ -81,7 +82,8 @@ fn output(policy: Received<CleanupPolicy>) -> CommandOutput {
             let kept = counted(u64::from(policy.keep_n_days_after_download), "day");
             let interval = counted(u64::from(policy.cadence), "day");
             format!(
-                "Images that were not pulled for {kept} are deleted at intervals of {interval}, next at {}.\n",
+                "Images that have not been pulled for {kept} are deleted. The cleanup runs every {interval}, next at \
+                 {}.\n",
                 time(next)
             )
         }

@@ -11,10 +11,10 @@ use crate::output::CommandOutput;
 
 #[derive(Debug, clap::Args)]
 pub struct Flags {
-    /// Only this group, by number or path
+    /// Only include this group, by ID or path
     #[arg(long)]
     group: Option<String>,
-    /// The language of the file
+    /// The output format
     #[arg(long, value_enum, default_value_t)]
     format: FileFormat,
 }
@@ -24,7 +24,7 @@ enum FileFormat {
     /// All objects except tokens, for `roadstead apply`
     #[default]
     Toml,
-    /// All objects, with import blocks, for the provider of `roadstead terraform-provider install`
+    /// All objects, with import blocks, for the Terraform provider
     Terraform,
 }
 

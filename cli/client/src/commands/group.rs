@@ -14,31 +14,31 @@ use crate::names::Names;
 use crate::output::{Column, CommandOutput, cell, time};
 
 pub(crate) const LONG_ABOUT: &str = "\
-List, create and delete groups.
+Manage groups, which isolate tenants from each other.
 
-A group is a tenant. Its tokens reach only its own virtual registries, upstreams and cache, unless they have the role admin. Other
-commands select a group with --group.";
+A group is a tenant. Its tokens can access only the group's own virtual registries, upstreams and cache, unless they
+have the admin role. Other commands select a group with --group.";
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
-    /// List all groups; without the role admin, the token's group and those that share upstreams with it
+    /// List groups; tokens other than admins see their own group and the groups that share upstreams with it
     List,
     /// Show a group
     Show {
         /// The group, by ID or path
         group: String,
     },
-    /// Create a group and its first virtual registry; for admins
+    /// Create a group and its first virtual registry (admins only)
     Create {
-        /// Its path, such as team-a or platform/ci. A group cannot be renamed
+        /// The group's path, such as team-a or platform/ci; it cannot be changed later
         path: String,
-        /// The name of its first virtual registry [default: the path]
+        /// The name of the group's first virtual registry [default: the path]
         #[arg(long, value_name = "NAME")]
         registry: Option<String>,
     },
-    /// Delete a group that has no registries, upstreams, tokens and rules for CI jobs; for admins
+    /// Delete a group that has no registries, upstreams, tokens or sign-in rules (admins only)
     Delete {
-        /// Its path or number
+        /// The group, by ID or path
         group: String,
     },
 }
@@ -73,7 +73,7 @@ async fn create(api: &Api, path: &str, registry: Option<String>) -> Result {
         return Err(ApiError::Forbidden { action }.into());
     }
     if find(api, &action, path).await?.is_some() {
-        return Err(refused("it exists already; see `roadstead group list`").into());
+        return Err(refused("it already exists; see `roadstead group list`").into());
     }
 
     let fields = RegistryFields { name: Some(registry.unwrap_or_else(|| path.to_owned())), description: None };

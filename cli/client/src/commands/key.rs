@@ -16,23 +16,23 @@ const SECRET_KEY_BYTES: usize = 32;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
-    /// Print a new secret key, without changing anything; put it before the old one in the key file of every gateway
+    /// Print a new secret key without changing anything; add it before the old key in every gateway's key file
     #[command(alias = "new")]
     Generate,
     /// Show which secret keys encrypt the stored passwords and signing keys
     #[command(alias = "sealed")]
     Status,
-    /// Encrypt all stored secrets with the first key of the gateway's key file
+    /// Re-encrypt all stored secrets with the first key in the gateway's key file
     Reseal,
-    /// List the keys that sign the tokens of /jwt/auth
+    /// List the keys that sign the tokens issued by /jwt/auth
     #[command(alias = "signing")]
     List,
-    /// Add a signing key, which signs from now on
+    /// Create a signing key and use it for all new tokens
     #[command(alias = "renew")]
     Rotate,
     /// Retire a signing key; the tokens that it signed remain valid for up to five minutes
     Retire {
-        /// Its number
+        /// The key's ID
         key: u64,
     },
 }
@@ -41,8 +41,9 @@ pub async fn run(api: &Api, command: Command) -> Result {
     Ok(match command {
         Command::Generate => {
             let mut bytes = [0; SECRET_KEY_BYTES];
-            getrandom::fill(&mut bytes)
-                .map_err(|error| anyhow!("cannot generate a key, because the system has no randomness: {error}"))?;
+            getrandom::fill(&mut bytes).map_err(|error| {
+                anyhow!("cannot generate a key, because the system's random number generator failed: {error}")
+            })?;
             let key = Secret::new(encode_hex(&bytes));
             CommandOutput::new(format!("{}\n", key.expose()), json!({ "key": key.expose() }))
         }
@@ -54,15 +55,15 @@ pub async fn run(api: &Api, command: Command) -> Result {
             CommandOutput::new(text, secrets.into_json())
         }
         Command::Reseal => {
-            let result = api.call("encrypt the secrets again", v1::RESEAL_SECRETS).await?;
+            let result = api.call("re-encrypt the secrets", v1::RESEAL_SECRETS).await?;
             let Resealed { resealed, left } = *result;
             let next = if left == 0 {
-                "Once every gateway has the new key first in its key file, the old key can be removed from the files."
+                "Once the new key comes first in every gateway's key file, you can remove the old key."
             } else {
-                "Those left are encrypted with a key that is not in this gateway's key file, or were changed at the same time: \
-                 add the key, or try again."
+                "The remaining secrets use a key that is not in this gateway's key file, or were changed \
+                 concurrently. Add the missing key, or try again."
             };
-            let text = format!("Encrypted {resealed} secrets again, {left} are left. {next}\n");
+            let text = format!("Re-encrypted {resealed} secrets; {left} remain. {next}\n");
             CommandOutput::new(text, result.into_json())
         }
         Command::List => {

@@ -18,26 +18,27 @@ use crate::names::{self, NamedColumn, Names};
 use crate::output::{CommandOutput, cell, optional, time};
 
 const WHY_ANOTHER_PREFIX: &str = "
-The prefix differs from the name, so that it can mean neither an account at Docker Hub nor another group's registry.
-An admin can choose one with `roadstead registry update --prefix`.
+The prefix differs from the name so that it cannot be mistaken for a Docker Hub account or another group's registry.
+An admin can change it with `roadstead registry update --prefix`.
 ";
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
     /// List virtual registries
     List {
-        /// Only those of this group, by its number or path
+        /// Only include this group, by ID or path
         #[arg(long)]
         group: Option<GroupName>,
     },
     /// Create a virtual registry
     Create {
-        /// Its name, unique in its group
+        /// The name, which must be unique within the group
         name: String,
-        /// Its group, by number or path; an admin's token creates a missing one [default: the token's group]
+        /// The group, by ID or path; an admin token creates it if necessary [default: the token's group]
         #[arg(long)]
         group: Option<GroupName>,
-        /// Use the group, upstreams and --official-images of this registry. Its anonymous pulls, rules and warm-up are not copied
+        /// Copy the group, upstreams and --official-images setting from this registry, but not anonymous pulls, rules
+        /// or the warm-up
         #[arg(long, value_name = "REGISTRY", conflicts_with = "anonymous_pull")]
         from: Option<String>,
         #[command(flatten)]
@@ -47,14 +48,14 @@ pub enum Command {
     },
     /// Show a virtual registry and its upstreams, in lookup order
     Show {
-        /// Its number or name
+        /// The ID or name
         registry: String,
     },
     /// Change a virtual registry
     Update {
-        /// Its number or name
+        /// The ID or name
         registry: String,
-        /// Its new name
+        /// The new name
         #[arg(long)]
         name: Option<String>,
         #[command(flatten)]
@@ -62,23 +63,23 @@ pub enum Command {
         #[command(flatten)]
         acceptance: Acceptance,
     },
-    /// Delete a virtual registry, and the upstreams that no other registry uses with their cache
+    /// Delete a virtual registry, along with any upstreams that no other registry uses and their cached images
     Delete {
-        /// Its number or name
+        /// The ID or name
         registry: String,
         #[command(flatten)]
         consent: Consent,
     },
-    /// Free a prefix that a registry had before it was renamed or deleted; for admins
+    /// Release the former prefix of a renamed or deleted registry (admins only)
     ReleasePrefix {
-        /// The prefix. Pulls with it then no longer reach that registry, and another group can get it
+        /// The prefix to release. Pulls that use it will no longer reach the registry, and another group can claim it
         prefix: String,
         #[command(flatten)]
         consent: Consent,
     },
-    /// Delete the cache of the upstreams that no other registry uses
+    /// Delete the cached images of the upstreams that only this registry uses
     Purge {
-        /// Its number or name
+        /// The ID or name
         registry: String,
         #[command(flatten)]
         consent: Consent,
@@ -88,19 +89,20 @@ pub enum Command {
 // Not a doc comment: clap would print it instead of the description of the command that flattens this struct.
 #[derive(Debug, clap::Args)]
 pub struct Settings {
-    /// Free text
+    /// A free-form description
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
-    /// Its address, such as ci in cache.example/ci/library/python; for admins. With '', it follows from the name and the group
+    /// The pull prefix, such as ci in cache.example/ci/library/python (admins only). Pass '' to derive it from the name
+    /// and group
     #[arg(long, value_name = "NAME")]
     prefix: Option<String>,
-    /// Whether a name of one word that no upstream has means library/NAME at Docker Hub
+    /// Whether a one-word name that no upstream has resolves to Docker Hub's library/NAME
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     official_images: Option<bool>,
-    /// Whether pulls need no token
+    /// Whether clients can pull without a token
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     anonymous_pull: Option<bool>,
-    /// Also let clients without a token pull from the registry's upstreams of other groups, with their passwords; for admins
+    /// Also allow anonymous pulls from upstreams that other groups own, using their stored passwords (admins only)
     #[arg(long, requires = "anonymous_pull")]
     open_shared_upstreams: bool,
 }
@@ -140,14 +142,16 @@ pub async fn run(api: &Api, command: Command) -> Result {
 
             let changed = with_settings(api, &registry, &settings, &acceptance).await.inspect_err(|_| {
                 if is_renamed {
-                    progress(format_args!("The name and the description are saved, but not the other settings."));
+                    progress(format_args!("The name and description were saved, but the other settings were not."));
                 }
             })?;
             properties_of(api, changed).await?
         }
         Command::Delete { registry, consent } => {
             let registry = identify::<FullRegistry>(api, &registry).await?;
-            let goes = |name| format!("The upstream `{name}` is deleted too, with its password and its cached images.");
+            let goes = |name| {
+                format!("The upstream `{name}` will also be deleted, along with its password and cached images.")
+            };
             let upstreams = unshared_upstreams(api, &registry).await?.into_iter().map(goes);
             consent.ask([format!("All pulls from registry {registry} will fail.")].into_iter().chain(upstreams))?;
             api.call(format!("delete registry {registry}"), v4::DELETE_REGISTRY.id(registry.id)).await?;

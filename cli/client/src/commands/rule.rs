@@ -26,21 +26,23 @@ const ADD_ABOUT: &str = "\
 Create a rule, and show which past pulls it would have applied to
 
   warn python:3.9                                  serve it with a warning
-  replace python:3.13 with dhi.io/python:3.13      answer the tag with another image
+  replace python:3.13 with dhi.io/python:3.13      serve another image for the tag
   replace bitnami/** with bitnamilegacy/**         keep the rest of the name, and the tag
   deny quay.io/**                                  refuse it
-  allow quay.io/prometheus/*                       make an exception to these three
+  allow quay.io/prometheus/*                       make an exception to warn, replace and deny
   cooldown ** 3d                                   hold new digests of tags; `3d strict` holds new tags too
   require ghcr.io/acme/** passes signed            serve only digests that passed; see `roadstead check run`
-  exempt ghcr.io/acme/docs from checks             make an exception to wider `require` rules
+  exempt ghcr.io/acme/docs from checks             make an exception to broader `require` rules
   pin python:3.13 to sha256:…                      see `roadstead tag pin`
 
-A rule holds in all registries of the group. It may end with `in REGISTRY`, `from DATE`, `until DATE` and `for TEAM, …`:
+By default, a rule applies to all registries in the group. Narrow it with `in REGISTRY`, `from DATE`, `until DATE`
+and `for TEAM, …`:
 
   roadstead rule create 'deny node:16 in ci from 2027-01-15 for shop'
 
-Before its date, a rule only warns. A short name is completed if it has one meaning: python becomes docker.io/library/python.
-* matches within a path segment, and ** matches anything. The most specific rule that matches decides.";
+Until its `from` date, a rule only warns. Unambiguous short names are expanded, so python becomes
+docker.io/library/python. In patterns, * matches within a path segment, and ** matches anything. If several rules
+match, the most specific one wins.";
 
 /// To preview the effect of a new rule, it is tried on the pulls of this many past days.
 const TRIAL_DAYS: u32 = 28;
@@ -66,9 +68,9 @@ pub enum Command {
     },
     /// Change a rule, or turn a warning into a replacement
     Update {
-        /// Its text, or its number in the list
+        /// The rule's text, or its number in `rule list`
         rule: String,
-        /// Its new text [default: unchanged]
+        /// The rule's new text [default: unchanged]
         new: Option<domain::Rule>,
         /// Serve the image that the rule recommends
         #[arg(long, conflicts_with = "new")]
@@ -78,14 +80,14 @@ pub enum Command {
     },
     /// Delete a rule
     Delete {
-        /// Its text, or its number in the list
+        /// The rule's text, or its number in `rule list`
         rule: String,
         #[command(flatten)]
         scope: Scope,
         #[command(flatten)]
         acceptance: Acceptance,
     },
-    /// Show which past pulls an additional rule would have applied to; changes nothing
+    /// Preview which past pulls a new rule would have applied to, without changing anything
     Try {
         /// The rule, such as 'deny python for shop'
         rule: domain::Rule,
@@ -98,20 +100,20 @@ pub enum Command {
 
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub struct TrialFlags {
-    /// The first day: a date such as 2026-11-01, or a duration before now
+    /// The first day to include: a date such as 2026-11-01, or a duration before now
     #[arg(long = "from", value_name = "TIME", default_value = "28d", value_parser = days_since)]
     days: u32,
-    /// Most lines to list
+    /// Maximum number of rows to list
     #[arg(long, value_name = "NUMBER", default_value_t = 20)]
     limit: usize,
 }
 
 #[derive(Debug, clap::Args)]
 pub struct Fields {
-    /// Why the rule exists; clients read it
+    /// The reason for the rule, which is shown to clients
     #[arg(long, value_name = "TEXT")]
     reason: Option<Note>,
-    /// The image that a warning or a refusal recommends
+    /// The image to recommend in a warning or refusal
     #[arg(long, value_name = "IMAGE")]
     instead: Option<Note>,
     #[command(flatten)]
@@ -122,10 +124,10 @@ pub struct Fields {
 
 #[derive(Debug, clap::Args)]
 pub struct Scope {
-    /// The group, by number or path [default: that of the default registry]
+    /// The group, by ID or path [default: the default registry's group]
     #[arg(long, conflicts_with = "registry")]
     group: Option<GroupName>,
-    /// Only this registry, by number or name; the same as `in REGISTRY`
+    /// Limit to this registry, by ID or name; equivalent to `in REGISTRY`
     #[arg(long)]
     registry: Option<String>,
 }
@@ -169,7 +171,7 @@ impl<'a> Group<'a> {
             && own != flag
         {
             bail!(InputError::Invalid(format!(
-                "the rule has `in {}`, but --registry is `{}`; leave out one of them",
+                "the rule has `in {}`, but --registry is `{}`; remove one of them",
                 cell(own),
                 cell(flag)
             )));
@@ -210,7 +212,7 @@ impl<'a> Group<'a> {
         let request = change(self.name.clone(), &RuleChange { add, remove, ..RuleChange::default() });
         let rules = acceptance.ask_and_call(self.api, trial.doubts.clone(), "change the rules", request).await?;
 
-        let scope = if rule.registry.is_none() { " It holds in all registries of the group." } else { "" };
+        let scope = if rule.registry.is_none() { " It applies to all registries in the group." } else { "" };
         let text = format!("{}\nThe rule was added{former}.{scope}\n{}", list(&rules, None), summary(&trial, &rule));
         Ok(CommandOutput::new(text, rules.into_json()))
     }
@@ -243,7 +245,9 @@ pub async fn run(api: &Api, command: Command) -> Result {
                 rule.instead = rule.instead.or(old.instead.clone());
             }
             if replace {
-                rule.instead.as_ref().context("the rule recommends no image; name the replacement with --instead")?;
+                rule.instead
+                    .as_ref()
+                    .context("the rule does not recommend an image; specify the replacement with --instead")?;
                 rule.effect = domain::Effect::Replace;
             }
             group.add(rule, Some(&old), &acceptance).await?
@@ -260,7 +264,7 @@ pub async fn run(api: &Api, command: Command) -> Result {
             let (rule, trial) = Group::load(api, scope).await?.try_rule(rule, days).await?;
             let doubts: String = trial.warnings().iter().map(|doubt| format!("Warning: {}\n", cell(doubt))).collect();
             let text = format!("{}{doubts}{}", summary(&trial, &rule), accounts(&trial, limit));
-            let end = format!("\nNothing was changed. `roadstead rule create` adds the rule: {}\n", cell(&rule));
+            let end = format!("\nNothing was changed. Use `roadstead rule create` to add the rule: {}\n", cell(&rule));
             CommandOutput::new(text + &end, trial.into_json())
         }
     })
@@ -277,7 +281,7 @@ pub(super) async fn try_filter(api: &Api, upstream: &str, filter: domain::Rule, 
     // it denies every image that matches no filter.
     let denial = domain::Rule { effect: domain::Effect::Deny, ..filter };
     let text = summary(&trial, &denial) + &accounts(&trial, flags.limit);
-    let end = "\nNothing was changed. `roadstead upstream filter create` adds the filter.\n";
+    let end = "\nNothing was changed. Use `roadstead upstream filter create` to add the filter.\n";
     Ok(CommandOutput::new(text + end, trial.into_json()))
 }
 
@@ -288,7 +292,7 @@ pub(super) fn change(group: GroupName, change: &RuleChange) -> Request<Vec<Rule>
 /// Lists all rules, or those that hold in `registry`.
 fn list(rules: &[Rule], registry: Option<&str>) -> String {
     if rules.is_empty() {
-        return "The group has no rules. `roadstead rule create --help` shows how to add one.\n".to_owned();
+        return "The group has no rules. To add one, see `roadstead rule create --help`.\n".to_owned();
     }
 
     let holds = |(_, rule): &(usize, &Rule)| match (registry, &rule.registry) {
@@ -313,7 +317,8 @@ fn summary(trial: &RuleTrial, rule: &domain::Rule) -> String {
     }
     if trial.has_other_groups {
         text.push_str(
-            "Other groups use this upstream too. The filter would apply to them, and only an admin sees their pulls.\n",
+            "Other groups use this upstream too. The filter would also apply to them, but only an admin can see \
+             their pulls.\n",
         );
     }
     if !trial.is_complete {

@@ -21,45 +21,45 @@ use crate::names::Names;
 use crate::output::{CommandOutput, cell, joined};
 
 const ADD_ABOUT: &str = "\
-Admit the jobs, pods or people whose token has certain claims
+Let jobs, pods or people sign in if their token has certain claims
 
   roadstead sign-in create gitlab-job 'project=shop/**' --issuer https://gitlab.example.com
   roadstead sign-in create github 'repository=octo-org/*'
   roadstead sign-in create kubernetes kubernetes.io.namespace=builds --issuer URL --audience roadstead
   roadstead sign-in create oidc groups=platform --issuer URL --audience CLIENT_ID --role maintainer
 
-They then use that token as their password.";
+Clients then use their own token as the password.";
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
-    /// List who may sign in without a token of Roadstead
+    /// List the rules for signing in without a Roadstead token
     List,
     /// Show a sign-in rule
     Show {
         /// The rule, as shown in the first column of `sign-in list`
         rule: String,
     },
-    /// Admit the jobs, pods or people whose token has certain claims
+    /// Let jobs, pods or people sign in if their token has certain claims
     #[command(long_about = ADD_ABOUT)]
     Create(Box<Flags>),
-    /// Delete a rule, which also ends the sessions that it has admitted
+    /// Delete a sign-in rule, and end the sessions that rely on it
     Delete {
-        /// The first column of its line in the list
+        /// The rule, as shown in the first column of `sign-in list`
         rule: String,
     },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum Kind {
-    /// The job token of GitLab CI
+    /// A GitLab CI job token
     GitlabJob,
-    /// An ID token of GitLab CI
+    /// A GitLab CI ID token
     Gitlab,
-    /// The OIDC token of GitHub Actions
+    /// A GitHub Actions OIDC token
     Github,
-    /// The token of a service account
+    /// A Kubernetes service account token
     Kubernetes,
-    /// The ID token of any other provider
+    /// An ID token from any other provider
     Oidc,
 }
 
@@ -68,25 +68,25 @@ pub struct Flags {
     /// The kind of token
     #[arg(value_enum)]
     kind: Kind,
-    /// The claims that it must have; * matches within a path segment, and ** anything
+    /// The claims that the token must have; * matches within a path segment, and ** matches anything
     #[arg(value_name = "CLAIM=PATTERN", required = true, value_parser = claim)]
     claims: Vec<(String, String)>,
-    /// The URL of the provider or of GitLab [default for github: that of github.com]
+    /// The URL of the identity provider or GitLab instance [default for github: the issuer of github.com]
     #[arg(long, value_name = "URL")]
     issuer: Option<String>,
-    /// The audience of the ID token [default: the URL of Roadstead]
+    /// The audience of the ID token [default: Roadstead's URL]
     #[arg(long)]
     audience: Option<String>,
-    /// The name of a new provider, which the sign-in page shows [default: the issuer]
+    /// The name to show on the sign-in page, if the provider is new [default: the issuer]
     #[arg(long)]
     name: Option<String>,
-    /// The keys of a new provider [default: found at the issuer]
+    /// The URL of the provider's signing keys, if the provider is new [default: discovered from the issuer]
     #[arg(long, value_name = "URL")]
     jwks_url: Option<String>,
-    /// Their group, by number or path
+    /// The group to grant access to, by ID or path
     #[arg(long, default_value = "default")]
     group: GroupName,
-    /// Their permissions
+    /// The role to grant
     #[arg(long, value_parser = named(Role::ALL, Role::name), default_value = "reader")]
     role: Role,
     #[command(flatten)]
@@ -94,7 +94,8 @@ pub struct Flags {
 }
 
 fn claim(text: &str) -> Result<(String, String), &'static str> {
-    let (name, pattern) = text.split_once('=').ok_or("write a name and a pattern, such as repository=octo-org/*")?;
+    let (name, pattern) =
+        text.split_once('=').ok_or("expected a claim name and a pattern, such as repository=octo-org/*")?;
     Ok((name.to_owned(), pattern.to_owned()))
 }
 
@@ -128,7 +129,7 @@ struct Listing {
 async fn list(api: &Api) -> Result {
     let Listing { rules, json } = load(api).await?;
     let text = if rules.is_empty() {
-        "Only tokens of Roadstead are accepted; see `roadstead sign-in create --help`.\n".to_owned()
+        "Only Roadstead tokens are accepted. To add a sign-in rule, see `roadstead sign-in create --help`.\n".to_owned()
     } else {
         aligned(&HEADINGS, rules.into_iter().map(|(cells, _)| cells))
     };
@@ -179,14 +180,14 @@ async fn add(api: &Api, flags: Flags) -> Result<()> {
     let issuer = match issuer {
         Some(issuer) => issuer,
         None if kind == Kind::Github => GITHUB_ISSUER.to_owned(),
-        None => bail!(InputError::Invalid("name the URL of the provider with --issuer".to_owned())),
+        None => bail!(InputError::Invalid("specify the provider's URL with --issuer".to_owned())),
     };
 
     let number = claims.len();
     let claims = BTreeMap::from_iter(claims);
     ensure!(
         claims.len() == number,
-        InputError::Invalid("a claim is named twice; add one rule for each value".to_owned())
+        InputError::Invalid("the same claim is given twice; create a separate rule for each value".to_owned())
     );
 
     let is_job_token = kind == Kind::GitlabJob;
@@ -201,7 +202,9 @@ async fn add(api: &Api, flags: Flags) -> Result<()> {
     if is_job_token {
         let project = match claims.get("project") {
             Some(project) if number == 1 => project.clone(),
-            _ => bail!(InputError::Invalid("a job token has one claim, as in project=shop/**".to_owned())),
+            _ => {
+                bail!(InputError::Invalid("a job token has only the claim `project`, as in project=shop/**".to_owned()))
+            }
         };
         return add_project(api, issuer, ProjectRule { project, group_id, role }).await;
     }
@@ -235,7 +238,7 @@ async fn add_project(api: &Api, url: String, rule: ProjectRule) -> Result<()> {
     if let Some(GitLab { settings, updated_at }) = gitlab(api).await? {
         ensure!(
             settings.rules.is_empty() || settings.url.trim_end_matches('/') == url.trim_end_matches('/'),
-            "job tokens are accepted from one GitLab, which is {}; use ID tokens for another",
+            "job tokens can be accepted from only one GitLab instance, which is {}; use ID tokens for other instances",
             cell(settings.url)
         );
         (rules, if_updated_at) = (settings.rules, Some(updated_at));

@@ -20,31 +20,32 @@ use crate::output::{CommandOutput, cell, time};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
-    /// List the digests that a tag has pointed to, and show which one a pull gets
+    /// List the digests that a tag has pointed to, and show which one is served
     #[command(aliases = ["show", "view", "list"])]
     History(Image),
-    /// Put a tag back to an earlier digest, in all registries of the group
+    /// Roll a tag back to an earlier digest, in all of the group's registries
     Pin {
         #[command(flatten)]
         image: Image,
-        /// A digest of the history, or its first digits [default: the one before the digest that is served, or the pinned one]
+        /// A digest from the tag history, or its first digits [default: the pinned digest, or the one before the digest
+        /// that is served]
         digest: Option<String>,
-        /// Why; clients and the audit log show it
+        /// The reason, which is shown to clients and recorded in the audit log
         #[arg(long, value_name = "TEXT")]
         reason: Note,
-        /// A date or a time in UTC at which the pin ends, such as 2027-01-15 [default: none]
+        /// When the pin expires: a date such as 2027-01-15, or a time in UTC [default: never]
         #[arg(long, value_name = "DATE")]
         until: Option<String>,
     },
-    /// Remove the pin of a tag
+    /// Remove a tag's pin
     Unpin(Image),
-    /// Serve a digest that a cooldown or a check holds, from now on
+    /// Start serving a digest that a cooldown or check is holding back
     Release {
         #[command(flatten)]
         image: Image,
-        /// A digest of the history, or its first digits [default: the newest]
+        /// A digest from the tag history, or its first digits [default: the newest]
         digest: Option<String>,
-        /// Why; the audit log shows it
+        /// The reason, which is recorded in the audit log
         #[arg(long, value_name = "TEXT")]
         reason: Option<Note>,
         #[command(flatten)]
@@ -54,12 +55,12 @@ pub enum Command {
 
 #[derive(Debug, clap::Args)]
 pub struct Image {
-    /// The image as for `docker pull`, such as python:3.13
+    /// The image as written for `docker pull`, such as python:3.13
     image: String,
-    /// The registry, by number or name [default: that of the full name, else number 1, or the only one that the token sees]
+    /// The registry, by ID or name [default: the one in the image name, then registry 1, or the token's only registry]
     #[arg(long)]
     registry: Option<String>,
-    /// The team or project whose rules decide what the name stands for, such as shop
+    /// The team or project whose rules to apply when resolving the name, such as shop
     #[arg(long)]
     team: Option<String>,
 }
@@ -97,16 +98,18 @@ pub async fn run(api: &Api, command: Command) -> Result {
     let explained = explain(api, &query).await?;
     let done = match command {
         Command::Pin { .. } if explained.digest != digest => bail!(
-            "the pin was added, but another rule or a verdict decides about {}; `roadstead tag history` names it",
+            "the pin was added, but another rule or a verdict takes precedence for {}; see `roadstead tag history`",
             name(&explained)
         ),
         Command::Pin { .. } if explained.freshness == Freshness::Absent => {
-            "The tag is pinned, but this digest is not in the cache: pulls fail if the upstream has deleted it. `roadstead image warm` \
-             checks that, and `roadstead tag unpin` ends the pin.\n\n"
+            "The tag is pinned, but this digest is not in the cache, so pulls will fail if the upstream has deleted \
+             it. Run `roadstead image warm` to check, or `roadstead tag unpin` to remove the pin.\n\n"
         }
-        Command::Pin { .. } => "The tag is pinned in all registries of the group. `roadstead tag unpin` ends that.\n\n",
+        Command::Pin { .. } => {
+            "The tag is pinned in all of the group's registries. To undo this, run `roadstead tag unpin`.\n\n"
+        }
         Command::Unpin(_) => "The pin was removed.\n\n",
-        _ => "The digest is released. `roadstead verdict delete` undoes that.\n\n",
+        _ => "The digest is released. To undo this, run `roadstead verdict delete`.\n\n",
     };
     Ok(output(explained, done))
 }
@@ -158,7 +161,7 @@ fn find_by_prefix<'a>(explained: &'a Explanation, start: &str) -> Result<&'a Tag
     match (found.next(), found.next()) {
         (Some(seen), None) => Ok(seen),
         _ => bail!(
-            "`{}` is not the beginning of exactly one digest of {}; see `roadstead tag history`",
+            "`{}` does not match exactly one digest of {}; see `roadstead tag history`",
             cell(start),
             name(explained)
         ),
@@ -185,8 +188,8 @@ fn held_digest<'a>(explained: &'a Explanation, start: Option<&String>) -> Result
 
     seen.filter(is_held).map(|seen| &seen.digest).or(by_digest).ok_or_else(|| {
         anyhow!(
-            "no cooldown or check holds this digest of {}; `roadstead image warm` looks for a new one, and --team selects \
-             the rules of a team",
+            "no cooldown or check holds this digest of {}; run `roadstead image warm` to look for a newer digest, or \
+             use --team to apply a team's rules",
             name(explained)
         )
     })
@@ -196,10 +199,10 @@ fn held_digest<'a>(explained: &'a Explanation, start: Option<&String>) -> Result
 fn skipped_checks(explained: &Explanation, digest: &str) -> Option<String> {
     // Only the history of a tag tells which checks a digest has passed.
     let Some(seen) = explained.by_rules.history.iter().find(|seen| seen.digest == digest) else {
-        return Some(format!("Clients then get {digest}, even if it fails a required check."));
+        return Some(format!("Clients will get {digest}, even if it fails a required check."));
     };
     let check = seen.missing_check.as_ref()?;
-    Some(format!("Clients then get {digest}, although it has not passed the check `{check}`."))
+    Some(format!("Clients will get {digest}, although it has not passed the check `{check}`."))
 }
 
 /// The pin that a subcommand adds, if any.
@@ -219,14 +222,14 @@ fn pin_change(command: &Command, explained: &Explanation) -> Result<Option<RuleC
         (None, Some(pinned)) => pinned,
         (None, None) if let Some(before) = before => &before.digest,
         (None, None) => bail!(
-            "{} has no earlier digest, or a cooldown holds it; name one from `roadstead tag history`, or pin any \
+            "{} has no earlier digest, or a cooldown holds it; choose one from `roadstead tag history`, or pin any \
              digest with `roadstead rule create`",
             name(explained)
         ),
     };
 
     if history.iter().any(|seen| seen.digest == *digest && seen.is_recalled()) {
-        bail!("{} is recalled, which no pin overrules; see `roadstead verdict list`", cell(digest));
+        bail!("{} is recalled, and a pin cannot override a recall; see `roadstead verdict list`", cell(digest));
     }
 
     let fields = RuleFields {
@@ -255,7 +258,7 @@ fn output(explained: Received<Explanation>, done: &str) -> CommandOutput {
 
     text.push_str("\n\n");
     if explained.by_rules.history.is_empty() {
-        text.push_str("No history: it begins with the first pull of a tag.\n");
+        text.push_str("No history yet. A tag's history starts with its first pull.\n");
     } else {
         text.push_str(&history(&explained));
     }

@@ -19,14 +19,15 @@ Manage teams, which group clients in reports and rules
 
   roadstead team create shop 'acme/shop-*' token:shop-deploy
 
-Reports group pulls by team, also those of the past, and rules can name one. If several patterns match a client, the most specific
-decides. Without a match, a GitLab project belongs to its parent group, a pod to its namespace, and any other client is its own team.";
+Reports group pulls by team, including pulls from before the team was created, and rules can be limited to a team.
+If several patterns match a client, the most specific one wins. Without a match, a GitLab project belongs to its
+parent group, a pod to its namespace, and any other client is its own team.";
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
     /// List the named teams
     List {
-        /// The group, by number or path [default: that of the default registry]
+        /// The group, by ID or path [default: the default registry's group]
         #[arg(long)]
         group: Option<GroupName>,
     },
@@ -47,9 +48,9 @@ pub enum Command {
 
 #[derive(Debug, clap::Args)]
 pub struct Target {
-    /// Its name, unique in its group
+    /// The name, which must be unique within the group
     name: String,
-    /// The group, by number or path [default: that of the default registry]
+    /// The group, by ID or path [default: the default registry's group]
     #[arg(long)]
     group: Option<GroupName>,
 }
@@ -58,7 +59,7 @@ pub struct Target {
 pub struct Definition {
     #[command(flatten)]
     target: Target,
-    /// All its GitLab groups and projects, GitHub repositories, Kubernetes namespaces and tokens
+    /// Patterns for all of the team's GitLab groups and projects, GitHub repositories, Kubernetes namespaces and tokens
     #[arg(value_name = "PATTERN", required = true)]
     members: Vec<String>,
     #[command(flatten)]
@@ -76,7 +77,7 @@ pub async fn run(api: &Api, command: Command) -> Result {
             let (group, teams) = load(api, group).await?;
             ensure!(
                 !teams.contains_key(&name),
-                "the team `{}` exists already; `roadstead team update` replaces its members",
+                "the team `{}` already exists; use `roadstead team update` to replace its members",
                 cell(&name)
             );
             store(api, group, name, members, &acceptance).await.map(output)

@@ -42,9 +42,9 @@ impl Named for Token {
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
-    /// List tokens, without their secret values
+    /// List tokens, without their secrets
     List {
-        /// Only those of this group, by its number or path
+        /// Only include this group, by ID or path
         #[arg(long)]
         group: Option<GroupName>,
     },
@@ -53,20 +53,20 @@ pub enum Command {
         /// The token, by ID or name
         token: String,
     },
-    /// Create a token; its value is shown only once
+    /// Create a token; its secret is shown only once
     Create {
-        /// Its name, unique in its group
+        /// The name, which must be unique within the group
         name: String,
-        /// Its group, by number or path
+        /// The token's group, by ID or path
         #[arg(long, default_value = "default")]
         group: GroupName,
-        /// Its permissions
+        /// The token's role
         #[arg(long, value_parser = named(Role::ALL, Role::name), default_value = "reader")]
         role: Role,
-        /// Make it the token of a worker, which may do nothing but run this check
+        /// Create a worker token, which can only run this check
         #[arg(long, value_name = "NAME", conflicts_with = "role")]
         check: Option<String>,
-        /// Time until it expires, or `never` [default: 90d]
+        /// How long the token is valid, or `never` for no expiry [default: 90d]
         #[arg(long, visible_alias = "ttl", value_name = "DURATION", value_parser = lifetime)]
         expires_in: Option<Lifetime>,
         #[command(flatten)]
@@ -80,7 +80,7 @@ pub enum Command {
     },
     /// Revoke a token
     Revoke {
-        /// Its number or name
+        /// The ID or name
         token: String,
     },
     /// Give a token a new secret; it keeps its name, role, rules and team
@@ -92,12 +92,12 @@ pub enum Command {
 
 #[derive(Debug, clap::Args)]
 pub struct RotateFlags {
-    /// Its number or name
+    /// The ID or name
     token: String,
     /// How long earlier secrets keep working; use 0s after a leak [default: 7d]
     #[arg(long, value_name = "DURATION")]
     overlap: Option<DurationText>,
-    /// Time until the new secret expires, or `never` [default: the lifetime of the current secret]
+    /// How long the new secret is valid, or `never` for no expiry [default: the lifetime of the current secret]
     #[arg(long, visible_alias = "ttl", value_name = "DURATION", value_parser = lifetime)]
     expires_in: Option<Lifetime>,
     /// Write the new secret to this file instead of showing it
@@ -177,7 +177,10 @@ pub async fn run(api: &Api, command: Command) -> Result {
                     shell_word(api.host())
                 ),
             };
-            let text = format!("\n{usage}\n\nThe token, which is not shown again:\n\n{}\n", cell(&created.token));
+            let text = format!(
+                "\n{usage}\n\nCopy the token now, because it is not shown again:\n\n{}\n",
+                cell(&created.token)
+            );
             CommandOutput::new(properties(&names.columns(&COLUMNS), &created.common), created.into_json()).and(&text)
         }
         Command::Revoke { token } => {
@@ -232,7 +235,8 @@ async fn rotate(api: &Api, RotateFlags { token, overlap, expires_in, out }: Rota
         }
     }
 
-    let text = format!("\n{summary}\nThe new secret, which is not shown again:\n\n{}\n", cell(&rotated.token));
+    let text =
+        format!("\n{summary}\nCopy the new secret now, because it is not shown again:\n\n{}\n", cell(&rotated.token));
     Ok(CommandOutput::new(properties(&names.columns(&COLUMNS), &rotated.common), rotated.into_json()).and(&text))
 }
 

@@ -15,7 +15,7 @@ use crate::output::{Column, CommandOutput, cell, joined, optional, time};
 pub enum Command {
     /// List the recalled and released digests
     List {
-        /// The group, by number or path [default: that of the default registry]
+        /// The group, by ID or path [default: the default registry's group]
         #[arg(long)]
         group: Option<GroupName>,
     },
@@ -50,7 +50,7 @@ pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Re
         Command::List { group } => {
             let group = find::group(api, group).await?;
             let verdicts = api.list("list the verdicts", v1::LIST_VERDICTS.id(group)).await?;
-            say(CommandOutput::list(&COLUMNS, verdicts, "No digest is recalled or released."));
+            say(CommandOutput::list(&COLUMNS, verdicts, "No digests are recalled or released."));
             Ok(())
         }
         Command::Delete(arguments) => {
@@ -74,8 +74,8 @@ pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Re
 pub(super) fn ensure_confirmed(unconfirmed: &[String]) -> Result<()> {
     ensure!(
         unconfirmed.is_empty(),
-        "the change is stored, but these gateways have not confirmed it: {}. If one still runs, it serves as \
-         before; take it out of the load balancer, or run the command again",
+        "the change was saved, but these gateways have not confirmed it: {}. If any of them is still running, it may \
+         not apply the change; remove it from the load balancer, or run the command again",
         joined(unconfirmed)
     );
     Ok(())

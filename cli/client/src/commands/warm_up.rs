@@ -17,32 +17,32 @@ use crate::output::{CommandOutput, cell, time};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
-    /// Show the images that are downloaded regularly, and the result of the last run
+    /// Show the scheduled images and the result of the last run
     #[command(alias = "list")]
     Show(Scope),
-    /// Set the images that are downloaded regularly; replaces the previous list
+    /// Set the images to download on a schedule, replacing the previous list
     #[command(alias = "create")]
     Update(Schedule),
-    /// Stop downloading images regularly
+    /// Stop the scheduled downloads
     Delete(Scope),
 }
 
 #[derive(Debug, clap::Args)]
 pub struct Scope {
-    /// The registry, by number or name [default: number 1, or the only one that the token sees]
+    /// The registry, by ID or name [default: registry 1, or the token's only registry]
     #[arg(long)]
     registry: Option<String>,
 }
 
 #[derive(Debug, clap::Args)]
 pub struct Schedule {
-    /// Images, or files and folders that name images, as for `roadstead image warm`
+    /// Images, or files and directories that refer to images, as for `roadstead image warm`
     #[arg(value_name = "IMAGE|FILE", required_unless_present = "pulled")]
     images: Vec<String>,
-    /// The interval in hours, such as 24h
+    /// How often to download the images, in whole hours such as 24h
     #[arg(long, value_name = "DURATION", value_parser = whole_hours)]
     every: u32,
-    /// Also follow the tags that clients have pulled within this time, such as 7d
+    /// Also download the tags that clients have pulled within this period, such as 7d
     #[arg(long, value_name = "DURATION", value_parser = whole_hours)]
     pulled: Option<u32>,
     #[command(flatten)]
@@ -53,14 +53,14 @@ pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Re
     match command {
         Command::Show(Scope { registry }) => {
             let id = find::registry(api, registry.as_deref()).await?.common.id;
-            let stored = api.call("show the images that are downloaded regularly", v1::SHOW_WARM_UP.id(id)).await?;
+            let stored = api.call("show the warm-up", v1::SHOW_WARM_UP.id(id)).await?;
             say(schedule_output(stored));
         }
         Command::Update(schedule) => update(api, schedule, say).await?,
         Command::Delete(Scope { registry }) => {
             let id = find::registry(api, registry.as_deref()).await?.common.id;
-            api.call("stop the regular downloads", v1::DELETE_WARM_UP.id(id)).await?;
-            say(CommandOutput::new("No images are downloaded regularly any longer.\n", json!({})));
+            api.call("delete the warm-up", v1::DELETE_WARM_UP.id(id)).await?;
+            say(CommandOutput::new("Deleted the warm-up. No images are downloaded on a schedule.\n", json!({})));
         }
     }
     Ok(())
@@ -71,7 +71,7 @@ async fn update(api: &Api, schedule: Schedule, say: impl Fn(CommandOutput)) -> R
     let FoundImages { registry, fields, unreadable, .. } = target.find(api, &images).await?;
     let number = fields.images.len() + unreadable.len();
     for (name, reason) in &unreadable {
-        progress(format_args!("{} is left out: {}", cell(name), cell(reason)));
+        progress(format_args!("{} is skipped: {}", cell(name), cell(reason)));
     }
 
     // An empty list is not sent, so that a mistyped file name does not erase the stored one.
@@ -90,7 +90,11 @@ async fn update(api: &Api, schedule: Schedule, say: impl Fn(CommandOutput)) -> R
 fn whole_hours(text: &str) -> Result<u32, String> {
     let span = text.parse::<DurationText>()?.0;
     let hours = u32::try_from(span.as_secs() / 3600).unwrap_or(u32::MAX);
-    if span == Duration::from_hours(1) * hours { Ok(hours) } else { Err("write whole hours, such as 24h".to_owned()) }
+    if span == Duration::from_hours(1) * hours {
+        Ok(hours)
+    } else {
+        Err("expected whole hours, such as 24h".to_owned())
+    }
 }
 
 fn schedule_output(warm_up: Received<ScheduledWarmUp>) -> CommandOutput {
@@ -101,13 +105,13 @@ fn schedule_output(warm_up: Received<ScheduledWarmUp>) -> CommandOutput {
     }
 
     if warm_up.is_empty() {
-        text.push_str("No images are downloaded regularly.\n");
+        text.push_str("No images are downloaded on a schedule.\n");
     } else {
         let platforms = platforms.iter().map(cell).collect::<Vec<_>>().join(", ");
         text.push_str(&format!("\nDownloaded every {every_hours} hours for {platforms}.\n"));
         match last_run {
             Some(run) => text.push_str(&last_run_text(run)),
-            None => text.push_str("The first run has not ended yet.\n"),
+            None => text.push_str("The first run has not finished yet.\n"),
         }
     }
     CommandOutput::new(text, warm_up.into_json())
@@ -122,7 +126,7 @@ fn last_run_text(run: &WarmUpRun) -> String {
     let mut text = format!("In the last run ({ended}), {} of them failed:\n", run.failed);
     text.extend(run.failures.iter().map(|failure| format!("  {}: {}\n", cell(&failure.image), cell(&failure.error))));
     if run.failed > run.failures.len() as u64 {
-        text.push_str("Only the first failures are kept.\n");
+        text.push_str("Only the first failures are listed.\n");
     }
     text
 }

@@ -18,50 +18,50 @@ use crate::output::{Column, CommandOutput, cell, joined, optional, time_or, yes_
 
 #[derive(Debug, clap::Args)]
 pub struct Target {
-    /// Its name, unique in its group
+    /// The name, which must be unique within the group
     name: String,
-    /// The group, by number or path [default: that of the default registry]
+    /// The group, by ID or path [default: the default registry's group]
     #[arg(long)]
     group: Option<GroupName>,
 }
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
-    /// List the webhooks, and whether they accept their notices
+    /// List webhooks and their delivery status
     List {
-        /// The group, by number or path [default: that of the default registry]
+        /// The group, by ID or path [default: the default registry's group]
         #[arg(long)]
         group: Option<GroupName>,
     },
     /// Show a webhook and its delivery status
     Show(Target),
-    /// Create a webhook; its address is a secret, and is read from standard input
+    /// Create a webhook; its address is a secret, so it is read from standard input
     Create {
         #[command(flatten)]
         target: Target,
-        /// Only about the images that this team uses; can be repeated
+        /// Only send notices about images that this team uses; can be repeated
         #[arg(long = "team", value_name = "TEAM")]
         teams: Vec<String>,
-        /// Also tell it when a tag has moved
+        /// Also send a notice when a tag moves
         #[arg(long)]
         moves: bool,
         #[command(flatten)]
         consent: Consent,
     },
-    /// Change a webhook, and keep its signing secret
+    /// Change a webhook, keeping its signing secret
     Update {
         #[command(flatten)]
         target: Target,
         /// Read a new address from standard input
         #[arg(long)]
         address_stdin: bool,
-        /// Only about the images that this team uses; can be repeated, and replaces the present teams
+        /// Only send notices about images that this team uses; can be repeated, and replaces the current teams
         #[arg(long = "team", value_name = "TEAM")]
         teams: Vec<String>,
-        /// About the images of all teams
+        /// Send notices about the images of all teams
         #[arg(long, conflicts_with = "teams")]
         all_teams: bool,
-        /// Whether to tell it when a tag has moved
+        /// Whether to send a notice when a tag moves
         #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
         moves: Option<bool>,
         #[command(flatten)]
@@ -69,7 +69,7 @@ pub enum Command {
     },
     /// Send a test message
     Test(Target),
-    /// Delete a webhook and the notices that wait for it
+    /// Delete a webhook and its undelivered notices
     Delete(Target),
 }
 
@@ -89,7 +89,7 @@ const COLUMNS: [Column<Webhook>; 8] = [
 
 fn read_address() -> Result<Secret> {
     let line = if io::stdin().is_terminal() {
-        rpassword::prompt_password("Address of the webhook: ")
+        rpassword::prompt_password("Webhook address: ")
     } else {
         io::stdin().lines().next().unwrap_or_else(|| Ok(String::new()))
     };
@@ -97,7 +97,7 @@ fn read_address() -> Result<Secret> {
     let address = line.map_err(InputError::Stdin)?;
     if address.trim().is_empty() {
         bail!(InputError::Invalid(
-            "the webhook's address is a secret, and is read from standard input: add `< FILE`".to_owned()
+            "the webhook's address is a secret, so it is read from standard input; add `< FILE`".to_owned()
         ));
     }
     Ok(Secret::new(address))
@@ -130,7 +130,10 @@ async fn unknown_teams(api: &Api, group: &GroupName, patterns: &[String]) -> Res
     let unknown = valid.filter(|pattern| !is_known(pattern));
     Ok(unknown
         .map(|pattern| {
-            format!("No known team or client matches `{}`, so it would get no notices.{hint}", pattern.as_str())
+            format!(
+                "No known team or client matches `{}`, so the webhook would receive no notices for it.{hint}",
+                pattern.as_str()
+            )
         })
         .collect())
 }
@@ -153,8 +156,10 @@ pub async fn run(api: &Api, command: Command) -> Result {
         }
         Command::Create { target: Target { name, group }, teams, moves, consent } => {
             let address = Some(read_address()?);
-            let text =
-                format!("The webhook was added. `roadstead webhook test {}` sends a message.\n", shell_word(&name));
+            let text = format!(
+                "The webhook was added. To send a test message, run `roadstead webhook test {}`.\n",
+                shell_word(&name)
+            );
             let spec = WebhookSpec { name: WebhookName { name }, address, secret: None, teams, reports_moves: moves };
             let group = find::group(api, group).await?;
             let existing = api.call("list the webhooks", v1::LIST_WEBHOOKS.id(group.clone())).await?;
@@ -166,13 +171,13 @@ pub async fn run(api: &Api, command: Command) -> Result {
             consent.ask(unknown_teams(api, &group, &spec.teams).await?)?;
             let added = api.call("add the webhook", v1::PUT_WEBHOOK.id(group).fields(&spec)).await?;
             let secret =
-                format!("\nThe secret of its signatures, which is not shown again:\n\n{}\n", cell(&added.secret));
+                format!("\nCopy the signing secret now, because it is not shown again:\n\n{}\n", cell(&added.secret));
             CommandOutput::new(text + &secret, added.into_json())
         }
         Command::Update { target: Target { name, group }, address_stdin, teams, all_teams, moves, consent } => {
             if !address_stdin && teams.is_empty() && !all_teams && moves.is_none() {
                 bail!(InputError::Invalid(
-                    "nothing to change; give --address-stdin, --team, --all-teams or --moves".to_owned()
+                    "nothing to change; pass --address-stdin, --team, --all-teams or --moves".to_owned()
                 ));
             }
             let address = if address_stdin { Some(read_address()?) } else { None };
@@ -189,7 +194,7 @@ pub async fn run(api: &Api, command: Command) -> Result {
             let group = find::group(api, group).await?;
             let request = v1::TEST_WEBHOOK.id(group).fields(&WebhookName { name });
             api.call("test the webhook", request).await?;
-            CommandOutput::new("The receiver has accepted the message.\n", json!({}))
+            CommandOutput::new("The receiver accepted the test message.\n", json!({}))
         }
         Command::Delete(Target { name, group }) => {
             let group = find::group(api, group).await?;

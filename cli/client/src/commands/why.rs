@@ -16,9 +16,9 @@ use crate::output::{Column, CommandOutput, cell, optional, rows, short_image, ti
 pub(crate) const LONG_ABOUT: &str = "\
 Find out why a pull failed or was slow.
 
-Takes what the client printed, a request ID or an image, and shows what happened to the request, at whichever gateway. Of the log of a job or
-of an image build, the last failed pull counts. Only request IDs, images, digests and statuses are sent to the server. Without a text, lists the newest
-requests that failed or were slow.
+Pass the client's output, a request ID or an image to see what happened to the request, whichever gateway handled
+it. If you pass a job or build log, the last failed pull in it is explained. Only request IDs, images, digests and
+status codes are sent to the server. Without an argument, this lists the most recent failed or slow requests.
 
 Examples:
   docker pull roadstead.example/all/library/alpine:3.20 2>&1 | roadstead why -
@@ -30,12 +30,12 @@ const INPUT_MAX: u64 = 64 * 1024 * 1024;
 
 #[derive(Debug, clap::Args)]
 pub struct Flags {
-    /// What the client printed, a request ID, or an image as for `docker pull`; - reads standard input
+    /// The client's output, a request ID, or an image name; - reads standard input
     text: Vec<String>,
-    /// Only requests with this cause, such as rate_limit
+    /// Only list requests with this cause, such as rate_limit
     #[arg(long, value_parser = named(Cause::ALL, Cause::name))]
     cause: Option<Cause>,
-    /// Most requests to list
+    /// Maximum number of requests to list
     #[arg(long, value_name = "NUMBER", default_value_t = 20, value_parser = clap::value_parser!(u8).range(1..=100))]
     limit: u8,
 }
@@ -46,7 +46,7 @@ fn search_terms(text: &[String]) -> Result<SearchTerms, InputError> {
     if text == "-" {
         let input = std::io::stdin();
         if input.is_terminal() {
-            roadstead_cli_common::exit::progress(format_args!("Paste what the client printed, then press Ctrl-D."));
+            roadstead_cli_common::exit::progress(format_args!("Paste the client's output, then press Ctrl-D."));
         }
         let mut bytes = Vec::new();
         input.take(INPUT_MAX).read_to_end(&mut bytes).map_err(InputError::Stdin)?;
@@ -56,8 +56,8 @@ fn search_terms(text: &[String]) -> Result<SearchTerms, InputError> {
     let terms = SearchTerms::of(&text);
     if has_text && terms.is_empty() {
         return Err(InputError::Invalid(
-            "the text has no request ID, no image and no known message of a client; \
-             give the image instead, such as alpine:3.20"
+            "the text contains no request ID, image or known client error; pass the image instead, such as \
+             alpine:3.20"
                 .to_owned(),
         ));
     }
@@ -73,11 +73,11 @@ pub async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result
     let is_found = is_list || why.cause.is_some();
     let mut text = if is_list { list(&why) } else { explanation(&why, &terms) };
     if !why.is_complete {
-        text.push_str("\nThe metadata has no quorum, so the newest requests at other gateways are missing.\n");
+        text.push_str("\nThe metadata nodes have no quorum, so recent requests at other gateways are missing.\n");
     }
     say(CommandOutput::new(text, why.into_json()));
 
-    ensure!(is_found, "no cause was found; `roadstead image explain IMAGE` shows what a pull would do now");
+    ensure!(is_found, "no cause was found; run `roadstead image explain IMAGE` to see what a pull would do now");
     Ok(())
 }
 
@@ -94,7 +94,7 @@ const COLUMNS: [Column<Story>; 6] = [
     ("REQUEST", |story| cell(&story.request_id)),
     ("RESULT", |story| match story.status {
         Some(status) if status >= 400 => cell(status),
-        _ => if story.failed { "broke off" } else { "served" }.to_owned(),
+        _ => if story.failed { "interrupted" } else { "served" }.to_owned(),
     }),
     ("CAUSE", |story| cell(story.cause)),
     ("PRINCIPAL", |story| optional(story.principal.as_ref())),
@@ -103,14 +103,15 @@ const COLUMNS: [Column<Story>; 6] = [
 
 fn list(why: &Why) -> String {
     if why.stories.is_empty() {
-        return "No request that this token may see has failed or was slow in the last 7 days.\n".to_owned();
+        return "No failed or slow requests in the last 7 days are visible to this token.\n".to_owned();
     }
 
     let counts: Vec<_> = why.last_hour.iter().map(|count| format!("{} {}", count.requests, count.cause)).collect();
     let counts = if counts.is_empty() { "none".to_owned() } else { counts.join(", ") };
     let table = rows(&COLUMNS, &why.stories);
     format!(
-        "Failed requests in the last hour: {counts}.\n\n{table}\n`roadstead why REQUEST` shows what happened to one.\n"
+        "Failed requests in the last hour: {counts}.\n\n{table}\nRun `roadstead why REQUEST` to see what happened to \
+         a request.\n"
     )
 }
 
@@ -126,13 +127,13 @@ fn explanation(why: &Why, terms: &SearchTerms) -> String {
     } else if has_known_error {
         "The pull failed."
     } else {
-        "The log has no known error of a pull. Some pull of its image failed."
+        "The log contains no known pull error, but a pull of its image failed."
     };
 
     let mut text = paragraph(0, &format!("{outcome} {}", why.summary));
     text += &paragraph(0, &why.advice);
     if has_known_error && !why.is_certain {
-        text.push_str("This is the newest request that fits the text. It may be of another pull.\n");
+        text.push_str("This is the most recent request that matches the text. It may belong to a different pull.\n");
     }
 
     text.push('\n');
@@ -152,7 +153,7 @@ fn explanation(why: &Why, terms: &SearchTerms) -> String {
     // if it had a different cause, because requests with the same cause are usually retries of the same pull.
     let others: Vec<Story> = others.iter().filter(|other| other.cause != story.cause).cloned().collect();
     if !others.is_empty() {
-        let _ = write!(text, "\nEarlier requests that also fit had other causes:\n{}", rows(&COLUMNS, &others));
+        let _ = write!(text, "\nEarlier matching requests had other causes:\n{}", rows(&COLUMNS, &others));
     }
     text
 }
@@ -175,7 +176,7 @@ fn request_details(story: &Story) -> String {
     text.push('\n');
     text += &outline(story);
     if let Some(trace) = &story.trace_id {
-        let _ = writeln!(text, "Its trace is {}.", cell(trace));
+        let _ = writeln!(text, "Its trace ID is {}.", cell(trace));
     }
     text
 }

@@ -19,7 +19,7 @@ pub(super) fn file_support(machine: &Machine) -> FileSupport {
         output.filter(|output| output.status.success()).and_then(|output| String::from_utf8(output.stdout).ok());
     match settings.and_then(|text| text.parse().ok()) {
         Some(settings) => support_in(&settings),
-        None => FileSupport::Unknown("`containerd config dump` does not work".to_owned()),
+        None => FileSupport::Unknown("`containerd config dump` failed".to_owned()),
     }
 }
 

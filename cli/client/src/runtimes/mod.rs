@@ -32,7 +32,7 @@ pub(crate) enum Runtime {
     Docker,
     /// podman; buildah and skopeo share its configuration
     Podman,
-    /// containerd, by hosts.toml
+    /// containerd, configured through hosts.toml
     Containerd,
 }
 
@@ -57,9 +57,9 @@ pub(crate) struct Address {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum, serde::Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Mode {
-    /// The pull fails: rules and recalls hold, and pulls depend on Roadstead
+    /// The pull fails. Rules and recalls are enforced, but pulls depend on Roadstead being available
     Enforce,
-    /// The client pulls from the origin: pulls survive an outage, and rules and recalls can be bypassed
+    /// The client pulls from the origin. Pulls survive an outage, but rules and recalls can be bypassed
     Fallback,
 }
 
@@ -215,7 +215,7 @@ impl InstalledClient {
     pub(crate) fn file_support(&self, machine: &Machine) -> FileSupport {
         match (self.runtime, &self.engine) {
             (Runtime::Docker, Some(engine)) => engine.file_support(),
-            (Runtime::Docker, None) => FileSupport::Unknown("`docker info` does not reach the engine".to_owned()),
+            (Runtime::Docker, None) => FileSupport::Unknown("`docker info` cannot reach the engine".to_owned()),
             (Runtime::Containerd, _) => containerd::file_support(machine),
             (Runtime::Podman, _) => FileSupport::Supported,
         }

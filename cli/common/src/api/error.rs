@@ -22,15 +22,16 @@ pub enum ApiError {
     Unreachable { action: String, url: String, reason: String, advice: String },
     /// The connection failed after it was established, so the server may have executed the request.
     #[error(
-        "cannot {action}: the connection to {url} was lost: {reason}; the server may have executed the request, so check before \
-         you try again"
+        "cannot {action}: the connection to {url} was lost: {reason}; the server may have processed the request, so \
+         check before you retry"
     )]
     ConnectionLost { action: String, url: String, reason: String },
     /// The token is missing or invalid.
     #[error("cannot {action}: {url} requires a token{advice}")]
     Unauthorized { action: String, url: String, advice: String },
     #[error(
-        "cannot {action}: the token's role is too low; changes and the audit log need a maintainer; tokens, keys, groups and the object store need an admin"
+        "cannot {action}: the token's role is too low; changes and the audit log require the maintainer role, and \
+         tokens, keys, groups and the object store require the admin role"
     )]
     Forbidden { action: String },
     #[error("cannot {action}: {missing}")]
@@ -39,12 +40,12 @@ pub enum ApiError {
     #[error("cannot {action}: {reason}")]
     Refused { action: String, reason: String, body: Option<Box<ErrorBody>> },
     /// The server failed to process the request.
-    #[error("cannot {action}: {url} answers {reason}; the server's log has the cause")]
+    #[error("cannot {action}: {url} responded {reason}; see the server's log for the cause")]
     Failed { action: String, url: String, reason: String },
     /// The response does not come from Roadstead.
     #[error(
-        "cannot {action}: {url} answers {what}; check that this is the address of Roadstead, and set another with --url or \
-         {URL_VARIABLE}"
+        "cannot {action}: {url} responded {what}; check that this is Roadstead's address, or set another with --url \
+         or {URL_VARIABLE}"
     )]
     NotRoadstead { action: String, url: String, what: String },
 }
@@ -141,7 +142,7 @@ impl ApiError {
 
         let mut io_errors = causes().filter_map(|cause| cause.downcast_ref::<io::Error>());
         let advice = if cause.contains("UnknownIssuer") {
-            "set --ca or ROADSTEAD_CA to the certificate authority of the server".to_owned()
+            "set --ca or ROADSTEAD_CA to the server's CA certificate".to_owned()
         } else if let Some(advice) = roadstead_https::advice(&cause) {
             advice.to_owned()
         } else if io_errors.any(|error| error.kind() == io::ErrorKind::ConnectionRefused) {
@@ -149,7 +150,7 @@ impl ApiError {
                 "check that `roadstead serve` is running there, or set another address with --url or {URL_VARIABLE}"
             )
         } else {
-            format!("check the network and the address, --url or {URL_VARIABLE}")
+            format!("check the network, and the address in --url or {URL_VARIABLE}")
         };
         Self::Unreachable { action, url, reason, advice }
     }
@@ -164,14 +165,17 @@ fn advice_of_token(origin: &TokenSource) -> String {
     match origin {
         TokenSource::None => format!("; set {TOKEN_VARIABLE} or --token-file"),
         TokenSource::Variable => {
-            format!(", and the one in {TOKEN_VARIABLE} is unknown or has expired; set {TOKEN_VARIABLE} to another")
+            format!(
+                ", and the one in {TOKEN_VARIABLE} is unknown or has expired; set {TOKEN_VARIABLE} to a valid token"
+            )
         }
         TokenSource::Login => {
-            ", and the one of the login is unknown or has expired; run `roadstead login` with another".to_owned()
+            ", and the saved one is unknown or has expired; run `roadstead login` with a valid token".to_owned()
         }
-        TokenSource::ProviderBlock => ", and the `token` of the provider block is unknown or has expired".to_owned(),
+        TokenSource::ProviderBlock => ", and the `token` in the provider block is unknown or has expired".to_owned(),
         TokenSource::File(path) => format!(
-            ", and the one in {} is unknown or has expired; set {TOKEN_VARIABLE} or --token-file to another",
+            ", and the one in {} is unknown or has expired; provide a valid token with {TOKEN_VARIABLE} or \
+             --token-file",
             path.display()
         ),
     }

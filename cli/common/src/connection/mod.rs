@@ -30,11 +30,11 @@ pub struct ServerAccess {
     #[arg(long, global = true)]
     pub url: Option<String>,
 
-    /// The file that contains the token [environment, for the token itself: ROADSTEAD_TOKEN]
+    /// Read the token from this file; alternatively, set ROADSTEAD_TOKEN to the token itself
     #[arg(long, value_name = "FILE", global = true)]
     pub token_file: Option<PathBuf>,
 
-    /// Certificate authorities (PEM) to trust for the server, besides those of the system [environment: ROADSTEAD_CA]
+    /// Additional CA certificates (PEM) to trust when connecting to the server [environment: ROADSTEAD_CA]
     #[arg(long, value_name = "FILE", global = true)]
     pub ca: Option<PathBuf>,
 
@@ -72,7 +72,7 @@ pub enum TokenSource {
 pub enum ServerAccessError {
     /// The server address is not a valid URL. The message does not repeat the text, which may contain a password.
     #[error(
-        "{from} is not the URL of a server; write one such as http://127.0.0.1:8080, without credentials or a query"
+        "{from} is not a valid server URL; use a URL such as http://127.0.0.1:8080, without credentials or a query"
     )]
     Url {
         /// The name of the flag or environment variable that holds the invalid URL.
@@ -80,14 +80,14 @@ pub enum ServerAccessError {
     },
     #[error("cannot read the token from {}: {reason}; set --token-file to another file, or set {TOKEN_VARIABLE}", path.display())]
     File { path: PathBuf, reason: String },
-    #[error("cannot read the certificate authorities from {}; set --ca or {CA_VARIABLE} to a PEM file: {reason}", path.display())]
+    #[error("cannot read the CA certificates from {}; set --ca or {CA_VARIABLE} to a PEM file: {reason}", path.display())]
     Authorities { path: PathBuf, reason: String },
     #[error("cannot read the token from standard input")]
     Input(#[source] io::Error),
-    #[error("there is no home directory for the login; set HOME")]
+    #[error("cannot store the login without a home directory; set HOME")]
     NoHome,
     /// The file or variable does not contain a token.
-    #[error("{0} does not contain a valid token, which is one word of ASCII characters")]
+    #[error("{0} does not contain a valid token; a token consists of ASCII characters without spaces")]
     NoToken(String),
 }
 

@@ -96,7 +96,7 @@ fn what_cannot_be_used_is_refused_without_its_secrets() {
         ["roadstead", "ftp://a.example", "https://me:hunter2@a.example", "https://a.example/?t=hunter2", "http://"]
     {
         let refused = Machine::new(&[]).find(Some(text), None).unwrap_err().to_string();
-        assert!(refused.starts_with("--url is not the URL of a server") && !refused.contains("hunter2"), "{refused}");
+        assert!(refused.starts_with("--url is not a valid server URL") && !refused.contains("hunter2"), "{refused}");
     }
     let refused = Machine::new(&[("ROADSTEAD_TOKEN", "hunter2 hunter2")]).find(None, None).unwrap_err().to_string();
     assert!(

@@ -96,8 +96,8 @@ impl fmt::Display for HostPort {
 /// Parses a listen address. The error message shows the expected form.
 pub fn listen_address(text: &str) -> Result<SocketAddr, String> {
     text.parse().map_err(|_| {
-        "write an IP address and a port, such as 127.0.0.1:8080 or [::1]:8080; 0.0.0.0:8080 listens on every address of this \
-         machine"
+        "expected an IP address and a port, such as 127.0.0.1:8080 or [::1]:8080; use 0.0.0.0:8080 to listen on all \
+         interfaces"
             .to_owned()
     })
 }

@@ -15,7 +15,10 @@ impl std::str::FromStr for ProtectedImages {
 
     fn from_str(text: &str) -> Result<Self, String> {
         text.parse().map(Self).map_err(|error| {
-            format!("`{text}` is not a pattern of images ({error}); write it as `group platform/ci base/**` or `upstream docker-hub library/python:3.*`")
+            format!(
+                "`{text}` is not a valid image pattern ({error}); write it as `group platform/ci base/**` or \
+                 `upstream docker-hub library/python:3.*`"
+            )
         })
     }
 }

@@ -9,7 +9,7 @@ pub fn toml_error(text: &str, error: &toml::de::Error) -> (usize, String) {
     if message == "duplicate key"
         && let Some(key) = text.get(span)
     {
-        return (line, format!("the key `{key}` is already set; change it there, and remove it here"));
+        return (line, format!("the key `{key}` is already set; change the earlier value, and remove this line"));
     }
     (line, message)
 }

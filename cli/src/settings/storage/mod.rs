@@ -51,7 +51,7 @@ pub(crate) fn resolve(options: &StorageOptions, variable: Variable<'_>) -> Resul
 
 fn region(name: &str, table: &RegionBucket, variable: Variable<'_>) -> Result<(RegionId, Cloud)> {
     let region: RegionId =
-        name.parse().map_err(|error| anyhow!("[storage.regions] has `{name}`, which is not a region: {error}"))?;
+        name.parse().map_err(|error| anyhow!("`{name}` in [storage.regions] is not a valid region name: {error}"))?;
     let table_name = format!("[storage.regions.{region}]");
 
     let Some(bucket) = bucket(&table.s3, &table.gcs, &table.azure, variable).context(table_name.clone())? else {
@@ -70,7 +70,7 @@ fn validate(bucket: &Cloud) -> Result<()> {
 fn bucket(s3: &S3Options, gcs: &GcsOptions, azure: &AzureOptions, variable: Variable<'_>) -> Result<Option<Cloud>> {
     let several = |first, second| {
         anyhow!(
-            "[storage.{first}] and [storage.{second}] are both set; blobs are stored in one bucket, so \
+            "[storage.{first}] and [storage.{second}] are both set; blobs can be stored in only one bucket, so \
              remove one of them"
         )
     };
@@ -92,13 +92,13 @@ fn redirects(redirect: &RedirectOptions, has_bucket: bool) -> Result<Redirects> 
     }
     if redirect.networks.is_empty() {
         bail!(
-            "[storage.redirect] needs `networks`: those whose clients reach the bucket, such as \
-             [\"10.0.0.0/8\"]; for all clients [\"0.0.0.0/0\", \"::/0\"]"
+            "[storage.redirect] needs `networks`: list the networks whose clients can reach the bucket, such as \
+             [\"10.0.0.0/8\"], or [\"0.0.0.0/0\", \"::/0\"] for all clients"
         );
     }
     if !(REDIRECT_EXPIRY_MIN..=REDIRECT_EXPIRY_MAX).contains(&redirect.expiry.0) {
         bail!(
-            "the expiry of [storage.redirect] is {}; it must be from {} to {}",
+            "the expiry in [storage.redirect] is {}; it must be between {} and {}",
             redirect.expiry,
             DurationText(REDIRECT_EXPIRY_MIN),
             DurationText(REDIRECT_EXPIRY_MAX)

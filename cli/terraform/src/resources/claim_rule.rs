@@ -24,7 +24,8 @@ fn schema() -> Schema {
     }
     Schema {
         name: "claim_rule",
-        description: "Gives CI jobs a group and a role, by the claims of their ID tokens. Needs the role admin.",
+        description: "Grants CI jobs a role in a group, based on the claims in their ID tokens. Requires the admin \
+                      role.",
         attributes,
     }
 }

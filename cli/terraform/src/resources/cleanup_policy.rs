@@ -19,7 +19,7 @@ fn with_id(mut policy: Object) -> Object {
 #[async_trait]
 impl Resource for CleanupPolicy {
     fn schema(&self) -> Schema {
-        let group = Attribute::group("The group.");
+        let group = Attribute::group("The ID of the group.");
         // `enabled` defaults to true here, although the API, like GitLab's, defaults to false. A user who declares a
         // policy in Terraform wants it to run.
         let settings = spec::CLEANUP_POLICY
@@ -28,8 +28,9 @@ impl Resource for CleanupPolicy {
             .map(|attribute| if attribute.name == "enabled" { attribute.default(true) } else { attribute });
         Schema {
             name: "cleanup_policy",
-            description: "Evicts the cached images of a group that were not used for some days, except for pinned, held and protected ones. A group has at most one policy.",
-            attributes: [group].into_iter().chain(settings).chain([Attribute::id("The ID of its group.")]).collect(),
+            description: "Evicts a group's cached images once they have been unused for a number of days. Pinned, \
+                          held and protected images are kept. A group can have one policy.",
+            attributes: [group].into_iter().chain(settings).chain([Attribute::id("The ID of the group.")]).collect(),
         }
     }
 

@@ -24,7 +24,8 @@ impl Resource for GitLab {
     fn schema(&self) -> Schema {
         Schema {
             name: "gitlab",
-            description: "The GitLab instance whose job tokens (`CI_JOB_TOKEN`) are accepted. A server has at most one. Needs the role admin.",
+            description: "The GitLab instance whose job tokens (`CI_JOB_TOKEN`) are accepted. A server can have one. \
+                          Requires the admin role.",
             attributes: Attribute::all_of(&spec::GITLAB, "Always 1."),
         }
     }

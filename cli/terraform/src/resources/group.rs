@@ -14,7 +14,7 @@ pub(super) struct Group;
 pub(super) fn data_source() -> Schema {
     Schema {
         name: "group",
-        description: "Finds a group that exists, such as `default`, or the group of a maintainer's token.",
+        description: "Looks up an existing group, such as `default`, or the group of a maintainer's token.",
         attributes: vec![
             Attribute::required("path", Type::Text, "The path of the group."),
             Attribute::id("The ID of the group."),
@@ -27,7 +27,8 @@ impl Resource for Group {
     fn schema(&self) -> Schema {
         Schema {
             name: "group",
-            description: "A tenant, with its own virtual registries, upstreams and tokens. Needs the role admin. A group is only deleted once it is empty.",
+            description: "A tenant with its own virtual registries, upstreams and tokens. Requires the admin role. A \
+                          group can be deleted only when it is empty.",
             attributes: Attribute::all_of(&spec::GROUP, "The ID of the group."),
         }
     }

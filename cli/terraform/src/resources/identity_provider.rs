@@ -17,7 +17,8 @@ pub(super) const RESOURCE: AdminCollection<IdentityProviderSpec, IdentityProvide
 fn schema() -> Schema {
     Schema {
         name: "identity_provider",
-        description: "A system whose ID tokens CI jobs sign in with. A `roadstead_claim_rule` gives these jobs a group and a role. Needs the role admin.",
+        description: "A system that issues the ID tokens that CI jobs sign in with. Use `roadstead_claim_rule` to \
+                      grant these jobs a role in a group. Requires the admin role.",
         attributes: Attribute::all_of(&spec::IDENTITY_PROVIDER, "The ID of the identity provider."),
     }
 }

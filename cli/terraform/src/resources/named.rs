@@ -24,7 +24,7 @@ impl Key {
 
     fn parse(id: &str) -> Result<Self, Failure> {
         let invalid =
-            || Failure::new(format!("the ID `{}` must be the ID of a group and a name, such as `1/shop`", shown(id)));
+            || Failure::new(format!("the ID `{}` must consist of a group ID and a name, such as `1/shop`", shown(id)));
         let (group, name) = id.split_once('/').ok_or_else(invalid)?;
         Ok(Self { group: group.parse().map_err(|_| invalid())?, name: name.to_owned() })
     }
@@ -47,7 +47,7 @@ impl Key {
         if resource.find(server, &id).await?.is_none() {
             return Ok(());
         }
-        Err(Failure::new(format!("cannot {}: it exists already; import it with the ID {}", server.action, shown(&id))))
+        Err(Failure::new(format!("cannot {}: it already exists; import it with the ID {}", server.action, shown(&id))))
     }
 }
 
@@ -72,7 +72,7 @@ pub(super) trait ListedByGroup: Sync {
 }
 
 pub(super) fn id_attribute() -> Attribute {
-    Attribute::computed("id", Type::Text, "The ID of its group, a slash, and its name.")
+    Attribute::computed("id", Type::Text, "The group ID and the name, separated by a slash.")
 }
 
 /// The IDs of the groups that the provider's token may change. It also sees groups that only share an upstream with it.

@@ -48,7 +48,7 @@ async fn added_by_admin(
 fn distinct(ids: &Value) -> Result<Value, String> {
     let ids = ids.as_array().map(Vec::as_slice).unwrap_or_default();
     match (1..).zip(ids).find(|(count, id)| ids[*count..].contains(id)) {
-        Some((_, id)) => Err(format!("has upstream {id} twice")),
+        Some((_, id)) => Err(format!("lists upstream {id} twice")),
         None => Ok(ids.into()),
     }
 }
@@ -66,9 +66,10 @@ impl Resource for Registry {
     fn schema(&self) -> Schema {
         Schema {
             name: "registry",
-            description: "A virtual registry: one address for several upstreams, which are asked in order. Its upstreams stay when it is deleted.",
+            description: "A virtual registry: one address for several upstreams, which are tried in order. Deleting \
+                          it does not delete its upstreams.",
             attributes: vec![
-                Attribute::group("The group it belongs to."),
+                Attribute::group("The ID of the group that owns it."),
                 Attribute::of(&spec::REGISTRY, "name"),
                 Attribute::of(&spec::REGISTRY, "description"),
                 Attribute::of(&spec::REGISTRY, "anonymous_pull"),
@@ -78,13 +79,15 @@ impl Resource for Registry {
                 Attribute::required(
                     "upstream_ids",
                     Type::list_of(Type::Id("upstream")),
-                    "All its upstreams, in lookup order. Only an admin can add one of another group, and an apply with a team's token leaves that one in its place.",
+                    "The IDs of all its upstreams, in lookup order. Only an admin can add an upstream from another \
+                     group; applying with a maintainer's token leaves such an upstream in place.",
                 )
                 .parser(distinct),
                 Attribute::computed(
                     "pull_prefix",
                     Type::Text,
-                    "The path between the host and the repository in the name of an image. The same code gives the same one on every server.",
+                    "The path between the host and the repository in an image name. The same Terraform code produces \
+                     the same path on every server.",
                 )
                 .following(&["name", "prefix"]),
                 Attribute::id("The ID of the registry."),

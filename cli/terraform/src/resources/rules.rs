@@ -29,11 +29,12 @@ impl Resource for Rules {
     fn schema(&self) -> Schema {
         Schema {
             name: "rules",
-            description: "The rules and pins of a group, which hold in all its registries. Pins that were made elsewhere are left alone.",
+            description: "A group's rules and pins, which apply to all its registries. Pins that were created outside \
+                 Terraform are left unchanged.",
             attributes: vec![
-                Attribute::group("The group."),
+                Attribute::group("The ID of the group."),
                 Attribute::of(&spec::RULES, "rules").managing(without_manual),
-                Attribute::id("The ID of its group."),
+                Attribute::id("The ID of the group."),
             ],
         }
     }
@@ -63,7 +64,7 @@ impl Resource for Rules {
         let stored = existing(self, server, group).await?;
         let current = rules(field(&stored, "rules"));
         if !current.iter().all(|rule| rule.is_manual_beside(&[])) {
-            return Err(Failure::new(format!("group {group} has rules already; import them with the ID {group}")));
+            return Err(Failure::new(format!("group {group} already has rules; import them with the ID {group}")));
         }
         self.update(server, group, &Object::new(), settings).await
     }

@@ -56,14 +56,16 @@ impl Resource for Team {
     fn schema(&self) -> Schema {
         Schema {
             name: "team",
-            description: "A team, by which reports group pulls, and to which rules and webhooks can be narrowed. Other teams of the group are left alone.",
+            description: "A team. Reports group pulls by team, and rules and webhooks can be limited to a team. The \
+                          group's other teams are left unchanged.",
             attributes: vec![
-                Attribute::group("The group."),
-                Attribute::required("name", Type::Text, "Its name, unique in the group.").replaces(),
+                Attribute::group("The ID of the group."),
+                Attribute::required("name", Type::Text, "The name, which must be unique within the group.").replaces(),
                 Attribute::required(
                     "members",
                     Type::list_of(Type::Text),
-                    "Patterns of its GitLab groups and projects, GitHub repositories, Kubernetes namespaces and tokens, such as `acme/shop-*` or `token:shop`.",
+                    "Patterns for the team's GitLab groups and projects, GitHub repositories, Kubernetes namespaces \
+                     and tokens, such as `acme/shop-*` or `token:shop`.",
                 )
                 .parser(parse_members),
                 id_attribute(),

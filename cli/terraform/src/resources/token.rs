@@ -30,9 +30,11 @@ impl Resource for Token {
     fn schema(&self) -> Schema {
         Schema {
             name: "token",
-            description: "A token for pulls and for the API. Needs the role admin. Set `token_wo` to keep its value out of the state. Without it, the server generates a value, and the state contains it.",
+            description: "A token for pulls and for the API. Requires the admin role. Set `token_wo` to keep the \
+                          secret out of the state. Otherwise, the server generates a secret, which is stored in the \
+                          state.",
             attributes: vec![
-                Attribute::group("The group that it has access to."),
+                Attribute::group("The ID of the group that the token can access."),
                 Attribute::of(&spec::TOKEN, "name").replaces(),
                 Attribute::of(&spec::TOKEN, "role").default(Role::Reader.name()).replaces(),
                 Attribute::of(&spec::TOKEN, "check").replaces(),
@@ -40,18 +42,20 @@ impl Resource for Token {
                 Attribute::of(&spec::TOKEN, "never_expires").default(false).replaces(),
                 Attribute::write_only(
                     "token_wo",
-                    "Its value: `rst_` and 32 to 128 random letters and digits. It is only sent when the token is created.",
-                ).parser(|token| TokenSpec::check_value(token.as_str().unwrap_or_default()).map(|()| token.clone())),
+                    "The secret: `rst_` followed by 32 to 128 random letters and digits. It is sent only when the \
+                     token is created.",
+                )
+                .parser(|token| TokenSpec::check_value(token.as_str().unwrap_or_default()).map(|()| token.clone())),
                 Attribute::optional(
                     "token_wo_version",
                     Type::Number,
-                    "Change this number to revoke the token and create another.",
+                    "Change this number to revoke the token and create a new one.",
                 )
                 .replaces(),
                 Attribute::computed(
                     "token",
                     Type::Text,
-                    "The value that the server has generated. Null with `token_wo`, and after an import.",
+                    "The secret that the server generated. Null if `token_wo` is set, and after an import.",
                 )
                 .sensitive(),
                 Attribute::id("The ID of the token."),

@@ -18,23 +18,23 @@ pub(super) struct Upstream;
 pub(super) fn data_source() -> Schema {
     Schema {
         name: "upstream",
-        description: "Finds an upstream that exists, such as one that another group shares.",
+        description: "Looks up an existing upstream, such as one shared by another group.",
         attributes: vec![
-            Attribute::required("group_id", Type::Id("group"), "The group it belongs to."),
-            Attribute::required("name", Type::Text, "Its name."),
+            Attribute::required("group_id", Type::Id("group"), "The ID of the group that owns it."),
+            Attribute::required("name", Type::Text, "The name of the upstream."),
             Attribute::id("The ID of the upstream."),
         ],
     }
 }
 
 fn attributes() -> Vec<Attribute> {
-    let mut attributes = vec![Attribute::group("The group it belongs to.")];
+    let mut attributes = vec![Attribute::group("The ID of the group that owns it.")];
     attributes.extend(["name", "url", "username"].map(|name| Attribute::of(&spec::UPSTREAM, name)));
     attributes.extend([
         Attribute::write_only(
             "password_wo",
-            "The password of `username`. It is sent for a new upstream, and when `url`, `token_host`, `auth`, `auth_as`, `username` or \
-             `password_wo_version` changes.",
+            "The password for `username`. It is sent when the upstream is created, and when `url`, `token_host`, \
+             `auth`, `auth_as`, `username` or `password_wo_version` changes.",
         ),
         Attribute::optional("password_wo_version", Type::Number, "Change this number to send a new password."),
     ]);
@@ -86,7 +86,8 @@ impl Resource for Upstream {
     fn schema(&self) -> Schema {
         Schema {
             name: "upstream",
-            description: "A registry that images are fetched from, with its credentials and filters. Virtual registries use it by their `upstream_ids`. Its cache is deleted with it.",
+            description: "A registry that images are fetched from, with its credentials and filters. Virtual \
+                          registries refer to it in `upstream_ids`. Deleting it also deletes its cached images.",
             attributes: attributes(),
         }
     }
@@ -153,9 +154,11 @@ impl Resource for Upstream {
             let number = link["registry_id"].as_u64().unwrap_or_default();
             let registry = server.get(v1::SHOW_REGISTRY.id(number)).await?.unwrap_or_default();
             let reason = if field(&registry, "group_id") != field(&upstream, "group_id") {
-                "of another group uses it; remove it from that registry first, or add a `moved` block if only the label has changed"
+                "in another group uses it; remove it from that registry first, or add a `moved` block if only the \
+                 label has changed"
             } else if *field(&upstream, "owns") != json!([]) {
-                "still uses it, and would ask other upstreams for the images that it owns; remove it from upstream_ids first, in an apply of its own"
+                "still uses it, and would ask other upstreams for the images that it owns; remove it from \
+                 upstream_ids first, in a separate apply"
             } else {
                 continue;
             };

@@ -37,7 +37,9 @@ fn is_image(text: &str) -> bool {
 fn parse_images(images: &Value) -> Result<Value, String> {
     let mut numbered = (1..).zip(images.as_array().into_iter().flatten());
     match numbered.find(|(_, image)| !image.as_str().is_some_and(is_image)) {
-        Some((number, _)) => Err(format!("item {number} is no image; write it as for docker pull, such as nginx:1.27")),
+        Some((number, _)) => Err(format!(
+            "item {number} is not an image name; write it as you would for docker pull, such as nginx:1.27"
+        )),
         None => Ok(images.clone()),
     }
 }
@@ -47,14 +49,15 @@ impl Resource for WarmUp {
     fn schema(&self) -> Schema {
         Schema {
             name: "warm_up",
-            description: "The images that a virtual registry downloads regularly, before a client pulls them. A registry has at most one such list.",
+            description: "The images that a virtual registry downloads on a schedule, before clients pull them. A \
+                          registry can have one such list.",
             attributes: vec![
-                Attribute::required("registry_id", Type::Id("registry"), "The virtual registry.").replaces(),
+                Attribute::required("registry_id", Type::Id("registry"), "The ID of the virtual registry.").replaces(),
                 Attribute::of(&spec::WARM_UP, "images").parser(parse_images),
                 Attribute::of(&spec::WARM_UP, "platforms"),
                 Attribute::of(&spec::WARM_UP, "every_hours"),
                 Attribute::of(&spec::WARM_UP, "pulled_days"),
-                Attribute::id("The ID of its registry."),
+                Attribute::id("The ID of the virtual registry."),
             ],
         }
     }

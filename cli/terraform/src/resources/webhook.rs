@@ -51,30 +51,35 @@ impl Resource for Webhook {
     fn schema(&self) -> Schema {
         Schema {
             name: "webhook",
-            description: "A receiver of notices about the images that a group uses. Its address and its signing secret stay out of the state.",
+            description: "A webhook that receives notices about the images that a group uses. Its address and signing \
+                          secret are not stored in the state.",
             attributes: vec![
-                Attribute::group("The group."),
-                Attribute::required("name", Type::Text, "Its name, unique in the group.").replaces(),
+                Attribute::group("The ID of the group."),
+                Attribute::required("name", Type::Text, "The name, which must be unique within the group.").replaces(),
                 Attribute::write_only(
                     "address_wo",
-                    "The URL that notices are posted to. It is sent for a new webhook, and when its host or `address_wo_version` changes.",
+                    "The URL that notices are posted to. It is sent when the webhook is created, and when its host \
+                     or `address_wo_version` changes.",
                 )
                 .parser(check_address),
                 Attribute::optional("address_wo_version", Type::Number, "Change this number to send a new address."),
                 Attribute::write_only(
                     "secret_wo",
-                    "The key of its signatures: `whsec_` and 24 to 64 bytes in Base64. Without it, the server generates a key that is never shown.",
+                    "The signing secret: `whsec_` followed by 24 to 64 bytes in Base64. If omitted, the server \
+                     generates a secret that is never shown.",
                 ),
                 Attribute::optional("secret_wo_version", Type::Number, "Change this number to send a new secret."),
                 Attribute::optional(
                     "teams",
                     Type::list_of(Type::Text),
-                    "Patterns of the teams whose images it is told about; empty for all.",
+                    "Patterns for the teams whose images the webhook receives notices about. Leave empty for all \
+                     teams.",
                 )
                 .default(json!([]))
                 .parser(parse_patterns),
-                Attribute::optional("reports_moves", Type::Bool, "Whether it is told that a tag has moved.").default(false),
-                Attribute::computed("host", Type::Text, "The host of its address."),
+                Attribute::optional("reports_moves", Type::Bool, "Whether to send a notice when a tag moves.")
+                    .default(false),
+                Attribute::computed("host", Type::Text, "The host in the webhook's address."),
                 id_attribute(),
             ],
         }
@@ -93,7 +98,7 @@ impl Resource for Webhook {
 
     fn check_plan(&self, prior: Option<&Object>, planned: &Values, config: &Values) -> Result<(), Failure> {
         if prior.is_none() && !config.has("address_wo") {
-            return Err(Failure::invalid("address_wo", "is missing: a new webhook needs its address"));
+            return Err(Failure::invalid("address_wo", "is missing: a new webhook needs an address"));
         }
 
         for (attribute, version) in VERSIONED {

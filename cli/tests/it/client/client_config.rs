@@ -83,7 +83,7 @@ async fn the_mode_must_be_chosen() {
 
     let output = runner.client_config("install docker --mode fallback --token-file pool.token").out;
 
-    assert!(output.contains("recalls do not hold"), "{output}");
+    assert!(output.contains("recalls can be bypassed"), "{output}");
     assert!(!runner.read(HUB_FILE).contains("push") && !runner.read(HUB_FILE).contains("no-fallback"));
 }
 
@@ -178,7 +178,7 @@ async fn doctor_recognises_any_registry_and_names_the_hosts_without_a_file() {
         "Docker 28.5.2 with the containerd image store",
         "through registry `ci`",
         "pulls from ghcr.io bypass Roadstead",
-        "refusals hold",
+        "refusals are enforced",
         "uses the token `pool`, which expires in 89 days",
     ] {
         assert!(doctor.out.contains(expected), "{expected}: {}", doctor.out);
@@ -190,7 +190,7 @@ async fn doctor_fails_until_the_runner_has_the_rotated_secret() {
     let runner = RunnerFixture::new().await;
     runner.install("");
 
-    for (overlap, problem) in [("30d", "a previous secret"), ("0s", "has expired or was revoked")] {
+    for (overlap, problem) in [("30d", "an old secret"), ("0s", "has expired or was revoked")] {
         runner.console.does(&["token", "rotate", "pool", "--overlap", overlap, "--out", "pool.token"]);
         let doctor = runner.console.doctor(&[]);
         assert!(doctor.code == Some(1) && doctor.out.contains(problem), "{doctor:?}");

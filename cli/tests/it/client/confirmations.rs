@@ -41,10 +41,10 @@ async fn a_deletion_names_all_that_goes_with_it() {
         ("registry purge ci", "The cached images of `private` are deleted"),
         (
             "registry delete ci",
-            "will fail. The upstream `private` is deleted too, with its password and its cached images. Confirm",
+            "will fail. The upstream `private` will also be deleted, along with its password and cached images. To confirm",
         ),
         ("registry release-prefix ci", "get the images of its next owner"),
-        ("upstream delete local", "These registries lose its images: default."),
+        ("upstream delete local", "These registries will lose its images: default."),
         ("cache take-over", "its images and backups will be deleted"),
     ] {
         needs_yes(&console, line, consequence);
@@ -60,7 +60,7 @@ async fn neither_a_file_nor_a_name_without_a_tag_deletes_unasked() {
     world.pull(&console.roadstead, TAG).await;
     console.does(&words(&format!("tag pin library/demo:1 {} --reason broken", world.image.digest())));
     for (line, consequence) in [
-        ("apply -f rules.toml --prune", "The rollback `pin"),
+        ("apply -f rules.toml --prune", "The pin `pin"),
         ("image delete library/demo", "All cached tags of library/demo"),
         ("apply -f moved.toml", "The cached images of `local` are deleted"),
     ] {
@@ -160,7 +160,7 @@ async fn a_rule_that_could_not_be_tried_needs_yes_unless_its_registry_is_new() {
 
     // The trial refuses a pattern with the server's address and a pull prefix.
     console.world.write("untried.toml", &file.replace("}]", "}, { effect = 'deny', image = 'localhost/all/**' }]"));
-    needs_yes(&console, "apply -f untried.toml", "It was not checked");
+    needs_yes(&console, "apply -f untried.toml", "This rule could not be checked");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -193,7 +193,7 @@ async fn the_token_is_not_sent_to_a_url_that_was_meant_for_the_upstream() {
 async fn likely_mistakes_are_named() {
     let console = Console::new().await;
     let refusal = console.fails(64, &words("upstream add ecr https://ecr.example"));
-    assert!(refusal.contains("the URL is not one of"), "{refusal}");
+    assert!(refusal.contains("the URL does not belong to"), "{refusal}");
     console.world.write("twice.toml", "[[registry]]\nname = 'a'\nname = 'b'");
     let refusal = console.fails(64, &words("apply -f twice.toml"));
     assert!(refusal.contains("line 3: the key `name` is already set"), "{refusal}");

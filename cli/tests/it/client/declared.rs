@@ -102,7 +102,7 @@ async fn undeclared_resources_are_deleted_only_with_prune() {
     assert_eq!(refused.code, Some(1));
     assert!(refused.out.contains("- registry default/default\n"), "{refused:?}");
     assert!(
-        refused.err.contains("nothing was changed. The lines with - delete") && refused.err.contains("--yes"),
+        refused.err.contains("nothing was changed. This plan deletes") && refused.err.contains("--yes"),
         "{refused:?}"
     );
     assert_eq!(console.json(&["registry", "list"]).as_array().unwrap().len(), 3);
@@ -157,7 +157,7 @@ async fn upstreams_with_the_same_name_are_not_exported() {
     let refused = console.types(&["export"]);
     assert_eq!((refused.code, &*refused.out), (Some(1), ""));
     assert!(
-        refused.err.contains("upstream default/local is ambiguous, because the upstreams 1 and 2 have this name"),
+        refused.err.contains("upstream default/local is ambiguous, because upstreams 1 and 2 both have this name"),
         "{refused:?}"
     );
 }

@@ -86,7 +86,7 @@ async fn doctor_says_how_to_configure_a_client() {
     console.does(&["upstream", "update", "local", "--stands-for", "docker.io"]);
     let told = console.doctor(&[]);
     assert!(told.out.contains("ok  docker    configured to pull images of docker.io"), "{told:?}");
-    assert!(told.out.contains("refusals do not hold for docker.io"), "{told:?}");
+    assert!(told.out.contains("refusals are not enforced for docker.io"), "{told:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

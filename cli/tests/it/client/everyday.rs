@@ -34,7 +34,7 @@ async fn an_upstream_is_only_added_if_its_password_works() {
         console.types(&["upstream", "add", "dhi", url, "--hardened", "--username", "me", "--password-file", &file])
     };
     for (url, cause) in
-        [(private.url(), "refuses the sign-in"), (private.url().replace("http:", "https:"), "answers without TLS")]
+        [(private.url(), "rejected the credentials"), (private.url().replace("http:", "https:"), "answers without TLS")]
     {
         let refused = add(&url, "wrong");
         assert!(refused.code == Some(1) && refused.err.contains(cause), "{refused:?}");

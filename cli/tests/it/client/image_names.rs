@@ -65,7 +65,7 @@ async fn a_warm_up_goes_on_after_what_it_cannot_read() {
     assert!(told.out.contains(image.digest()) && told.err.contains("3 of 4 images could not be"), "{told:?}");
 
     let told = console.types(&["warm-up", "update", "--every", "24h", "web:${TAG}", "nginx:1.27"]);
-    assert!(told.code == Some(1) && told.err.contains("web:${TAG} is left out"), "{told:?}");
+    assert!(told.code == Some(1) && told.err.contains("web:${TAG} is skipped"), "{told:?}");
     assert_eq!(console.json(&["warm-up", "show"])["images"], serde_json::json!(["nginx:1.27"]));
 }
 
@@ -97,7 +97,7 @@ async fn adding_an_upstream_that_the_group_has_uses_it_unless_a_setting_would_be
     console.does(&["registry", "create", "ci"]);
     let add = ["upstream", "add", "again", &console.world.upstream.url(), "--registry", "ci"];
     let with_rule = console.types(&[&add[..], &["--filter", "deny secret/**"]].concat());
-    assert!(with_rule.err.contains("as `local`, with other settings (filters)"), "{with_rule:?}");
+    assert!(with_rule.err.contains("as `local`, with different settings (filters)"), "{with_rule:?}");
     assert_eq!(console.json(&add)["registry_upstreams"][1]["registry_id"], 2);
 }
 
@@ -106,7 +106,7 @@ async fn a_host_gets_a_second_upstream_only_for_another_account() {
     let console = Console::new().await;
     let add = ["upstream", "add", "ghcr", "--registry", "1"];
     let added = console.does(&add);
-    assert!(added.contains("It is asked for the names that begin with all/ghcr.io/."), "{added}");
+    assert!(added.contains("It serves the image names that begin with all/ghcr.io/."), "{added}");
     assert_eq!(console.json(&add)["id"], 2);
     let file = console.world.write("password", "hunter2");
     let account = ["--username", "me", "--password-file", &file, "--no-test"];

@@ -44,7 +44,7 @@ async fn a_login_gives_docker_a_new_password_for_each_pull() {
     std::fs::create_dir(console.world.path("bin")).unwrap();
     std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_roadstead"), console.world.path("bin").join(HELPER)).unwrap();
     let wrong = run_with_input(by_user(&console, &["login"]), "rst_wrong");
-    assert!(wrong.err.contains("the one of the login is unknown or has expired"), "{wrong:?}");
+    assert!(wrong.err.contains("the saved one is unknown or has expired"), "{wrong:?}");
     let signed_in = run_with_input(by_user(&console, &["login"]), &format!("{token}\n"));
     assert!(signed_in.out.starts_with(&format!("Signed in to {host} as `laptop` (reader)")), "{signed_in:?}");
 
@@ -63,7 +63,7 @@ async fn a_login_gives_docker_a_new_password_for_each_pull() {
     let listed = said(by_user(&console, &["registry", "list"]));
     assert!(listed.out.contains("default"), "{listed:?}");
 
-    assert_eq!(said(by_user(&console, &["logout"])).out, format!("Removed the login of {host}.\n"));
+    assert_eq!(said(by_user(&console, &["logout"])).out, format!("Removed the login for {host}.\n"));
     let after = ask_helper(&console, "get", host);
     assert_eq!(reason_without_credentials(&after), "");
 }
@@ -116,12 +116,12 @@ async fn clients_continue_without_credentials_whatever_is_wrong_with_a_login() {
     let silent = listener.local_addr().unwrap().to_string();
     let running = console.roadstead.url.strip_prefix("http://").unwrap();
     for (host, mut login, reason) in [
-        (running, json!({"token": "rst_revoked"}), "run `roadstead login` with another"),
+        (running, json!({"token": "rst_revoked"}), "run `roadstead login` with a valid token"),
         (running, json!({"token_file": "/absent"}), "cannot read the token from /absent"),
-        (running, json!({"token": "rst_x", "ca": "/absent"}), "cannot read the certificate authorities"),
+        (running, json!({"token": "rst_x", "ca": "/absent"}), "cannot read the CA certificates"),
         (running, json!({"ca": 7}), "run `roadstead login` again"),
         ("127.0.0.1:1", json!({"token": "rst_x"}), "is unreachable"),
-        (&silent, json!({"token": "rst_x"}), "gave no password within 5 s"),
+        (&silent, json!({"token": "rst_x"}), "did not return a password within 5 s"),
     ] {
         login["url"] = format!("http://{host}").into();
         std::fs::write(logins.join(format!("{host}.json")), login.to_string()).unwrap();
@@ -135,10 +135,10 @@ async fn clients_continue_without_credentials_whatever_is_wrong_with_a_login() {
     std::fs::remove_dir_all(&logins).unwrap();
     std::fs::write(&logins, "no directory").unwrap();
     let listed = said(helper("list"));
-    assert!((listed.code, &*listed.out) == (Some(0), "{}") && listed.err.contains("cannot be read"), "{listed:?}");
+    assert!((listed.code, &*listed.out) == (Some(0), "{}") && listed.err.contains("cannot read"), "{listed:?}");
     let credentials = json!({"ServerURL": running, "Username": "me", "Secret": "rst_x"}).to_string();
     let stored = run_with_input(helper("store"), &credentials);
-    assert!(stored.code == Some(1) && stored.out.contains("cannot be read or written"), "{stored:?}");
+    assert!(stored.code == Some(1) && stored.out.contains("cannot read or write the saved login"), "{stored:?}");
 
     let without_home = |action| {
         let mut helper = helper(action);

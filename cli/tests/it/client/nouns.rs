@@ -54,7 +54,7 @@ async fn upstreams_are_added_ordered_and_linked() {
     assert_eq!(names(), ["local", "second"]);
     assert_eq!(
         console.does(&["upstream", "move", "second", "1", "--registry", "1"]),
-        "Upstream `second` has position 1 in registry `default`.\n"
+        "Upstream `second` is now at position 1 in registry `default`.\n"
     );
     assert_eq!(names(), ["second", "local"]);
     let shown = console.does(&["upstream", "show", "second"]);
@@ -220,7 +220,7 @@ async fn pulled_content_is_listed_until_it_is_deleted() {
     let error = console.fails(1, &["image", "delete", "other/image", REPOSITORY, "another/image", "--yes"]);
     assert!(error.contains("not cached: other/image, another/image;"), "{error}");
     assert_eq!(console.does(&["cache", "list", "local", "--layers"]), "Nothing is cached.\n", "the others are deleted");
-    assert!(console.fails(1, &["image", "delete", "No Image"]).contains("is no image"));
+    assert!(console.fails(1, &["image", "delete", "No Image"]).contains("is not an image name"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -293,7 +293,7 @@ async fn the_secret_key_is_replaced() {
     assert!(others.iter().any(|key| key["key"] != current), "{sealed}");
     let done = console.json(&["key", "reseal"]);
     assert_eq!((&done["left"], done["resealed"].as_u64().unwrap() >= 2), (&0.into(), true), "{done}");
-    assert!(console.does(&["key", "reseal"]).contains("Encrypted 0 secrets again, 0 are left."));
+    assert!(console.does(&["key", "reseal"]).contains("Re-encrypted 0 secrets; 0 remain."));
     // The old key is removed.
     console.world.write("data/secret-key", &new);
     console = console.restarted();

@@ -54,18 +54,18 @@ async fn a_wrong_listener_is_detected() {
     let console = Console::new().await;
     // The admin listener serves probes and metrics, but not the API.
     let refused = console.fails(1, &["registry", "list", "--url", &console.roadstead.admin_url]);
-    assert!(refused.contains("check that this is the address of Roadstead"), "{refused}");
+    assert!(refused.contains("check that this is Roadstead's address"), "{refused}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_arguments_are_refused_without_a_request() {
     let console = Console::new().await;
     for (args, part) in [
-        (&["registry", "update", "1"][..], "no change is given"),
-        (&["registry", "list", "--url", "https://me:hunter2@a.example"], "--url is not the URL of a server"),
+        (&["registry", "update", "1"][..], "nothing to change"),
+        (&["registry", "list", "--url", "https://me:hunter2@a.example"], "--url is not a valid server URL"),
         (
             &["upstream", "add", "a", "https://a.example", "--registry", "1", "--username", "me"],
-            "only --username is given",
+            "only --username was given",
         ),
         (
             &["upstream", "add", "a", "https://a.example", "--registry", "1", "--password", "hunter2"],

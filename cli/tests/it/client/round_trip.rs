@@ -182,9 +182,12 @@ async fn apply_asks_before_it_deletes_webhooks_or_changes_who_signs_in() {
     let before = console.does(&["export"]);
     let gitlab = "[gitlab]\nurl = 'https://gitlab.example'\n";
     for (text, expected) in [
-        ("identity_provider = []".to_owned(), "can no longer sign in"),
-        (format!("{gitlab}rules = [{{ project = 'a/**', role = 'reader' }}]"), "GitLab jobs of `new/**` is deleted"),
-        ("webhook = []\n[[group]]\npath = 'acme/shop'".to_owned(), "with its address and its secret"),
+        ("identity_provider = []".to_owned(), "will no longer be able to sign in"),
+        (
+            format!("{gitlab}rules = [{{ project = 'a/**', role = 'reader' }}]"),
+            "GitLab jobs of `new/**` will be deleted",
+        ),
+        ("webhook = []\n[[group]]\npath = 'acme/shop'".to_owned(), "with its address and signing secret"),
     ] {
         let file = console.world.write("change.toml", &text);
         let refusal = console.fails(1, &["apply", "--file", &file, "--prune"]);

@@ -92,7 +92,7 @@ async fn a_pin_holds_in_all_registries_of_the_group() {
 async fn a_short_name_is_completed_unless_it_can_mean_several_images() {
     let console = Console::new().await;
     console.does(&["upstream", "update", "local", "--stands-for", "docker.io"]);
-    assert!(console.does(&["rule", "try", "warn demo"]).ends_with("adds the rule: warn docker.io/library/demo\n"));
+    assert!(console.does(&["rule", "try", "warn demo"]).ends_with("to add the rule: warn docker.io/library/demo\n"));
     console.does(&["rule", "add", "deny demo:1", "--registry", "default"]);
     assert_eq!(console.world.get(&console.roadstead, "manifests/1").await.status(), 403);
     let removed = console.does(&["rule", "remove", "deny demo:1 in default"]);
@@ -138,7 +138,7 @@ async fn an_edited_rule_keeps_its_number_and_a_warning_becomes_a_replacement() {
     assert_eq!([&rules[0]["effect"], &rules[0]["reason"]], ["replace", "it is old"]);
     assert_eq!(rules[0]["instead"], console.world.full_name("hardened/demo:1"));
     assert_eq!(served(&console).await, hardened.digest());
-    assert!(console.fails(1, &["rule", "edit", "2", "--replace"]).contains("name the replacement with --instead"));
+    assert!(console.fails(1, &["rule", "edit", "2", "--replace"]).contains("specify the replacement with --instead"));
     assert!(console.fails(1, &["rule", "edit", "3", "--reason", "x"]).contains("has no rule `3`"));
 }
 
@@ -148,7 +148,7 @@ async fn a_cooldown_is_added_explained_released_and_removed() {
     assert!(
         console
             .does(&["rule", "add", "cooldown ** 72h", "--reason", "poisoned releases", "--yes"])
-            .contains("The rule was added. It holds in all registries of the group.")
+            .contains("The rule was added. It applies to all registries in the group.")
     );
     let again = console.does(&["rule", "add", "cooldown ** 3d", "--reason", "poisoned releases"]);
     assert!(again.contains("in place of `cooldown ** 3d`"), "{again}");

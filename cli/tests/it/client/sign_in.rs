@@ -27,7 +27,7 @@ async fn rules_for_jobs_are_added_listed_and_removed() {
     assert!(!left.contains("shop") && !left.contains("octo-org"), "{left}");
     assert!(console.fails(1, &words("sign-in remove shop/**")).contains("there is no rule"));
     let other = console.fails(1, &words("sign-in add gitlab-job project=a --issuer https://other.example"));
-    assert!(other.contains("accepted from one GitLab"), "{other}");
+    assert!(other.contains("accepted from only one GitLab"), "{other}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -54,9 +54,9 @@ async fn a_cleanup_is_set_changed_and_stopped() {
     let console = Console::new().await;
     for (options, expected) in [
         ("show", "until the storage is full"),
-        ("update --unused-for 30d", "not pulled for 30 days are deleted at intervals of 7 days"),
-        ("update --unused-for 10d --every 1d", "not pulled for 10 days are deleted at intervals of 1 day"),
-        ("show", "not pulled for 10 days"),
+        ("update --unused-for 30d", "pulled for 30 days are deleted. The cleanup runs every 7 days"),
+        ("update --unused-for 10d --every 1d", "pulled for 10 days are deleted. The cleanup runs every 1 day"),
+        ("show", "not been pulled for 10 days"),
         ("delete", "until the storage is full"),
     ] {
         let printed = console.does(&words(&format!("cleanup-policy {options}")));

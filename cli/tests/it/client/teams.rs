@@ -65,7 +65,7 @@ async fn only_admins_create_groups_and_each_only_once() {
     let console = Console::new().await;
     assert_eq!(console.json(&["group", "create", "a/b", "--registry", "ci"])["path"], "a/b");
     assert_eq!(console.json(&["registry", "list", "--group", "a/b"])[0]["name"], "ci");
-    assert!(console.fails(1, &["group", "create", "a/b"]).contains("it exists already"));
+    assert!(console.fails(1, &["group", "create", "a/b"]).contains("it already exists"));
     assert!(console.fails(1, &["group", "create", "a b"]).contains("cannot create group `a b`"));
     let token = console.json(&["token", "create", "lead", "--group", "a/b", "--role", "maintainer"]);
     console.world.write("token", token["token"].as_str().unwrap());
@@ -119,7 +119,7 @@ async fn a_team_is_told_which_group_manages_a_shared_upstream() {
     }
     for command in [&["cache", "list"][..], &["cache", "du"], &["image", "delete", REPOSITORY, "--yes"]] {
         let told = theirs(command);
-        assert!(format!("{}{}", told.out, told.err).contains("leaves out `local` of group `default`"), "{told:?}");
+        assert!(format!("{}{}", told.out, told.err).contains("omits `local` of group `default`"), "{told:?}");
     }
     let manifest = format!("{}/v2/team-b_all/{REPOSITORY}/manifests/{TAG}", console.roadstead.url);
     assert_eq!(console.world.client.get(manifest).send().await.unwrap().status(), 200);

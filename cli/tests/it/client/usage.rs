@@ -21,5 +21,5 @@ async fn each_question_is_answered_in_a_sentence() {
         let text = console.does(&[&["usage"][..], arguments].concat());
         assert!(text.starts_with(start), "{arguments:?}: {text}");
     }
-    assert!(console.fails(64, &["usage", "savings", "--from", "yesterday"]).contains("write a date"));
+    assert!(console.fails(64, &["usage", "savings", "--from", "yesterday"]).contains("expected a date"));
 }

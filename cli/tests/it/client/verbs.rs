@@ -8,7 +8,7 @@ use super::console::{Console, run_with_input};
 async fn a_team_is_created_updated_and_deleted() {
     let console = Console::new().await;
     console.does(&["team", "create", "shop", "acme/shop-*"]);
-    assert!(console.fails(1, &["team", "create", "shop", "other"]).contains("exists already"));
+    assert!(console.fails(1, &["team", "create", "shop", "other"]).contains("already exists"));
     assert!(console.fails(1, &["team", "update", "shpo", "other"]).contains("there is no team `shpo`"));
 
     console.does(&["team", "update", "shop", "token:shop"]);

@@ -99,13 +99,14 @@ impl Page {
 #[test]
 fn the_documented_commands_create_a_cluster() {
     let page = Page::new();
-    assert!(page.run(&["certificates"]).contains("Issued a certificate of the role admin"));
+    assert!(page.run(&["certificates"]).contains("Issued a certificate for the role admin"));
     let nodes = page.start("nodes");
     for node in nodes.iter() {
         node.printed_line("  roadstead cluster add");
     }
     let said = page.run(&["members"]);
-    for part in ["Initialized cluster ", "Node 2 is a voter now.", "Node 3 is a voter now.", "No gateway is connected."]
+    for part in
+        ["Initialized cluster ", "Node 2 is now a voter.", "Node 3 is now a voter.", "No gateways are connected."]
     {
         assert!(said.contains(part), "{part} is missing in\n{said}");
     }
@@ -190,5 +191,5 @@ async fn serve_grows_into_a_cluster_with_its_address_its_token_and_its_cache() {
         process.stop();
     }
     let refused = start("roadstead serve --listen 127.0.0.1:0 --admin-listen 127.0.0.1:0").ended().logged;
-    assert!(refused.contains("belongs to a cluster of several nodes"), "{refused}");
+    assert!(refused.contains("belongs to a multi-node cluster"), "{refused}");
 }

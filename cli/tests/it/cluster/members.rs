@@ -20,12 +20,12 @@ async fn a_dead_node_is_replaced() {
     third.process.kill();
     let status = cluster.status_once(&second, |status| status["nodes"][2]["role"] == "unknown");
     assert!(status["nodes"][2]["error"].is_string(), "{status:#}");
-    assert!(cluster.ask(&second, &["status"]).contains("no answer"));
+    assert!(cluster.ask(&second, &["status"]).contains("no response"));
     assert!(cluster.ask(&second, &["remove", "--id", "3"]).starts_with("Removed node 3 from the cluster."));
     let fourth = cluster.start_node(4);
     let output = cluster.command(&first.address, &["add", "--id", "4", "--address", &fourth.address]).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    assert_eq!(output.stdout, b"Node 4 is a voter now.\n");
+    assert_eq!(output.stdout, b"Node 4 is now a voter.\n");
     assert!(String::from_utf8_lossy(&output.stderr).starts_with("adding node 4 at "));
     let members = |status: &serde_json::Value| {
         let nodes = status["nodes"].as_array().unwrap();
@@ -35,7 +35,7 @@ async fn a_dead_node_is_replaced() {
     cluster.status_once(&fourth, members);
 
     // The leadership is transferred to the requested node, and the gateway follows it.
-    assert_eq!(cluster.ask(&second, &["transfer", "--to", "4"]), "Node 4 is the leader now.\n");
+    assert_eq!(cluster.ask(&second, &["transfer", "--to", "4"]), "Node 4 is now the leader.\n");
     cluster.status_once(&first, |status| status["leader"] == 4);
     cluster.world.pull(&gateway, TAG).await;
 
@@ -57,7 +57,7 @@ async fn a_learner_has_no_vote() {
     let first = cluster.create();
     let second = cluster.start_node(2);
     let said = cluster.ask(&first, &["add", "--id", "2", "--address", &second.address, "--learner"]);
-    assert_eq!(said, "Node 2 is a learner now.\n");
+    assert_eq!(said, "Node 2 is now a learner.\n");
     let status = cluster.status_once(&second, |status| status["nodes"][1]["role"] == "learner");
     assert_eq!((&status["nodes"][0]["voter"], &status["nodes"][1]["voter"]), (&true.into(), &false.into()));
     second.process.stop();

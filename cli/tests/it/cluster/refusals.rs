@@ -17,7 +17,7 @@ async fn cluster_commands_require_an_admin_certificate() {
     // but the command refuses it too.
     let (code, said) = status(&cluster.authority().issue("gateway", "gw-a"));
     assert_eq!(code, Some(64), "{said}");
-    assert!(said.contains("gw-a.pem does not prove the role admin"), "{said}");
+    assert!(said.contains("gw-a.pem is not valid for the role admin"), "{said}");
     let (code, said) = status(&[]);
     assert_eq!(code, Some(1), "{said}");
     assert!(said.contains("cannot show the cluster: ") && said.contains("if it uses TLS, set --cluster-ca"), "{said}");
@@ -70,7 +70,7 @@ async fn the_commands_that_set_up_a_cluster_can_be_repeated() {
     assert!(succeeds(&["init"]).contains("is already in cluster"));
     let add = ["add", "--id", "2", "--address", &second.address];
     for _ in 0..2 {
-        assert!(succeeds(&add).contains("Node 2 is a voter now"));
+        assert!(succeeds(&add).contains("Node 2 is now a voter"));
     }
     second.process.stop();
     first.process.stop();
@@ -85,10 +85,10 @@ fn invalid_settings_are_refused_without_side_effects() {
     let mixed = [&node[..4], &gateway[4..]].concat();
     let own = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>();
     for (words, part) in [
-        (own(&["node"]), "has no number"),
+        (own(&["node"]), "has no ID"),
         (own(&["node", "--node-id", "1", "--listen", "0.0.0.0:0"]), "set --address HOST:PORT"),
         (own(&["node", "--node-id", "1", "--listen", "0.0.0.0:0", "--address", "a.example:1"]), "and there is no TLS"),
-        ([own(&["node", "--node-id", "1"]), gateway.to_vec()].concat(), "does not prove the role node"),
+        ([own(&["node", "--node-id", "1"]), gateway.to_vec()].concat(), "is not valid for the role node"),
         ([own(&["node", "--node-id", "1"]), mixed].concat(), "the certificate cannot be used with its key"),
         (own(&["gateway", "--shared-directory", "b"]), "no node is configured"),
         (own(&["gateway", "--node", "127.0.0.1:1"]), "no bucket is configured"),
@@ -115,6 +115,6 @@ fn a_gateway_does_not_create_the_shared_key() {
     }
     let (code, said) = refused(command);
     assert_eq!(code, Some(1), "{said}");
-    assert!(said.contains("there is no secret key: all gateways of a cluster have the same one"), "{said}");
+    assert!(said.contains("there is no secret key; all gateways in a cluster must share one"), "{said}");
     assert!(!directory.path().join("data/secret-key").exists());
 }

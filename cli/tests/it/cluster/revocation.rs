@@ -102,7 +102,7 @@ async fn a_gateway_with_the_previous_admin_token_starts_and_does_not_bring_it_ba
     assert!(!String::from_utf8_lossy(&rotated.stdout).contains(new.trim()));
 
     let second = start("gw-b");
-    second.logged("the admin token of this process was replaced or revoked");
+    second.logged("this process's admin token was replaced or revoked");
     for gateway in [&first, &second] {
         let whoami = |token| world.client.get(format!("{}/api/v1/whoami", gateway.url)).bearer_auth(token);
         assert_eq!((status(whoami(ADMIN)).await, status(whoami(new.trim())).await), (401, 200));

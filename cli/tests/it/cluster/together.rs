@@ -63,7 +63,7 @@ async fn a_gateway_waits_for_its_nodes() {
     let node = cluster.start_node(1);
     // The node is running, but belongs to no cluster yet.
     let gateway = Roadstead::spawn(cluster.gateway("gw-a", &[&node]));
-    gateway.logged("waiting for the nodes: not ready until one answers");
+    gateway.logged("waiting for the nodes: not ready until one responds");
     cluster.ask(&node, &["init"]);
     let gateway = gateway.until_it_serves();
     cluster.world.pull(&gateway, TAG).await;
@@ -72,9 +72,9 @@ async fn a_gateway_waits_for_its_nodes() {
     let address = node.address.clone();
     node.process.stop();
     let gateway = Roadstead::spawn(cluster.bare_gateway("gw-a", &[&address]));
-    gateway.logged("waiting for the nodes: not ready until one answers");
+    gateway.logged("waiting for the nodes: not ready until one responds");
     let ended = gateway.stop();
-    assert!(ended.printed.is_empty() && ended.logged.contains("ended while it waited"), "{}", ended.logged);
+    assert!(ended.printed.is_empty() && ended.logged.contains("stopped while waiting"), "{}", ended.logged);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -98,7 +98,7 @@ async fn a_gateway_with_another_key_does_not_start() {
     let (code, said) = refused(other);
     assert_eq!(code, Some(1), "{said}");
     let told = said.lines().last().unwrap();
-    assert!(told.contains("upstream `guarded` cannot be opened with the key of ROADSTEAD_SECRET_KEY"), "{said}");
+    assert!(told.contains("upstream `guarded` cannot be decrypted with the key from ROADSTEAD_SECRET_KEY"), "{said}");
     assert!(!said.contains("hunter2"), "{said}");
     node.process.stop();
 }

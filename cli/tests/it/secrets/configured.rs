@@ -57,7 +57,7 @@ async fn a_changed_password_causes_a_warning() {
     world.write("password", "another");
     let roadstead = Roadstead::start(world.serve(&["--config", &file]));
     let warning = roadstead.printed_line("Warning: ");
-    assert!(warning.contains("another username or password"), "{warning}");
+    assert!(warning.contains("a different username or password"), "{warning}");
     world.pull(&roadstead, TAG).await;
     roadstead.stop();
 }
@@ -72,13 +72,13 @@ async fn a_wrong_secret_key_prevents_the_start() {
     command.env("ROADSTEAD_SECRET_KEY", "00".repeat(32));
     let (code, said) = refused(command);
     assert_eq!(code, Some(1), "{said}");
-    assert!(said.contains("upstream `guarded` cannot be opened with the key of ROADSTEAD_SECRET_KEY"), "{said}");
+    assert!(said.contains("upstream `guarded` cannot be decrypted with the key from ROADSTEAD_SECRET_KEY"), "{said}");
 
     let key = std::fs::read_to_string(world.data("secret-key")).unwrap();
     std::fs::remove_file(world.data("secret-key")).unwrap();
     let (code, said) = refused(world.serve(&[]));
     assert_eq!(code, Some(1), "{said}");
-    assert!(said.contains("sealed under a key that is not here"), "{said}");
+    assert!(said.contains("encrypted with a key that is missing"), "{said}");
     assert!(!world.data("secret-key").exists(), "a new key would hide that the old one is lost");
 
     // The key may also come from the environment.

@@ -14,7 +14,7 @@ const NUMBERS: [Column<Measurement>; 11] = [
     ("Failed", "n", |row| (row.failed > 0).then(|| number(row.failed as f64))),
     ("Retries", "n p3", |row| (row.retries > 0).then(|| number(row.retries as f64))),
     ("Rate", "n", |row| Some(format!("{}/s", number(row.rate)))),
-    ("At once", "n p3", |row| (row.completed > 0).then(|| number(row.concurrency))),
+    ("Concurrent", "n p3", |row| (row.completed > 0).then(|| number(row.concurrency))),
     ("Spread", "n p3", spread),
     ("Traffic", "n p3", |row| (row.seconds > 0.0).then(|| format!("{}/s", bytes(row.bytes as f64 / row.seconds)))),
     ("Median", "n p2", |row| if row.completed >= 3 { row.latency_ms.map(|latency| millis(latency.p50)) } else { None }),
@@ -30,10 +30,10 @@ const UPSTREAM: [Column<Cost>; 2] = [
 
 const COSTS: [Column<Cost>; 5] = [
     ("Server cores", "n p2", |cost| cost.server_processor_seconds.map(|used| number(used / cost.seconds))),
-    ("Server per pull", "n", |cost| per_pull(cost, cost.server_processor_seconds?)),
+    ("Server CPU per pull", "n", |cost| per_pull(cost, cost.server_processor_seconds?)),
     ("Server memory", "n p2", |cost| cost.server_memory_bytes.map(|peak| bytes(peak as f64))),
     ("Driver cores", "n p2", |cost| Some(number(cost.driver_processor_seconds / cost.seconds))),
-    ("Driver per pull", "n p3", |cost| per_pull(cost, cost.driver_processor_seconds)),
+    ("Driver CPU per pull", "n p3", |cost| per_pull(cost, cost.driver_processor_seconds)),
 ];
 
 fn per_pull(cost: &Cost, seconds: f64) -> Option<String> {

@@ -37,7 +37,7 @@ pub(super) fn missed_thresholds(loads: &[LoadResult]) -> Vec<String> {
         if let Some(limit) = load.min_rate
             && rate < limit
         {
-            miss(format!("{} {unit} a second are fewer than the required {}", number(rate), number(limit)));
+            miss(format!("{} {unit} per second is below the required {}", number(rate), number(limit)));
         }
     }
     missed
@@ -51,13 +51,13 @@ pub(super) fn summary(loads: &[LoadResult], passed: bool) -> String {
 
     let limit = match loads.iter().filter_map(|result| result.load.max_p99).collect::<Vec<_>>()[..] {
         _ if !passed => String::new(),
-        [] => " No limit on time was set.".to_owned(),
+        [] => " No latency limit was set.".to_owned(),
         [limit] if loads.len() == 1 => {
             let has_p99 = loads[0].servers[0].latency_ms.is_some_and(|latency| latency.p99.is_some());
             let of = if has_p99 { "99\u{a0}% of them" } else { "the slowest" };
             format!(" The limit for {of} was {}.", millis(limit.0.as_secs_f64() * 1000.0))
         }
-        _ => " All limits on time hold.".to_owned(),
+        _ => " All latency limits were met.".to_owned(),
     };
 
     let of = if rival(&loads[0]).is_some() { format!(" of {}", loads[0].servers[0].server) } else { String::new() };
@@ -116,12 +116,12 @@ pub(super) fn without_a_cache(loads: &[LoadResult], link: Bandwidth, passed: boo
         (None, Some(per_connection)) => {
             format!("The scenario limits each connection to the upstream to {}/s.", bytes(per_connection as f64))
         }
-        (None, None) => "The upstream runs within the driver, so it is faster than a real one.".to_owned(),
+        (None, None) => "The upstream runs inside the driver, so it is faster than a real one.".to_owned(),
     };
 
     let was_busy =
         costs(1).any(|cost| cost.driver_busy_seconds.max(cost.machine_busy_seconds) as f64 > BUSY_PART * cost.seconds);
-    let busy = if was_busy { " The driver’s machine was fully busy." } else { "" };
+    let busy = if was_busy { " The driver’s machine was saturated." } else { "" };
 
     // The saving is the headline, unless the test has failed.
     let first = if passed { Some(format!("Passed. With the cache: {}", reached(loads, 0))) } else { saving(loads) };
@@ -201,13 +201,15 @@ pub(super) fn driver_limit(loads: &[LoadResult]) -> Option<String> {
 
     if let Some(loads) = was_busy(|cost| cost.driver_busy_seconds) {
         return Some(format!(
-            "In {loads}, the driver was the limit, and not the server. Add drivers (--drivers), or use --no-verify."
+            "In {loads}, the bottleneck was the driver rather than the server. Add drivers (--drivers), or use \
+             --no-verify."
         ));
     }
 
     let loads = was_busy(|cost| cost.machine_busy_seconds)?;
     Some(format!(
-        "In {loads}, the driver shared a machine that had no free processor. The server may be faster than shown: repeat the test from another machine."
+        "In {loads}, the driver shared a machine that had no idle CPU. The server may be faster than shown, so \
+         repeat the test from another machine."
     ))
 }
 
@@ -268,7 +270,7 @@ mod tests {
     #[test]
     fn a_busy_driver_is_named_as_the_limit() {
         for (driver_busy, machine_busy, expected) in
-            [(0.9, 1.0, Some("the driver was the limit")), (0.4, 1.0, Some("no free processor")), (0.4, 0.6, None)]
+            [(0.9, 1.0, Some("the bottleneck was the driver")), (0.4, 1.0, Some("no idle CPU")), (0.4, 0.6, None)]
         {
             let mut loads = measured(&[&[1]]);
             let cost = loads[0].servers[0].cost.get_or_insert_default();

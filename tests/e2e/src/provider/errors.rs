@@ -158,7 +158,7 @@ fn a_provider_block_may_depend_on_resources() {
     );
     world.apply();
     world.edit(r#"file("roadstead-data/admin-token")"#, r#""rst_revoked""#);
-    assert_contains(&world.only_error("plan"), "the `token` of the provider block is unknown");
+    assert_contains(&world.only_error("plan"), "the `token` in the provider block is unknown");
 }
 
 #[test]

@@ -64,7 +64,7 @@ fn rules_that_were_made_by_hand_are_not_overwritten_before_an_import() {
     let world = TerraformFixture::start();
     world.deny_by_hand("quay.io/team/denied");
     world.declare_rules(&[COOLDOWN]);
-    assert_contains(&world.only_error("apply -auto-approve"), "group 1 has rules already");
+    assert_contains(&world.only_error("apply -auto-approve"), "group 1 already has rules");
     assert_eq!(world.of_rules("effect"), ["deny"]);
 
     world.terraform("import roadstead_rules.default 1");

@@ -43,7 +43,7 @@ fn the_token_of_another_team_removes_nothing_from_the_state() {
     let world = TerraformFixture::of_shop();
     world.sandbox.set("ROADSTEAD_TOKEN", world.team("data"));
     for command in ["apply -auto-approve", "destroy -auto-approve -refresh=false"] {
-        assert_contains(&world.only_error(command), "it belongs to group 2, and the token `lead` to group 3");
+        assert_contains(&world.only_error(command), "it belongs to group 2, but the token `lead` belongs to group 3");
         assert_eq!(world.terraform("state list").matches("roadstead_").count(), 2);
     }
 }
@@ -60,7 +60,7 @@ fn an_upstream_that_an_admin_has_added_stays_and_is_not_deleted_by_its_owner() {
     assert_eq!(world.upstreams_of("shop"), [world.get("/api/v1/upstreams/1")["name"].as_str().unwrap()]);
 
     world.api("PUT", "/api/v1/registries/1/upstreams", json!({ "upstream_ids": [1, private] }));
-    assert_contains(&world.only_error("destroy -auto-approve"), "registry 1 of another group uses it");
+    assert_contains(&world.only_error("destroy -auto-approve"), "registry 1 in another group uses it");
 }
 
 #[test]

@@ -19,15 +19,18 @@ pub(super) fn deletions(actual: &ServerState, plan: &Plan) -> Vec<String> {
             let mut managed = actual.rules_of(group).to_vec();
             managed.retain(|rule| !rule.is_manual_beside(declared));
             all.extend(deleted_rules(&managed, declared));
-            all.extend(change.remove.iter().map(|pin| format!("The rollback `{pin}` ends.")));
+            all.extend(change.remove.iter().map(|pin| format!("The pin `{pin}` will be removed.")));
         }
         if let Action::DeleteWebhook { name, .. } = &step.action {
-            all.push(format!("The webhook `{}` is deleted, with its address and its secret.", shown(name)));
+            all.push(format!(
+                "The webhook `{}` will be deleted, along with its address and signing secret.",
+                shown(name)
+            ));
         }
     }
     if plan.deletions() > 0 {
         let number = counted(plan.deletions() as u64, "object");
-        all.push(format!("The lines with - delete {number}, with their passwords and cached images."));
+        all.push(format!("This plan deletes {number} (marked with -), along with their passwords and cached images."));
     }
     all
 }
@@ -64,7 +67,7 @@ pub(super) fn of_sign_in(desired: &DesiredState, actual: &ServerState, plan: &Pl
     }
 
     if ends_access {
-        all.push("Clients that only the deleted sign-in rules admit can no longer sign in.".to_owned());
+        all.push("Clients that rely on the deleted sign-in rules will no longer be able to sign in.".to_owned());
     }
     all
 }
@@ -81,7 +84,7 @@ fn of_gitlab(stored: Option<&GitLabSpec>, declared: &GitLabSpec) -> Vec<String> 
     }
     for old in former {
         if declared.rules.iter().all(|rule| rule.project != old.project) {
-            all.push(format!("The sign-in rule for the GitLab jobs of `{}` is deleted.", shown(&old.project)));
+            all.push(format!("The sign-in rule for the GitLab jobs of `{}` will be deleted.", shown(&old.project)));
         }
     }
     all

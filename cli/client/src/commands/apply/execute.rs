@@ -92,7 +92,7 @@ pub(crate) async fn hazards(api: &Api, desired: &DesiredState, actual: &ServerSt
 
     let preview = preview.await.map(Received::into_value).unwrap_or_default();
     if !preview.is_complete {
-        progress(format_args!("Not all steps could be previewed, so the plan may have more hazards."));
+        progress(format_args!("Some steps could not be previewed, so the plan may have additional hazards."));
     }
     preview.hazards
 }
@@ -109,10 +109,12 @@ pub(crate) async fn execute(
         if let Err(error) = execute_step(&Target::Server(api), desired, step, &mut numbers).await {
             let total = plan.0.len();
             let left = plan.lines_after(done).collect::<Vec<_>>().join("\n");
-            progress(format_args!("{done} of {total} steps were completed and stay in force. Remaining:\n{left}\n"));
+            progress(format_args!("{done} of {total} steps were completed and remain in effect. Remaining:\n{left}\n"));
             if !error.hazards().is_empty() {
                 let kinds = AcceptedHazards::default().and(error.hazards());
-                progress(format_args!("The next step has hazards. To accept them, run again with --accept {kinds}."));
+                progress(format_args!(
+                    "The next step has hazards. To accept them, run the command again with --accept {kinds}."
+                ));
             }
             return Err(error);
         }

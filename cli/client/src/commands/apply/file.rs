@@ -247,7 +247,8 @@ fn parse_upstream(table: UpstreamTable, variable: &impl Fn(&str) -> Option<OsStr
     spec::name(&table.name).and_then(|_| account.check_credentials()).map_err(|error| format!("{object}: {error}"))?;
     if table.has_password {
         return Err(format!(
-            "{object} has its password in the file; store it elsewhere and set `password_file` or `password_env`"
+            "the password of {object} must not be written in the file; store it elsewhere and set `password_file` or \
+             `password_env`"
         ));
     }
 

@@ -52,7 +52,7 @@ fn invalid_files_are_rejected() {
     let upstream = "[[upstream]]\nname = 'hub'\n";
     for (text, part) in [
         ("\nport = 1".to_owned(), "line 2: unknown field `port`"),
-        (format!("{upstream}url = 'https://hub.example'\npassword = 'hunter2'"), "has its password in the file"),
+        (format!("{upstream}url = 'https://hub.example'\npassword = 'hunter2'"), "must not be written in the file"),
         (format!("{upstream}url = 'https://me:hunter2@hub.example'"), "`url` of upstream `hub` is invalid"),
         (
             format!("{upstream}url = 'https://a.example'\npassword_env = 'HUB_PASSWORD'"),
@@ -64,11 +64,11 @@ fn invalid_files_are_rejected() {
         ),
         (
             format!("{upstream}url = 'https://a.example'\nusername = 'me'\npassword_env = 'ROADSTEAD_TOKEN'"),
-            "the environment variable ROADSTEAD_TOKEN holds a secret of Roadstead itself",
+            "the environment variable ROADSTEAD_TOKEN holds one of Roadstead's own secrets",
         ),
         (format!("{upstream}url = 'https://a.example'\nusername = 'a:b'"), "username must not contain a colon"),
         (format!("[[registry]]\nname = 'ci'\ndescription = '{}'", "a".repeat(1025)), "registry `ci`: description"),
-        (format!("{upstream}url = 'https://a.example'\ncache_validity = '1500ms'"), "is not whole seconds"),
+        (format!("{upstream}url = 'https://a.example'\ncache_validity = '1500ms'"), "is not a whole number of seconds"),
         (format!("{upstream}url = 'https://a.example'\non_error = 'panic'"), "line 4: unknown variant `panic`"),
         (
             format!("{upstream}url = 'https://a.example'\nfilters = [{{effect = 'deny', image = 'Big'}}]"),
@@ -89,7 +89,7 @@ fn invalid_files_are_rejected() {
         ),
         ("[[webhook]]\nname = 'chat'\naddress = 'https://a.example/hunter2'".to_owned(), "unknown field `address`"),
         ("[[webhook]]\nname = 'chat'\naddress_env = 'HUB_PASSWORD'".to_owned(), "address must be an http or https URL"),
-        ("[[webhook]]\nname = 'chat'\nsecret_env = 'ROADSTEAD_TOKEN'".to_owned(), "a secret of Roadstead itself"),
+        ("[[webhook]]\nname = 'chat'\nsecret_env = 'ROADSTEAD_TOKEN'".to_owned(), "one of Roadstead's own secrets"),
         ("[[group]]\npath = 'a'\ncleanup_policy = { cadence = 2 }".to_owned(), "cleanup_policy.cadence"),
         ("[[registry]]\nname = 'ci'\nwarm_up = { images = [], every = 2 }".to_owned(), "unknown field `every`"),
         ("[[registry]]\nname = 'ci'\nrules = []".to_owned(), "line 3: unknown field `rules`"),

@@ -32,10 +32,10 @@ use crate::error::Result;
 use crate::output::{CommandOutput, cell};
 
 pub(crate) const LONG_ABOUT: &str = "\
-Apply the configuration in a file. Applying the same file again changes nothing.
+Apply a configuration file. Applying the same file again changes nothing.
 
-Prints a line for each difference: + for created, ~ for changed, - for removed. Objects that the file does not contain stay, unless
---prune is set. A setting whose key is left out is not changed.
+Prints a line for each difference: + for created, ~ for changed, - for removed. Objects that are not in the file are
+kept unless you pass --prune. Settings that the file omits are left unchanged.
 
   [[upstream]]
   name = \"hub\"
@@ -65,12 +65,13 @@ Prints a line for each difference: + for created, ~ for changed, - for removed. 
   audience = \"roadstead\"
   rules = [{ claims = { repository = \"acme/*\" }, role = \"reader\" }]
 
-`roadstead export` prints the current state as such a file. The server never returns passwords, so they cannot be compared: one is
-sent with a new upstream, a new user name or a new url, and with --rotate-passwords.";
+`roadstead export` prints the current state in this format. The server never returns passwords, so they cannot be
+compared. A password is sent only when its upstream is new, when the user name or URL changes, or when you pass
+--rotate-passwords.";
 
 #[derive(Debug, clap::Args)]
 pub struct Flags {
-    /// The file; - for standard input
+    /// The configuration file, or - for standard input
     #[arg(short, long)]
     file: PathBuf,
     /// Print the changes without making them
@@ -116,10 +117,10 @@ pub async fn run(
 
     if dry_run {
         if adds_objects && !desired.rules.is_empty() {
-            consequences.push("The rules are checked once the new upstreams and registries exist.".to_owned());
+            consequences.push("The rules will be checked once the new upstreams and registries exist.".to_owned());
         }
         consequences.extend(hazards.iter().map(|hazard| format!("Hazard {}: {}", hazard.kind, hazard.message)));
-        let footer = lines(&consequences) + "Nothing was changed: --dry-run.\n";
+        let footer = lines(&consequences) + "Nothing was changed, because this is a dry run.\n";
         say(plan_output(&plan, Stage::Planned, &footer));
         return Ok(());
     }
@@ -152,7 +153,7 @@ fn lines(sentences: &[String]) -> String {
 fn applied_output(plan: &Plan, doubts: &[String]) -> CommandOutput {
     let mut footer = lines(doubts) + "Done.\n";
     if plan.creates_registries() {
-        footer += "Each server numbers its registries itself: `roadstead registry list` shows the pull prefixes of the new ones.\n";
+        footer += "Run `roadstead registry list` to see the pull prefixes of the new registries.\n";
     }
     plan_output(plan, Stage::Applied, &footer)
 }

@@ -40,7 +40,7 @@ pub fn plan(desired: &DesiredState, actual: &ServerState, permission: Permission
         if planner.current_upstream(&upstream.group, &upstream.name)?.is_none() && !created.contains(&index) {
             let object = actual.object("upstream", &upstream.group, &upstream.name);
             let lines =
-                vec![planner.new_upstream_line(index)?, format!("+ {object}: no registry of its group lists it")];
+                vec![planner.new_upstream_line(index)?, format!("+ {object}: not used by any registry in its group")];
             steps.push(Step { action: Action::CreateUnlinkedUpstream { index }, lines });
         }
     }
@@ -74,8 +74,8 @@ impl Planner<'_> {
 
         if let Some(name) = self.desired.all_groups().find(|name| self.actual.group(name) != Some(own)) {
             bail!(
-                "the token belongs to group {own} and cannot change group {}; set `group = \"{own}\"` in each \
-                 table of the file, because the default is `default`",
+                "the token belongs to group {own} and cannot change group {}; set `group = \"{own}\"` in each table \
+                 of the file, because it defaults to `default`",
                 shown(name),
                 own = shown(&self.actual.path(own))
             );
@@ -253,13 +253,13 @@ impl Planner<'_> {
 
         let Some(upstream) = self.foreign(registry, upstream) else { return Ok(None) };
         if self.permission.open_shared_upstreams {
-            return Ok(Some(format!("clients without a token can pull from {upstream}, with its password")));
+            return Ok(Some(format!("clients without a token can pull from {upstream}, using its stored password")));
         }
 
         let registry = self.actual.object("registry", &registry.group, &registry.name);
         bail!(
-            "{registry} allows anonymous pulls and uses {upstream} of another group, so clients without a token \
-             could pull all its images; leave out one of them, or confirm with --open-shared-upstreams"
+            "{registry} allows anonymous pulls and uses {upstream} from another group, so clients without a token \
+             could pull all its images; remove one of the two settings, or confirm with --open-shared-upstreams"
         )
     }
 
@@ -452,8 +452,8 @@ impl Planner<'_> {
             }
             None if let Some(other) = self.undeclared_duplicate(desired) => {
                 bail!(
-                    "{object} is the same as the existing upstream `{}`; use that name, or rename it with \
-                     `roadstead upstream update {} --name NAME`",
+                    "{object} duplicates the existing upstream `{}`; use that name, or rename the existing upstream \
+                     with `roadstead upstream update {} --name NAME`",
                     shown(other.name()),
                     other.id()
                 );

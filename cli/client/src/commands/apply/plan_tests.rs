@@ -205,11 +205,11 @@ fn ambiguous_files_are_rejected() {
         (format!("{HUB}{HUB}"), actual(), "the file declares upstream default/hub twice"),
         (format!("{HUB}{HUB}group = '1'"), actual(), "the file declares upstream default/hub twice"),
         (HUB.to_owned(), twins, "upstream default/hub is ambiguous"),
-        ("webhook = []".to_owned(), actual(), "the file declares webhooks, which need a token"),
+        ("webhook = []".to_owned(), actual(), "the file declares webhooks, which requires a token"),
         (
             "identity_provider = []".to_owned(),
             actual(),
-            "the file declares `identity_provider` or `gitlab`, which need",
+            "the file declares `identity_provider` or `gitlab`, which requires",
         ),
         (
             "[[registry]]\nname = 'ci'\nupstreams = ['absent']".to_owned(),
@@ -410,10 +410,11 @@ fn anonymous_pulls_from_an_upstream_of_another_group_need_a_confirmation() {
     actual.upstreams.push(inner);
     let text = "[[registry]]\nname = 'ci'\nanonymous_pull = true\n\
                 upstreams = ['hub', 'quay', { group = 'a/b', name = 'inner' }]";
-    let opens = "registry default/ci allows anonymous pulls and uses upstream a/b/inner of another group";
+    let opens = "registry default/ci allows anonymous pulls and uses upstream a/b/inner from another group";
     assert!(refused(text, &actual).starts_with(opens));
     let confirmed = Permission { open_shared_upstreams: true, ..Permission::default() };
-    let opened = "+ registry default/ci: clients without a token can pull from upstream a/b/inner, with its password";
+    let opened =
+        "+ registry default/ci: clients without a token can pull from upstream a/b/inner, using its stored password";
     assert!(planned(text, &actual, confirmed).lines().any(|line| line == opened));
     // The other way round: it uses the upstream already.
     actual.registries[0] = registry(7, 1, "ci", &[(11, 1), (13, 3)]);
@@ -448,7 +449,7 @@ fn a_registry_keeps_its_upstreams_until_the_new_ones_exist() {
 fn another_name_for_an_existing_upstream_is_refused_before_any_change() {
     let text =
         "[[upstream]]\nname = 'new'\nurl = 'https://hub.example'\n[[registry]]\nname = 'ci'\nupstreams = ['new']";
-    assert!(refused(text, &actual()).contains("the same as the existing upstream `hub`"));
+    assert!(refused(text, &actual()).contains("duplicates the existing upstream `hub`"));
 }
 
 #[test]

@@ -13,8 +13,8 @@ use crate::error::ClientError;
 use crate::find::Named as _;
 
 const HEAD: &str = "\
-# Exported by `roadstead export` for `roadstead apply`. A setting whose key is left out is not changed.
-# Tokens and secrets are not exported: name the variable or the file of a password or an address where one must be sent.
+# Exported by `roadstead export` for `roadstead apply`. Settings that the file omits are left unchanged.
+# Tokens and secrets are not exported. To send a password or a webhook address, name the variable or file that holds it.
 ";
 
 /// Renders the objects of all groups, or of one group. Fails if two upstreams of a group have the same name, because

@@ -180,7 +180,7 @@ fn names_must_be_unique_in_an_export() {
     actual.upstreams.push(upstream(5, 1));
     let refused = file(&actual, None).unwrap_err().to_string();
     assert!(
-        refused.starts_with("upstream default/hub is ambiguous, because the upstreams 1 and 5 have this name"),
+        refused.starts_with("upstream default/hub is ambiguous, because upstreams 1 and 5 both have this name"),
         "{refused}"
     );
     assert!(refused.contains("`roadstead upstream update 5 --name NAME`"), "{refused}");

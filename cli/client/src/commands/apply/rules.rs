@@ -70,8 +70,11 @@ pub(super) async fn doubts(
 
             let doubts = match trial.map(Received::into_value) {
                 Ok(trial) if trial.rule == query.rule => trial.doubts,
-                Ok(trial) => [vec![format!("It matches no pull; write `{}`.", trial.rule)], trial.doubts].concat(),
-                Err(error) => vec![format!("It was not checked: {error}")],
+                Ok(trial) => {
+                    [vec![format!("This rule matches no pulls; write `{}` instead.", trial.rule)], trial.doubts]
+                        .concat()
+                }
+                Err(error) => vec![format!("This rule could not be checked: {error}")],
             };
             let warning = |doubt: &String| format!("Warning about `{}`: {}", shown(&query.rule), shown(doubt));
             warnings.extend(doubts.iter().map(warning));

@@ -17,7 +17,7 @@ pub(super) fn steps(desired: &DesiredState, actual: &ServerState, prune: bool) -
         return Ok(Vec::new());
     }
     let Some(stored) = &actual.sign_in else {
-        bail!("the file declares `identity_provider` or `gitlab`, which need a token with the role admin");
+        bail!("the file declares `identity_provider` or `gitlab`, which requires a token with the admin role");
     };
 
     let mut planner = SignInPlanner { desired, actual, stored, steps: Vec::new(), deletions: Vec::new() };

@@ -13,13 +13,13 @@ use super::tables::sign_in::ClaimRuleEntry;
 // The kinds of change that `apply` makes only if the user sets a flag. Not a doc comment: clap would print it.
 #[derive(Debug, Clone, Copy, Default, clap::Args)]
 pub(crate) struct Permission {
-    /// Delete objects that the file does not contain, in the groups that it names
+    /// Delete objects that are not in the file, within the groups that the file mentions
     #[arg(long)]
     pub(crate) prune: bool,
-    /// Send all passwords, and the addresses and secrets of webhooks, that the file names
+    /// Resend all passwords, webhook addresses and webhook secrets that the file refers to
     #[arg(long)]
     pub(crate) rotate_passwords: bool,
-    /// Let clients without a token pull from upstreams of other groups, where the file combines them with `anonymous_pull`
+    /// Allow anonymous pulls from other groups' upstreams, where the file combines them with `anonymous_pull`
     #[arg(long)]
     pub(crate) open_shared_upstreams: bool,
 }

@@ -17,7 +17,7 @@ pub(super) fn steps(desired: &DesiredState, actual: &ServerState, permission: Pe
     // A file that has no webhooks does not manage them, so `--prune` leaves them alone.
     let Some(declared) = &desired.webhooks else { return Ok(Vec::new()) };
     let Some(stored) = &actual.webhooks else {
-        bail!("the file declares webhooks, which need a token with the role maintainer or admin");
+        bail!("the file declares webhooks, which requires a token with the maintainer or admin role");
     };
 
     let mut steps = Vec::new();
@@ -51,7 +51,7 @@ pub(super) fn steps(desired: &DesiredState, actual: &ServerState, permission: Pe
 
 fn create_step(webhook: &Webhook, object: &str) -> Result<Step> {
     let Some(address) = &webhook.address else {
-        bail!("{object} is new and needs its address; set `address_file` or `address_env`");
+        bail!("{object} is new and needs an address; set `address_file` or `address_env`");
     };
     let fields = WebhookSpec {
         name: WebhookName { name: webhook.name.clone() },

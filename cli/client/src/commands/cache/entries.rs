@@ -16,21 +16,21 @@ use crate::shared_upstreams;
 // description of the command.
 #[derive(Debug, clap::Args)]
 pub struct ListFlags {
-    /// Only those of this upstream, by number or name
+    /// Only list entries from this upstream, by ID or name
     upstream: Option<String>,
-    /// Only those of the upstreams of this registry, by number or name
+    /// Only list entries from this registry's upstreams, by ID or name
     #[arg(long)]
     registry: Option<String>,
-    /// Also list layers and configurations
+    /// Also list layers and image configurations
     #[arg(long)]
     layers: bool,
-    /// Only entries of this image, or with this text in their path
+    /// Only list entries for this image, or with this text in their path
     #[arg(long, value_name = "TEXT")]
     search: Option<String>,
-    /// List the reserved tags: they are no longer cached, and are not pulled from lower upstreams until they are deleted
+    /// List reserved tags, which are no longer cached but are not pulled from later upstreams until you delete them
     #[arg(long)]
     reserved: bool,
-    /// Most entries to list
+    /// Maximum number of entries to list
     #[arg(long, value_name = "NUMBER", default_value = "20", value_parser = clap::value_parser!(u32).range(1..))]
     limit: u32,
 }
@@ -141,20 +141,20 @@ pub(crate) async fn list(api: &Api, flags: ListFlags) -> Result {
             let columns = if upstream.is_some() { &COLUMNS[1..] } else { &COLUMNS[..] };
             rows(columns, &entries)
         }
-        (true, true) => "No tag is reserved.\n".to_owned(),
-        (true, false) if search.is_some() => "Nothing like that is cached.\n".to_owned(),
+        (true, true) => "No tags are reserved.\n".to_owned(),
+        (true, false) if search.is_some() => "No matching cache entries.\n".to_owned(),
         (true, false) => "Nothing is cached.\n".to_owned(),
     };
     if entries.len() == most {
         let which = if reserved { "first" } else { "newest" };
-        text += &format!("\nThe list has the {which} {limit} entries; --limit shows more.\n");
+        text += &format!("\nShowing the {which} {limit} entries. Use --limit to see more.\n");
     }
 
     let reserved_tags = CacheEntryQuery { reserved: Some(true), ..query };
     if !reserved && let Some(ListedEntry { upstream, host, entry }) = find(&reserved_tags, 1).await?.first() {
         let tag = cell(format!("{host}/{}", entry.relative_path.replace("/manifests/", ":")));
         text += &format!(
-            "\nTags that `{}` delivered before are reserved for it, such as {tag}; --reserved lists them.\n",
+            "\nTags that `{}` served in the past, such as {tag}, are reserved for it. Use --reserved to list them.\n",
             cell(upstream)
         );
     }

@@ -23,20 +23,21 @@ pub(crate) async fn collect_garbage(api: &Api, is_dry_run: bool) -> Result {
 
     let (objects, bytes) = (last.unknown_objects, size(last.unknown_bytes));
     let mut text = if is_dry_run {
-        format!("Would delete {objects} objects that nothing refers to ({bytes}). Nothing was deleted.\n")
+        format!("Would delete {objects} unreferenced objects ({bytes}). Nothing was deleted.\n")
     } else {
-        format!("Deleted {objects} objects that nothing referred to ({bytes}).\n")
+        format!("Deleted {objects} unreferenced objects ({bytes}).\n")
     };
     if !is_dry_run && last.reclaimable_bytes > 0 {
         text += &format!(
-            "{} are deleted as soon as no client reads them. If they stay, the server's log has the cause.\n",
+            "{} will be deleted once clients finish reading them. If they remain, check the server's log.\n",
             size(last.reclaimable_bytes)
         );
     }
     if last.young_bytes > 0 {
         let young = size(last.young_bytes);
         text.push_str(&format!(
-            "{young} that nothing refers to stay for now: they are younger than an hour, and may belong to running downloads.\n"
+            "Kept {young} that are unreferenced but less than an hour old, because they may belong to running \
+             downloads.\n"
         ));
     }
     Ok(CommandOutput::new(text, json!(last)))
@@ -68,7 +69,7 @@ pub(crate) async fn scrub(api: &Api, say: impl Fn(CommandOutput)) -> Result<()> 
     let mut text = String::new();
     for object in &damaged {
         let image = object.image.as_deref().map(|image| format!(" of {}", cell(image))).unwrap_or_default();
-        let result = if object.is_repaired { "fetched again" } else { "not fetched again: the next pull tries it" };
+        let result = if object.is_repaired { "fetched again" } else { "not fetched again; the next pull will retry" };
         text.push_str(&format!("{}{image} was missing or damaged: {result}\n", cell(&object.digest)));
     }
 
@@ -76,15 +77,13 @@ pub(crate) async fn scrub(api: &Api, say: impl Fn(CommandOutput)) -> Result<()> 
     let bytes = size(last.verified_bytes);
     let found = last.damaged_objects;
     let repaired = last.repaired_objects;
-    text.push_str(&format!(
-        "Verified {objects} objects ({bytes}): {found} were damaged, {repaired} of them are repaired.\n"
-    ));
+    text.push_str(&format!("Verified {objects} objects ({bytes}): {found} were damaged, {repaired} repaired.\n"));
     say(CommandOutput::new(text, json!({ "result": last, "damaged": damaged })));
 
     ensure!(
         found == repaired,
-        "{} damaged objects could not be fetched again: their upstream does not answer, or has no requests to \
-         spare; the next pull fetches them",
+        "{} damaged objects could not be fetched again, because their upstream is unavailable or close to its rate \
+         limit; the next pull will retry",
         found - repaired
     );
     Ok(())

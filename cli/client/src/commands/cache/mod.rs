@@ -15,26 +15,26 @@ use crate::shared_upstreams;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
-    /// List the cached tags and manifests, newest first; `image list` sums them up by image
+    /// List cached tags and manifests, newest first; use `image list` for a summary by image
     List(entries::ListFlags),
-    /// Show the space that stored images take, the largest first
+    /// Show the storage that images use, largest first
     Du {
-        /// What the space is summed by: image, upstream, registry or group
+        /// How to group the totals: image, upstream, registry or group
         #[arg(long, value_name = "OBJECT", default_value = "image", value_parser = named(StorageGrouping::ALL, StorageGrouping::name))]
         by: StorageGrouping,
-        /// Only this group, by number or path
+        /// Only include this group, by ID or path
         #[arg(long)]
         group: Option<GroupName>,
     },
-    /// Delete what nothing refers to
+    /// Delete unreferenced objects
     Gc {
-        /// Only show what would be deleted
+        /// Show what would be deleted, without deleting anything
         #[arg(long)]
         dry_run: bool,
     },
-    /// Verify all stored objects, and fetch missing and damaged ones again
+    /// Verify all stored objects, and download missing or damaged ones again
     Scrub,
-    /// Take over an object store that belongs to another cluster, and let its images and backups be deleted
+    /// Take over an object store that belongs to another cluster; that cluster's images and backups will be deleted
     TakeOver(Consent),
 }
 
@@ -47,14 +47,14 @@ pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Re
                 "If another cluster owns the object store, its images and backups will be deleted.".to_owned()
             ])?;
             api.call("take over the object store", v1::TAKE_OVER_STORAGE).await?;
-            let text = "The object store belongs to this cluster. Images of a former owner are deleted within two days, and its backups as new \
-                        ones are written.\n";
+            let text = "The object store belongs to this cluster now. The previous owner's images will be deleted \
+                        within two days, and its backups as new ones are written.\n";
             CommandOutput::new(text, serde_json::json!({}))
         }
         Command::List(flags) => entries::list(api, flags).await?,
         Command::Du { by, group } => {
             let query = StorageQuery { group_id: group, group_by: Some(by) };
-            let storage = api.call("show the space in use", v1::SHOW_STORAGE.fields(&query)).await?;
+            let storage = api.call("show the storage usage", v1::SHOW_STORAGE.fields(&query)).await?;
             let names = Names::load(api).await?;
             let output = CommandOutput::new(storage_text(&storage, &names), storage.into_json());
             let note = shared_upstreams::note(api).await?;
@@ -92,15 +92,15 @@ fn storage_text(storage: &Storage, names: &Names) -> String {
         let reclaimable = size(storage.reclaimable_bytes.unwrap_or_default());
         let region = cell(&storage.region);
         text.push_str(&format!(
-            "\nRegion {region}: {}{limit} in use, {reclaimable} of it about to be deleted.\n",
+            "\nRegion {region}: {}{limit} in use, of which {reclaimable} is about to be deleted.\n",
             size(used)
         ));
     }
     if storage.uses.len() == STORAGE_USES_MAX {
-        text.push_str(&format!("\nThe list has the {STORAGE_USES_MAX} largest.\n"));
+        text.push_str(&format!("\nShowing the {STORAGE_USES_MAX} largest.\n"));
     }
     if !storage.is_complete {
-        text.push_str("\nThere are more objects than could be counted in ten seconds: the sums are too small.\n");
+        text.push_str("\nThese totals are too low, because not all objects could be counted within ten seconds.\n");
     }
     text
 }

@@ -28,37 +28,38 @@ use crate::find;
 use crate::output::{Column, CommandOutput, cell, joined, time, time_or};
 
 const RUN_ABOUT: &str = "\
-Run a program for each digest that needs a check, until it is stopped
+Start a worker that runs a program for each digest that needs a check
 
   roadstead token create signer --check signed
   roadstead check run signed -- cosign verify --key vendor.pub {image}
 
-Use the token of the first command. {image} becomes a reference by digest through Roadstead, and DOCKER_CONFIG has the password for it. \
-Exit code 0 is a pass. Any number of workers can run the same check.";
+Run the worker with the token that the first command creates. {image} is replaced with a digest reference that
+points to Roadstead, and DOCKER_CONFIG provides the credentials to pull it. The digest passes if the program exits
+with 0. The worker runs until you stop it, and any number of workers can run the same check.";
 
 /// The pause of an idle worker, and after a failed request.
 const POLL_EVERY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
-    /// List the checks of digests, those that have not passed first
+    /// List check results, starting with the digests that have not passed
     List {
-        /// The group, by number or path [default: that of the default registry]
+        /// The group, by ID or path [default: the default registry's group]
         #[arg(long)]
         group: Option<GroupName>,
-        /// Only the digests that were passed by the worker token with this name
+        /// Only list digests that were passed by the worker token with this name
         #[arg(long, value_name = "TOKEN_NAME")]
         worker: Option<String>,
-        /// Most lines to list
+        /// Maximum number of rows to list
         #[arg(long, value_name = "NUMBER", default_value_t = 50)]
         limit: usize,
     },
-    /// Run a program for each digest that needs a check, until it is stopped
+    /// Start a worker that runs a program for each digest that needs a check
     #[command(long_about = RUN_ABOUT)]
     Run(Worker),
-    /// Show the queue of each check, and when its workers were last active
+    /// Show each check's queue, and when its workers were last active
     Status {
-        /// The group, by number or path [default: that of the default registry]
+        /// The group, by ID or path [default: the default registry's group]
         #[arg(long)]
         group: Option<GroupName>,
     },
@@ -69,13 +70,13 @@ pub enum Command {
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("results").required(true).multiple(true))]
 pub struct Void {
-    /// The name of the worker token; it may have been revoked
+    /// The name of the worker token, even if it has been revoked
     #[arg(long, value_name = "TOKEN_NAME", group = "results")]
     worker: Option<String>,
     /// The name of the check
     #[arg(long, value_name = "NAME", group = "results")]
     check: Option<CheckName>,
-    /// The group, by number or path [default: that of the default registry]
+    /// The group, by ID or path [default: the default registry's group]
     #[arg(long)]
     group: Option<GroupName>,
     #[command(flatten)]
@@ -84,18 +85,18 @@ pub struct Void {
 
 #[derive(Debug, clap::Args)]
 pub struct Worker {
-    /// The check, as in the rule `require IMAGE passes NAME`
+    /// The name of the check, as used in the rule `require IMAGE passes NAME`
     name: CheckName,
     /// Read findings from the program's standard output
     #[arg(long, value_name = "FORMAT", value_parser = ["sarif"])]
     findings: Option<String>,
-    /// Time after which the program is killed, and the digest fails; at most 1h
+    /// Timeout after which the program is killed and the digest fails the check; at most 1h
     #[arg(long, value_name = "DURATION", default_value = "10m")]
     timeout: DurationText,
-    /// Interval at which the images in use are checked again; at most 30d
+    /// How often to recheck images that are in use; at most 30d
     #[arg(long, value_name = "DURATION", default_value = "1d")]
     every: DurationText,
-    /// The program and its arguments; no shell reads them
+    /// The program and its arguments, which are run without a shell
     #[arg(last = true, required = true)]
     program: Vec<OsString>,
 }
@@ -136,16 +137,19 @@ pub async fn run(api: &Api, command: Command, authorities: Option<&Path>) -> Res
     match command {
         Command::List { group, worker, limit } => {
             let group = find::group(api, group).await?;
-            let empty =
-                if worker.is_some() { "No pass relies on this token." } else { "No digest has needed a check yet." };
+            let empty = if worker.is_some() {
+                "No current passes come from this token."
+            } else {
+                "No digest has needed a check yet."
+            };
             let request = v1::LIST_CHECKS.id(group).fields(&CheckFilter { worker });
             let all = api.list_first(limit, "list the checks", request).await?;
-            let more = if all.len() == limit { "A higher --limit may list more.\n" } else { "" };
+            let more = if all.len() == limit { "Increase --limit to see any further results.\n" } else { "" };
             Ok(CommandOutput::list(&COLUMNS, all, empty).and(more))
         }
         Command::Status { group } => {
             let group = find::group(api, group).await?;
-            let queues = api.call("read the queues of checks", v1::LIST_CHECK_QUEUES.id(group)).await?;
+            let queues = api.call("read the check queues", v1::LIST_CHECK_QUEUES.id(group)).await?;
             Ok(CommandOutput::list(&QUEUE_COLUMNS, queues, "No rule requires a check."))
         }
         Command::Void(void) => void.run(api).await,
@@ -172,11 +176,11 @@ impl Void {
         let selection = VoidChecks { worker: self.worker, check: self.check.map(|check| check.to_string()) };
         let voided = api.call("void the results", v1::VOID_CHECKS.id(group).fields(&selection)).await?;
         if voided.requeued == 0 {
-            bail!("no results match; `roadstead check list` shows the names of checks and worker tokens");
+            bail!("no results match; run `roadstead check list` to see the names of checks and worker tokens");
         }
 
         let mut text = format!(
-            "Queued {} again. Passes voided: {}. `roadstead check status` shows the progress.\n",
+            "Queued {} again. Passes voided: {}. Run `roadstead check status` to follow the progress.\n",
             counted(voided.requeued, "check"),
             count(voided.passes)
         );
@@ -191,20 +195,22 @@ impl Worker {
     /// Returns only with an error that a retry cannot mend.
     async fn run(&self, api: &Api, authorities: Option<&Path>) -> Result<()> {
         if !self.program.iter().any(|word| word.to_string_lossy().contains(IMAGE)) {
-            bail!(InputError::Invalid(format!("no argument of the program has {IMAGE}, so it would check nothing")));
+            bail!(InputError::Invalid(format!(
+                "none of the program's arguments contains {IMAGE}, so it would not check anything"
+            )));
         }
         if self.timeout.0 > Duration::from_hours(1) {
-            bail!(InputError::Invalid("--timeout may be at most 1h".to_owned()));
+            bail!(InputError::Invalid("--timeout must be at most 1h".to_owned()));
         }
         if self.every.0 > INTERVAL_MAX {
-            bail!(InputError::Invalid("--every may be at most 30d".to_owned()));
+            bail!(InputError::Invalid("--every must be at most 30d".to_owned()));
         }
 
         let claim = CheckClaim { check: self.name.to_string() };
         let mut last_error: Option<String> = None;
         progress(format_args!("Waiting for digests that need the check `{}`.", self.name));
         loop {
-            match api.call("ask for a digest", v1::CLAIM_CHECK.fields(&claim)).await.map(|task| task.into_value()) {
+            match api.call("claim a digest", v1::CLAIM_CHECK.fields(&claim)).await.map(|task| task.into_value()) {
                 Ok(Some(task)) => {
                     self.run_and_report(api, task, authorities).await?;
                     continue;
@@ -213,12 +219,15 @@ impl Worker {
                 Err(error) if error.is_temporary() => {
                     let message = error.to_string();
                     if last_error.as_ref() != Some(&message) {
-                        progress(format_args!("{message}; this is tried again"));
+                        progress(format_args!("{message}; retrying"));
                     }
                     last_error = Some(message);
                 }
                 Err(ApiError::Forbidden { .. }) => {
-                    bail!("a worker needs a token of `roadstead token create NAME --check {}`", self.name)
+                    bail!(
+                        "a worker needs a worker token; create one with `roadstead token create NAME --check {}`",
+                        self.name
+                    )
                 }
                 Err(error) => return Err(error.into()),
             }
@@ -256,7 +265,7 @@ impl Worker {
         };
         progress(format_args!("{}@{} {outcome}", cell(&task.name), cell(&task.digest)));
         if let Err(error) = api.call("report the check", v1::REPORT_CHECK.fields(&report)).await {
-            progress(format_args!("{error}; the digest is checked again"));
+            progress(format_args!("{error}; the digest will be checked again"));
         }
         Ok(())
     }

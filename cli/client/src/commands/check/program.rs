@@ -81,7 +81,7 @@ impl Program<'_> {
         let folder = tempfile::Builder::new()
             .prefix("roadstead-check-")
             .tempdir()
-            .context("cannot create a temporary folder")?;
+            .context("cannot create a temporary directory")?;
         let auth = base64::engine::general_purpose::STANDARD.encode(format!("worker:{}", task.password));
         let logins = folder.path().join("config.json");
         std::fs::set_permissions(&folder, Permissions::from_mode(0o700))?;
@@ -125,7 +125,7 @@ impl Program<'_> {
             }
             (Ok(status), findings) => match (status??, findings) {
                 (status, Some(Err(error))) if status.success() => {
-                    (false, format!("the program printed no valid SARIF: {error}"))
+                    (false, format!("the program's output is not valid SARIF: {error}"))
                 }
                 (status, _) if status.success() => (true, String::new()),
                 (_, Some(Ok(findings))) if !findings.is_empty() => {

@@ -14,9 +14,9 @@ use serde_json::Value;
 pub(super) enum SarifError {
     #[error(transparent)]
     Json(#[from] serde_json::Error),
-    #[error("a result names no rule")]
+    #[error("a result has no rule ID")]
     UnnamedResult,
-    #[error("the report says that the scan has failed")]
+    #[error("the report says that the scan failed")]
     FailedScan,
 }
 

@@ -24,14 +24,14 @@ use crate::runtimes::{
 };
 
 pub(super) const LONG_ABOUT: &str = "\
-Write the files with which Docker, containerd or podman pulls through the server.
+Configure Docker, containerd or podman on this machine to pull through Roadstead.
 
 Pulls from every host that the registry serves then go through Roadstead under their usual names. Pushes and logins
 still go to the origin. No restart is needed.
 
-The files contain the token that this command runs with, so run it with the token of the runner pool, which must have
-the reader role. Run it again after you rotate the token or add an upstream. It never changes a file that it did not
-write.";
+The token that you run this command with is written to the configuration files, so use the runner pool's token,
+which must have the reader role. Run it again after you rotate the token or add an upstream. It never changes a file
+that it did not write.";
 
 /// The copy of the server's CA. In a host's folder, the extension `.crt` would also make it a CA of the origin.
 const CA_FILE: &str = "roadstead-ca.pem";
@@ -44,10 +44,10 @@ pub(super) struct Target {
     /// The client to configure
     #[arg(value_enum)]
     client: Runtime,
-    /// Change the files below this directory instead of /, for example in a machine image
+    /// Write the files under this directory instead of /, for example to build a machine image
     #[arg(long, value_name = "DIRECTORY")]
     root: Option<PathBuf>,
-    /// Show what would change, and change nothing
+    /// Show what would change, without changing anything
     #[arg(long)]
     dry_run: bool,
 }
@@ -59,10 +59,10 @@ pub(super) struct InstallFlags {
     /// What happens when Roadstead refuses a pull or is unreachable
     #[arg(long, value_enum)]
     mode: Mode,
-    /// Leave the pulls from this host as they are; can be repeated
+    /// Do not send pulls from this host through Roadstead; can be repeated
     #[arg(long, value_name = "HOST")]
     exclude: Vec<Namespace>,
-    /// Write no token; the registry must allow anonymous pulls
+    /// Do not store a token; the registry must allow anonymous pulls
     #[arg(long)]
     anonymous: bool,
 }
@@ -102,7 +102,7 @@ pub(super) async fn install(
     let pool = if *anonymous { None } else { Some(pool_token(api).await?) };
     ensure!(
         pool.is_some() || !registry.needs_token,
-        "registry `{}` needs a token; leave out --anonymous",
+        "registry `{}` needs a token; remove --anonymous",
         cell(registry.name())
     );
 
@@ -143,8 +143,8 @@ pub(super) fn remove(target: &Target, machine: &Machine) -> Result {
         && !plan.includes(auth_file)
     {
         let path = auth_file.display();
-        text += &format!("\nWarning: {path} was kept, because another program has written it.\n");
-        text += "If it has a login for Roadstead, remove that with `podman logout --authfile`.\n";
+        text += &format!("\nWarning: {path} was kept, because another program wrote it.\n");
+        text += "If it contains a login for Roadstead, remove the login with `podman logout --authfile`.\n";
     }
     Ok(CommandOutput::new(text, json!({"files": plan})))
 }
@@ -214,7 +214,10 @@ impl Target {
             Runtime::Podman => {
                 let home = match &self.root {
                     Some(root) => root.join("root"),
-                    None => machine.home.clone().context("there is no home directory for podman's login; set HOME")?,
+                    None => machine
+                        .home
+                        .clone()
+                        .context("cannot store podman's login without a home directory; set HOME")?,
                 };
                 let user_dir = home.join(podman::USER_DIR);
                 let is_for_user = match self.root {
@@ -359,15 +362,15 @@ impl ClientSetup {
     fn warnings(&self, client: Runtime) -> Vec<String> {
         let mut warnings = vec![match self.mode {
             Mode::Enforce => {
-                "A job's own credentials no longer reach private images on these hosts. To keep using them, leave their \
-                 host out with --exclude, or add an upstream that can read them."
+                "A job's own credentials no longer give access to private images on these hosts. To keep using them, \
+                 exclude the host with --exclude, or add an upstream that can read the images."
             }
             Mode::Fallback => {
-                "Rules, checks and recalls do not hold on this machine. To enforce them, use `--mode enforce`."
+                "Rules, checks and recalls can be bypassed on this machine. To enforce them, use `--mode enforce`."
             }
         }];
         if self.token.is_some() && self.address.is_plain_http && !self.address.is_loopback {
-            warnings.push("The server has no TLS, so the token is sent unencrypted.");
+            warnings.push("The server does not use TLS, so the token is sent unencrypted.");
         }
         if self.token.is_some() && client == Runtime::Podman {
             warnings.push("podman stores logins per user. Run this command as each user that pulls images.");

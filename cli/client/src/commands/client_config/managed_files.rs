@@ -122,8 +122,8 @@ impl FilePlan {
         }
         if !foreign.is_empty() {
             bail!(
-                "nothing was changed, because this command did not write {}. Move these files away, or leave their hosts \
-                 out with --exclude",
+                "nothing was changed, because this command did not write {}. Move these files elsewhere, or skip \
+                 their hosts with --exclude",
                 foreign.join(", ")
             );
         }
@@ -149,10 +149,7 @@ impl FilePlan {
                 (_, None) => remove_with_empty_folder(path),
             };
             result.with_context(|| {
-                format!(
-                    "cannot change {}; correct that, for example with sudo, and run the command again",
-                    path.display()
-                )
+                format!("cannot change {}; fix the cause (you may need sudo) and run the command again", path.display())
             })?;
         }
         Ok(())

@@ -26,20 +26,20 @@ its file to standard error. Use it for the other clients, or to maintain the fil
 pub struct Flags {
     #[command(subcommand)]
     command: Option<Command>,
-    /// The client whose configuration is printed
+    /// The client to print the configuration for
     #[arg(value_enum, required = true)]
     client: Option<ConfiguredClient>,
-    /// The registry that the client uses, by number or name [default: number 1, or the only one that the token can read]
+    /// The registry for the client to use, by ID or name [default: registry 1, or the token's only registry]
     #[arg(long, global = true)]
     registry: Option<String>,
 }
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
-    /// Write the files with which Docker, containerd or podman pulls through the server
+    /// Configure Docker, containerd or podman on this machine to pull through Roadstead
     #[command(long_about = install::LONG_ABOUT)]
     Install(install::InstallFlags),
-    /// Remove the files that `install` has written; this needs no server
+    /// Remove the files that `install` wrote; works without a server
     Remove(install::Target),
 }
 

@@ -18,15 +18,15 @@ pub(super) enum ConfiguredClient {
     Docker,
     /// Other versions of Docker, with `registry-mirrors`
     DockerMirror,
-    /// containerd, also of Kubernetes
+    /// containerd, including on Kubernetes nodes
     Containerd,
     /// podman, buildah and skopeo
     Podman,
-    /// buildkitd, also of `docker buildx create`
+    /// buildkitd, including builders from `docker buildx create`
     Buildkit,
     /// k3s and RKE2
     K3s,
-    /// The arguments of kaniko's executor
+    /// Arguments for the kaniko executor
     Kaniko,
 }
 
@@ -80,22 +80,23 @@ impl ConfiguredClient {
         };
         if let Some(remedy) = without_fallback {
             advice.push(format!(
-                "Warning: if Roadstead fails or refuses a pull, also for a missing token, this client pulls from Docker Hub without a \
-                 message. To prevent that, {remedy}"
+                "Warning: if Roadstead fails or refuses a pull, for example because a token is missing, this client \
+                 silently pulls from Docker Hub. To prevent that, {remedy}"
             ));
         }
 
         if self == Self::DockerMirror {
             advice.push(format!("Before version 25, Docker needs the address without the path: {url}"));
             advice.push(
-                "Docker sends a mirror only its login for Docker Hub, so this works only if pulls need no token"
+                "Docker sends only its Docker Hub login to a mirror, so this works only if the registry allows \
+                 anonymous pulls"
                     .to_owned(),
             );
         }
         if matches!(self, Self::Docker | Self::Containerd | Self::Podman) {
             advice.push(
-                "This covers only docker.io, and has no token. `roadstead client-config install` writes the files for all \
-                 hosts, with a token"
+                "This covers only docker.io and includes no token. To configure all hosts with a token, run \
+                 `roadstead client-config install`"
                     .to_owned(),
             );
         }
@@ -109,20 +110,18 @@ impl ConfiguredClient {
 
         if has_private_authority {
             advice.push(match self {
-                Self::DockerMirror => format!("Copy the certificate authority to /etc/docker/certs.d/{host}/ca.crt"),
-                Self::Podman => format!("Copy the certificate authority to /etc/containers/certs.d/{host}/ca.crt"),
+                Self::DockerMirror => format!("Copy the CA certificate to /etc/docker/certs.d/{host}/ca.crt"),
+                Self::Podman => format!("Copy the CA certificate to /etc/containers/certs.d/{host}/ca.crt"),
                 Self::Docker | Self::Containerd => {
-                    "Add the certificate authority below [host.…]: ca = \"/path/to/ca.pem\"".to_owned()
+                    "Add the CA certificate under [host.…]: ca = \"/path/to/ca.pem\"".to_owned()
                 }
                 Self::Buildkit => {
-                    format!("Add the certificate authority: [registry.\"{host}\"] with ca = [\"/path/to/ca.pem\"]")
+                    format!("Add the CA certificate: [registry.\"{host}\"] with ca = [\"/path/to/ca.pem\"]")
                 }
                 Self::K3s => {
-                    format!(
-                        "Add the certificate authority: configs: {{\"{host}\": {{tls: {{ca_file: /path/to/ca.pem}}}}}}"
-                    )
+                    format!("Add the CA certificate: configs: {{\"{host}\": {{tls: {{ca_file: /path/to/ca.pem}}}}}}")
                 }
-                Self::Kaniko => format!("Add the certificate authority: --registry-certificate={host}=/path/to/ca.pem"),
+                Self::Kaniko => format!("Add the CA certificate: --registry-certificate={host}=/path/to/ca.pem"),
             });
         }
         advice

@@ -166,11 +166,11 @@ impl ClientState {
             let outcome = if self.client.runtime == Runtime::Docker { Failed } else { Info };
             let remedy = if route.setting == docker::MIRRORS_SETTING {
                 format!(
-                    "Docker never sends one there, so it pulls from Docker Hub. Run {}, or use the prefix",
+                    "Docker never sends a token to a mirror, so it pulls from Docker Hub. Run {}, or use the prefix",
                     self.install_command()
                 )
             } else {
-                format!("Unless the client gets one elsewhere, run {}", self.install_command())
+                format!("Unless the client gets a token some other way, run {}", self.install_command())
             };
             let says = format!(
                 "registry `{name}` needs a token, and `{}` has none for {}. {remedy}",
@@ -210,10 +210,10 @@ impl ClientState {
 
         let with_fallback: Vec<_> = routes.iter().filter(|route| route.mode == Mode::Fallback).collect();
         if with_fallback.is_empty() {
-            return Some(self.check(Passed, "has no fallback for these hosts, so refusals hold"));
+            return Some(self.check(Passed, "has no fallback for these hosts, so refusals are enforced"));
         }
         let says = format!(
-            "warning: refusals do not hold for {}, because it falls back to another registry",
+            "warning: refusals are not enforced for {}, because it falls back to another registry",
             hosts(&with_fallback)
         );
         Some(self.check(Info, says))
@@ -236,7 +236,7 @@ impl ClientState {
         let name = cell(&caller.name);
         if caller.has_previous_secret {
             return self
-                .check(Failed, format!("uses a previous secret of the token `{name}`, which was rotated; {renew}"));
+                .check(Failed, format!("uses an old secret of the token `{name}`, which has been rotated; {renew}"));
         }
         let Some(expires_at) = caller.expires_at.and_then(|at| Time::parse(at.as_str())) else {
             return self.check(Passed, format!("uses the token `{name}`, which never expires"));
@@ -245,7 +245,7 @@ impl ClientState {
         let says =
             format!("uses the token `{name}`, which expires in {}", counted(days_left.max(0).unsigned_abs(), "day"));
         if days_left < DAYS_LEFT_MIN {
-            return self.check(Failed, format!("{says}; rotate it if nobody has yet, and {renew}"));
+            return self.check(Failed, format!("{says}; rotate it unless that has already been done, and {renew}"));
         }
         self.check(Passed, says)
     }

@@ -46,16 +46,16 @@ refuses, and verifies that the client does not get it elsewhere.";
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("test").multiple(true))]
 pub struct Flags {
-    /// The registry that clients should use, by number or name [default: number 1, or the only one that the token sees]
+    /// The registry that clients should use, by ID or name [default: registry 1, or the token's only registry]
     #[arg(long)]
     registry: Option<String>,
-    /// Pull this image, named as for `docker pull`, and verify that the server has served it
+    /// Pull this image, written as for `docker pull`, and verify that Roadstead served it
     #[arg(long, value_name = "IMAGE", group = "test")]
     pull: Option<String>,
-    /// Try to pull this image, which a rule must refuse, and verify that the refusal holds
+    /// Try to pull an image that a rule refuses, and verify that the client cannot get it elsewhere
     #[arg(long, value_name = "IMAGE", group = "test")]
     refused: Option<String>,
-    /// The client that pulls [default: the first installed one]
+    /// The client to pull with [default: the first one that is installed]
     #[arg(long, value_enum, value_name = "CLIENT", requires = "test")]
     with: Option<Runtime>,
 }

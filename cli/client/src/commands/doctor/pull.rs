@@ -117,17 +117,17 @@ impl<'a> TestPull<'a> {
             return Check::new("pull", Failed, format!("`{command}` fails: {message}"));
         }
         let Some(before) = before else {
-            let says = format!("`{command}` works, but the server does not say whether it has served it");
+            let says = format!("`{command}` works, but the server cannot confirm that it served the image");
             return Check::new("pull", Info, says);
         };
 
         let (outcome, result) = match is_served(api, self.registry, &self.image, &before).await {
             Ok(true) if self.uses_mirror => (Passed, "was served by Roadstead: it is in the audit log"),
-            Ok(true) => (Passed, "was served by Roadstead. This tests the prefix, and no mirror"),
+            Ok(true) => (Passed, "was served by Roadstead. This tests the prefix, not a mirror configuration"),
             Ok(false) => (
                 Failed,
-                "came from elsewhere: the server has not served it; reload the engine, and check in its log that it \
-                 accepts its configuration",
+                "came from elsewhere: Roadstead did not serve it; reload the engine, and check its log for \
+                 configuration errors",
             ),
             Err(error) => return Check::failed("pull", &error),
         };
@@ -184,7 +184,7 @@ async fn is_served(api: &Api, registry: u64, image: &str, before: &Pulled) -> Re
     let deadline = Instant::now() + AUDITED_WITHIN + Duration::from_secs(before.delay_seconds.min(3600));
     if before.delay_seconds > 0 {
         progress(format_args!(
-            "If another gateway has served the pull, its record takes up to {} s.",
+            "If another gateway served the pull, its audit record can take up to {} s to appear.",
             before.delay_seconds
         ));
     }

@@ -30,10 +30,9 @@ pub(crate) async fn delete(
     let image_names = ImageNames::load(api).await?;
     let names = images.iter().map(|image| api.without_own_host(image)).filter(|name| entry_of_id(name).is_none());
     let without_tag = names.filter(|name| image_names.parse(name).is_some_and(|image| image.reference.is_none()));
-    consent
-        .ask(without_tag.map(|name| {
-            format!("All cached tags of {name} are deleted, also those that its upstream no longer has.")
-        }))?;
+    consent.ask(without_tag.map(|name| {
+        format!("All cached tags of {name} will be deleted, including any that its upstream no longer has.")
+    }))?;
 
     let mut deleted = Vec::new();
     let mut missing = Vec::new();
@@ -74,9 +73,9 @@ pub(crate) async fn delete(
     }
     let missing = missing.join(", ");
     if note.is_empty() {
-        bail!("not cached: {missing}; `roadstead image list` shows what is");
+        bail!("not cached: {missing}; run `roadstead image list` to see the cached images");
     }
-    bail!("not cached at the upstreams of the token's group: {missing}")
+    bail!("not cached from any upstream of the token's group: {missing}")
 }
 
 /// Deletes an image or a single cache entry. `name` is an image name or the ID of an entry.

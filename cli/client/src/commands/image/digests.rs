@@ -24,19 +24,19 @@ const SHORT_DIGITS: usize = 12;
 // Not a doc comment: clap would print it instead of the description of the command that flattens this struct.
 #[derive(Debug, clap::Args)]
 pub struct DigestArguments {
-    /// Digests, their first 12 or more digits, or tags such as node:22
+    /// Digests (at least their first 12 digits), or images with a tag such as node:22
     #[arg(value_name = "DIGEST|IMAGE:TAG", required_unless_present = "file")]
     images: Vec<String>,
-    /// Also those in this file, one on each line; # begins a comment, and - is standard input
+    /// Read more digests or tags from this file, one per line; # starts a comment, and - reads standard input
     #[arg(short, long)]
     file: Option<PathBuf>,
-    /// The group, by number or path [default: that of the registry]
+    /// The group, by ID or path [default: the registry's group]
     #[arg(long)]
     group: Option<GroupName>,
-    /// The registry in which tags are looked up, by number or name [default: number 1, or the only one that the token sees]
+    /// The registry to look up tags in, by ID or name [default: registry 1, or the token's only registry]
     #[arg(long)]
     registry: Option<String>,
-    /// In all groups; for admins
+    /// Apply to all groups (admins only)
     #[arg(long, conflicts_with = "group")]
     all_groups: bool,
 }
@@ -72,7 +72,7 @@ impl Argument {
             return Ok(Self::Tag(text.to_owned()));
         }
         Err(InputError::Invalid(format!(
-            "`{}` is not a digest, the first {SHORT_DIGITS} or more digits of one, or an image with a tag",
+            "`{}` is not a digest, a short digest of at least {SHORT_DIGITS} digits, or an image with a tag",
             cell(text)
         )))
     }
@@ -90,7 +90,7 @@ impl DigestArguments {
         }
         let arguments: Vec<_> = texts.iter().map(|text| Argument::parse(text)).collect::<Result<_, _>>()?;
         if arguments.is_empty() {
-            bail!(InputError::Invalid("the file lists no digest".to_owned()));
+            bail!(InputError::Invalid("the file contains no digests".to_owned()));
         }
 
         let group = match group {
@@ -160,10 +160,8 @@ fn expand(digits: &str, known: &BTreeSet<String>) -> Result<String> {
     let matches: Vec<&String> = known.iter().filter(is_match).collect();
     match matches[..] {
         [digest] => Ok(digest.clone()),
-        [] => bail!(
-            "found no pulled digest that begins with {digits}; give the full digest, which `roadstead tag history` shows"
-        ),
-        _ => bail!("several digests begin with {digits}; give one of {}", joined(&matches)),
+        [] => bail!("no pulled digest begins with {digits}; use the full digest, which `roadstead tag history` shows"),
+        _ => bail!("several digests begin with {digits}; specify one of {}", joined(&matches)),
     }
 }
 
@@ -173,11 +171,14 @@ fn digest_of_tag(image: &str, explained: &Explanation) -> Result<String> {
     let image = cell(image);
     ensure!(
         explained.by_rules.replaces.is_none(),
-        "a rule replaces {image} with {}, so the tag is ambiguous; give a digest",
+        "a rule replaces {image} with {}, so the tag is ambiguous; specify a digest",
         cell(&explained.name)
     );
     let Some(newest) = explained.by_rules.history.first() else {
-        bail!("{image} has not been pulled through this registry; give its digest, or another --registry")
+        bail!(
+            "{image} has not been pulled through this registry; specify its digest, or select another registry with \
+             --registry"
+        )
     };
 
     if let Some(served) = &explained.digest
@@ -185,7 +186,7 @@ fn digest_of_tag(image: &str, explained: &Explanation) -> Result<String> {
         && !newest.is_recalled()
     {
         bail!(
-            "{image} is ambiguous: clients get {}, but its newest digest is {}; give one of them",
+            "{image} is ambiguous: clients get {}, but its newest digest is {}; specify one of them",
             cell(served),
             cell(&newest.digest)
         );
@@ -217,6 +218,6 @@ mod tests {
         let known = BTreeSet::from(["sha256:ab01", "sha256:ab02"].map(str::to_owned));
         assert_eq!(expand("ab01", &known).unwrap(), "sha256:ab01");
         assert!(expand("ab0", &known).unwrap_err().to_string().contains("several digests"));
-        assert!(expand("b01", &known).unwrap_err().to_string().contains("found no pulled digest"));
+        assert!(expand("b01", &known).unwrap_err().to_string().contains("no pulled digest"));
     }
 }

@@ -60,7 +60,7 @@ fn explanation_text(explained: &Explanation, names: &Names) -> String {
     }
 
     if explained.refused.is_none() && !explained.steps.is_empty() {
-        text.push_str("\nIn a pull now:\n");
+        text.push_str("\nIf pulled now:\n");
         text.extend(explained.steps.iter().map(|step| format!("  {}\n", cell(&step.text))));
     }
 
@@ -120,15 +120,18 @@ fn note(upstream: &ExplainedUpstream, names: &Names) -> Option<String> {
     let name = name(upstream, names);
     if upstream.reserved {
         Some(format!(
-            "The tag is reserved for `{name}`, which delivered it before. `roadstead image delete` frees it for lower upstreams."
+            "The tag is reserved for `{name}`, which served it in the past. Run `roadstead image delete` to let \
+             later upstreams serve it."
         ))
     } else if upstream.evicted {
         Some(format!(
-            "`{name}` delivered the tag before, but the image is no longer stored. A pull downloads it again."
+            "`{name}` served this tag in the past, but the image is no longer stored. The next pull will download it \
+             again."
         ))
     } else if upstream.hidden && upstream.verdict == Verdict::Allowed {
         Some(format!(
-            "`{name}` belongs to another group. Whether the image is cached from it is shown only for a tag that this group has pulled, from about a minute later."
+            "`{name}` belongs to another group. Its cache status is shown only for tags that your group has pulled, \
+             starting about a minute after the pull."
         ))
     } else {
         None
@@ -144,7 +147,7 @@ fn storage_state(explained: &Explanation) -> String {
     };
 
     if explained.stored_elsewhere {
-        return "stored in another region, from which a pull copies them".to_owned();
+        return "stored in another region; a pull copies them from there".to_owned();
     }
     if explained.stored {
         if explained.stored_images.is_empty() {
@@ -154,7 +157,7 @@ fn storage_state(explained: &Explanation) -> String {
         return format!("stored here: the manifest, {}", images.join(", "));
     }
     if matches!(explained.freshness, Freshness::Fresh | Freshness::Stale) {
-        return "the manifest is in memory, and not in the store yet".to_owned();
+        return "the manifest is in memory and has not been stored yet".to_owned();
     }
     if allowed(explained).any(|upstream| upstream.hidden) {
         return "not shown".to_owned();

@@ -18,18 +18,18 @@ const USAGE_ROWS_MAX: usize = 500;
 
 #[derive(Debug, clap::Args)]
 pub struct ListFlags {
-    /// Only images with this text in their name
+    /// Only list images with this text in their name
     text: Option<String>,
-    /// Only those of this group, by number or path
+    /// Only list images in this group, by ID or path
     #[arg(long)]
     group: Option<GroupName>,
-    /// Only images of this kind
+    /// Only list images of this kind
     #[arg(long, value_name = "KIND", value_parser = named(ImageKind::ALL, ImageKind::name))]
     only: Option<ImageKind>,
-    /// The order, descending
+    /// What to sort by, in descending order
     #[arg(long, value_name = "ORDER", default_value = "pulls", value_parser = named(ImageOrder::ALL, ImageOrder::name))]
     sort: ImageOrder,
-    /// Most images to list
+    /// Maximum number of images to list
     #[arg(long, value_name = "NUMBER", default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..))]
     limit: u16,
 }
@@ -68,7 +68,7 @@ pub(super) async fn list(api: &Api, ListFlags { text, group, only, sort, limit }
         }
     }
 
-    let more = if images.len() > limit { "\n--limit shows more.\n" } else { "" };
+    let more = if images.len() > limit { "\nUse --limit to see more.\n" } else { "" };
     images.truncate(limit);
 
     let shared =
@@ -78,11 +78,11 @@ pub(super) async fn list(api: &Api, ListFlags { text, group, only, sort, limit }
         let names = Names::of_groups(api).await?.with_upstreams(api).await?;
         rows(&names.columns(&COLUMNS), &images)
     } else if !shared.is_empty() {
-        "None is from an upstream of this group.\n".to_owned()
+        "No images from this group's own upstreams.\n".to_owned()
     } else if is_filtered {
-        "No image fits.\n".to_owned()
+        "No matching images.\n".to_owned()
     } else {
-        "No images yet. The first pull adds one, and so does `roadstead image warm`.\n".to_owned()
+        "No images yet. Pull an image, or download one with `roadstead image warm`.\n".to_owned()
     };
 
     let incomplete = if is_complete { "" } else { INCOMPLETE };

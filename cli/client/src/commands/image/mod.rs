@@ -19,37 +19,38 @@ use crate::output::CommandOutput;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
-    /// List the cached images, with their sizes and their pulls in 30 days
+    /// List cached images with their sizes and their pulls in the last 30 days
     List(list::ListFlags),
     /// List the tags in use whose newest image is not served, and why
     Held(held::HeldFlags),
     /// Explain where an image would come from, whether it is fresh, and who may pull it
     #[command(aliases = ["show", "view", "get", "describe", "inspect"])]
     Explain {
-        /// The image as for `docker pull`, such as alpine:3.20, or the whole pull command
+        /// The image as written for `docker pull`, such as alpine:3.20, or the whole pull command
         #[arg(required = true)]
         image: Vec<String>,
-        /// The registry, by number or name [default: that of the full name, else number 1, or the only one that the token sees]
+        /// The registry, by ID or name [default: the one in the image name, then registry 1, or the token's only
+        /// registry]
         #[arg(long)]
         registry: Option<String>,
-        /// The team or project whose rules apply, such as shop [default: that of the token]
+        /// The team or project whose rules to apply, such as shop [default: the token's team]
         #[arg(long)]
         team: Option<String>,
     },
     #[command(about = "Download images before a client pulls them", long_about = warm::LONG_ABOUT)]
     Warm(warm::Flags),
-    /// Show which teams and clients have got a digest, an image, or an image with a CVE
+    /// Show which teams and clients have pulled a digest, an image, or any image with a given CVE
     Who(who::Flags),
     /// List the images that clients have pulled, as NAME:TAG@DIGEST
     Pulled(who::PulledFlags),
-    #[command(about = "Stop serving digests, and show who has got them", long_about = recall::LONG_ABOUT)]
+    #[command(about = "Block digests, and show who has pulled them", long_about = recall::LONG_ABOUT)]
     Recall(recall::Flags),
-    /// Delete images from the cache, with the layers that no other image has
+    /// Delete images from the cache, along with any layers that no other image uses
     Delete {
-        /// Images as for `docker pull`, such as alpine:3.20, or alpine for all tags; or IDs of entries, as `cache list --output json` shows them
+        /// Images such as alpine:3.20 (or alpine for all tags), or entry IDs from `cache list --output json`
         #[arg(required = true, value_name = "IMAGE|ENTRY")]
         images: Vec<String>,
-        /// Only at the upstreams of this registry, by number or name [default: that of a full name, else all]
+        /// Only delete from this registry's upstreams, by ID or name [default: the registry in the image name, or all]
         #[arg(long)]
         registry: Option<String>,
         #[command(flatten)]

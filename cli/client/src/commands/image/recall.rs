@@ -15,18 +15,20 @@ use crate::error::Result;
 use crate::output::{CommandOutput, cell, joined};
 
 pub(super) const LONG_ABOUT: &str = "\
-Stop serving digests, and show who has got them
+Block digests, and show who has pulled them
 
-A recalled digest is served under no name, in no registry of the group, and neither are its platforms. Its tags fall back to the
-last good image. It need not have been seen yet. The command fails if a gateway does not confirm the recall.
+A recalled digest and its platform images are blocked under every name, in all of the group's registries. Its tags
+fall back to the last good image. You can recall a digest before Roadstead has seen it. The command fails if any
+gateway does not confirm the recall.
 
-A tag stands for its newest digest. `roadstead verdict list` shows the recalls, and `roadstead verdict delete` undoes one.";
+If you pass a tag, its newest digest is recalled. Use `roadstead verdict list` to see all recalls, and `roadstead
+verdict delete` to undo one.";
 
 #[derive(Debug, clap::Args)]
 pub struct Flags {
     #[command(flatten)]
     digests: DigestArguments,
-    /// Why; clients and the audit log show it
+    /// The reason, which is shown to clients and recorded in the audit log
     #[arg(long, value_name = "TEXT")]
     reason: Note,
     /// Recall a digest even if the cache knows it only as an image ID or a layer
@@ -56,8 +58,8 @@ pub(super) async fn run(api: &Api, Flags { digests, reason, force }: Flags, say:
 
     ensure!(
         incomplete.is_empty(),
-        "these indexes are recalled, but there was no room to recall all of their platforms: {}. Recall the platforms \
-         that are still served by their own digests, and then run this command again",
+        "these indexes were recalled, but a limit was reached before all of their platforms could be recalled: {}. \
+         Recall the platforms that are still served by their own digests, and then run this command again",
         joined(incomplete)
     );
     ensure_confirmed(&unconfirmed)
@@ -67,13 +69,13 @@ pub(super) async fn run(api: &Api, Flags { digests, reason, force }: Flags, say:
 async fn describe_scope(api: &Api, group: &GroupName) -> Result<String> {
     let path = api.call("find the group", v1::SHOW_GROUP.id(group.clone())).await?.into_value().path;
     let has_others = api.list("list the groups", v1::LIST_GROUPS).await?.len() > 1;
-    let others = if has_others { ", but not in other groups; for those, an admin adds --all-groups" } else { "" };
+    let others = if has_others { ", but not in other groups (an admin can add --all-groups)" } else { "" };
     Ok(format!("all registries of the group `{}`{others}", cell(path)))
 }
 
 fn report(effects: &VerdictEffects) -> String {
     let still_served = if effects.incomplete.is_empty() {
-        "Platforms that are still served, because an earlier image has them too"
+        "Platforms that are still served, because an earlier image also contains them"
     } else {
         "Platforms that are still served"
     };
@@ -90,10 +92,13 @@ fn report(effects: &VerdictEffects) -> String {
 
     if !effects.uncached.is_empty() {
         let number = counted(effects.uncached.len() as u64, "digest");
-        let _ = writeln!(text, "\nThe cache lacks {number}; their platforms and indexes are recalled when first seen.");
+        let _ = writeln!(
+            text,
+            "\nNot in the cache: {number}. Their platforms and indexes will be recalled when they are first seen."
+        );
     }
 
-    text += if effects.tags.is_empty() { "\nNo tag has changed.\n" } else { "\nTags:\n" };
+    text += if effects.tags.is_empty() { "\nNo tags were affected.\n" } else { "\nTags:\n" };
     for tag in &effects.tags {
         let now = match &tag.digest {
             Some(digest) => format!("went back to {digest}"),

@@ -16,13 +16,14 @@ use crate::output::{Column, CommandOutput, ProgressLine, cell, optional, rows, s
 pub(crate) const LONG_ABOUT: &str = "\
 Download images before a client pulls them
 
-A name means what a pull of it from the registry gets, and each tag is checked with its upstream. Files can be lists with one \
-image per line, compose files, Kubernetes manifests, pipelines of GitLab CI and GitHub Actions, and Dockerfiles. Folders are \
-searched for these; - reads standard input. `roadstead warm-up` downloads images regularly.";
+Each name is resolved in the same way as a pull from the registry, and each tag is revalidated with its upstream.
+You can also pass files: lists with one image per line, Compose files, Kubernetes manifests, GitLab CI and GitHub
+Actions pipelines, and Dockerfiles. Directories are searched for such files, and - reads standard input. To download
+images on a schedule, use `roadstead warm-up`.";
 
 #[derive(Debug, clap::Args)]
 pub struct Flags {
-    /// Images, or files and folders that name images
+    /// Images, or files and directories that refer to images
     #[arg(value_name = "IMAGE|FILE", required = true)]
     images: Vec<String>,
     #[command(flatten)]
@@ -31,10 +32,10 @@ pub struct Flags {
 
 #[derive(Debug, clap::Args)]
 pub struct Target {
-    /// The registry, by number or name [default: that of a full name, else number 1, or the only one that the token sees]
+    /// The registry, by ID or name [default: the one in the image name, then registry 1, or the token's only registry]
     #[arg(long)]
     registry: Option<String>,
-    /// A platform of images that exist for several; can be repeated [default: linux/amd64]
+    /// The platform to download for multi-platform images; can be repeated [default: linux/amd64]
     #[arg(long = "platform", value_name = "PLATFORM")]
     platforms: Vec<String>,
 }
@@ -75,7 +76,7 @@ pub async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result
 
     let mut table = format!("{}\nRegistry: {}\n", rows(&COLUMNS, &results), cell(&registry.common.name));
     if has_skipped {
-        table.push_str("The list may be incomplete: the messages before it name what is skipped.\n");
+        table.push_str("The list may be incomplete. See the messages above for what was skipped.\n");
     }
     say(CommandOutput::new(table, json!(results)));
 

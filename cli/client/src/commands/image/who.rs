@@ -16,13 +16,13 @@ use crate::output::{Column, CommandOutput, cell, joined, rows, time};
 // Not a doc comment: clap would print it.
 #[derive(Debug, clap::Args)]
 pub struct Filter {
-    /// Only the pulls of this team
+    /// Only include pulls by this team
     #[arg(long)]
     team: Option<String>,
-    /// The start: a date such as 2026-11-01, a time in UTC, or a duration before now [default: 90d]
+    /// Start of the period: a date such as 2026-11-01, a time in UTC, or a duration before now [default: 90d]
     #[arg(long, value_name = "TIME", value_parser = usage::time)]
     from: Option<String>,
-    /// The end, in the same forms
+    /// End of the period, in the same formats as --from
     #[arg(long, value_name = "TIME", value_parser = usage::time)]
     to: Option<String>,
 }
@@ -34,7 +34,7 @@ pub struct Flags {
     image: String,
     #[command(flatten)]
     filter: Filter,
-    /// Only in this group, by number or path
+    /// Only include pulls in this group, by ID or path
     #[arg(long)]
     group: Option<GroupName>,
     /// Print CSV
@@ -44,11 +44,11 @@ pub struct Flags {
 
 #[derive(Debug, clap::Args)]
 pub struct PulledFlags {
-    /// Only this image; without a tag, all tags
+    /// Only list this image; without a tag, all its tags
     image: Option<String>,
     #[command(flatten)]
     filter: Filter,
-    /// Only in this group, by number or path
+    /// Only include pulls in this group, by ID or path
     #[arg(long)]
     group: Option<GroupName>,
 }
@@ -71,7 +71,7 @@ impl Filter {
         if answer.pullers.is_empty()
             && let Some(team) = query.team
         {
-            eprintln!("No pull of a team `{}` was found; without --team, all teams are listed.", cell(team));
+            eprintln!("No pulls by the team `{}` were found. Omit --team to include all teams.", cell(team));
         }
         Ok(answer)
     }
@@ -115,7 +115,7 @@ pub(super) async fn pulled(api: &Api, PulledFlags { image, filter, group }: Pull
     let mut answer = filter.read(api, image, group).await?;
     eprint!("{}", incomplete(&answer));
     if answer.pullers.extract_if(.., |puller| puller.is_recalled).count() > 0 {
-        eprintln!("Recalled digests are left out.");
+        eprintln!("Recalled digests are omitted.");
     }
 
     let tagged: BTreeSet<_> = answer

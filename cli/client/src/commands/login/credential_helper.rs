@@ -25,9 +25,9 @@ pub(crate) const NAME: &str = "roadstead";
 pub const PROGRAM: &str = "docker-credential-roadstead";
 
 pub const LONG_ABOUT: &str = "\
-Answer docker, podman, buildah and skopeo as their credential helper.
+Act as the credential helper for docker, podman, buildah and skopeo.
 
-They start this program by the name docker-credential-roadstead. `roadstead login` sets it up.";
+These clients run this program as docker-credential-roadstead. `roadstead login` sets that up.";
 
 /// The user name that is returned with a short-lived pull password. The server accepts any user name.
 const USERNAME: &str = "login-token";
@@ -66,13 +66,13 @@ enum HelperError {
     Threads(#[source] io::Error),
     #[error(transparent)]
     Api(#[from] ApiError),
-    #[error("{0} gave no password within {seconds} s; check that it is reachable", seconds = PASSWORD_TIMEOUT.as_secs())]
+    #[error("{0} did not return a password within {seconds} s; check that it is reachable", seconds = PASSWORD_TIMEOUT.as_secs())]
     Timeout(String),
-    #[error("`{0}` is not the address of a server")]
+    #[error("`{0}` is not a server address")]
     Host(String),
-    #[error("the login cannot be read or written")]
+    #[error("cannot read or write the saved login")]
     File(#[from] io::Error),
-    #[error("the request of the client cannot be read")]
+    #[error("cannot read the client's request")]
     Request(#[from] serde_json::Error),
 }
 

@@ -30,12 +30,13 @@ use crate::output::{CommandOutput, cell};
 pub(crate) const LONG_ABOUT: &str = "\
 Sign in to the server, so that docker, podman, buildah and skopeo can pull from it.
 
-The token is that of --token-file or ROADSTEAD_TOKEN, or is read from standard input. It stays in
-~/.config/roadstead/logins. For each pull, the clients get a password that is valid for an hour, and for pulls only: they
-ask the program docker-credential-roadstead, which is named in ~/.docker/config.json. The other commands use the login
-too.
+The token is read from --token-file, ROADSTEAD_TOKEN or standard input, and saved in ~/.config/roadstead/logins.
+Other roadstead commands use this login too.
 
-A token file is read each time, so its token may be renewed, as that of a Kubernetes service account is.";
+Container clients never see the token. For each pull, they run the credential helper docker-credential-roadstead,
+which is registered in ~/.docker/config.json, and get a password that allows only pulls and expires after an hour.
+
+A token file is read again each time, so the token in it can be renewed, as Kubernetes does for service accounts.";
 
 const SAVE_FAILED: &str = "cannot store the login";
 
@@ -97,8 +98,8 @@ impl UserFiles {
         let is_found = link.parent().is_some_and(|directory| self.search.iter().any(|other| other == directory));
         ensure!(
             is_found && symlink(&program, &link).is_ok(),
-            "docker needs the program {PROGRAM} in a directory of PATH; create it with `sudo ln -s {} \
-             /usr/local/bin/{PROGRAM}`, then run the command again",
+            "docker needs {PROGRAM} on the PATH; create it with `sudo ln -s {} /usr/local/bin/{PROGRAM}`, then run \
+             the command again",
             shell_word(program.display())
         );
         Ok(())
@@ -178,7 +179,7 @@ pub(crate) fn logout(access: &ServerAccess, variable: &impl Fn(&str) -> Option<O
     files.set_helper(None)?;
     let was_signed_in = files.logins.remove(&files.host).context(SAVE_FAILED)?;
 
-    let text = if was_signed_in { "Removed the login of" } else { "There was no login of" };
+    let text = if was_signed_in { "Removed the login for" } else { "There was no login for" };
     Ok(CommandOutput::new(format!("{text} {}.\n", files.host), json!({"was_signed_in": was_signed_in})))
 }
 

@@ -24,10 +24,11 @@ pub(super) fn long_about() -> String {
         format!("\n  {:<12}{}", format!("{}{url}", known.name), known.label)
     };
     format!(
-        "Create an upstream, as the last one of a registry, or use the one that the group has\n\nA password is tested, and the \
-         upstream is only kept if the test succeeds.\n\nA host, such as public.ecr.aws, \
-         needs no URL. A well-known public registry other than Docker Hub is asked only for names with its host, unless \
-         --host-only is false. These names come with the settings that they need:\n{}",
+        "Create an upstream at the end of a registry's lookup order, or reuse the group's identical upstream\n\nIf \
+         you provide a password, it is tested, and the upstream is kept only if the test succeeds.\n\nIf the name is \
+         a host, such as public.ecr.aws, you can omit the URL. Well-known public registries other than Docker Hub \
+         are used only for image names that include their host, unless --host-only is false. These names are \
+         preconfigured:\n{}",
         KNOWN_REGISTRIES.iter().map(line).collect::<String>()
     )
 }
@@ -46,8 +47,8 @@ pub(super) fn complete(mut fields: UpstreamSpec) -> Result<UpstreamSpec, InputEr
         (None, None) if Namespace::host(&name).is_ok() => format!("https://{name}"),
         (None, _) => {
             return Err(InputError::Invalid(format!(
-                "`{name}` needs a URL after it, such as {}; `roadstead upstream create --help` lists the \
-                 registries that need none",
+                "`{name}` must be followed by a URL, such as {}; `roadstead upstream create --help` lists the \
+                 registries that do not need one",
                 known.map_or("https://registry.example", |known| known.url)
             )));
         }
@@ -71,7 +72,8 @@ pub(super) fn complete(mut fields: UpstreamSpec) -> Result<UpstreamSpec, InputEr
         && !fields.has_account()
     {
         return Err(InputError::Invalid(format!(
-            "the URL is not one of {}, such as {}; correct it, or choose another name for an upstream without a sign-in",
+            "the URL does not belong to {}, whose URLs look like {}; correct it, or choose another name for an \
+             upstream without credentials",
             known.label, known.url
         )));
     }
@@ -92,7 +94,7 @@ pub(super) async fn run(
 
     let by_host = fields.naming().filter(|new| new.needs_host()).map(|new| {
         let host = new.namespaces().next().map(|host| host.without_port().to_owned()).unwrap_or_default();
-        format!("\nIt is asked for the names that begin with {}/{host}/.\n", registry.pull_prefix)
+        format!("\nIt serves the image names that begin with {}/{host}/.\n", registry.pull_prefix)
     });
 
     let connection = &fields.common.connection;
@@ -104,9 +106,9 @@ pub(super) async fn run(
     };
     let existing = if let Some(known) = KNOWN_REGISTRIES.iter().find(lacks_account) {
         let mut of_group = all.iter().filter(|upstream| upstream.common.group_id == group);
-        of_group.find(|upstream| upstream.common.url == known.url).with_context(|| {
-            format!("{} answers only with an account; add --username and --password-file", known.url)
-        })?
+        of_group
+            .find(|upstream| upstream.common.url == known.url)
+            .with_context(|| format!("{} requires credentials; add --username and --password-file", known.url))?
     } else {
         let is_duplicate = |error: &ApiError| error.is_refused_with(ApiErrorCode::DuplicateUpstream);
         match acceptance.call(api, "create the upstream", v1::CREATE_UPSTREAM.id(registry.id()).fields(fields)).await {
@@ -126,8 +128,8 @@ pub(super) async fn run(
     let differences = fields.differences(existing);
     if !differences.is_empty() {
         bail!(
-            "the group has this upstream as `{name}`, with other settings ({}); change them with `roadstead \
-             upstream update`, or use it as it is with `roadstead upstream link {}`",
+            "the group already has this upstream as `{name}`, with different settings ({}); change them with \
+             `roadstead upstream update`, or use it as it is with `roadstead upstream link {}`",
             differences.join(", "),
             shell_word(&name)
         );
@@ -138,8 +140,10 @@ pub(super) async fn run(
     }
 
     let reused = find(api, &id).await?;
-    let note =
-        format!("\nThe group already has this upstream as `{name}`. The registry uses that one, with its cache.\n");
+    let note = format!(
+        "\nThe group already has this upstream as `{name}`. The registry now shares that upstream and its \
+         cache.\n"
+    );
     Ok((reused, note))
 }
 
@@ -153,14 +157,14 @@ async fn test_password(api: &Api, upstream: &FullUpstream, no_test: bool) -> Res
         return Ok(format!("\nNext: roadstead upstream test {}\n", shell_word(name)));
     }
 
-    let test = api.call("test the upstream, which was added", v4::TEST_UPSTREAM.id(id).unfiltered()).await?;
+    let test = api.call("test the new upstream", v4::TEST_UPSTREAM.id(id).unfiltered()).await?;
     let Some(reason) = failure(&test) else { return Ok("\nThe connection test succeeded.\n".to_owned()) };
     // The deletion only restores the state before the command.
     let api = api.accepting(AcceptedHazards::all());
-    api.call("delete the new upstream, whose test failed", v4::DELETE_UPSTREAM.id(id)).await?;
+    api.call("delete the new upstream after its failed test", v4::DELETE_UPSTREAM.id(id)).await?;
     bail!(
-        "the upstream was not added, because its connection test failed: {reason}; correct that, or add it \
-         anyway with --no-test"
+        "the upstream was not added, because its connection test failed: {reason}; fix the problem, or add it anyway \
+         with --no-test"
     )
 }
 
@@ -171,7 +175,7 @@ pub(super) fn failure(test: &ConnectionTest) -> Option<String> {
 
     let reason = cell(&failure.reason);
     Some(match failure.code {
-        ConnectionFailureCode::CredentialsRefused => format!("the upstream refuses the sign-in ({reason})"),
+        ConnectionFailureCode::CredentialsRefused => format!("the upstream rejected the credentials ({reason})"),
         _ => reason,
     })
 }

@@ -11,9 +11,9 @@ use crate::output::joined;
 pub(super) async fn of_deletion(api: &Api, upstream: &ResolvedObject) -> Result<Vec<String>> {
     let stored: Received<FullUpstream> = find(api, &upstream.id.to_string()).await?;
     let names = Names::of_groups(api).await?.with_registries(api).await?;
-    let name = |id| names.known_registry(id).unwrap_or_else(|| "one of another group".to_owned());
+    let name = |id| names.known_registry(id).unwrap_or_else(|| "a registry in another group".to_owned());
     let users: Vec<_> = stored.registry_upstreams.iter().map(|link| name(link.registry_id)).collect();
-    let mut all = vec![format!("Upstream {upstream} is deleted, with its password and its cached images.")];
-    all.extend(users.first().map(|_| format!("These registries lose its images: {}.", joined(&users))));
+    let mut all = vec![format!("Upstream {upstream} will be deleted, along with its password and cached images.")];
+    all.extend(users.first().map(|_| format!("These registries will lose its images: {}.", joined(&users))));
     Ok(all)
 }

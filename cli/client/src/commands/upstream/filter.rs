@@ -15,27 +15,28 @@ use crate::output::{Column, CommandOutput, cell, optional};
 use crate::shared_upstreams::own_upstream;
 
 pub(super) const LONG_ABOUT: &str = "\
-Manage the filters that decide which images an upstream is asked for.
+Manage the filters that decide which images an upstream may serve.
 
-A filter is `allow IMAGE[:TAG]` or `deny IMAGE[:TAG]`. In both patterns, * matches any characters except for slashes, and ** matches
-any characters. The most specific filter that matches decides. If there is an `allow` filter, images that no filter matches are denied.
+A filter is `allow IMAGE[:TAG]` or `deny IMAGE[:TAG]`. In both patterns, * matches any characters except slashes,
+and ** matches any characters. If several filters match, the most specific one wins. If there is an `allow` filter,
+images that match no filter are denied.
 
 The next upstream can still serve a denied name. To block an image at all upstreams, use `roadstead rule`.";
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
-    /// List the filters of an upstream
+    /// List an upstream's filters
     List {
-        /// The upstream, by number or name
+        /// The upstream, by ID or name
         upstream: String,
     },
     /// Add filters to an upstream
     Create(Selection),
-    /// Delete filters of an upstream
+    /// Delete filters from an upstream
     Delete(Selection),
-    /// Show which past pulls an additional filter would have refused; changes nothing
+    /// Preview which past pulls a new filter would have refused, without changing anything
     Try {
-        /// The upstream, by number or name
+        /// The upstream, by ID or name
         upstream: String,
         /// The filter, such as 'deny library/python'
         filter: String,
@@ -46,7 +47,7 @@ pub enum Command {
 
 #[derive(Debug, clap::Args)]
 pub struct Selection {
-    /// The upstream, by number or name
+    /// The upstream, by ID or name
     upstream: String,
     /// Filters, such as 'deny internal/**' or 'allow library/alpine:3.*'
     #[arg(required = true, value_name = "FILTER")]

@@ -21,7 +21,7 @@ use crate::password::PasswordFlags;
 // Not a doc comment: clap would print it instead of the description of the command that flattens this struct.
 #[derive(Debug, clap::Args)]
 pub struct PasswordArguments {
-    /// User name for the upstream registry, with one of the --password options; '' removes the stored credentials
+    /// User name for the upstream, used with one of the --password options; pass '' to remove the stored credentials
     #[arg(long, value_name = "NAME")]
     username: Option<String>,
     #[command(flatten)]
@@ -42,19 +42,23 @@ fn flag(field: &'static Field) -> Arg {
         // server.
         _ if field.name == "ca" => (flag.id("upstream_ca").long("upstream-ca").value_name("FILE"), ""),
         _ if field.name == "counterparts" => {
-            (flag.value_name("FILE"), " The file has one in each line; '' removes all.")
+            (flag.value_name("FILE"), " The file lists one per line; pass '' to remove all.")
         }
         FieldKind::Bool => {
             let switch = flag.value_name("BOOL").num_args(0..=1).default_missing_value("true");
             (switch.value_parser(BoolValueParser::new().map(Value::from)), "")
         }
         FieldKind::Number => (flag.value_name("NUMBER").value_parser(value_parser!(i64).map(Value::from)), ""),
-        FieldKind::Seconds => (flag.value_name("DURATION").value_parser(whole_seconds), " Such as 90m, 24h or 7d."),
+        FieldKind::Seconds => {
+            (flag.value_name("DURATION").value_parser(whole_seconds), " For example, 90m, 24h or 7d.")
+        }
         FieldKind::OneOf(names) => {
             let names = PossibleValuesParser::new(names.iter().map(String::as_str));
             (flag.value_name("CHOICE").value_parser(names.map(Value::from)), "")
         }
-        FieldKind::Texts => (flag.value_name("TEXT").action(ArgAction::Append), " Can be repeated; '' removes all."),
+        FieldKind::Texts => {
+            (flag.value_name("TEXT").action(ArgAction::Append), " Can be repeated; pass '' to remove all.")
+        }
         FieldKind::Text | FieldKind::TextsByName | FieldKind::Objects(_) => (flag.value_name("TEXT"), ""),
     };
     flag.help(format!("{}{hint}", field.description).trim_end_matches('.').to_owned())

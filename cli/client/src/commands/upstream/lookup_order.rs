@@ -34,16 +34,15 @@ pub(super) async fn add(
     if let Some(name) = upstream.stands_for.as_ref().map(shell_word) {
         let command = format!("roadstead upstream update {} --stands-for {name}", upstream.id());
         notes =
-            format!("It stands for {name}. In other groups, that applies only if an admin has set it: `{command}`.\n");
+            format!("It stands for {name}. Other groups use this setting only if an admin has set it: `{command}`.\n");
     }
     if !upstream.owns.is_empty() {
-        notes +=
-            &format!("It owns {}: the upstreams after it are not asked for these names.\n", upstream.owns.join(", "));
+        notes += &format!("It owns {}, so later upstreams are not asked for these names.\n", upstream.owns.join(", "));
     }
     // Warns if the registry allows anonymous pulls. They can be enabled for this registry or for the whole server.
     // `needs_token` covers both cases, whereas the registry's `anonymous_pull` field covers only the first.
     if !before.needs_token {
-        notes += "Clients without a token can now pull its images through this registry, with the stored password.\n";
+        notes += "Clients without a token can now pull its images through this registry, using the stored password.\n";
     }
     Ok(if before.group() == upstream.group() { output } else { output.and(&notes) })
 }
@@ -88,7 +87,7 @@ async fn find_upstream_and_registry(
 }
 
 fn position_output(upstream: &ResolvedObject, registry: &ResolvedObject, link: Received<Link>) -> CommandOutput {
-    let text = format!("Upstream {upstream} has position {} in registry {registry}.\n", link.position);
+    let text = format!("Upstream {upstream} is now at position {} in registry {registry}.\n", link.position);
     CommandOutput::new(text, link.into_json())
 }
 
@@ -117,7 +116,7 @@ pub(crate) async fn in_lookup_order(api: &Api, registry: u64) -> Result<(String,
 
     let upstreams = api.list("list the registry's upstreams", v4::LIST_REGISTRY_UPSTREAMS.id(registry)).await?;
     if upstreams.is_empty() {
-        return Ok(("No upstreams: nothing can be pulled.\n".to_owned(), upstreams.into_json()));
+        return Ok(("This registry has no upstreams, so nothing can be pulled.\n".to_owned(), upstreams.into_json()));
     }
 
     let names = Names::of_groups(api).await?;

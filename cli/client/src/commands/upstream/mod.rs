@@ -34,29 +34,29 @@ use roadstead_cli_common::connection::ServerAccess;
 pub enum Command {
     /// List upstreams
     List {
-        /// Only those that this group owns or uses, by its number or path
+        /// Only list upstreams that this group owns or uses, by ID or path
         #[arg(long, conflicts_with = "registry")]
         group: Option<GroupName>,
-        /// Only those of this registry, in lookup order
+        /// Only list this registry's upstreams, in lookup order
         #[arg(long)]
         registry: Option<String>,
     },
-    /// Create an upstream, as the last one of a registry
+    /// Create an upstream at the end of a registry's lookup order
     #[command(long_about = add::long_about())]
     Create {
-        /// Its name, its host, or a common registry such as docker-hub, dhi, ghcr or ecr
+        /// A name, a host, or a well-known registry such as docker-hub, dhi, ghcr or ecr
         name: String,
-        /// Its URL, such as `https://registry-1.docker.io`
+        /// The upstream's URL, such as `https://registry-1.docker.io`
         // The field is not named `url`, because the global `--url` option is the address of the Roadstead server.
         #[arg(value_name = "URL")]
         upstream_url: Option<String>,
-        /// The registry, by number or name [default: number 1, or the only one that the token sees]
+        /// The registry, by ID or name [default: registry 1, or the token's only registry]
         #[arg(long)]
         registry: Option<String>,
         /// A filter that allows or denies images, such as 'deny internal/**' or 'allow library/alpine:3.*'; can be repeated
         #[arg(long = "filter", alias = "rule", value_name = "FILTER")]
         filters: Vec<String>,
-        /// Add it without testing its password
+        /// Add the upstream without testing its password
         #[arg(long)]
         no_test: bool,
         #[command(flatten)]
@@ -68,17 +68,17 @@ pub enum Command {
     },
     /// Show an upstream
     Show {
-        /// Its number or name
+        /// The ID or name
         upstream: String,
     },
-    /// Change an upstream; a new URL removes the stored credentials unless they are given again
+    /// Change an upstream; changing the URL removes the stored credentials unless you provide them again
     Update {
-        /// Its number or name
+        /// The ID or name
         upstream: String,
-        /// Its new name
+        /// The new name
         #[arg(long)]
         name: Option<String>,
-        /// Its new URL
+        /// The new URL
         #[arg(long, value_name = "URL")]
         upstream_url: Option<String>,
         #[command(flatten)]
@@ -88,23 +88,23 @@ pub enum Command {
         #[command(flatten)]
         acceptance: Acceptance,
     },
-    /// Delete an upstream and its cache
+    /// Delete an upstream and its cached images
     Delete {
-        /// Its number or name
+        /// The ID or name
         upstream: String,
         #[command(flatten)]
         acceptance: Acceptance,
     },
-    /// Delete the cache of an upstream
+    /// Delete an upstream's cached images
     Purge {
-        /// Its number or name
+        /// The ID or name
         upstream: String,
         #[command(flatten)]
         consent: Consent,
     },
-    /// Test the connection to an upstream, with the stored settings or with others
+    /// Test the connection to an upstream, optionally with different settings
     Test {
-        /// Its number or name
+        /// The ID or name
         upstream: String,
         /// Test this URL instead of the stored one; stored credentials are not sent to it
         #[arg(long, value_name = "URL")]
@@ -112,44 +112,45 @@ pub enum Command {
         #[command(flatten)]
         sign_in: PasswordArguments,
     },
-    /// Add an upstream to another registry, as the last one. An admin can share it with other groups in this way
+    /// Add an upstream to the end of another registry's lookup order; admins can use this to share it with other groups
     Link {
-        /// Its number or name
+        /// The ID or name
         upstream: String,
-        /// The registry, by number or name [default: number 1, or the only one that the token sees]
+        /// The registry, by ID or name [default: registry 1, or the token's only registry]
         #[arg(long)]
         registry: Option<String>,
-        /// Share it although the registry allows anonymous pulls: clients without a token can then pull its images
+        /// Share the upstream even though the registry allows anonymous pulls, so that clients without a token can pull
+        /// its images
         #[arg(long)]
         open_shared_upstreams: bool,
         #[command(flatten)]
         acceptance: Acceptance,
     },
-    /// Remove an upstream from a registry, but keep it
+    /// Remove an upstream from a registry without deleting it
     Unlink {
-        /// Its number or name
+        /// The ID or name
         upstream: String,
-        /// The registry, by number or name [default: number 1, or the only one that the token sees]
+        /// The registry, by ID or name [default: registry 1, or the token's only registry]
         #[arg(long)]
         registry: Option<String>,
         #[command(flatten)]
         acceptance: Acceptance,
     },
-    /// Change the position of an upstream in the lookup order of a registry
+    /// Move an upstream within a registry's lookup order
     #[command(alias = "reorder")]
     Move {
-        /// Its number or name
+        /// The ID or name
         upstream: String,
-        /// Its new position; 1 is asked first
+        /// The new position; position 1 is tried first
         #[arg(value_parser = clap::value_parser!(i64).range(1..))]
         position: i64,
-        /// The registry, by number or name [default: number 1, or the only one that the token sees]
+        /// The registry, by ID or name [default: registry 1, or the token's only registry]
         #[arg(long)]
         registry: Option<String>,
         #[command(flatten)]
         acceptance: Acceptance,
     },
-    /// Manage the filters that decide which images an upstream is asked for
+    /// Manage the filters that decide which images an upstream may serve
     #[command(subcommand, long_about = filter::LONG_ABOUT)]
     Filter(filter::Command),
 }
@@ -166,7 +167,7 @@ pub fn check_url_flag(
         Command::Update { upstream_url: None, .. } | Command::Test { upstream_url: None, .. } => "with --upstream-url",
         _ => return Ok(()),
     };
-    url_flag::reject_foreign_url(access, variable, &format!("give the URL of an upstream {remedy}"))
+    url_flag::reject_foreign_url(access, variable, &format!("pass the upstream's URL {remedy}"))
 }
 
 pub async fn run(
@@ -244,7 +245,7 @@ pub async fn run(
             let credentials = &mut fields.common.connection;
             if credentials.password.is_some() && credentials.username.is_none() {
                 let Some(username) = &stored.common.username else {
-                    bail!("upstream {upstream} has no user name, which the password needs; set it with --username");
+                    bail!("upstream {upstream} has no user name to go with the password; set one with --username");
                 };
                 credentials.username = Some(username.clone());
             }
@@ -253,7 +254,7 @@ pub async fn run(
             let changed = acceptance.call(api, format!("change upstream {upstream}"), request).await?;
 
             let reason = match (&changed.failure, &fields.common.connection.password) {
-                (Some(_), _) => "The failure is from before this change.",
+                (Some(_), _) => "The failure was recorded before this change.",
                 (None, Some(_)) => "The new credentials were not tested.",
                 (None, None) => "",
             };
@@ -285,8 +286,8 @@ async fn test_connection(
     let error = add::failure(&test);
     let code = test.failure.as_ref().map(|failure| failure.code);
     let layers = match test.details.as_ref().and_then(|details| details.layer_host.as_ref()) {
-        Some(host) => format!("Its layers arrive from {}.", cell(host)),
-        None => "Its layers were not tested, and may be on another host: pull an image, and test again.".to_owned(),
+        Some(host) => format!("Its layers are served from {}.", cell(host)),
+        None => "Layer downloads were not tested, and may use another host. Pull an image and test again.".to_owned(),
     };
     let text =
         if test.success { format!("The connection to upstream {upstream} works.\n{layers}\n") } else { String::new() };
@@ -297,8 +298,8 @@ async fn test_connection(
         bail!("the connection test failed: {error}");
     }
     bail!(
-        "the connection test failed: {error}; `roadstead upstream update` corrects the address, the credentials or \
-         the authority"
+        "the connection test failed: {error}; use `roadstead upstream update` to correct the URL, the credentials or \
+         the CA"
     )
 }
 

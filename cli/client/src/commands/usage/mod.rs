@@ -24,34 +24,34 @@ use crate::output::CommandOutput;
 pub enum Command {
     /// Show the bytes, money and waiting time that the cache has saved in the last 30 days
     Savings {
-        /// What the savings are listed by
+        /// How to group the savings
         #[arg(long, value_name = "OBJECT", default_value = "upstream", value_parser = named(TrafficGrouping::ALL, TrafficGrouping::name))]
         by: TrafficGrouping,
-        /// What downloading 1 GB from an upstream costs, in dollars
+        /// The cost of downloading 1 GB from an upstream, in dollars
         #[arg(long, value_name = "PRICE", default_value_t = DEFAULT_PRICE_PER_GB)]
         price_per_gb: f64,
         #[command(flatten)]
         filter: FilterFlags,
     },
-    /// Show who caused manifest downloads in the last 6 hours, which count against the pull limit of an upstream
+    /// Show who caused manifest downloads in the last 6 hours; these count against an upstream's pull limit
     PullLimit(FilterFlags),
 }
 
 #[derive(Debug, clap::Args)]
 pub struct FilterFlags {
-    /// The start: a date such as 2026-11-01, a time in UTC, or a duration before now such as 7d
+    /// Start of the period: a date such as 2026-11-01, a time in UTC, or a duration before now such as 7d
     #[arg(long, value_name = "TIME", value_parser = time)]
     from: Option<String>,
-    /// The end, in the same forms; a date is included [default: now]
+    /// End of the period, in the same formats as --from; a date includes that whole day [default: now]
     #[arg(long, value_name = "TIME", value_parser = time)]
     to: Option<String>,
-    /// Only this group, by number or path
+    /// Only include this group, by ID or path
     #[arg(long)]
     group: Option<GroupName>,
-    /// Only this registry, by number or name
+    /// Only include this registry, by ID or name
     #[arg(long)]
     registry: Option<String>,
-    /// Only this upstream, by number or name
+    /// Only include this upstream, by ID or name
     #[arg(long)]
     upstream: Option<String>,
 }
@@ -72,7 +72,9 @@ pub(super) fn time(text: &str) -> Result<String, &'static str> {
             Ok(humantime::format_rfc3339_seconds(start).to_string())
         }
         Err(_) if Time::parse(text).is_some() => Ok(text.to_owned()),
-        Err(_) => Err("write a date such as 2026-11-01, a time such as 2026-11-01T08:00:00Z, or a duration such as 7d"),
+        Err(_) => {
+            Err("expected a date such as 2026-11-01, a time such as 2026-11-01T08:00:00Z, or a duration such as 7d")
+        }
     }
 }
 

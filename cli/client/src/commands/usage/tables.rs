@@ -54,7 +54,7 @@ pub(crate) fn pull_limit(limit: &PullLimitUse, names: &Names) -> String {
     ];
 
     let sentence = match limit.accounts.first() {
-        None => "No manifest was downloaded for the registries that this token sees".to_owned(),
+        None => "No manifests were downloaded for the registries that this token can see".to_owned(),
         Some(most) => {
             let of_upstream = limit.accounts.iter().filter(|account| account.upstream_id == most.upstream_id);
             let total = of_upstream.map(|account| account.manifest_downloads).fold(0, u64::saturating_add);
@@ -79,7 +79,8 @@ fn report_text(sentence: &str, span: &TrafficSpan, table: &str) -> String {
     }
     if !span.is_complete {
         text.push_str(
-            "\nThe oldest traffic is missing, because there is too much: select a shorter time, or one registry.\n",
+            "\nThere is too much traffic to report, so the oldest is omitted. Select a shorter period or a single \
+             registry.\n",
         );
     }
     text

@@ -36,7 +36,7 @@ async fn serves_all_as_before(world: ServerFixture, options: &[&str]) {
     assert_eq!(console.does(&["apply", "--file", "exported.toml", "--prune"]), "Nothing to do.\n");
     for (command, expected) in [
         ("cache scrub", "0 were damaged"),
-        ("key reseal", "0 are left"),
+        ("key reseal", "; 0 remain"),
         ("sign-in list", "repository=octo-org/*"),
         ("sign-in list", "project=shop/**"),
         ("webhook list", "chat"),

@@ -67,7 +67,9 @@ impl SecretSource {
         let Some(description) = flags.source().map(|source| shown(&source)) else { return Ok(None) };
         let value = match flags.read(variable) {
             Err(PasswordError::Own(_)) => {
-                return Err(format!("{description} holds a secret of Roadstead itself, and cannot be its {key}"));
+                return Err(format!(
+                    "{description} holds one of Roadstead's own secrets and cannot be used as the {key}"
+                ));
             }
             read => read.ok().flatten(),
         };

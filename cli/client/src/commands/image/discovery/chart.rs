@@ -3,9 +3,9 @@
 
 use super::yaml_tree::Node;
 
-pub(super) const NO_VERSION: &str = "its tag is not known here; pass it as oci://HOST/NAME:VERSION";
-const ELSEWHERE: &str =
-    "pass the output of `helm template` for its images, and oci://HOST/NAME:VERSION if it is in a registry";
+pub(super) const NO_VERSION: &str = "its version is unknown; pass it as oci://HOST/NAME:VERSION";
+const ELSEWHERE: &str = "pass the output of `helm template` to include its images, and oci://HOST/NAME:VERSION if the \
+                         chart is in a registry";
 
 /// Returns the Helm chart or OCI artifact that a YAML mapping refers to, as an image reference. If the artifact cannot
 /// be downloaded from a registry, the `Err` holds its name and the reason.

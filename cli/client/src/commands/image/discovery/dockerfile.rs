@@ -82,7 +82,7 @@ fn mention(image: String) -> Mention {
             .is_some_and(|rest| PLATFORM_ARGUMENTS.contains(&rest))
     };
     if image.contains('$') && names.any(is_of_platform) {
-        Mention::Skipped(image, "it depends on the platform of the build")
+        Mention::Skipped(image, "it depends on the build platform")
     } else {
         Mention::Image(image)
     }

@@ -62,7 +62,7 @@ impl ImageList {
                 if argument.parse::<ImageReference>().is_ok() {
                     list.skip(
                         format!("the image {argument}"),
-                        "the folder of that name is read; add a tag to mean the image",
+                        "a directory with that name exists and is read instead; add a tag to refer to the image",
                     );
                 }
             } else if is_file(path) {
@@ -74,7 +74,11 @@ impl ImageList {
 
         list.skipped.retain(|(text, _)| !list.images.contains(text));
         if list.images.is_empty() && list.unreadable.is_empty() && !arguments.is_empty() {
-            let reason = if list.skipped.is_empty() { "it names no image" } else { "all that it names is skipped" };
+            let reason = if list.skipped.is_empty() {
+                "it contains no image names"
+            } else {
+                "all the images in it were skipped"
+            };
             list.unreadable.push((arguments.join(" "), reason.to_owned()));
         }
         list
@@ -96,12 +100,12 @@ impl ImageList {
         for path in paths {
             if path.is_dir() && !path.ends_with(".git") {
                 if path.is_symlink() || IGNORED_FOLDERS.iter().any(|name| path.ends_with(name)) {
-                    self.skip(path.display().to_string(), "pass this folder itself to read it");
+                    self.skip(path.display().to_string(), "pass this directory explicitly to read it");
                 } else {
                     self.add_folder(&path);
                 }
             } else if path.is_file() && looks_like_list(&path) {
-                self.skip(path.display().to_string(), "pass this file itself if it is a list of images");
+                self.skip(path.display().to_string(), "pass this file explicitly if it is a list of images");
             } else if path.is_file() && (has_ending(&path, &["yaml", "yml", "json"]) || is_dockerfile(&path)) {
                 match text_file::open(&path) {
                     Ok(text) if has_ending(&path, &["json"]) && !text.contains("\"apiVersion\"") => {}
@@ -147,7 +151,7 @@ impl ImageList {
                         Ok(root) => mentions.extend(yaml::mentions(&root, path)),
                         Err(_) if document.contains("{{") => self.skip(name(), yaml::OF_CHART),
                         Err(error) => {
-                            self.unreadable.push((name(), format!("its document {number} is no valid YAML: {error}")))
+                            self.unreadable.push((name(), format!("document {number} is not valid YAML: {error}")))
                         }
                     }
                 }
@@ -406,7 +410,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let list = || ImageList::of(&[folder.path().display().to_string()]);
         std::fs::write(folder.path().join("service.yaml"), "kind: Service").unwrap();
-        assert_eq!(list().unreadable[0].1, "it names no image");
+        assert_eq!(list().unreadable[0].1, "it contains no image names");
 
         std::fs::create_dir(folder.path().join("web")).unwrap();
         std::fs::write(folder.path().join("web/Dockerfile"), "FROM a/web").unwrap();
@@ -419,7 +423,7 @@ mod tests {
             (
                 "image: a\n---\nb: [\n---\nimage: c\n",
                 &["library/a", "library/c"][..],
-                "file: its document 2 is no valid YAML",
+                "file: document 2 is not valid YAML",
             ),
             (
                 "services: {a: {image: 'nginx:${UNSET?}'}, b: {image: b/c}}",

@@ -20,7 +20,7 @@ pub(crate) fn read(mut source: impl Read) -> io::Result<String> {
     match bytes[..] {
         [0xff, 0xfe, ..] => Ok(utf16(u16::from_le_bytes)),
         [0xfe, 0xff, ..] => Ok(utf16(u16::from_be_bytes)),
-        _ if bytes.contains(&0) => Err(io::Error::other("it is no text")),
+        _ if bytes.contains(&0) => Err(io::Error::other("it is not a text file")),
         _ => Ok(String::from_utf8_lossy(&bytes).into_owned()),
     }
 }

@@ -117,7 +117,7 @@ impl Search {
             let is_built = service.get("build").is_some_and(|build| !build.is_empty());
             let extends_file = service.get("extends").and_then(|base| base.get("file")).is_some();
             if is_built {
-                self.skip(&format!("the service {name}"), "it is built; pass its Dockerfile");
+                self.skip(&format!("the service {name}"), "it is built from source; pass its Dockerfile");
             } else if let Some(image) = service.get("image") {
                 self.image(&image.text, &variables);
             } else if extends_file {
@@ -162,7 +162,10 @@ impl Search {
         match &artifact {
             Some(Ok(artifact)) => {
                 self.image(artifact, variables);
-                self.skip(&format!("the content of {artifact}"), "pass the output of `helm template` for its images");
+                self.skip(
+                    &format!("the content of {artifact}"),
+                    "pass the output of `helm template` to include its images",
+                );
             }
             Some(Err((text, reason))) => self.skip(text, reason),
             None => {}
@@ -203,7 +206,10 @@ impl Search {
                         && !last.contains(' ')
                         && last.parse::<ImageReference>().is_ok_and(|image| image.reference.is_some())
                     {
-                        self.skip(last, "it looks like an image in an argument or a setting; name it to download it");
+                        self.skip(
+                            last,
+                            "it looks like an image in an argument or a setting; pass it explicitly to download it",
+                        );
                     }
                 }
                 _ => {}

@@ -61,7 +61,7 @@ pub(super) fn documents(text: &str) -> Vec<(String, Result<Rc<Node>, String>)> {
     let parse = |document: String| {
         // libyaml's parser panics at a comma directly after a YAML tag (`!tag,`), so panics are caught.
         let root = catch_unwind(AssertUnwindSafe(|| reader.parse(&document)));
-        (document, root.unwrap_or_else(|_| Err("the parser has failed".to_owned())))
+        (document, root.unwrap_or_else(|_| Err("the parser failed".to_owned())))
     };
     split(text).into_iter().map(parse).collect()
 }
