@@ -41,7 +41,7 @@ async function story({ newPage, inspect, step }) {
     await page.getByRole("button", { name: "Sign out" }).waitFor();
   }
   async function addRule() {
-    await click("Add the rule");
+    await click("Save rule");
     await page.locator(".notice").waitFor();
   }
   const original = pulled("shop");
@@ -70,24 +70,24 @@ async function story({ newPage, inspect, step }) {
   await step("a refusal would not reach its mirror, so a rule replaces the image from a date", async () => {
     await page.goto(teamPage);
     await click(/^Make a rule for/);
-    await page.getByLabel(/^Refuse/).check();
-    await click("Show whom it would hit");
+    await page.getByLabel(/^Deny/).check();
+    await click("Preview impact");
     await text("pulls a refused image from its origin");
     await inspect(page, "rule-refuse");
     await page.getByLabel(/^Replace/).check();
-    await page.getByLabel("From when").fill(new Date(Date.now() + 3 * 86_400_000).toISOString().slice(0, 10));
-    await click("Show whom it would hit");
+    await page.getByLabel("Start date").fill(new Date(Date.now() + 3 * 86_400_000).toISOString().slice(0, 10));
+    await click("Preview impact");
     await text(/It would have replaced the image in \d+.pulls? by 1.account/);
     await inspect(page, "rule-replace");
     // A replacement that does not exist is questioned.
-    await page.getByLabel("Image to use instead").fill("dhi.io/python:3.31");
-    await click("Add the rule");
+    await page.getByLabel("Alternative image", { exact: true }).fill("dhi.io/python:3.31");
+    await click("Save rule");
     await text("The replacement dhi.io/python:3.31 does not exist.");
     await inspect(page, "rule-doubt");
-    await page.getByLabel("Image to use instead").fill("dhi.io/python:3.13");
+    await page.getByLabel("Alternative image", { exact: true }).fill("dhi.io/python:3.13");
     await addRule();
-    await text("only warns until its date");
-    await inspect(page, "registry-rules");
+    await page.locator("td .badge", { hasText: "Scheduled" }).waitFor();
+    await inspect(page, "policy-rules");
     assert.equal(pulled("shop"), original);
     await page.goto(teamPage);
     await headline(/The token “shop” has 1.image to replace by \d+ \w+/);
@@ -129,15 +129,15 @@ async function story({ newPage, inspect, step }) {
   });
 
   await step("a cooldown holds the new image until it is released", async () => {
-    await page.goto("/ui/registries/1");
-    await click("hold new images");
-    await page.getByLabel("Images").fill("**");
-    await page.getByLabel("Hold for").fill("3d");
-    await click("Show whom it would hit");
+    await page.goto("/ui/policy");
+    await click("Add a cooldown");
+    await page.getByLabel("Images", { exact: true }).fill("**");
+    await page.getByLabel("Delay", { exact: true }).fill("3d");
+    await click("Preview impact");
     await inspect(page, "rule-cooldown");
-    await click("Add the rule");
+    await click("Save rule");
     await text("It would roll 1 tag back to an earlier image at once, such as docker.io/library/python:3.13.");
-    await click("Add it anyway");
+    await click("Save anyway");
     await page.locator(".notice").waitFor();
     assert.equal(pulled("data"), original);
     await page.goto("/ui/images/library/python:3.13?registry=1");

@@ -57,3 +57,14 @@ async fn an_operator_moves_a_team_to_a_hardened_image_and_rolls_a_tag_back() {
     let story = repository("tests/e2e/browser/steering.js");
     println!("{}", sandbox.run(&format!("node '{}' {}", story.display(), if is_long() { "long" } else { "" })));
 }
+
+/// The steps are in `browser/checks.js`. It runs the commands that the page shows.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_operator_requires_a_check_and_releases_an_image_that_fails_it() {
+    let sandbox = Sandbox::new();
+    let _upstreams = public_registries::start(&sandbox).await;
+    let _roadstead = sandbox.serve(&format!("--anonymous-pull true --upstream-ca {CA_FILE}"));
+    sandbox.set("ROADSTEAD_SCREENSHOTS", std::env::var_os("ROADSTEAD_SCREENSHOTS").unwrap_or_default());
+    let story = repository("tests/e2e/browser/checks.js");
+    println!("{}", sandbox.run(&format!("node '{}' {}", story.display(), if is_long() { "long" } else { "" })));
+}

@@ -89,7 +89,7 @@ fn case(kind: HazardKind) -> Case {
             setup: &[&["rule", "create", "require ** passes signed"]],
             command: &["rule", "delete", "1"],
             file: "[[group]]\npath = 'default'\nrules = []",
-            page: "/ui/registries/1/rules/delete",
+            page: "/ui/policy/rule/delete",
             form: vec![("rule", "require ** passes signed"), ("confirmed", "yes")],
             message: "that the rules currently hold back",
         },

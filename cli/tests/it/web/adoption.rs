@@ -45,7 +45,7 @@ async fn a_pulled_image_with_a_counterpart_is_shown_and_a_rule_is_tried_on_it() 
     assert_eq!(csv.headers()[CONTENT_DISPOSITION], "attachment; filename=\"adoption.csv\"");
     assert!(csv.text().await.unwrap().contains("library/demo,1,2,demo,1-debian13"));
 
-    let trial = format!("/ui/registries/1/rules?effect=deny&image={}", world.full_name("library/demo"));
+    let trial = format!("/ui/policy/rule?effect=deny&image={}", world.full_name("library/demo"));
     let reader = Visitor::with_role(&world, &roadstead, "reader").await;
     for (visitor, may_add) in [(&admin, true), (&reader, false)] {
         let html = visitor.open(&trial).await.html.replace('\u{a0}', " ");
@@ -54,6 +54,6 @@ async fn a_pulled_image_with_a_counterpart_is_shown_and_a_rule_is_tried_on_it() 
                 && html.contains("pulls a refused image from its origin"),
             "{html}"
         );
-        assert_eq!(html.contains("Add the rule"), may_add);
+        assert_eq!(html.contains("Save rule"), may_add);
     }
 }

@@ -104,5 +104,5 @@ async fn denying_an_image_leads_to_a_rule_of_the_group() {
     let html = maintainer.open(PAGE).await.html;
     let (before, _) = html.split_once("\">Deny this image").unwrap();
     let (_, address) = before.rsplit_once('"').unwrap();
-    assert!(address.starts_with("/ui/registries/1/rules?effect=deny") && address.ends_with("demo"), "{address}");
+    assert!(address.starts_with("/ui/policy/rule?effect=deny") && address.ends_with("demo&#38;in=1"), "{address}");
 }

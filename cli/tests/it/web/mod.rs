@@ -6,6 +6,7 @@ mod diagnosis;
 mod documentation;
 mod images;
 mod issuer;
+mod policy;
 mod protection;
 mod registries;
 mod rules;

@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 use super::{Page, Visitor};
 use crate::world::{ServerFixture, TAG};
 
-const PAGES: [&str; 12] = [
+const PAGES: [&str; 17] = [
     "/ui/",
     "/ui/registries/1",
     "/ui/registries/1/add",
@@ -16,6 +16,11 @@ const PAGES: [&str; 12] = [
     "/ui/upstreams",
     "/ui/upstreams/1",
     "/ui/images",
+    "/ui/policy",
+    "/ui/policy/held",
+    "/ui/policy/checks",
+    "/ui/policy/recalls",
+    "/ui/policy/rule",
     "/ui/adoption",
     "/ui/cluster",
     "/ui/audit",
@@ -67,6 +72,9 @@ async fn a_reader_cannot_send_the_forms_that_its_pages_lack() {
         ("/ui/upstreams/1/filters", &[("filter", "deny **"), ("confirmed", "yes")]),
         ("/ui/registries/1/move", &[("link", "1"), ("position", "1")]),
         ("/ui/registries/1/warm-up", &[("images", "demo:1")]),
+        ("/ui/policy/rule/delete", &[("rule", "deny **"), ("confirmed", "yes")]),
+        ("/ui/policy/recalls/undo", &[("digest", "sha256:0"), ("confirmed", "yes")]),
+        ("/ui/policy/checks/void", &[("worker", "signer"), ("confirmed", "yes")]),
         ("/ui/registries/new", &[("name", "mine")]),
     ] {
         assert_eq!(reader.send(target, fields).await.status, 403, "{target}");

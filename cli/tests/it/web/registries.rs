@@ -19,9 +19,9 @@ async fn an_upstream_whose_test_fails_is_added_only_on_request() {
     };
 
     assert_eq!(add("save").await.headline(), "“down” cannot be reached with these settings.");
-    assert_eq!(admin.open("/ui/registries/1").await.headline(), "“default” asks 1 upstream.");
+    assert_eq!(admin.open("/ui/registries/1").await.headline(), "default 1 upstream");
     assert_eq!(add("force").await.location, "/ui/registries/1");
-    assert_eq!(admin.open("/ui/registries/1").await.headline(), "“default” asks 2 upstreams. One fails.");
+    assert_eq!(admin.open("/ui/registries/1").await.headline(), "default 1 upstream failing");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -5,10 +5,10 @@ use roadstead_synthetic::image::Image;
 use super::{Page, Visitor};
 use crate::world::{ServerFixture, TAG};
 
-const FORM: &str = "/ui/registries/1/rules";
-const LIST: &str = "/ui/registries/1#rules";
+const FORM: &str = "/ui/policy/rule";
+const LIST: &str = "/ui/policy";
 
-/// The texts of the rules on the page of the registry.
+/// The texts of the rules on the Policy page.
 async fn listed(visitor: &Visitor) -> Vec<String> {
     let html = visitor.open(LIST).await.html;
     html.split("name=\"rule\" value=\"").skip(1).map(|rest| rest.split_once('"').unwrap().0.to_owned()).collect()
@@ -17,10 +17,10 @@ async fn listed(visitor: &Visitor) -> Vec<String> {
 /// Follows the link `label` of the first rule, and adds the rule that it fills in, with `changes`.
 async fn edit(visitor: &Visitor, label: &str, changes: &[(&str, &str)]) -> Page {
     let html = visitor.open(LIST).await.html;
-    let (before, _) = html.split_once(&format!("\" aria-label=\"{label} …")).expect(&html);
+    let (before, _) = html.split_once(&format!("\" aria-label=\"{label}: ")).expect(&html);
     let link = before.rsplit_once('"').unwrap().1.replace("&#38;", "&");
     let form = visitor.open(&link).await;
-    assert_eq!(form.headline(), "Edit the rule.");
+    assert_eq!(form.headline(), "Edit rule");
     assert!(form.html.contains("type=\"hidden\" name=\"edited\""), "{}", form.html);
 
     let filled: Vec<_> = url::form_urlencoded::parse(link.split_once('?').unwrap().1.as_bytes()).collect();
@@ -42,7 +42,7 @@ async fn a_rule_is_added_in_one_step_or_the_form_says_why_not() {
     for add in ["new", "deny ghcr.io/**"] {
         let html = deny("quay.io/**", add).await.html;
         assert!(html.contains("No upstream serves the host of quay.io/**"), "{html}");
-        assert!(html.contains("value=\"deny quay.io/**\">Add it anyway"), "{html}");
+        assert!(html.contains("value=\"deny quay.io/**\">Save anyway"), "{html}");
     }
     assert_eq!(listed(&admin).await, [""; 0]);
 
@@ -83,7 +83,30 @@ async fn the_form_names_the_rule_that_a_new_one_displaces() {
     assert_eq!(send("allow", "new").await.location, LIST);
 
     let tried = send("deny", "").await.html;
-    assert!(tried.contains(&format!("It takes the place of “allow {name}”.")), "{tried}");
+    assert!(tried.contains(&format!("This replaces the existing rule “allow {name}”.")), "{tried}");
     assert_eq!(send("deny", "new").await.location, LIST);
     assert_eq!(listed(&admin).await, [format!("deny {name}")]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn named_teams_and_dates_are_picked_and_survive_an_edit() {
+    let world = ServerFixture::new().await;
+    let roadstead = world.start();
+    let admin = Visitor::admin(&world, &roadstead).await;
+    let teams = world.client.patch(format!("{}/api/v1/groups/1/teams", roadstead.url));
+    let teams = teams.header("content-type", "application/json").body(r#"{"teams":{"shop":["acme/shop"]}}"#);
+    assert_eq!(teams.bearer_auth(world.admin_token()).send().await.unwrap().status(), 200);
+
+    let form =
+        admin.open(&format!("{FORM}?teams=shop,anonymous&from=2099-01-15&until=2099-02-01T08:00:00Z")).await.html;
+    assert!(form.contains("name=\"team\" value=\"shop\" checked") && form.contains("value=\"anonymous\""), "{form}");
+    assert!(form.contains("type=\"date\" id=\"field-from\""), "{form}");
+    assert!(form.contains("type=\"text\" id=\"field-until\""), "a date picker would drop the time: {form}");
+
+    let picked =
+        [("effect", "warn"), ("image", "library/demo"), ("team", "shop"), ("teams", "anonymous"), ("add", "new")];
+    assert_eq!(admin.send(FORM, &picked).await.location, LIST);
+    assert_eq!(edit(&admin, "Edit", &[]).await.location, LIST);
+    let rules = listed(&admin).await;
+    assert!(rules.len() == 1 && rules[0].contains("shop") && rules[0].contains("anonymous"), "{rules:?}");
 }

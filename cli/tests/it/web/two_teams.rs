@@ -239,7 +239,7 @@ async fn a_failed_warm_up_is_shown_by_the_overview_the_registry_and_the_command(
     site.run("warm-up update library/demo:1 library/dmeo:1 --registry 2 --every 24h");
     until_it_shows(&reader, "/ui/", "The warm-up of “default” could not download 1 image.").await;
     let registry = reader.open("/ui/registries/2").await;
-    assert_eq!(registry.headline(), "“default” asks 1 upstream. Its warm-up failed for 1 image.");
+    assert_eq!(registry.headline(), "default Warm-up failed");
     assert!(registry.html.contains("<b>dmeo</b>:1"), "{}", registry.html);
     assert!(site.run("warm-up show --registry 2").contains("1 of them failed:\n  library/dmeo:1: "));
 }

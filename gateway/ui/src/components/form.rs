@@ -45,6 +45,12 @@ impl Form {
         self.field(Control::Input("number"), name, label)
     }
 
+    /// A date picker. A value with a time of day gets a text field instead, because a picker would discard it.
+    pub fn date<'a>(&'a self, name: &'a str, label: &'a str) -> Field<'a> {
+        let has_time = self.values.text(name).len() > "2027-01-15".len();
+        self.field(Control::Input(if has_time { "text" } else { "date" }), name, label)
+    }
+
     /// A field for a user name or password. It is masked if `name` is `password`. It is a `<textarea>`, because an
     /// `<input>` would remove the line breaks from a pasted key.
     pub fn credential<'a>(&'a self, name: &'a str, label: &'a str) -> Field<'a> {

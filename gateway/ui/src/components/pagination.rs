@@ -57,6 +57,18 @@ impl Pager {
         Self { range: 0..rows, position: String::new(), links: vec![(label, link(path, query, name, 1))] }
     }
 
+    /// The links for page `number` of a list whose length is unknown, and of which only that page has been read.
+    pub fn uncounted(path: &str, query: &Fields, name: &str, number: usize, has_next: bool) -> Self {
+        let mut links = Vec::new();
+        if number > 1 {
+            links.push(("Previous".to_owned(), link(path, query, name, number - 1)));
+        }
+        if has_next {
+            links.push(("Next".to_owned(), link(path, query, name, number + 1)));
+        }
+        Self { range: 0..Self::ROWS, position: format!("Page {number}"), links }
+    }
+
     pub fn range(&self) -> Range<usize> {
         self.range.clone()
     }

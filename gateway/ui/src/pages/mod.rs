@@ -7,6 +7,7 @@ mod cluster;
 mod help;
 mod images;
 mod overview;
+mod policy;
 mod registries;
 mod rule_form;
 mod search;
@@ -20,6 +21,7 @@ use axum::Router;
 pub fn routes() -> Router {
     Router::new()
         .merge(overview::routes())
+        .merge(policy::routes())
         .merge(registries::routes())
         .merge(rule_form::routes())
         .merge(upstreams::routes())

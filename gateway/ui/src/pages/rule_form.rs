@@ -1,53 +1,55 @@
-//! The form that adds or edits a rule of a group. It can show which past pulls the rule would have affected, and asks
+//! The form that adds or edits a rule of a group. It previews which past pulls the rule would have affected, and asks
 //! again before it adds a doubtful rule.
 
 use askama::Template;
 use axum::Router;
-use axum::extract::Path;
 use axum::routing::{get, post};
 use roadstead_api::{
     Effect, FullRegistry, GroupName, MIRROR_FALLBACK_WARNING, Rule, RuleChange, RuleTrial, RuleTrialQuery, v1,
 };
 use roadstead_proto::configuration::rule::{self as domain, RuleFields};
-
 use roadstead_proto::image::name::split_tag;
 
+use super::policy::scope::{CHECKS, RULE_FORM, RULES, Scope, Tab};
 use crate::components::{Form, ImageName, Question, Sign, State, accepted_hazards};
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
 use crate::format;
 use crate::visit::Visit;
 
+/// The path of the form that deletes a rule. Like all policy pages, it takes the group from its query: see [`Scope`].
+pub const DELETE: &str = "/ui/policy/rule/delete";
+
 const TRIAL_DAYS: u64 = 28;
 /// Maximum number of rows in the table of past pulls that the rule would have affected.
 const ROWS: usize = 10;
 const EFFECTS: &[(&str, &str)] = &[
-    ("warn", "Warn – the pull succeeds with a warning, which not every client prints"),
-    ("replace", "Replace – pulls of the tag get the other image"),
-    ("deny", "Refuse – the pull fails"),
-    ("allow", "Allow – an exception to these three"),
+    ("warn", "Warn – pulls succeed with a warning, though some clients do not show it"),
+    ("replace", "Replace – pulls get the alternative image instead"),
+    ("deny", "Deny – pulls fail"),
+    ("allow", "Allow – makes an exception to a broader rule that warns, replaces or denies"),
 ];
 
 pub fn routes() -> Router {
-    Router::new()
-        .route("/ui/registries/{id}/rules", get(show).post(add))
-        .route("/ui/registries/{id}/rules/delete", post(delete))
+    Router::new().route(RULE_FORM, get(show).post(add)).route(DELETE, post(delete))
 }
 
-/// The URL of the form, prefilled with `values`. The value `effect` decides which fields the form has.
+/// The URL of the form for the group of `registry`, prefilled with `values`. The value `effect` decides which fields the
+/// form has.
 pub fn address(registry: u64, values: &Fields) -> String {
-    values.link(&format!("/ui/registries/{registry}/rules"))
+    values.clone().with("in", registry).link(RULE_FORM)
 }
 
 /// The URL of the form that edits `rule`, and gives it the effect `effect`.
-pub fn edit_address(registry: u64, rule: &Rule, effect: Effect) -> String {
+pub fn edit_address(scope: &Scope, rule: &Rule, effect: Effect) -> String {
     let image = match &rule.tag {
         Some(tag) => format!("{}:{tag}", rule.image),
         None => rule.image.clone(),
     };
     let mut values = Fields::of("effect", effect).with("image", image).with("edited", rule);
 
-    let (teams, strict) = (rule.teams.as_ref().map(|teams| teams.join(", ")), rule.strict.map(|_| "on".to_owned()));
+    let (teams, strict) =
+        (rule.teams.as_ref().map(|teams| teams.join(", ")), rule.strict.map(|strict| strict.to_string()));
     let Rule { instead, reason, registry: only, from, until, digest, delay, check, .. } = rule;
     let texts = [instead, reason, only, from, until, digest, delay, check, &teams, &strict];
     let names = ["instead", "reason", "registry", "from", "until", "digest", "delay", "check", "teams", "strict"];
@@ -57,20 +59,33 @@ pub fn edit_address(registry: u64, rule: &Rule, effect: Effect) -> String {
         }
     }
 
-    address(registry, &values)
+    scope.link_with(RULE_FORM, values)
 }
 
 #[derive(Template)]
-#[template(path = "registries/rule.html")]
+#[template(path = "policy/rule.html")]
 struct RulePage<'a> {
     visit: &'a Visit,
-    registry: &'a FullRegistry,
+    scope: &'a Scope,
     effect: &'a str,
     form: Form,
-    /// The values and labels of the choice of a registry.
+    /// The options of the field `registry`: each value with its label.
     registries: Vec<(String, String)>,
+    teams: Vec<TeamChoice>,
     trial: Option<RuleTrial>,
     notes: Vec<State>,
+}
+
+/// The checkbox for one of the group's named teams.
+struct TeamChoice {
+    name: String,
+    is_chosen: bool,
+}
+
+/// The teams of a form: the ticked checkboxes `team`, and the patterns in the text field `teams`.
+fn chosen_teams(values: &Fields) -> Vec<&str> {
+    let all = values.all("team").chain(values.text("teams").split(','));
+    all.map(str::trim).filter(|team| !team.is_empty()).collect()
 }
 
 fn parse(values: &Fields) -> Result<domain::Rule> {
@@ -79,7 +94,7 @@ fn parse(values: &Fields) -> Result<domain::Rule> {
     let tag = tag.unwrap_or_default();
     let names = ["instead", "reason", "registry", "from", "until", "digest", "delay"];
     let [instead, reason, registry, from, until, digest, delay] = names.map(|name| values.text(name));
-    let teams = values.text("teams").split(',').filter(|team| !team.trim().is_empty()).collect();
+    let teams = chosen_teams(values);
 
     let fields = RuleFields {
         image,
@@ -104,17 +119,17 @@ fn field_error(field: Option<&str>, reason: &str) -> PageError {
     PageError::field(field, reason)
 }
 
-async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
-    let registry = visit.registry(id).await?;
-    let tried = if visit.query.has("image") { Some(try_rule(&visit, &registry, &visit.query).await) } else { None };
-    render_form(&visit, &registry, &visit.query, tried).await
+async fn show(visit: Visit) -> Result {
+    let scope = Scope::of(&visit).await?;
+    let tried = if visit.query.has("image") { Some(try_rule(&visit, &scope, &visit.query).await) } else { None };
+    render_form(&visit, &scope, &visit.query, tried).await
 }
 
-/// Tries the rule of a form, and returns it with full names.
-async fn try_rule(visit: &Visit, registry: &FullRegistry, values: &Fields) -> Result<(domain::Rule, RuleTrial)> {
+/// Previews the rule of a form, and returns it with full names.
+async fn try_rule(visit: &Visit, scope: &Scope, values: &Fields) -> Result<(domain::Rule, RuleTrial)> {
     let rule = parse(values)?;
     let query = RuleTrialQuery { rule: rule.to_string(), days: Some(TRIAL_DAYS) };
-    let trial = visit.api.call(v1::TRY_GROUP_RULE.id(group(registry)).fields(&query)).await;
+    let trial = visit.api.call(v1::TRY_GROUP_RULE.id(scope.id()).fields(&query)).await;
     // The API validates the new rule as the first of the group's rules.
     let trial = trial.map_err(|error| match error.invalid_rule() {
         Some(invalid) if invalid.number == 1 => field_error(invalid.field.as_deref(), &invalid.reason),
@@ -123,24 +138,20 @@ async fn try_rule(visit: &Visit, registry: &FullRegistry, values: &Fields) -> Re
     Ok((trial.completed(rule), trial))
 }
 
-fn group(registry: &FullRegistry) -> GroupName {
-    GroupName::Id(registry.common.group_id)
-}
-
-/// The rules and pins of the registry's group that hold in the registry.
+/// The rules and pins of the registry's group that apply in the registry.
 pub async fn rules_in(visit: &Visit, registry: &FullRegistry) -> Result<Vec<Rule>> {
-    let mut rules = visit.api.call(v1::LIST_GROUP_RULES.id(group(registry))).await?;
+    let mut rules = visit.api.call(v1::LIST_GROUP_RULES.id(GroupName::Id(registry.common.group_id))).await?;
     rules.retain(|rule| rule.registry.as_ref().is_none_or(|only| *only == registry.common.name));
     Ok(rules)
 }
 
 async fn render_form(
     visit: &Visit,
-    registry: &FullRegistry,
+    scope: &Scope,
     values: &Fields,
     tried: Option<Result<(domain::Rule, RuleTrial)>>,
 ) -> Result {
-    let (form, tried) = match tried.transpose() {
+    let (mut form, tried) = match tried.transpose() {
         Ok(tried) => (Form::new(values.clone()), tried),
         Err(error) => (Form::refused(values, error)?, None),
     };
@@ -148,75 +159,87 @@ async fn render_form(
     let mut notes = Vec::new();
     if let Some((rule, trial)) = &tried {
         notes.extend(trial.warnings().into_iter().map(|warning| State::new(Sign::Bad, warning)));
-        let rules = visit.api.call(v1::LIST_GROUP_RULES.id(group(registry))).await?;
+        let rules = visit.api.call(v1::LIST_GROUP_RULES.id(scope.id())).await?;
         if let Some(former) = Rule::displaced(&rules, rule).map(Rule::to_string)
             && former != values.text("edited")
         {
-            notes.push(State::new(Sign::Warn, format!("It takes the place of “{}”.", short(&former))));
+            notes.push(State::new(Sign::Warn, format!("This replaces the existing rule “{}”.", short(&former))));
         }
         if rule.may_refuse() {
             notes.push(State::new(Sign::Warn, MIRROR_FALLBACK_WARNING));
         }
     }
 
-    let all = visit.registries().await?.into_iter().filter(|other| other.common.group_id == registry.common.group_id);
+    let named = visit.api.call(v1::LIST_TEAMS.id(scope.id())).await?.teams;
+    let mut chosen = chosen_teams(values);
+    let teams: Vec<_> = named
+        .keys()
+        .map(|name| TeamChoice { name: name.clone(), is_chosen: chosen.contains(&name.as_str()) })
+        .collect();
+    // The text field keeps only the teams that have no checkbox.
+    chosen.retain(|team| !named.contains_key(*team));
+    form.values = values.clone().with("teams", chosen.join(", "));
+
+    let all = visit.registries().await?.into_iter().filter(|other| other.common.group_id == scope.group.id);
     let narrowed = all.map(|other| (other.common.name.clone(), format!("Only “{}”", other.common.name)));
-    let registries = [(String::new(), "All registries of the group".to_owned())].into_iter().chain(narrowed).collect();
+    let registries = [(String::new(), "All registries".to_owned())].into_iter().chain(narrowed).collect();
 
     let (effect, trial) = (values.text("effect"), tried.map(|(_, trial)| trial));
-    visit.page("Rule", &RulePage { visit, registry, effect, form, registries, trial, notes })
+    let page = RulePage { visit, scope, effect, form, registries, teams, trial, notes };
+    visit.page(page.title(), &page)
 }
 
-/// Adds the rule, unless the visitor only wants a trial, or has not seen the warnings about this very rule.
-async fn add(visit: Visit, Path(id): Path<u64>) -> Result {
-    let (registry, form) = (visit.registry(id).await?, &visit.form);
-    let (rule, trial) = match try_rule(&visit, &registry, form).await {
+/// Adds the rule, unless the visitor only wants a preview, or has not seen the warnings about this very rule.
+async fn add(visit: Visit) -> Result {
+    let (scope, form) = (Scope::of(&visit).await?, &visit.form);
+    let (rule, trial) = match try_rule(&visit, &scope, form).await {
         Ok((rule, trial)) if form.has("add") && (trial.warnings().is_empty() || form.text("add") == trial.rule) => {
             (rule, trial)
         }
-        tried => return render_form(&visit, &registry, form, Some(tried)).await,
+        tried => return render_form(&visit, &scope, form, Some(tried)).await,
     };
 
     let remove = Vec::from_iter(form.optional("edited"));
-    let rules = visit.api.call(v1::LIST_GROUP_RULES.id(group(&registry))).await?;
-    let former = Rule::displaced(&rules, &rule).map(|former| format!(" in place of “{}”", short(&former.to_string())));
-    let added = format!("The rule “{}” was added{}.", short(&rule.to_string()), former.unwrap_or_default());
+    let rules = visit.api.call(v1::LIST_GROUP_RULES.id(scope.id())).await?;
+    let former = Rule::displaced(&rules, &rule).map(Rule::to_string).filter(|former| !remove.contains(former));
+    let former = former.map(|former| format!(" It replaces “{}”.", short(&former))).unwrap_or_default();
+    let saved = format!("Saved the rule “{}”.{former}", short(&rule.to_string()));
+
+    // A new check needs a worker next, and the Checks tab explains how to start one.
+    let is_new_check = remove.is_empty() && rule.check.as_ref().is_some_and(|check| !check.is_nothing());
+    let next = if is_new_check { scope.link(CHECKS) } else { return_address(&visit, &scope, form) };
 
     let change = RuleChange { add: vec![Rule::from(&rule)], remove, ..RuleChange::default() };
     let api = visit.api.transport.accepting(&accepted_hazards(form).and(&trial.hazards));
-    match api.call(v1::CHANGE_GROUP_RULES.id(group(&registry)).fields(&change)).await {
-        Ok(_) => visit.done(&return_address(&visit, id), added),
-        Err(error) => render_form(&visit, &registry, form, Some(Err(error))).await,
+    match api.call(v1::CHANGE_GROUP_RULES.id(scope.id()).fields(&change)).await {
+        Ok(_) => visit.done(&next, saved),
+        Err(error) => render_form(&visit, &scope, form, Some(Err(error))).await,
     }
 }
 
-async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
-    let registry = visit.changeable_registry(id).await?;
+async fn delete(visit: Visit) -> Result {
+    let scope = Scope::of(&visit).await?;
+    visit.check_may_change(scope.group.id)?;
+
     let rule = visit.form.text("rule");
+    let back = return_address(&visit, &scope, &visit.form);
     let question = Question::new(
         format!("Delete the rule “{}”?", short(rule)),
-        "From the next pull on, the other rules decide about these images.",
-        return_address(&visit, id),
-    );
+        "The rule stops applying immediately. Any other rules that match these images still apply.",
+        &back,
+    )
+    .cancel_label("Cancel");
 
     let change = RuleChange { remove: vec![rule.to_owned()], ..RuleChange::default() };
-    let request = v1::CHANGE_GROUP_RULES.id(group(&registry)).fields(&change);
-    visit
-        .ask_and_call(
-            question,
-            request,
-            &return_address(&visit, id),
-            &format!("The rule “{}” was deleted.", short(rule)),
-        )
-        .await
+    let request = v1::CHANGE_GROUP_RULES.id(scope.id()).fields(&change);
+    visit.ask_and_call(question, request, &back, &format!("Deleted the rule “{}”.", short(rule))).await
 }
 
-/// The URL to redirect to after a change of the rules: the image page that the form was opened from, or else the
-/// registry's page.
-fn return_address(visit: &Visit, id: u64) -> String {
-    match visit.form.optional("page") {
-        Some(image) => ImageName::address(&image, Some(id)),
-        None => format!("/ui/registries/{id}#rules"),
+/// Where the form returns to: the image page that it was opened from, or else the list of rules.
+fn return_address(visit: &Visit, scope: &Scope, values: &Fields) -> String {
+    match values.optional("page") {
+        Some(image) => ImageName::address(&image, visit.query.parsed("in")),
+        None => scope.link(RULES),
     }
 }
 
@@ -227,31 +250,72 @@ pub fn short(rule: &str) -> String {
 }
 
 impl RulePage<'_> {
-    fn headline(&self) -> (String, &'static str) {
-        if !self.may_add() {
-            return ("Try a rule.".to_owned(), "A trial changes nothing.");
+    fn is_edit(&self) -> bool {
+        self.form.values.has("edited")
+    }
+
+    fn title(&self) -> &'static str {
+        match self.effect {
+            _ if !self.scope.may_change => "Rule preview",
+            "pin" if self.is_edit() => "Edit pin",
+            _ if self.is_edit() => "Edit rule",
+            "pin" => "New pin",
+            "cooldown" => "New cooldown",
+            "require" => "New required check",
+            _ => "New rule",
+        }
+    }
+
+    fn introduction(&self) -> &'static str {
+        match self.effect {
+            "pin" => {
+                "A pinned tag serves the same digest in all of the group’s registries, even if its upstream moves it."
+            }
+            "cooldown" => {
+                "A cooldown delays updates: a tag keeps serving its previous image until the new one is old enough."
+            }
+            "require" => {
+                "A tag serves the newest image that has passed the check. After you save the rule, the next page shows \
+                 how to start a worker that runs the check."
+            }
+            _ => {
+                "Warn about an image, replace it with another one, or deny it. Nothing changes until you save the rule."
+            }
+        }
+    }
+
+    /// The links that switch between the kinds of rules. Empty if the form was opened for a particular rule or image.
+    fn kinds(&self) -> Vec<Tab> {
+        if self.is_edit() || self.form.values.has("page") {
+            return Vec::new();
         }
 
-        let image = self.form.values.text("image");
-        let digest = format::short_id(self.form.values.text("digest"));
-        match self.effect {
-            "pin" => (
-                format!("Pin {image} to {digest}."),
-                "Within seconds, pulls of the tag get this digest in all registries of the group. Running pulls finish.",
-            ),
-            "cooldown" => (
-                "Hold new images.".to_owned(),
-                "A tag answers with the newest digest that Roadstead has known for that long, so no pull fails.",
-            ),
-            "require" => (
-                "Require a check.".to_owned(),
-                "A tag answers with the newest digest that has passed. A worker must run the check: see “roadstead check run”.",
-            ),
-            _ if self.form.values.has("edited") => {
-                ("Edit the rule.".to_owned(), "Nothing changes until you add the rule.")
-            }
-            _ => ("Make a rule.".to_owned(), "Nothing changes until you add the rule."),
-        }
+        let current = if ["cooldown", "require", "pin"].contains(&self.effect) { self.effect } else { "warn" };
+        let kinds = [
+            ("warn", "Warn, replace or deny"),
+            ("cooldown", "Cooldown"),
+            ("require", "Required check"),
+            ("pin", "Pin"),
+        ];
+        let tab = |(effect, label): (&str, &'static str)| {
+            let link =
+                if effect == "require" { self.scope.require_check(self.visit) } else { self.scope.new_rule(effect) };
+            Tab { label, link, is_current: effect == current }
+        };
+        kinds.into_iter().map(tab).collect()
+    }
+
+    /// The URL that the form is sent to. It keeps the group, and the registry of the image page to return to.
+    fn action(&self) -> String {
+        self.scope.link_with(RULE_FORM, Fields::of("in", self.visit.query.text("in")))
+    }
+
+    fn list_link(&self) -> String {
+        self.scope.link(RULES)
+    }
+
+    fn cancel_link(&self) -> String {
+        return_address(self.visit, self.scope, &self.form.values)
     }
 
     fn summary(&self, trial: &RuleTrial) -> String {
@@ -260,14 +324,9 @@ impl RulePage<'_> {
 
     fn hidden(&self) -> impl Iterator<Item = (&str, &str)> {
         let fixed: &[&str] = match self.effect {
-            "pin" => &["effect", "image", "digest", "page", "edited"],
-            "cooldown" | "require" => &["effect", "edited"],
-            _ => &["edited"],
+            "pin" | "cooldown" | "require" => &["effect", "page", "edited"],
+            _ => &["page", "edited"],
         };
         self.form.values.iter().filter(|(name, _)| fixed.contains(name))
-    }
-
-    fn may_add(&self) -> bool {
-        self.visit.may_change(self.registry.common.group_id)
     }
 }

@@ -174,7 +174,7 @@ impl<'a> WhyPage<'a> {
                 Some(("Test the connection", format!("/ui/upstreams/{id}")))
             }
             (Cause::Rule, Some(id)) => Some(("See the filters", format!("/ui/upstreams/{id}#filters"))),
-            (Cause::Rule, None) => registry.map(|id| ("See the rules", format!("/ui/registries/{id}#rules"))),
+            (Cause::Rule, None) => registry.map(|id| ("See the rules", format!("/ui/policy?in={id}"))),
             (Cause::SignIn, _) if self.visit.is_admin() => Some(("Create a token", "/ui/settings/tokens".to_owned())),
             (Cause::Storage | Cause::Gateway, _) if self.visit.is_admin() => {
                 Some(("See the cluster", "/ui/cluster".to_owned()))

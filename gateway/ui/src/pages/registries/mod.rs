@@ -11,8 +11,8 @@ use axum::extract::Path;
 use axum::response::{IntoResponse as _, Redirect};
 use axum::routing::{get, post};
 use roadstead_api::{
-    Effect, FullRegistry, GroupName, GroupQuery, LinkPosition, RegistryUpstream, Rule, SavingsQuery, ScheduledWarmUp,
-    TrafficFilter, v1, v4,
+    FullRegistry, GroupName, GroupQuery, LinkPosition, RegistryUpstream, SavingsQuery, ScheduledWarmUp, TrafficFilter,
+    v1, v4,
 };
 use roadstead_proto::time::DAY;
 
@@ -21,7 +21,7 @@ pub(super) use self::clients::example_advice;
 use super::rule_form;
 use super::upstream_health::UpstreamHealth;
 use super::upstreams::RuleText;
-use crate::components::{ImageName, Prose, Sign};
+use crate::components::{Badge, ImageName, Prose, Sign};
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
 use crate::format::{self, counted};
@@ -62,10 +62,12 @@ struct RegistryPage<'a> {
     registry: &'a FullRegistry,
     all: &'a [FullRegistry],
     may_change: bool,
-    headline: String,
+    status: Badge,
     remark: String,
     order: Vec<RankedUpstream>,
-    rules: Vec<RuleRow>,
+    /// The number of the group's rules and pins that apply in this registry.
+    rule_count: u64,
+    filters: Vec<FilterRow>,
     warm_up: Option<ScheduledWarmUp>,
     clients: Clients,
 }
@@ -98,11 +100,11 @@ impl RankedUpstream {
     }
 }
 
-struct RuleRow {
-    rule: Rule,
-    /// The ID and the name of the upstream that the rule belongs to. `None` for a rule of the group.
-    upstream: Option<(u64, String)>,
-    state: &'static str,
+/// A filter of one of the registry's upstreams.
+struct FilterRow {
+    text: RuleText,
+    upstream_id: u64,
+    upstream_name: String,
     refused: u64,
 }
 
@@ -116,13 +118,13 @@ async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
 
     let mut remark = registry.common.description.as_deref().map(format::sentence).into_iter().collect::<Vec<_>>();
     if pulls > 0 {
-        remark.push(format!("{} in 30 days.", counted(pulls, "pull")));
+        remark.push(format!("{} in the last 30 days.", counted(pulls, "pull")));
     }
-    let access = if registry.needs_token { "Pulls need a token." } else { "Pulls need no token." };
+    let access = if registry.needs_token { "Pulls require a token." } else { "Anonymous pulls are allowed." };
     remark.push(access.to_owned());
 
-    let group_rules = rule_form::rules_in(&visit, registry).await?;
-    let rules = rule_rows(&visit, registry, group_rules, &order).await;
+    let rule_count = rule_form::rules_in(&visit, registry).await?.len() as u64;
+    let filters = filter_rows(&visit, registry, &order).await;
     let warm_up = warm_up::scheduled(&visit, id).await?;
 
     let page = RegistryPage {
@@ -130,9 +132,10 @@ async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
         registry,
         all: &all,
         may_change: visit.may_change(registry.common.group_id),
-        headline: headline(registry, &order),
+        status: status(registry, &order),
         remark: remark.join(" "),
-        rules,
+        rule_count,
+        filters,
         order,
         warm_up,
         clients: Clients::of(&visit, registry),
@@ -157,27 +160,21 @@ async fn ranked_upstreams(visit: &Visit, registry: &FullRegistry) -> Result<Vec<
     Ok(order)
 }
 
-fn headline(registry: &FullRegistry, order: &[RankedUpstream]) -> String {
-    let name = &registry.common.name;
+fn status(registry: &FullRegistry, order: &[RankedUpstream]) -> Badge {
+    let failing = order.iter().filter(|place| place.health.state.sign == Sign::Bad).count() as u64;
     if order.is_empty() {
-        return format!("“{name}” has no upstream yet.");
-    }
-
-    let failing: Vec<_> = order.iter().filter(|place| place.health.state.sign == Sign::Bad).collect();
-    let asks = format!("“{name}” asks {}.", counted(order.len() as u64, "upstream"));
-    match failing[..] {
-        [] if registry.warm_up_failures > 0 => {
-            format!("{asks} Its warm-up failed for {}.", counted(registry.warm_up_failures, "image"))
-        }
-        [] => asks,
-        [place] => format!("{asks} One {}.", place.health.state.text),
-        _ => format!("{asks} {} of them fail.", failing.len()),
+        Badge::new(Sign::Warn, "No upstreams")
+    } else if failing > 0 {
+        Badge::new(Sign::Bad, format!("{} failing", counted(failing, "upstream")))
+    } else if registry.warm_up_failures > 0 {
+        Badge::new(Sign::Warn, "Warm-up failed")
+    } else {
+        Badge::new(Sign::Dot, counted(order.len() as u64, "upstream"))
     }
 }
 
-async fn rule_rows(visit: &Visit, registry: &FullRegistry, rules: Vec<Rule>, order: &[RankedUpstream]) -> Vec<RuleRow> {
-    let upstreams = || order.iter().map(|place| &place.health.upstream);
-    if rules.is_empty() && upstreams().all(|upstream| upstream.filters.is_empty()) {
+async fn filter_rows(visit: &Visit, registry: &FullRegistry, order: &[RankedUpstream]) -> Vec<FilterRow> {
+    if order.iter().all(|place| place.health.upstream.filters.is_empty()) {
         return Vec::new();
     }
 
@@ -186,32 +183,20 @@ async fn rule_rows(visit: &Visit, registry: &FullRegistry, rules: Vec<Rule>, ord
     let refusals =
         visit.api.call(v1::SHOW_REFUSALS.fields(&filter)).await.map(|refusals| refusals.rules).unwrap_or_default();
 
-    let of_group = |rule: &Rule| {
-        let text = Some(rule.to_string());
-        let state = match rule.to_domain() {
-            Ok(rule) if rule.has_ended(visit.clock.now) => "has ended",
-            Ok(rule) if !rule.is_in_force(visit.clock.now) => "only warns until its date",
-            _ => "",
-        };
-        let refused = refusals.iter().filter(|row| row.group_rule == text).map(|row| row.refused_pulls).sum();
-        RuleRow { rule: rule.clone(), upstream: None, state, refused }
-    };
-    let mut rows: Vec<_> = rules.iter().map(of_group).collect();
-
-    for upstream in upstreams() {
+    let mut rows = Vec::new();
+    for upstream in order.iter().map(|place| &place.health.upstream) {
         for rule in &upstream.filters {
             let text = Some(rule.to_string());
             let own =
                 refusals.iter().filter(|row| row.owner.upstream_id == Some(upstream.common.id) && row.rule == text);
-            rows.push(RuleRow {
-                rule: rule.clone(),
-                upstream: Some((upstream.common.id, upstream.common.name.clone())),
-                state: "",
+            rows.push(FilterRow {
+                text: RuleText::of(rule),
+                upstream_id: upstream.common.id,
+                upstream_name: upstream.common.name.clone(),
                 refused: own.map(|row| row.refused_pulls).sum(),
             });
         }
     }
-
     rows
 }
 

@@ -1,0 +1,152 @@
+//! The tab that shows the required checks of a group: their queues, workers and results.
+
+use askama::Template;
+use roadstead_api::{CheckFilter, CheckQueue, CheckResult, CheckState, GroupQuery, Token, VoidChecks, v1};
+use roadstead_proto::text::shell_word;
+
+use super::scope::{CHECKS, HELD, Scope};
+use crate::components::{Badge, Command, Form, ImageName, Pager, Question, Sign};
+use crate::error::{PageError, Result};
+use crate::fields::Fields;
+use crate::format::{self, counted};
+use crate::visit::Visit;
+
+pub const VOID: &str = "/ui/policy/checks/void";
+
+#[derive(Template)]
+#[template(path = "policy/checks.html")]
+struct ChecksTab<'a> {
+    visit: &'a Visit,
+    scope: &'a Scope,
+    queues: Vec<QueueRow>,
+    /// The worker tokens on this page. Empty unless the visitor is an admin.
+    workers: Vec<Token>,
+    worker_pager: Pager,
+    results: Vec<ResultRow>,
+    result_pager: Pager,
+    require_check: String,
+    failed_tags: String,
+    void: String,
+    blank: Form,
+}
+
+struct QueueRow {
+    queue: CheckQueue,
+    /// Whether no worker has ever been seen, so that the instructions for starting one are shown unfolded.
+    needs_worker: bool,
+    token_page: String,
+    create_token: Command,
+    run_worker: Command,
+}
+
+struct ResultRow {
+    result: CheckResult,
+    image: ImageName,
+    badge: Badge,
+    detail: String,
+}
+
+pub async fn show(visit: Visit) -> Result {
+    let scope = Scope::of(&visit).await?;
+    let queues = visit.api.call(v1::LIST_CHECK_QUEUES.id(scope.id())).await?;
+
+    let number = visit.query.parsed::<usize>("results").unwrap_or(1).max(1);
+    let request = v1::LIST_CHECKS.id(scope.id()).fields(&CheckFilter::default()).page(number, Pager::ROWS);
+    let results = visit.api.page(request).await?;
+    let result_pager = Pager::uncounted(CHECKS, &visit.query, "results", number, results.next().is_some());
+
+    let mut workers = Vec::new();
+    if visit.is_admin() {
+        workers = visit.list(v1::LIST_TOKENS.fields(&GroupQuery { group_id: Some(scope.id()) })).await?;
+        workers.retain(|token| token.check.is_some());
+    }
+    let worker_pager = Pager::first(10, CHECKS, &visit.query, "workers", workers.len());
+
+    let tab = ChecksTab {
+        visit: &visit,
+        scope: &scope,
+        queues: queues.into_iter().map(|queue| QueueRow::new(&visit, &scope, queue)).collect(),
+        workers: worker_pager.of(&workers).to_vec(),
+        worker_pager,
+        results: results.entries.into_iter().map(ResultRow::new).collect(),
+        result_pager,
+        require_check: scope.require_check(&visit),
+        failed_tags: scope.link_with(HELD, Fields::of("state", "failed_check")),
+        void: scope.link(VOID),
+        blank: Form::default(),
+    };
+    scope.tab(&visit, CHECKS, &tab)
+}
+
+impl QueueRow {
+    fn new(visit: &Visit, scope: &Scope, queue: CheckQueue) -> Self {
+        let check = shell_word(&queue.check);
+        let url = shell_word(&visit.base_url);
+        let create_token = format!(
+            "roadstead token create {check}-worker --check {check} --group {} --output json \
+             | jq -r .token > worker.token",
+            shell_word(&scope.group.path)
+        );
+        let run_worker = format!(
+            "roadstead check run {check} --url {url} --token-file worker.token \
+             -- cosign verify --key vendor.pub {{image}}"
+        );
+
+        Self {
+            needs_worker: queue.worker_active_at.is_none(),
+            token_page: Fields::of("check", &queue.check).link("/ui/settings/tokens"),
+            create_token: Command::new(create_token),
+            run_worker: Command::new(run_worker),
+            queue,
+        }
+    }
+}
+
+impl ResultRow {
+    fn new(result: CheckResult) -> Self {
+        let badge = match result.state {
+            CheckState::Waiting => Badge::new(Sign::Waiting, "Queued"),
+            CheckState::Running => Badge::new(Sign::Waiting, "Running"),
+            CheckState::Failed if result.has_passed => Badge::new(Sign::Warn, "Failed, still served"),
+            CheckState::Failed => Badge::new(Sign::Bad, "Failed"),
+            CheckState::Accepted => Badge::new(Sign::Well, "No new findings"),
+            CheckState::Passed => Badge::new(Sign::Well, "Passed"),
+        };
+
+        let mut details = Vec::new();
+        if let Some(findings) = result.blocked_by() {
+            details.push(format!("Blocked by {findings}"));
+        } else if result.state == CheckState::Failed && !result.output.is_empty() {
+            details.push(result.output.clone());
+        }
+        details.extend(result.findings.map(|count| counted(u64::from(count), "finding")));
+        if !result.passed_by.is_empty() {
+            details.push(format!("Passed by {}", format::list(&result.passed_by)));
+        }
+
+        let image = ImageName::new(format!("{}@{}", result.name, result.digest));
+        Self { result, image, badge, detail: details.join(" · ") }
+    }
+}
+
+/// Voids the results of a worker token, after a confirmation.
+pub async fn void(visit: Visit) -> Result {
+    visit.check_admin()?;
+    let scope = Scope::of(&visit).await?;
+    let worker = visit.form.optional("worker").ok_or_else(|| PageError::field("worker", "can't be blank"))?;
+
+    let question = Question::new(
+        format!("Void the results of “{worker}”?"),
+        "Every digest that this worker passed is checked again, and is not served until it passes. Tags fall back to \
+         an older image, or fail if they have none. If the token is compromised, revoke it first.",
+        scope.link(CHECKS),
+    );
+    if let Some(page) = visit.ask(question.cancel_label("Cancel"))? {
+        return Ok(page);
+    }
+
+    let request = VoidChecks { worker: Some(worker), check: None };
+    let voided = visit.api.call(v1::VOID_CHECKS.id(scope.id()).fields(&request)).await?;
+    let requeued = counted(voided.requeued, "check");
+    visit.done(&scope.link(CHECKS), format!("Queued {requeued} again. Passes voided: {}.", voided.passes))
+}

@@ -1,0 +1,103 @@
+//! The tab that lists the recalled and released digests of a group, and undoes a recall or release.
+
+use askama::Template;
+use roadstead_api::{DigestVerdict, UndoVerdicts, VerdictEffects, VerdictKind, v1};
+
+use super::scope::{RECALLS, Scope};
+use crate::api::List;
+use crate::components::{Badge, Pager, Question, Sign, State};
+use crate::error::Result;
+use crate::fields::Fields;
+use crate::format::{self, short_id};
+use crate::visit::Visit;
+
+pub const UNDO: &str = "/ui/policy/recalls/undo";
+
+#[derive(Template)]
+#[template(path = "policy/recalls.html")]
+struct RecallsTab<'a> {
+    visit: &'a Visit,
+    rows: Vec<VerdictRow<'a>>,
+    pager: Pager,
+    is_complete: bool,
+    undo: String,
+}
+
+struct VerdictRow<'a> {
+    verdict: &'a DigestVerdict,
+    short_digest: String,
+    badge: Badge,
+    /// The names and groups to which the verdict applies.
+    reach: String,
+    author: String,
+    /// The URL of the page that shows who pulled the digest. Readers may not open it.
+    pullers: Option<String>,
+    may_undo: bool,
+}
+
+pub async fn show(visit: Visit) -> Result {
+    let scope = Scope::of(&visit).await?;
+    let mut all = List::read(&visit.api, v1::LIST_VERDICTS.id(scope.id())).await?;
+    let is_complete = all.is_complete();
+    // The platforms of a recalled index are recalled and restored together with it.
+    all.entries.retain(|verdict| verdict.cause.is_none());
+
+    let pager = Pager::page(RECALLS, &visit.query, "verdicts", all.entries.len());
+    let rows = pager.of(&all.entries).iter().map(|verdict| VerdictRow::new(&visit, &scope, verdict)).collect();
+    let tab = RecallsTab { visit: &visit, rows, pager, is_complete, undo: scope.link(UNDO) };
+    scope.tab(&visit, RECALLS, &tab)
+}
+
+impl<'a> VerdictRow<'a> {
+    fn new(visit: &Visit, scope: &Scope, verdict: &'a DigestVerdict) -> Self {
+        let badge = match verdict.kind {
+            VerdictKind::Recalled => Badge::new(Sign::Bad, "Recalled"),
+            VerdictKind::Released => Badge::new(Sign::Well, "Released"),
+        };
+        let reach = match (&verdict.name, verdict.group_id) {
+            (Some(name), _) => name.clone(),
+            (None, Some(_)) => "Under any name".to_owned(),
+            (None, None) => "Under any name, in all groups".to_owned(),
+        };
+
+        let pullers = Fields::of("group", scope.group.id).with("image", &verdict.digest).link("/ui/who");
+        Self {
+            verdict,
+            short_digest: short_id(&verdict.digest),
+            badge,
+            reach,
+            author: format::account(&verdict.author),
+            pullers: visit.is_maintainer().then_some(pullers),
+            may_undo: scope.may_change && (verdict.group_id.is_some() || visit.is_admin()),
+        }
+    }
+}
+
+pub async fn undo(visit: Visit) -> Result {
+    let scope = Scope::of(&visit).await?;
+    visit.check_may_change(scope.group.id)?;
+
+    let digest = visit.form.text("digest");
+    let (action, consequence) = if visit.form.parsed("kind") == Some(VerdictKind::Released) {
+        ("release", "Cooldowns and checks will apply to this digest again. A recall of it in this group is undone too.")
+    } else {
+        ("recall", "Clients will be able to pull this digest again, and its tags may return to it.")
+    };
+    let subject = format!("the {action} of {}", short_id(digest));
+    let question = Question::new(format!("Undo {subject}?"), consequence, scope.link(RECALLS)).cancel_label("Cancel");
+    if let Some(page) = visit.ask(question)? {
+        return Ok(page);
+    }
+
+    let undo = UndoVerdicts { digests: vec![digest.to_owned()], all_groups: visit.form.has("all_groups") };
+    let effects = visit.api.call(v1::UNDO_VERDICTS.id(scope.id()).fields(&undo)).await?;
+    visit.done(&scope.link(RECALLS), format!("Undid {subject}.{}", confirmation(&effects)))
+}
+
+/// A sentence to append to a notice if some gateways have not confirmed a change. Empty if all have.
+pub fn confirmation(effects: &VerdictEffects) -> String {
+    if effects.unconfirmed_gateways.is_empty() {
+        return String::new();
+    }
+    format!(" These gateways have not confirmed the change: {}.", format::list(&effects.unconfirmed_gateways))
+}
