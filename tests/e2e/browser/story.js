@@ -50,23 +50,23 @@ async function story({ newPage, inspect, step }) {
     await click("New registry");
     await page.getByLabel("Name", { exact: true }).fill("ci");
     await page.getByLabel("Docker Hardened Images").check();
-    await page.getByLabel("User name for dhi.io").fill("user");
+    await page.getByLabel("Username for dhi.io").fill("user");
     await page.getByLabel("Token for dhi.io").fill("revoked");
     await inspect(page, "registry-new");
-    await click("Create the registry");
+    await click("Create registry");
     await headline("ci 4 upstreams");
     assert.deepEqual(await order(), ["docker-hub", "mcr", "quay", "dhi"]);
   });
 
   await step("upstreams move by button, by key and by dragging, and a move can be undone", async () => {
-    const moved = (from, to) => page.getByText(`Moved from place ${from} to ${to}.`).waitFor();
+    const moved = (from, to) => page.getByText(`Moved from position ${from} to ${to}.`).waitFor();
     await click("Move dhi up");
     await moved(4, 3);
     await page.locator('[aria-label="Move dhi up"]:focus').waitFor();
     await page.waitForLoadState();
     await page.keyboard.press("Alt+ArrowUp");
     await moved(3, 2);
-    await Promise.all([page.waitForEvent("load"), click("Undo the move")]);
+    await Promise.all([page.waitForEvent("load"), click("Undo move")]);
     assert.deepEqual(await order(), ["docker-hub", "mcr", "dhi", "quay"]);
     await page.locator(".order .place").nth(2).dragTo(page.locator(".order .place").first());
     await moved(3, 1);
@@ -84,7 +84,7 @@ async function story({ newPage, inspect, step }) {
 
   await step("and replaced from there, with a live test", async () => {
     await click("Replace the password");
-    await headline("“dhi” refuses our password.");
+    await headline("dhi Credentials rejected");
     await inspect(page, "upstream-refused");
     const password = page.getByLabel("Password or token");
     await password.fill("{\n}");
@@ -92,7 +92,7 @@ async function story({ newPage, inspect, step }) {
     assert.equal(await password.evaluate((field) => getComputedStyle(field).webkitTextSecurity), "disc");
     await password.fill("secret");
     await page.keyboard.press("Tab");
-    await headline("“dhi” answers and lets us in.");
+    await headline("dhi Test passed");
     await page.locator("#test").getByText(/^until \d+ \w+ \d{4}$/).waitFor();
     await inspect(page, "upstream-tested");
     const startsATest = await page.locator("#field-url").evaluate((field) => {
@@ -103,7 +103,7 @@ async function story({ newPage, inspect, step }) {
     });
     assert.equal(startsATest, false, "a changed address does not get the typed password");
     await click("Test and save");
-    await headline("“dhi” has no known problem.");
+    await headline("dhi No known problems");
   });
 
   await step("the first pull appears on the open overview", async () => {
@@ -195,7 +195,7 @@ async function story({ newPage, inspect, step }) {
     await plain.getByLabel("Token").fill(readFileSync(`${work}/data/admin-token`, "utf8").trim());
     await click("Sign in", plain);
     await click("Move dhi down", plain);
-    await plain.getByText("Moved from place 1 to 2.").waitFor();
+    await plain.getByText("Moved from position 1 to 2.").waitFor();
   });
 
   await step("a reader sees no button that changes something, and is told why", async () => {
@@ -203,7 +203,7 @@ async function story({ newPage, inspect, step }) {
     await page.getByLabel("Token").fill(token);
     await click("Sign in");
     await click("Registries");
-    await page.getByText("Changing it takes the role maintainer.").waitFor();
+    await page.getByText("You need the maintainer role to make changes.").waitFor();
     assert.equal(await page.locator("main form[method=post]").count(), 0);
     assert.equal(await page.getByRole("link", { name: "Audit log" }).count(), 0);
     await page.goto("/ui/audit");

@@ -18,7 +18,7 @@ async fn an_upstream_whose_test_fails_is_added_only_on_request() {
         admin.send("/ui/registries/1/add", &fields).await
     };
 
-    assert_eq!(add("save").await.headline(), "“down” cannot be reached with these settings.");
+    assert_eq!(add("save").await.headline(), "New upstream Unreachable");
     assert_eq!(admin.open("/ui/registries/1").await.headline(), "default 1 upstream");
     assert_eq!(add("force").await.location, "/ui/registries/1");
     assert_eq!(admin.open("/ui/registries/1").await.headline(), "default 1 upstream failing");
@@ -97,6 +97,6 @@ async fn a_warm_up_reports_each_image() {
     let admin = Visitor::admin(&world, &roadstead).await;
 
     let page = admin.send("/ui/registries/1/warm-up", &[("images", "library/demo:1\nlibrary/missing:1")]).await;
-    assert_eq!(page.html.matches("is cached").count(), 1, "{}", page.html);
+    assert_eq!(page.html.matches("Cached:").count(), 1, "{}", page.html);
     assert!(page.html.contains("<b>missing</b>:1") && page.html.contains("Finished."), "{}", page.html);
 }

@@ -138,7 +138,7 @@ async fn the_questions_about_a_shared_upstream_name_the_other_group() {
     let site = Installation::new().await;
     let owner = site.member("default", "maintainer").await;
     let rule = owner.send("/ui/upstreams/1/filters", &[("filter", "deny library/demo")]).await;
-    assert!(rule.html.contains("That counts only your group"), "{}", rule.html);
+    assert!(rule.html.contains("This counts only your group"), "{}", rule.html);
     for (target, is_shared) in [("1/delete", true), ("1/purge", true), ("2/delete", false)] {
         let question = owner.send(&format!("/ui/upstreams/{target}"), &[]).await;
         assert_eq!(question.html.contains("Other groups use this upstream too"), is_shared, "{target}");
@@ -191,7 +191,7 @@ async fn the_list_links_an_image_of_a_shared_upstream_by_its_full_name() {
     let shop = site.member("shop", "maintainer").await;
     until_it_shows(&shop, "/ui/images", "/ui/images/dhi.io/tool:1?registry=2").await;
     until_it_shows(&shop, "/ui/images/dhi.io/tool:1?registry=2", "/dhi.io/tool:1</pre>").await;
-    assert!(shop.open("/ui/registries/2").await.html.contains("only for names that begin with its host"));
+    assert!(shop.open("/ui/registries/2").await.html.contains("only for image names that start with its host"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -210,7 +210,7 @@ async fn an_upstream_that_is_added_with_a_refused_password_is_a_problem_of_its_g
     let other_group = site.member("default", "reader").await;
     for (visitor, sees_address) in [(&site.admin, true), (&maintainer, false)] {
         let test = add(visitor, "test").await;
-        assert!(test.contains("/v2/ answers in"), "{test}");
+        assert!(test.contains("/v2/ responded in"), "{test}");
         assert_eq!(test.contains("<p>to 127.0.0.1</p>"), sees_address);
     }
 

@@ -53,8 +53,8 @@ async fn the_test_of_plain_http_claims_no_valid_certificate() {
 
     let url = world.upstream.url();
     let page = admin.send("/ui/registries/1/add", &[("name", "plain"), ("url", &url), ("action", "test")]).await;
-    assert_eq!(page.headline(), "“plain” answers and lets us in.");
-    assert!(page.html.contains("It is a registry") && !page.html.contains("Its certificate"), "{}", page.html);
+    assert_eq!(page.headline(), "New upstream Test passed");
+    assert!(page.html.contains("Registry API found") && !page.html.contains("Certificate is valid"), "{}", page.html);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -98,7 +98,7 @@ async fn a_pasted_key_keeps_its_lines_and_goes_to_a_token_host_only_if_it_is_typ
     let pasted = key.replace('\n', "\r\n");
 
     let refused = save("", &pasted).await.html;
-    assert!(refused.contains("<textarea id=\"field-password\"") && refused.contains("signs in at another host"));
+    assert!(refused.contains("<textarea id=\"field-password\"") && refused.contains("issues tokens from another host"));
     assert_eq!(save("localhost", &pasted).await.status, 303);
     assert_eq!(save("localhost", "").await.status, 303);
     assert!(save("other.example", "").await.html.contains("be blank"));

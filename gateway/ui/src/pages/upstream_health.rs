@@ -62,15 +62,15 @@ fn current_state(upstream: &FullUpstream, periods: &[&TrafficPeriod]) -> State {
     let faults: u64 = periods.iter().map(|period| period.upstream_faults).sum();
 
     match (&upstream.failure, &upstream.pull_limit) {
-        (Some(failure), _) if failure.refuses_credentials => State::new(Sign::Bad, "refuses our password"),
-        (Some(_), _) => State::new(Sign::Bad, "fails"),
-        (None, Some(limit)) if limit.remaining == 0 => State::new(Sign::Warn, "no pulls left"),
+        (Some(failure), _) if failure.refuses_credentials => State::new(Sign::Bad, "Credentials rejected"),
+        (Some(_), _) => State::new(Sign::Bad, "Failing"),
+        (None, Some(limit)) if limit.remaining == 0 => State::new(Sign::Warn, "Pull limit reached"),
         (None, Some(limit)) if limit.is_low => {
             State::new(Sign::Warn, format!("{} left", counted(limit.remaining, "pull")))
         }
-        _ if requests == 0 => State::new(Sign::Waiting, "not asked"),
-        _ if faults >= requests => State::new(Sign::Waiting, "failed earlier"),
-        _ => State::new(Sign::Well, "answers"),
+        _ if requests == 0 => State::new(Sign::Waiting, "No requests"),
+        _ if faults >= requests => State::new(Sign::Waiting, "Failed earlier"),
+        _ => State::new(Sign::Well, "Healthy"),
     }
 }
 

@@ -59,14 +59,13 @@ impl Clients {
             text: Prose::new(text),
             commands: commands.into_iter().flatten().map(Command::new).collect(),
         };
-        let install_text = "Run this on each machine, with a reader token in the file `token`. Images keep their names, \
-                            and are pulled only through Roadstead.";
-        let docker_text = format!("{install_text} It needs Docker 28 or later with the containerd image store.");
-        let gitlab_text =
-            "Jobs sign in with their own job token, once an admin has added the GitLab instance in the settings.";
+        let install_text = "Save a reader token in a file named `token`, and run this command on each machine. Image \
+                            names stay the same, and all pulls go through Roadstead.";
+        let docker_text = format!("{install_text} This requires Docker 28 or later with the containerd image store.");
+        let gitlab_text = "Jobs log in with their job token. An admin must first add your GitLab instance in Settings.";
         let github_text =
-            "Jobs sign in with their ID token, once an admin has added GitHub as an identity provider in the settings.";
-        let secret_text = "Nodes pull through containerd: see there. For single pods, create a pull secret.";
+            "Jobs log in with their ID token. An admin must first add GitHub as an identity provider in Settings.";
+        let secret_text = "To cover whole nodes, see the containerd tab. For individual pods, create a pull secret.";
         let tabs = vec![
             tab("docker", "docker", example_advice(registry), [login("docker"), Some(pull)]),
             tab("runner", "Docker runner", &docker_text, [Some(install("docker")), None]),
@@ -85,8 +84,8 @@ impl Clients {
 /// if the registry mirrors Docker Hub.
 pub fn example_advice(registry: &FullRegistry) -> &'static str {
     if registry.mirrors.iter().any(|host| host == "docker.io") {
-        "Put the address in front of the name of any image."
+        "Add the registry’s address in front of any image name."
     } else {
-        "This registry does not mirror Docker Hub. Put one of its own images in place of library/alpine:3.20."
+        "This registry does not mirror Docker Hub. Replace library/alpine:3.20 with an image from one of its upstreams."
     }
 }

@@ -51,7 +51,7 @@ pub async fn create(visit: Visit) -> Result {
         Err(error) => return render(&visit, Form::refused(form, error)?).await,
     };
 
-    let mut notice = format!("“{}” was created.", registry.name);
+    let mut notice = format!("Created “{}”.", registry.name);
     for public in public_upstreams().filter(|public| form.has(public.name)) {
         if let Err(error) = add_public_upstream(&visit, registry.id, public, &existing).await {
             notice += &format!(" {} could not be added: {}.", public.name, error.message);
@@ -67,10 +67,7 @@ async fn create_registry(visit: &Visit, group: u64, existing: &[FullUpstream]) -
         .any(|public| public.hardened && form.has(public.name) && existing_upstream_id(public, existing).is_none());
     let has_account = form.has("username") && form.has("password");
     if needs_account && !has_account {
-        return Err(PageError::field(
-            "password",
-            "dhi.io answers only with the user name and token of a Docker account",
-        ));
+        return Err(PageError::field("password", "dhi.io requires the username and token of a Docker account"));
     }
 
     let fields = RegistryFields { name: Some(form.text("name").to_owned()), description: form.optional("description") };

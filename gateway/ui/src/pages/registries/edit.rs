@@ -5,7 +5,7 @@ use axum::extract::Path;
 use roadstead_api::{FullRegistry, FullRegistryFields, RegistryFields, v1, v4};
 
 use super::address;
-use crate::components::{Form, Question};
+use crate::components::{Badge, Form, Question, Sign};
 use crate::error::Result;
 use crate::fields::Fields;
 use crate::visit::Visit;
@@ -25,16 +25,16 @@ pub async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
         .with("prefix", registry.prefix.as_deref().unwrap_or_default())
         .with("official_images", registry.official_images)
         .with("anonymous_pull", registry.anonymous_pull);
-    visit.page("Edit the registry", &EditRegistry { visit: &visit, registry: &registry, form: Form::new(values) })
+    visit.page("Registry settings", &EditRegistry { visit: &visit, registry: &registry, form: Form::new(values) })
 }
 
 pub async fn save(visit: Visit, Path(id): Path<u64>) -> Result {
     let registry = visit.changeable_registry(id).await?;
     if let Err(error) = update_registry(&visit, &registry).await {
         let form = Form::refused(&visit.form, error)?;
-        return visit.page("Edit the registry", &EditRegistry { visit: &visit, registry: &registry, form });
+        return visit.page("Registry settings", &EditRegistry { visit: &visit, registry: &registry, form });
     }
-    visit.done(&address(id), "The registry was saved.")
+    visit.done(&address(id), "Saved the registry’s settings.")
 }
 
 async fn update_registry(visit: &Visit, registry: &FullRegistry) -> Result<()> {
@@ -68,11 +68,12 @@ pub async fn purge(visit: Visit, Path(id): Path<u64>) -> Result {
     let name = visit.changeable_registry(id).await?.common.name;
     let question = Question::new(
         format!("Purge the cache of “{name}”?"),
-        "The images of upstreams that only this registry uses are deleted. The next pulls download them again.",
+        "This deletes the cached images of upstreams that no other registry uses. They are downloaded again on \
+         their next pull.",
         address(id),
     )
-    .cancel_label("Keep them");
-    let notice = format!("The upstreams that only “{name}” uses were purged. Shared ones keep their images.");
+    .cancel_label("Cancel");
+    let notice = format!("Purged the cache of “{name}”. Shared upstreams have kept their images.");
     visit.ask_and_call(question, v4::PURGE_REGISTRY.id(id), &address(id), &notice).await
 }
 
@@ -80,10 +81,10 @@ pub async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
     let name = visit.changeable_registry(id).await?.common.name;
     let question = Question::new(
         format!("Delete “{name}”?"),
-        "Every pull from its address fails then. Upstreams that only it uses are deleted too, with their passwords and \
-                      cached images. A new registry gets another address.",
+        "All pulls from this registry will fail. Upstreams that no other registry uses are also deleted, with their \
+         credentials and cached images. A new registry would get a different address.",
         address(id),
     )
     .must_type(&name);
-    visit.ask_and_call(question, v4::DELETE_REGISTRY.id(id), "/ui/registries", &format!("“{name}” was deleted.")).await
+    visit.ask_and_call(question, v4::DELETE_REGISTRY.id(id), "/ui/registries", &format!("Deleted “{name}”.")).await
 }

@@ -38,7 +38,7 @@ struct Downloads {
 #[template(
     ext = "html",
     source = r#"<li>{% if let Some(error) = self.0.error %}{{ Sign::Bad }}<div><h2>{{ ImageName::new(self.0.image.as_str()) }}</h2><p>{{ Prose::new(error) }}</p></div>
-        {%- else %}{{ Sign::Well }}<div><h2>{{ ImageName::new(self.0.image.as_str()) }}</h2><p>is cached: {{ format::bytes(self.0.bytes) }}</p></div>{% endif %}</li>"#
+        {%- else %}{{ Sign::Well }}<div><h2>{{ ImageName::new(self.0.image.as_str()) }}</h2><p>Cached: {{ format::bytes(self.0.bytes) }}</p></div>{% endif %}</li>"#
 )]
 struct Finished(WarmedImage);
 
@@ -77,14 +77,14 @@ async fn run_action(visit: &Visit, id: u64) -> Result {
     match form.text("action") {
         "stop" => {
             visit.api.call(v1::DELETE_WARM_UP.id(id)).await?;
-            visit.done(&address(id), "No images are downloaded regularly any more.")
+            visit.done(&address(id), "Deleted the warm-up schedule.")
         }
         "schedule" => {
             let pulled_days = form.has("pulled_days").then(|| form.parsed("pulled_days").unwrap_or(0));
             let fields =
                 WarmUpSpec { warm_up, pulled_days, every_hours: Some(form.parsed("every_hours").unwrap_or(0)) };
             visit.api.call(v1::SCHEDULE_WARM_UP.id(id).fields(&fields)).await?;
-            visit.done(&address(id), "The warm-up was saved.")
+            visit.done(&address(id), "Saved the warm-up schedule.")
         }
         _ => download_now(visit, id, warm_up).await,
     }

@@ -15,7 +15,6 @@ use crate::visit::Visit;
 #[template(path = "upstreams/add.html")]
 struct AddUpstream<'a> {
     registry: &'a FullRegistry,
-    headline: String,
     form: Form,
     test: TestResult,
     /// Upstreams that the registry could use, with their labels.
@@ -46,15 +45,13 @@ async fn render(visit: &Visit, registry: &FullRegistry, form: Form, test: TestRe
     let groups = visit.groups().await?;
     let other_group = |id: u64| groups.iter().find(|group| group.id == id && id != registry.common.group_id);
     let existing = upstreams.iter().map(|upstream| {
-        let owner = other_group(upstream.common.group_id).map(|group| format!(", of the group {}", group.path));
+        let owner = other_group(upstream.common.group_id).map(|group| format!(", in the group {}", group.path));
         (upstream.common.id, format!("{} ({}{})", upstream.common.name, upstream.common.url, owner.unwrap_or_default()))
     });
 
-    let headline =
-        test.headline(form.values.text("name")).unwrap_or_else(|| "Where do the images come from?".to_owned());
     let opens_shared =
         registry.anonymous_pull && upstreams.iter().any(|upstream| other_group(upstream.common.group_id).is_some());
-    let page = AddUpstream { registry, headline, existing: existing.collect(), opens_shared, form, test };
+    let page = AddUpstream { registry, existing: existing.collect(), opens_shared, form, test };
     visit.page("New upstream", &page)
 }
 
@@ -66,7 +63,7 @@ pub async fn submit(visit: Visit, Path(id): Path<u64>) -> Result {
         let endpoint = v4::TEST_NEW_UPSTREAM.id(GroupName::Id(registry.common.group_id));
         let test = TestResult::run(&visit, endpoint, &settings::connection(form, None)).await?;
         if visit.is_partial() {
-            return test.update(form.text("name"));
+            return test.update();
         }
         if form.text("action") == "test" || !test.has_passed() {
             return render(&visit, &registry, test.form(form), test).await;
@@ -92,7 +89,7 @@ async fn create(visit: &Visit, registry: &FullRegistry) -> Result<String> {
             if visit.form.text("action") == "force" {
                 test_saved(visit, created.id).await;
             }
-            return Ok(format!("“{}” was added, and is asked last.", created.name));
+            return Ok(format!("Added “{}” at the end of the list.", created.name));
         }
     };
 
@@ -104,18 +101,18 @@ async fn create(visit: &Visit, registry: &FullRegistry) -> Result<String> {
     if !differences.is_empty() {
         return Err(PageError::field(
             "url",
-            format!("the group has this upstream as “{name}”, with other settings: {differences}"),
+            format!("this upstream already exists as “{name}”, but these settings differ: {differences}"),
         ));
     }
 
     if registry.link_to(upstream_id).is_none() {
         visit.link_upstream(registry_id, upstream_id).await?;
     }
-    Ok(format!("The group already has this upstream as “{name}”. The registry uses that one, with its cache."))
+    Ok(format!("This upstream already exists as “{name}”, so the registry now shares it and its cache."))
 }
 
 pub async fn share(visit: Visit, Path(registry_id): Path<u64>) -> Result {
     let upstream_id = visit.form.parsed("upstream_id").ok_or_else(PageError::not_found)?;
     visit.link_upstream(registry_id, upstream_id).await?;
-    visit.done(&format!("/ui/registries/{registry_id}"), "The upstream was added, and is asked last.")
+    visit.done(&format!("/ui/registries/{registry_id}"), "Added the upstream at the end of the list.")
 }

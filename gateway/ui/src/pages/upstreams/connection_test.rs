@@ -8,7 +8,7 @@ use roadstead_api::{
     ConnectionDetails, ConnectionFailureCode as Code, ConnectionFields, ConnectionTest, ConnectionTestFields, v4,
 };
 
-use crate::components::{Form, Prose, Sign};
+use crate::components::{Badge, Form, Prose, Sign};
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
 use crate::format::{self, timestamp};
@@ -16,11 +16,11 @@ use crate::visit::Visit;
 
 /// The steps of a test: the title if it has passed, if it has failed, and if it was not tried.
 const STEPS: [[&str; 3]; 5] = [
-    ["Connected", "The connection failed", "Connect"],
-    ["Its certificate is valid", "Its certificate is not accepted", "Check its certificate"],
-    ["It is a registry", "It does not answer as a registry", "Check that it is a registry"],
-    ["It lets us in", "Signing in failed", "Sign in"],
-    ["Its layers arrive", "Its layers do not arrive", "Download a layer"],
+    ["Connected", "Connection failed", "Connect"],
+    ["Certificate is valid", "Certificate rejected", "Verify the certificate"],
+    ["Registry API found", "No registry API at this URL", "Find the registry API"],
+    ["Access granted", "Authentication failed", "Authenticate"],
+    ["Layer downloaded", "Layer download failed", "Download a layer"],
 ];
 const CONNECT: usize = 0;
 const CERTIFICATE: usize = 1;
@@ -48,11 +48,11 @@ html_safe!(TestResult);
 #[derive(Template)]
 #[template(
     ext = "html",
-    source = r#"{{ test }}{% if let Some(headline) = headline %}<h1 id="headline" hx-swap-oob="true">{{ headline }}</h1>{% endif %}"#
+    source = r#"{{ test }}{% if let Some(badge) = badge %}<span id="status" hx-swap-oob="true">{{ badge }}</span>{% endif %}"#
 )]
 struct TestUpdate<'a> {
     test: &'a TestResult,
-    headline: Option<String>,
+    badge: Option<Badge>,
 }
 
 impl TestResult {
@@ -93,12 +93,12 @@ impl TestResult {
     /// The form as it was tested, with the field that is at fault.
     pub fn form(&self, values: &Fields) -> Form {
         let refused = if self.code == Some(Code::TokenHostNotAllowed) {
-            Some(PageError::field("token_host", "the upstream signs in at another host"))
+            Some(PageError::field("token_host", "the upstream issues tokens from another host"))
         } else if self.code == Some(Code::CredentialsRefused) {
             let reason = if values.has("username") {
-                "refuses this user name or password"
+                "rejects this username or password"
             } else {
-                "asks for a user name and a password"
+                "requires a username and password"
             };
             Some(PageError::field("password", format!("the upstream {reason}")))
         } else {
@@ -107,10 +107,10 @@ impl TestResult {
         Form { values: values.clone(), error: self.refusal.clone().or(refused) }
     }
 
-    /// The HTML fragment that answers a test which htmx has started in the background. It also replaces the headline,
+    /// The HTML fragment that answers a test which htmx has started in the background. It also replaces the badge,
     /// which may still describe an earlier test.
-    pub fn update(&self, name: &str) -> Result {
-        Ok(Html(TestUpdate { headline: self.headline(name), test: self }.render()?).into_response())
+    pub fn update(&self) -> Result {
+        Ok(Html(TestUpdate { badge: self.badge(), test: self }.render()?).into_response())
     }
 
     /// The steps to show, with their indexes. The certificate step is omitted for plain HTTP, unless a redirect led to
@@ -137,19 +137,18 @@ impl TestResult {
         self.passed.is_some() && !self.has_passed()
     }
 
-    pub fn headline(&self, name: &str) -> Option<String> {
-        let name = if name.is_empty() { "The upstream".to_owned() } else { format!("“{name}”") };
-        Some(match self.passed? {
-            CONNECT => format!("{name} cannot be reached with these settings."),
-            CERTIFICATE => format!("{name} has a certificate that is not accepted."),
-            REGISTRY => format!("{name} does not answer as a registry."),
-            SIGN_IN if self.code == Some(Code::RenewalFailed) => {
-                format!("{name} gets no password with these settings.")
-            }
-            SIGN_IN => format!("{name} refuses this sign-in."),
-            LAYERS => format!("{name} lets us in, but its layers do not arrive."),
-            _ => format!("{name} answers and lets us in."),
-        })
+    /// The result as a badge for the page's title. `None` before a test.
+    pub fn badge(&self) -> Option<Badge> {
+        let failure = match self.passed? {
+            CONNECT => "Unreachable",
+            CERTIFICATE => "Certificate rejected",
+            REGISTRY => "Not a registry",
+            SIGN_IN if self.code == Some(Code::RenewalFailed) => "Credentials unavailable",
+            SIGN_IN => "Authentication failed",
+            LAYERS => "Layer download failed",
+            _ => return Some(Badge::new(Sign::Well, "Test passed")),
+        };
+        Some(Badge::new(Sign::Bad, failure))
     }
 }
 
@@ -164,7 +163,7 @@ fn facts(visit: &Visit, details: &ConnectionDetails) -> [String; 5] {
     [
         details.address.as_ref().map(|address| format!("to {address}")).unwrap_or_default(),
         end.unwrap_or_default(),
-        format!("/v2/ answers in {}", format::seconds(details.response_ms.max(1) as f64 / 1000.0)),
+        format!("/v2/ responded in {}", format::seconds(details.response_ms.max(1) as f64 / 1000.0)),
         String::new(),
         details.layer_host.as_ref().map(|host| format!("from {host}")).unwrap_or_default(),
     ]

@@ -62,7 +62,7 @@ pub async fn add(visit: Visit, Path(id): Path<u64>) -> Result {
         return Ok(page);
     }
 
-    let notice = format!("The filter “{rule}” applies now.");
+    let notice = format!("Added the filter “{rule}”.");
     let mut rules = rules_except(&upstream.filters, &rule.to_string());
     rules.push(rule);
     save(&visit, &upstream, rules, notice).await
@@ -73,20 +73,23 @@ async fn consequence(visit: &Visit, upstream: &FullUpstream, rule: &Rule) -> Str
     let trial = visit.api.call(v1::TRY_FILTER.id(upstream.common.id).fields(&query)).await;
 
     let scope = match &trial {
-        Ok(trial) if trial.has_other_groups => "That counts only your group, and other groups use this upstream too. ",
+        Ok(trial) if trial.has_other_groups => "This counts only your group, but other groups also use this upstream. ",
         _ => "",
     };
     let past = match trial {
-        Ok(trial) if trial.principals == 0 => "It would have refused no pull of the last 7 days. ".to_owned(),
-        Ok(trial) => format!("It would have refused {} in the last 7 days. ", counted(trial.pulls, "pull")),
+        Ok(trial) if trial.principals == 0 => {
+            "This filter would not have refused any pulls in the last 7 days. ".to_owned()
+        }
+        Ok(trial) => format!("This filter would have refused {} in the last 7 days. ", counted(trial.pulls, "pull")),
         Err(_) => String::new(),
     };
     let is_first_allow =
         rule.effect == Effect::Allow && upstream.filters.iter().all(|other| other.effect == Effect::Deny);
-    let others = if is_first_allow { " Images that no filter allows are refused then." } else { "" };
+    let others = if is_first_allow { " Any image that no filter allows will then be refused." } else { "" };
 
     format!(
-        "{past}{scope}It applies at once in every registry that asks “{}”, also to cached images.{others} {MIRROR_FALLBACK_WARNING}",
+        "{past}{scope}The filter takes effect immediately in every registry that uses “{}”, even for cached \
+         images.{others} {MIRROR_FALLBACK_WARNING}",
         upstream.common.name
     )
 }
@@ -96,7 +99,7 @@ pub async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
     visit.check_may_change(upstream.common.group_id)?;
 
     let rule = visit.form.text("filter");
-    save(&visit, &upstream, rules_except(&upstream.filters, rule), format!("The filter “{rule}” was deleted.")).await
+    save(&visit, &upstream, rules_except(&upstream.filters, rule), format!("Deleted the filter “{rule}”.")).await
 }
 
 /// The rules except the one with this text. Rules are identified by their text, because their positions may have

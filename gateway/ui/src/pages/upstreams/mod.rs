@@ -18,7 +18,7 @@ pub use self::filters::RuleText;
 use self::pull_limit::PullLimitSection;
 use super::upstream_health::{UpstreamHealth, UpstreamTable};
 use crate::api::List;
-use crate::components::{Form, Pager, Prose};
+use crate::components::{Badge, Form, Pager, Prose, Sign};
 use crate::error::{PageError, Result};
 use crate::format;
 use crate::visit::Visit;
@@ -51,6 +51,13 @@ struct UpstreamList {
     upstreams: UpstreamTable,
 }
 
+impl UpstreamList {
+    fn failing_badge(&self) -> Badge {
+        let at_least = if self.is_complete { "" } else { "At least " };
+        Badge::new(Sign::Bad, format!("{at_least}{} failing", self.failing))
+    }
+}
+
 async fn list(visit: Visit) -> Result {
     let mut all = List::read(&visit.api, v1::LIST_UPSTREAMS.unfiltered()).await?;
     all.entries.sort_by_key(|upstream| upstream.failure.is_none());
@@ -71,7 +78,7 @@ struct UpstreamPage<'a> {
     /// The registries that use the upstream, and whether the visitor may change each.
     registries: Vec<(FullRegistry, bool)>,
     may_change: bool,
-    headline: String,
+    status: Badge,
     remark: String,
     form: Form,
     test: TestResult,
@@ -82,7 +89,7 @@ async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
     let upstream = visit.upstream(id).await?;
     let mut form = Form::new(settings::values(&upstream));
     if upstream.failure.as_ref().is_some_and(|failure| failure.refuses_credentials) {
-        form.error = Some(PageError::field("password", "the upstream refuses the stored one"));
+        form.error = Some(PageError::field("password", "the upstream rejects the stored password"));
     }
     render(&visit, &upstream, form, TestResult::default()).await
 }
@@ -90,7 +97,7 @@ async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
 async fn render(visit: &Visit, upstream: &FullUpstream, form: Form, test: TestResult) -> Result {
     let name = &upstream.common.name;
     let may_change = visit.may_change(upstream.common.group_id);
-    let (headline, remark) = headline_and_remark(visit, upstream, &test);
+    let (status, remark) = status(visit, upstream, &test);
 
     let mut registries = Vec::new();
     for registry in visit.registries().await? {
@@ -101,36 +108,37 @@ async fn render(visit: &Visit, upstream: &FullUpstream, form: Form, test: TestRe
     }
 
     let pull_limit = PullLimitSection::read(visit, upstream).await;
-    let page = UpstreamPage { visit, upstream, registries, may_change, headline, remark, form, test, pull_limit };
+    let page = UpstreamPage { visit, upstream, registries, may_change, status, remark, form, test, pull_limit };
     visit.page(name, &page)
 }
 
-/// The page's headline and the remark below it. They report the connection test if one was run, and otherwise the
-/// upstream's current problem.
-fn headline_and_remark(visit: &Visit, upstream: &FullUpstream, test: &TestResult) -> (String, String) {
-    let name = &upstream.common.name;
-    if let Some(headline) = test.headline(name) {
-        return (headline, "Nothing was saved.".to_owned());
+/// The badge beside the upstream's name, and the sentence below it. They report the connection test if one was run, and
+/// otherwise the upstream's current problem.
+fn status(visit: &Visit, upstream: &FullUpstream, test: &TestResult) -> (Badge, String) {
+    if let Some(badge) = test.badge() {
+        return (badge, "Your changes have not been saved yet.".to_owned());
     }
 
     match &upstream.failure {
         Some(failure) if failure.refuses_credentials => (
-            format!("“{name}” refuses our password."),
-            format!("It last did at {}. With a new one, pulls work again at once.", visit.clock.text(&failure.at)),
+            Badge::new(Sign::Bad, "Credentials rejected"),
+            format!(
+                "The upstream rejected the stored credentials ({}). Pulls resume as soon as you save valid ones.",
+                visit.clock.text(&failure.at)
+            ),
         ),
         Some(failure) => (
-            format!("The last request to “{name}” failed at {}.", visit.clock.text(&failure.at)),
-            failure.cause.clone(),
+            Badge::new(Sign::Bad, "Failing"),
+            format!("The last request failed ({}): {}", visit.clock.text(&failure.at), failure.cause),
         ),
         None if upstream.pull_limit.as_ref().is_some_and(|limit| limit.is_low) => (
-            format!("“{name}” is at or near its pull limit."),
-            "Cached images are still served. An account at the upstream may have a higher limit.".to_owned(),
+            Badge::new(Sign::Warn, "Pull limit low"),
+            "Cached images are still served. Using an account at the upstream may raise the limit.".to_owned(),
         ),
-        None => {
-            let may_change = visit.may_change(upstream.common.group_id);
-            let remark = if may_change { "Changes apply at once, in every registry that asks it." } else { "" };
-            (format!("“{name}” has no known problem."), remark.to_owned())
-        }
+        None => (
+            Badge::new(Sign::Well, "No known problems"),
+            "These settings apply to every registry that uses this upstream.".to_owned(),
+        ),
     }
 }
 
@@ -145,7 +153,7 @@ async fn submit(visit: Visit, Path(id): Path<u64>) -> Result {
     if action == "test" || visit.is_partial() || (action == "save" && connection != Default::default()) {
         let test = TestResult::run(&visit, v4::TEST_UPSTREAM.id(id), &connection).await?;
         if visit.is_partial() {
-            return test.update(form.text("name"));
+            return test.update();
         }
         if action == "test" || !test.has_passed() {
             return render(&visit, &upstream, test.form(form), test).await;
@@ -158,7 +166,7 @@ async fn submit(visit: Visit, Path(id): Path<u64>) -> Result {
     }
 
     match saved {
-        Ok(()) => visit.done(&address(id), format!("“{}” was saved.", form.text("name"))),
+        Ok(()) => visit.done(&address(id), format!("Saved “{}”.", form.text("name"))),
         Err(error) => render(&visit, &upstream, Form::refused(form, error)?, TestResult::default()).await,
     }
 }

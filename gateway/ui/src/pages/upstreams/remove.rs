@@ -18,15 +18,15 @@ pub async fn remove(visit: Visit, Path(id): Path<u64>) -> Result {
     let undo = if visit.is_foreign(&upstream) {
         "It belongs to another group, so only an admin can add it again."
     } else {
-        "Its settings and its cache stay, so it can be added again."
+        "Its settings and cache are kept, so you can add it again later."
     };
     let question = Question::new(
         format!("Remove “{name}” from “{}”?", registry.common.name),
-        format!("Images that only it has can no longer be pulled from this registry. {undo}"),
+        format!("Pulls from this registry will fail for images that only this upstream has. {undo}"),
         address(id),
     )
     .must_type(name);
-    let notice = format!("“{name}” was removed.");
+    let notice = format!("Removed “{name}” from the registry.");
     visit
         .ask_and_call(question, v4::DELETE_LINK.id(link.id), &format!("/ui/registries/{}", registry.common.id), &notice)
         .await
@@ -59,12 +59,12 @@ pub async fn purge(visit: Visit, Path(id): Path<u64>) -> Result {
         used.map(|used| format!("This frees {}. ", format::bytes(used.bytes.saturating_sub(used.shared_bytes))));
 
     let question = Question::new(
-        format!("Purge the images of “{}”?", upstream.name),
-        format!("{}The next pulls download them again.{others}", freed.unwrap_or_default()),
+        format!("Purge the cache of “{}”?", upstream.name),
+        format!("{}The images are downloaded again on their next pull.{others}", freed.unwrap_or_default()),
         address(id),
     )
-    .cancel_label("Keep them");
-    let notice = format!("The images of “{}” were purged.", upstream.name);
+    .cancel_label("Cancel");
+    let notice = format!("Purged the cache of “{}”.", upstream.name);
     visit.ask_and_call(question, v4::PURGE_UPSTREAM.id(id), &address(id), &notice).await
 }
 
@@ -73,10 +73,12 @@ pub async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
     let question = Question::new(
         format!("Delete “{}”?", upstream.name),
         format!(
-            "Its password, its rules and its cached images are deleted. No registry can deliver images that only it has.{others}"
+            "This deletes the upstream’s credentials, filters and cached images. Pulls will fail for images that \
+             only this upstream has.{others}"
         ),
         address(id),
-    ).must_type(&upstream.name);
-    let notice = format!("“{}” was deleted.", upstream.name);
+    )
+    .must_type(&upstream.name);
+    let notice = format!("Deleted “{}”.", upstream.name);
     visit.ask_and_call(question, v4::DELETE_UPSTREAM.id(id), "/ui/upstreams", &notice).await
 }

@@ -12,16 +12,16 @@ use crate::fields::Fields;
 use crate::format;
 
 pub const ON_ERROR: &[(&str, &str)] = &[
-    ("stop", "The pull fails – safe: another upstream could have a different image of the same name"),
-    ("next", "Ask the next upstream – only for mirrors with the same images"),
+    ("stop", "Fail the pull – safest, because another upstream could have a different image with the same name"),
+    ("next", "Try the next upstream – only if both upstreams have the same images"),
 ];
 pub const ON_NOT_FOUND: &[(&str, &str)] = &[
     ("stale", "Serve it for 24 more hours – jobs keep running"),
-    ("gone", "Stop serving it – deletions apply at once"),
+    ("gone", "Stop serving it – deletions take effect immediately"),
 ];
 
 pub const AUTH: &[(&str, &str)] = &[
-    ("password", "The form above"),
+    ("password", "The username and password above"),
     ("file", "A file on each gateway"),
     ("aws", "AWS, for Amazon ECR"),
     ("google", "Google, for Artifact Registry"),
@@ -93,7 +93,7 @@ fn text(field: &Field, value: &Value) -> String {
 
 pub fn password_hint(is_stored: bool) -> &'static str {
     if is_stored {
-        "Empty: the stored one stays, unless the address or the token host changes."
+        "Leave empty to keep the stored password. You must enter it again if you change the URL or the token host."
     } else {
         "Stored encrypted and never shown again."
     }
