@@ -34,8 +34,8 @@ pub fn routes() -> Router {
     Router::new().route(RULE_FORM, get(show).post(add)).route(DELETE, post(delete))
 }
 
-/// The URL of the form for the group of `registry`, prefilled with `values`. The value `effect` decides which fields the
-/// form has.
+/// The URL of the form for the group of `registry`, prefilled with `values`. The value `effect` decides which fields
+/// the form has.
 pub fn address(registry: u64, values: &Fields) -> String {
     values.clone().with("in", registry).link(RULE_FORM)
 }
