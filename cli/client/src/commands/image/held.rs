@@ -16,7 +16,7 @@ use crate::output::{Column, CommandOutput, cell, image, rows, time_or};
 pub struct HeldFlags {
     /// Only list tags with this text in their name
     text: Option<String>,
-    /// The group, by number or path [default: that of the default registry]
+    /// The group, by ID or path [default: the default registry's group]
     #[arg(long)]
     group: Option<GroupName>,
     /// Only list tags in this state
