@@ -19,6 +19,10 @@ use crate::time::Timestamp;
 
 /// How long a run belongs to a worker after its last sign of life.
 pub const CLAIM: Duration = Duration::from_secs(30);
+/// How often it is recorded that an idle worker is still asking for work.
+pub const WORKER_SEEN_EVERY: Duration = Duration::from_mins(2);
+/// A check needs attention if none of its workers has been seen for this long.
+pub const WORKER_SILENT_AFTER: Duration = Duration::from_mins(5);
 /// The longest interval at which an image in use is checked again.
 pub const INTERVAL_MAX: Duration = Duration::from_hours(30 * 24);
 /// How many characters of the end of a program's output are stored.

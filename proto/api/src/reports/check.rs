@@ -110,7 +110,7 @@ pub struct CheckQueue {
     pub background: QueuedChecks,
     /// The digests that are due for a periodic recheck.
     pub repeats: QueuedChecks,
-    /// When a worker last claimed a digest or reported on one; null if never.
+    /// When a worker was last seen; null if never. An idle worker is recorded every two minutes.
     pub worker_active_at: Option<Time>,
 }
 

@@ -15,9 +15,10 @@ use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::records::checks::{
     self, CheckListQuery, CheckQueueQuery, CheckRun, FINDING_MAX, Findings, INTERVAL_MAX, OUTPUT_MAX, VoidResults,
+    WORKER_SEEN_EVERY,
 };
 use roadstead_proto::text::is_deceptive;
-use roadstead_proto::time::{DAY, millis};
+use roadstead_proto::time::{DAY, Timestamp, millis};
 
 use crate::call::{Call, ReportCall};
 use crate::error::ApiError;
@@ -116,9 +117,11 @@ async fn claim(call: Call, CheckClaim { check: name }: CheckClaim) -> Result<Rep
         return Err(ApiError::field("check", format_args!("must be `{check}`, for which the token was created")));
     }
 
-    // An idle worker causes no writes.
+    // A claim records that a worker is alive. While the queue is empty, one is made only every few minutes.
     let query = CheckQueueQuery { group: group.0, check: name, now: call.now().0, limit: 1 };
-    if call.common.meta.check_queue(&query, Consistency::Local).await?.is_empty() {
+    let queue = call.common.meta.check_queue(&query, Consistency::Local).await?;
+    let was_seen = queue.worker_seen_at > 0 && call.now().since(Timestamp(queue.worker_seen_at)) < WORKER_SEEN_EVERY;
+    if queue.is_empty() && was_seen {
         return Reply::json(&None::<CheckTask>);
     }
 
