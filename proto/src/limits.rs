@@ -216,6 +216,9 @@ pub const TAG_VALIDITY_DEFAULT: Duration = Duration::from_hours(24);
 
 /// With fewer days left, a certificate or a token is reported as expiring soon.
 pub const EXPIRY_WARNING_DAYS: i64 = 30;
+
+/// A certificate or token with fewer days left than this is an error, which makes `roadstead doctor` fail.
+pub const EXPIRY_ERROR_DAYS: i64 = 14;
 /// How long a negative answer is cached: an upstream does not have an image, no tag points to a manifest, or GitLab
 /// does not know a job token. A burst of jobs then causes one request, and a newly pushed image is still found soon.
 pub const NOT_HERE_TTL: Duration = Duration::from_secs(10);

@@ -13,6 +13,7 @@ mod call;
 mod error;
 mod hazards;
 mod image_listing;
+pub mod limit_readings;
 mod openapi;
 mod pagination;
 mod params;

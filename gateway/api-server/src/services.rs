@@ -41,6 +41,7 @@ use tracing::debug;
 
 use crate::adoption::tag_lists::TagLists;
 use crate::image_listing::ImageListing;
+use crate::limit_readings::LimitReadings;
 use crate::report_cache::ReportCache;
 use crate::tag_statuses::TagStatuses;
 
@@ -130,6 +131,7 @@ pub struct DiagnosisServices {
     pub session: Arc<Session>,
     /// The client for the metadata nodes. `None` if the metadata store runs in this process.
     pub nodes: Option<GrpcMeta>,
+    pub limit_readings: LimitReadings,
 }
 
 /// The services for the handlers that start long-running work on the cache, such as garbage collection.

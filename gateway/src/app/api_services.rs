@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use roadstead_access::authentication::challenge::PublicUrl;
 use roadstead_api_server::adoption::tag_lists::TagLists;
+use roadstead_api_server::limit_readings::LimitReadings;
 use roadstead_api_server::report_cache::ReportCache;
 use roadstead_api_server::services as api;
 use roadstead_base::limits::concurrency::ConcurrencyLimits;
@@ -105,6 +106,7 @@ pub(super) fn api_services(services: &Services) -> api::Services {
             backups: Arc::clone(&services.backups),
             session,
             nodes: services.nodes.clone(),
+            limit_readings: LimitReadings::default(),
         }),
         maintenance: Arc::new(api::MaintenanceServices {
             scrubber: Arc::clone(&services.scrubber),

@@ -31,7 +31,7 @@ const WARN_EVERY: Duration = Duration::from_hours(1);
 
 /// A limit that normal growth can reach.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-enum Limit {
+pub enum Limit {
     AuditLog,
     CacheEntries,
     Configuration,
@@ -67,7 +67,7 @@ impl Limit {
     ];
 
     /// The name in the gauge, the log and the documentation.
-    fn label(self) -> &'static str {
+    pub fn label(self) -> &'static str {
         match self {
             Self::AuditLog => "audit_log",
             Self::CacheEntries => "cache_entries",
@@ -88,14 +88,20 @@ impl Limit {
 }
 
 /// How much of one limit is used.
-struct Reading {
-    limit: Limit,
+#[derive(Debug, Clone)]
+pub struct Reading {
+    pub limit: Limit,
     /// `None` if the limit applies to all groups together.
-    group: Option<GroupId>,
-    allowance: Allowance,
+    pub group: Option<GroupId>,
+    pub allowance: Allowance,
 }
 
 impl Reading {
+    /// Whether so much of the limit is used that the operator is warned.
+    pub fn is_near(&self) -> bool {
+        self.allowance.percent() >= WARNING_PERCENT
+    }
+
     fn of_count(limit: Limit, group: Option<GroupId>, used: usize, max: usize) -> Self {
         Self { limit, group, allowance: Allowance { used: used as u64, max: max as u64 } }
     }
@@ -131,45 +137,15 @@ impl LimitWatch {
 
     async fn measure(&self) -> Result<Vec<Reading>, MetaError> {
         let mut readings = Vec::new();
-        if self.session.is_oldest_in_region()
-            && let Some(used) = self.audit.measured()
-        {
-            let allowance = Allowance { used, max: self.audit.limit() };
-            readings.push(Reading { limit: Limit::AuditLog, group: None, allowance });
+        if self.session.is_oldest_in_region() {
+            readings.extend(measure_audit_log(&self.audit));
         }
 
         let is_responsible = self.session.has_oldest_session(&self.session.fleet().gateways);
         if is_responsible {
-            let stored = self.measure_metadata().await?;
+            let stored = measure_metadata(&*self.meta, &self.limits).await?;
             readings.extend(stored);
             readings.extend(count_objects(&self.snapshots.current(), &self.limits));
-        }
-        Ok(readings)
-    }
-
-    async fn measure_metadata(&self) -> Result<Vec<Reading>, MetaError> {
-        let allowances = self.meta.allowances(Consistency::Local).await?;
-        let entries = entries_by_group(&*self.meta).await?;
-        let Limits { entries_per_group, configuration_per_group, .. } = self.limits;
-
-        let whole = allowances.configuration.unwrap_or_default();
-        let mut readings = vec![Reading { limit: Limit::Configuration, group: None, allowance: whole }];
-        for of_group in allowances.groups {
-            let group = GroupId(of_group.group);
-            let cache_entries = entries.get(&group).map_or(0, |entries| entries.count);
-            let mut configuration = of_group.configuration.unwrap_or_default();
-            configuration.max = configuration.max.min(configuration_per_group);
-
-            for (limit, allowance) in [
-                (Limit::CacheEntries, Allowance { used: cache_entries, max: entries_per_group }),
-                (Limit::Digests, Allowance { used: of_group.digests, max: entries_per_group }),
-                (Limit::GroupConfiguration, configuration),
-                (Limit::Pullers, of_group.pullers.unwrap_or_default()),
-                (Limit::ImageStatistics, of_group.image_statistics.unwrap_or_default()),
-                (Limit::OtherStatistics, of_group.other_statistics.unwrap_or_default()),
-            ] {
-                readings.push(Reading { limit, group: Some(group), allowance });
-            }
         }
         Ok(readings)
     }
@@ -189,7 +165,7 @@ impl LimitWatch {
         let snapshot = self.snapshots.current();
         for reading in readings {
             let key = (reading.limit, reading.group);
-            if reading.allowance.percent() < WARNING_PERCENT || warned_at.contains_key(&key) {
+            if !reading.is_near() || warned_at.contains_key(&key) {
                 continue;
             }
             warned_at.insert(key, Instant::now());
@@ -207,8 +183,45 @@ impl LimitWatch {
     }
 }
 
+/// The size limit of the region's audit log. `None` if this gateway has not measured the log.
+pub fn measure_audit_log(audit: &AuditSpace) -> Option<Reading> {
+    let allowance = Allowance { used: audit.measured()?, max: audit.limit() };
+    Some(Reading { limit: Limit::AuditLog, group: None, allowance })
+}
+
+/// The limits on what the metadata stores.
+///
+/// # Errors
+/// If the metadata cannot be read.
+pub async fn measure_metadata(meta: &dyn MetaStore, settings: &Limits) -> Result<Vec<Reading>, MetaError> {
+    let allowances = meta.allowances(Consistency::Local).await?;
+    let entries = entries_by_group(meta).await?;
+    let Limits { entries_per_group, configuration_per_group, .. } = *settings;
+
+    let whole = allowances.configuration.unwrap_or_default();
+    let mut readings = vec![Reading { limit: Limit::Configuration, group: None, allowance: whole }];
+    for of_group in allowances.groups {
+        let group = GroupId(of_group.group);
+        let cache_entries = entries.get(&group).map_or(0, |entries| entries.count);
+        let mut configuration = of_group.configuration.unwrap_or_default();
+        configuration.max = configuration.max.min(configuration_per_group);
+
+        for (limit, allowance) in [
+            (Limit::CacheEntries, Allowance { used: cache_entries, max: entries_per_group }),
+            (Limit::Digests, Allowance { used: of_group.digests, max: entries_per_group }),
+            (Limit::GroupConfiguration, configuration),
+            (Limit::Pullers, of_group.pullers.unwrap_or_default()),
+            (Limit::ImageStatistics, of_group.image_statistics.unwrap_or_default()),
+            (Limit::OtherStatistics, of_group.other_statistics.unwrap_or_default()),
+        ] {
+            readings.push(Reading { limit, group: Some(group), allowance });
+        }
+    }
+    Ok(readings)
+}
+
 /// The limits on the number of objects in the configuration.
-fn count_objects(snapshot: &Snapshot, settings: &Limits) -> Vec<Reading> {
+pub fn count_objects(snapshot: &Snapshot, settings: &Limits) -> Vec<Reading> {
     let providers = snapshot.identity_providers.len();
     let mut readings =
         vec![Reading::of_count(Limit::IdentityProviders, None, providers, limits::IDENTITY_PROVIDERS_MAX)];

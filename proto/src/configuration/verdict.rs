@@ -166,6 +166,11 @@ impl Verdicts {
         self.0.as_ref().is_some_and(|index| !index.by_name.is_empty())
     }
 
+    /// The recalls of the digests that people have named, without those of their platforms, in no particular order.
+    pub fn recalled_digests(&self) -> impl Iterator<Item = &Verdict> {
+        self.0.iter().flat_map(|index| index.recalls.values())
+    }
+
     /// The recall of a digest that a person has named.
     pub(crate) fn recall(&self, digest: &Digest) -> Option<&Verdict> {
         self.0.as_ref()?.recalls.get(digest)

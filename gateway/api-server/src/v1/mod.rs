@@ -5,6 +5,7 @@
 //! images a client may pull.
 
 mod access;
+mod attention;
 mod diagnosis;
 mod maintenance;
 mod policy;
@@ -16,6 +17,7 @@ use crate::router::Route;
 pub(super) fn routes() -> Vec<Route> {
     [
         access::routes(),
+        attention::routes(),
         policy::trials::routes(),
         reports::adoption::routes(),
         reports::audit::routes(),

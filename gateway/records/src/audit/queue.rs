@@ -71,6 +71,11 @@ impl AuditLog {
         (Self { has_dropped: Arc::default(), events, space, clock, metrics }, records)
     }
 
+    /// The size of the log in the object store, and its limit.
+    pub fn space(&self) -> &AuditSpace {
+        &self.space
+    }
+
     /// Records the end of a pull. `bytes` were sent since its previous record.
     pub fn pull(&self, pull: AuditedPull, outcome: PullOutcome, bytes: u64) {
         self.record(pull, outcome, bytes, false);

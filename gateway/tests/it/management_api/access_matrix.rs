@@ -210,7 +210,7 @@ impl ManagementWorld {
                 self.policy(group, false).await;
                 of(group, Some(json!({})))
             }
-            "listGroups" | "showCaller" | "listExpiries" => Case::new(About::Everyone, plain, None),
+            "listGroups" | "showCaller" | "listExpiries" | "showAttention" => Case::new(About::Everyone, plain, None),
             "showCluster" => admins(plain, None),
             "createGroup" => admins(plain, Some(json!({ "path": format!("g{number}") }))),
             "releasePrefix" => {

@@ -1,5 +1,6 @@
 //! The rules of a group: which image a client gets for a name.
 
+mod attention;
 mod checks;
 mod confirmations;
 mod cooldowns;

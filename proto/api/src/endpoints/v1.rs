@@ -8,17 +8,17 @@ use roadstead_proto::configuration::token::Role;
 use super::{Endpoint, Lines};
 use crate::hazard::{Preview, PreviewFields};
 use crate::{
-    Adoption, AdoptionQuery, AuditQuery, Backup, Caller, CheckClaim, CheckFilter, CheckHeartbeat, CheckQueue,
-    CheckReport, CheckResult, CheckTask, ClaimRule, ClaimRuleSpec, Cluster, DigestVerdict, Expiry, Explanation,
-    ExplanationQuery, FilterList, FullRegistry, FullRegistryFields, FullUpstream, Garbage, GarbageFields, GitLab,
-    GitLabChange, Group, GroupName, GroupQuery, GroupSpec, HeldQuery, HeldTags, IdentityProvider, IdentityProviderSpec,
-    ImageDetails, ImageDetailsQuery, ImagePurgeFields, ImageQuery, Images, Link, LoginToken, NewToken, PullLimitUse,
-    Pulled, PulledQuery, Pullers, PullersQuery, PurgedImage, Recall, Record, Refusals, Release, Resealed, RotateToken,
-    Rule, RuleChange, RuleTrial, RuleTrialQuery, Savings, SavingsQuery, ScheduledWarmUp, Scrub, Secrets,
-    SharedLinkFields, SigningKey, Storage, StorageQuery, StoredBackup, Teams, Token, TokenSpec, Traffic, TrafficFilter,
-    TrafficQuery, UndoVerdicts, UnlinkedUpstreamFields, UpstreamOrder, UpstreamSpec, Usage, UsageQuery, VerdictEffects,
-    VoidChecks, VoidedChecks, WarmUpFields, WarmUpSpec, WarmedImage, Webhook, WebhookChange, WebhookName,
-    WebhookSecret, WebhookSpec, Why, WhyQuery,
+    Adoption, AdoptionQuery, Attention, AttentionQuery, AuditQuery, Backup, Caller, CheckClaim, CheckFilter,
+    CheckHeartbeat, CheckQueue, CheckReport, CheckResult, CheckTask, ClaimRule, ClaimRuleSpec, Cluster, DigestVerdict,
+    Expiry, Explanation, ExplanationQuery, FilterList, FullRegistry, FullRegistryFields, FullUpstream, Garbage,
+    GarbageFields, GitLab, GitLabChange, Group, GroupName, GroupQuery, GroupSpec, HeldQuery, HeldTags,
+    IdentityProvider, IdentityProviderSpec, ImageDetails, ImageDetailsQuery, ImagePurgeFields, ImageQuery, Images,
+    Link, LoginToken, NewToken, PullLimitUse, Pulled, PulledQuery, Pullers, PullersQuery, PurgedImage, Recall, Record,
+    Refusals, Release, Resealed, RotateToken, Rule, RuleChange, RuleTrial, RuleTrialQuery, Savings, SavingsQuery,
+    ScheduledWarmUp, Scrub, Secrets, SharedLinkFields, SigningKey, Storage, StorageQuery, StoredBackup, Teams, Token,
+    TokenSpec, Traffic, TrafficFilter, TrafficQuery, UndoVerdicts, UnlinkedUpstreamFields, UpstreamOrder, UpstreamSpec,
+    Usage, UsageQuery, VerdictEffects, VoidChecks, VoidedChecks, WarmUpFields, WarmUpSpec, WarmedImage, Webhook,
+    WebhookChange, WebhookName, WebhookSecret, WebhookSpec, Why, WhyQuery,
 };
 
 // Groups, and the caller.
@@ -346,6 +346,9 @@ pub const SHOW_PULL_LIMIT_USE: Endpoint<(), TrafficFilter, PullLimitUse> =
         .may_be_missing();
 pub const SHOW_REFUSALS: Endpoint<(), TrafficFilter, Refusals> =
     Endpoint::get("showRefusals", "/api/v1/traffic/refusals", "Show the pulls that each rule has refused")
+        .may_be_missing();
+pub const SHOW_ATTENTION: Endpoint<(), AttentionQuery, Attention> =
+    Endpoint::get("showAttention", "/api/v1/attention", "List what needs attention, the most severe first")
         .may_be_missing();
 pub const SHOW_CLUSTER: Endpoint<(), (), Cluster> =
     Endpoint::get("showCluster", "/api/v1/cluster", "Show the regions, gateways and nodes of the cluster")

@@ -8,6 +8,9 @@ pub const OTHER_OWNER: &str = "the object store belongs to another cluster, so n
      its backup (`roadstead serve --restore`, `roadstead cluster restore`); if it is gone for good, run `roadstead \
      cache take-over`; if it is still running, use another bucket or prefix";
 
+/// A node that lags by more changes than this needs attention. A smaller lag is normal during replication.
+pub const NODE_LAG_MAX: u64 = 1000;
+
 /// The state of the cluster, as seen by the gateway that served this request.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Cluster {
@@ -125,4 +128,31 @@ pub struct ClusterNode {
     pub response_ms: Option<u64>,
     /// Why the node did not respond; null if it did.
     pub error: Option<String>,
+}
+
+impl Cluster {
+    /// How many more voters can fail before the cluster loses its quorum. `None` if there is no leader, or if the
+    /// voters are unknown.
+    pub fn spare_voters(&self) -> Option<usize> {
+        let voters = || self.nodes.iter().filter(|node| node.is_voter == Some(true));
+        let working = voters().filter(|node| node.error.is_none() && node.problem.is_none()).count();
+        let total = voters().count();
+        (self.has_leader && total > 0).then(|| working.saturating_sub(total / 2 + 1))
+    }
+
+    /// The version of each gateway and node, as far as it is known.
+    pub fn versions(&self) -> impl Iterator<Item = &str> {
+        let of_nodes = self.nodes.iter().filter_map(|node| node.version.as_deref());
+        self.gateways.iter().map(|gateway| gateway.version.as_str()).chain(of_nodes)
+    }
+
+    /// The newest version that any server runs. Empty if no version is known.
+    pub fn newest_version(&self) -> &str {
+        let order = |version: &&str| {
+            let numbers: Vec<u64> = version.split(['.', '-']).take(3).map(|part| part.parse().unwrap_or(0)).collect();
+            // A release is newer than its release candidates.
+            (numbers, !version.contains('-'))
+        };
+        self.versions().max_by_key(order).unwrap_or_default()
+    }
 }

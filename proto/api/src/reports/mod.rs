@@ -1,6 +1,7 @@
 //! What the server reports about its cache, its pulls and its cluster: one file for each report, with its query.
 
 mod adoption;
+mod attention;
 mod audit;
 mod audit_row;
 mod cache_entry;
@@ -17,6 +18,7 @@ mod traffic;
 mod usage;
 
 pub use adoption::*;
+pub use attention::*;
 pub use audit::*;
 pub use audit_row::*;
 pub use cache_entry::*;

@@ -3,6 +3,7 @@
 use roadstead_api::{Expiry, v1};
 use roadstead_base::telemetry::expiry_warnings::Expiring;
 use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::time::Timestamp;
 use roadstead_upkeep::expiry_watch;
 
 use crate::call::AccessCall;
@@ -14,9 +15,9 @@ pub(super) fn routes() -> Vec<Route> {
     vec![Route::new(v1::LIST_EXPIRIES, list)]
 }
 
-async fn list(call: AccessCall) -> Result<Reply, ApiError> {
+/// The certificates and tokens that the caller may see, sorted by expiry.
+pub(crate) fn visible_expiries(call: &AccessCall) -> Vec<(Expiring, Timestamp)> {
     let snapshot = call.snapshot();
-    let now = call.now();
     let caller = &call.caller;
     let is_visible = |expiring: &Expiring| match expiring {
         _ if call.is_admin() => true,
@@ -33,8 +34,12 @@ async fn list(call: AccessCall) -> Result<Reply, ApiError> {
     all.retain(|(expiring, _)| is_visible(expiring));
     all.extend(expiry_watch::authorities(&snapshot, is_visible));
     all.sort_by_cached_key(|(expiring, at)| (*at, expiring.name(), kind_and_group(expiring)));
+    all
+}
 
-    call.page_of(all, |(expiring, at)| {
+async fn list(call: AccessCall) -> Result<Reply, ApiError> {
+    let now = call.now();
+    call.page_of(visible_expiries(&call), |(expiring, at)| {
         let (kind, group) = kind_and_group(&expiring);
         Expiry {
             kind: kind.to_owned(),

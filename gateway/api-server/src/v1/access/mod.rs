@@ -2,7 +2,7 @@
 //! `roadstead_access::authentication` uses these settings to authenticate requests.
 
 mod claim_rules;
-mod expiries;
+pub(super) mod expiries;
 mod gitlab;
 mod groups;
 mod identity_providers;

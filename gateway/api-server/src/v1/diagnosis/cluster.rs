@@ -3,6 +3,7 @@
 use futures::future::join_all;
 use roadstead_api::{Backups, Cluster, ClusterGateway, ClusterNode, Region, v1};
 use roadstead_metadata::{NodeProbe, NodeProbes};
+use roadstead_proto::cache::object::StoreUsage;
 use roadstead_proto::configuration::registry::RegionId;
 use roadstead_proto::metadata::fleet::FleetMember;
 use roadstead_proto::metadata::query::Consistency;
@@ -21,36 +22,58 @@ pub(crate) fn routes() -> Vec<Route> {
 }
 
 async fn show(call: DiagnosisCall) -> Result<Reply, ApiError> {
-    let fleet = call.services.session.fleet();
-    let mut names: Vec<RegionId> = fleet.gateways.iter().map(|member| member.registration.region.clone()).collect();
-    names.push(call.common.region.clone());
-    names.sort_by_cached_key(|name| (*name != call.common.region, name.to_string()));
-    names.dedup();
+    let regions = join_all(region_names(&call).into_iter().map(|name| region_with_usage(&call, name)));
+    let (regions, nodes) = tokio::join!(regions, nodes(&call));
+    Reply::json(&cluster(&call, regions, nodes))
+}
 
-    let (regions, nodes) = tokio::join!(join_all(names.into_iter().map(|name| region(&call, name))), nodes(&call));
+/// The state of the cluster without the space that its stores use. It needs no read of the metadata, so it is
+/// available quickly even if all nodes are down.
+pub(crate) async fn without_usage(call: &DiagnosisCall) -> Cluster {
+    let nodes = nodes(call).await;
+    let regions = region_names(call).iter().map(|name| region(call, name, None)).collect();
+    cluster(call, regions, nodes)
+}
+
+fn cluster(call: &DiagnosisCall, regions: Vec<Region>, nodes: Vec<ClusterNode>) -> Cluster {
+    let fleet = call.services.session.fleet();
     let mut gateways: Vec<ClusterGateway> = fleet.gateways.iter().map(gateway).collect();
     gateways.sort_by(|a, b| a.name.cmp(&b.name));
 
-    Reply::json(&Cluster {
+    Cluster {
         gateway: call.services.session.gateway().0.clone(),
         has_leader: !call.services.session.is_unavailable(),
         regions,
         gateways,
         nodes,
         wrong_clocks: fleet.wrong_clocks.iter().map(ToString::to_string).collect(),
-    })
+    }
 }
 
-async fn region(call: &DiagnosisCall, name: RegionId) -> Region {
+/// The regions that have a gateway, beginning with this gateway's.
+fn region_names(call: &DiagnosisCall) -> Vec<RegionId> {
+    let fleet = call.services.session.fleet();
+    let mut names: Vec<RegionId> = fleet.gateways.iter().map(|member| member.registration.region.clone()).collect();
+    names.push(call.common.region.clone());
+    names.sort_by_cached_key(|name| (*name != call.common.region, name.to_string()));
+    names.dedup();
+    names
+}
+
+async fn region_with_usage(call: &DiagnosisCall, name: RegionId) -> Region {
     let query = usage_query(name);
     let usage = call.common.meta.storage(&query, Consistency::Local).await.ok().map(|view| view.usage);
-    let store = (query.region == call.common.region).then_some(&call.services.objects);
+    region(call, &query.region, usage)
+}
+
+fn region(call: &DiagnosisCall, name: &RegionId, usage: Option<StoreUsage>) -> Region {
+    let store = (*name == call.common.region).then_some(&call.services.objects);
     let limit = store.and_then(|store| store.limit());
     let backups = &call.services.backups;
     let has_backups = store.is_some() && backups.interval().is_some();
 
     Region {
-        name: query.region.to_string(),
+        name: name.to_string(),
         used_bytes: usage.map(|usage| usage.bytes()),
         limit_bytes: limit,
         eviction_bytes: limit.map(|limit| EvictionThresholds::of_budget(limit).high),

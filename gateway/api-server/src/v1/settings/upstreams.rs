@@ -84,7 +84,7 @@ fn reply(call: &SettingsCall, configuration: &Configuration, upstream: &Upstream
 
 /// Returns the pull rate limit that each upstream reported most recently. A limit is left out if it was reported in
 /// response to a group that the caller may not see.
-fn pull_limits(call: &SettingsCall) -> HashMap<UpstreamId, PullLimit> {
+pub(crate) fn pull_limits(call: &SettingsCall) -> HashMap<UpstreamId, PullLimit> {
     let snapshot = call.snapshot();
     let views = snapshot.upstreams().filter(|view| call.caller.can_see(view.pulling_group()));
     let mut budgets: Vec<_> =

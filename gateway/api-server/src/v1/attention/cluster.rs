@@ -1,0 +1,178 @@
+//! Items about the servers: nodes, clocks, storage, backups and versions.
+
+use roadstead_api::AttentionKind::{
+    BackupOverdue, CertificateExpiring, ClockSkew, MetadataUnavailable, MixedVersions, NodeUnhealthy,
+    StorageUnavailable,
+};
+use roadstead_api::AttentionSeverity::{Error, Info, Warning};
+use roadstead_api::{AttentionItem, Cluster, ClusterNode, NODE_LAG_MAX, Region, Time};
+use roadstead_proto::limits::EXPIRY_WARNING_DAYS;
+use roadstead_proto::text::{count, counted, list, sentence};
+use roadstead_proto::time::Timestamp;
+
+use super::Findings;
+use super::expiries::expires;
+use super::item::{item, subject};
+
+/// Every role sees this item, because `/readyz` reports the same to anyone.
+pub(super) fn metadata_unavailable() -> AttentionItem {
+    item(
+        MetadataUnavailable,
+        Error,
+        "The metadata is not accepting writes.",
+        "Pulls continue, but configuration changes are refused and this list may be out of date. A majority of the \
+         voting nodes must be reachable and able to write.",
+    )
+}
+
+pub(super) fn findings(cluster: &Cluster, now: Timestamp) -> Findings {
+    let mut items: Vec<_> = cluster.nodes.iter().filter_map(|node| unhealthy_node(cluster, node)).collect();
+    for clock in &cluster.wrong_clocks {
+        items.push(item(ClockSkew, Error, sentence(clock), "Check the time synchronisation (NTP) of both machines."));
+    }
+    items.extend(cluster.regions.iter().filter_map(unavailable_storage));
+    items.extend(cluster.regions.iter().filter_map(overdue_backup));
+    items.extend(gateway_certificates(cluster, now));
+    items.extend(mixed_versions(cluster));
+
+    // A gateway knows the storage and backups of its own region only, which is listed first.
+    let others: Vec<_> = cluster.regions.iter().skip(1).map(|region| format!("`{}`", region.name)).collect();
+    let mut unchecked = Vec::new();
+    if !others.is_empty() {
+        unchecked.push(format!("the storage of other regions ({})", list(&others)));
+    }
+    Findings { items, unchecked }
+}
+
+fn unhealthy_node(cluster: &Cluster, node: &ClusterNode) -> Option<AttentionItem> {
+    let address = &node.address;
+    let tolerance = match cluster.spare_voters() {
+        None => "Check that it is running and that the gateways can reach it.".to_owned(),
+        Some(0) => "If another voter fails, configuration changes will be refused.".to_owned(),
+        Some(spare) => format!("The cluster can tolerate the loss of {}.", counted(spare as u64, "more voter")),
+    };
+
+    let (summary, advice) = if node.error.is_some() {
+        (format!("Node `{address}` is not responding."), tolerance)
+    } else if let Some(problem) = &node.problem {
+        (format!("Node `{address}` reports a problem."), format!("{} {tolerance}", sentence(problem)))
+    } else {
+        let lag = node.lag.filter(|lag| *lag > NODE_LAG_MAX)?;
+        let advice = "If it does not catch up, check its disk and its connection to the leader.";
+        (format!("Node `{address}` is {} changes behind the other nodes.", count(lag)), advice.to_owned())
+    };
+    Some(AttentionItem { subject: subject(None, None, address), ..item(NodeUnhealthy, Warning, summary, advice) })
+}
+
+fn unavailable_storage(region: &Region) -> Option<AttentionItem> {
+    let (severity, state, remedy) = if region.has_other_owner {
+        let remedy = "Restore that cluster's backup, or run `roadstead cache take-over` if it is gone for good.";
+        (Error, "belongs to another cluster", remedy)
+    } else if region.is_failing {
+        (Warning, "is refusing writes", "See the gateway's log for the cause.")
+    } else if region.is_full {
+        (Warning, "is full", "If this persists, raise the storage budget or free some disk space.")
+    } else {
+        return None;
+    };
+
+    let summary = format!("The object store of region `{}` {state}.", region.name);
+    let advice = format!("Pulls still work, but new layers are not cached. {remedy}");
+    let subject = subject(None, None, &region.name);
+    Some(AttentionItem { subject, ..item(StorageUnavailable, severity, summary, advice) })
+}
+
+fn overdue_backup(region: &Region) -> Option<AttentionItem> {
+    // No backup is written to another cluster's store, which has its own item.
+    if region.has_other_owner || !region.backups.as_ref()?.is_overdue {
+        return None;
+    }
+
+    let summary = format!("The metadata backup of region `{}` is overdue.", region.name);
+    let advice = "Losing the nodes now would lose every change since the last backup. See the gateways' logs \
+                  for the cause, or start a backup by hand.";
+    Some(AttentionItem {
+        subject: subject(None, None, &region.name),
+        command: Some("roadstead backup".to_owned()),
+        ..item(BackupOverdue, Error, summary, advice)
+    })
+}
+
+/// The cluster certificates of the other gateways. This gateway's own certificates are reported with all expiries.
+fn gateway_certificates(cluster: &Cluster, now: Timestamp) -> Vec<AttentionItem> {
+    let mut items = Vec::new();
+    for gateway in cluster.gateways.iter().filter(|gateway| gateway.name != cluster.gateway) {
+        let Some(end) = gateway.certificate_expires_at.as_ref().and_then(|at| Time::parse(at.as_str())) else {
+            continue;
+        };
+        let days_left = now.days_until(end);
+        if days_left >= EXPIRY_WARNING_DAYS {
+            continue;
+        }
+
+        let summary = format!("The cluster certificate of gateway `{}` {}.", gateway.name, expires(days_left));
+        let advice = "The gateway needs it to reach the nodes. Replace the certificate files; no restart is needed.";
+        let subject = subject(None, None, &gateway.name);
+        items.push(AttentionItem { subject, ..item(CertificateExpiring, Warning, summary, advice) });
+    }
+    items
+}
+
+fn mixed_versions(cluster: &Cluster) -> Option<AttentionItem> {
+    let newest = cluster.newest_version();
+    let summary = match cluster.versions().filter(|version| *version != newest).count() {
+        0 => return None,
+        1 => "1 server runs an older version.".to_owned(),
+        older => format!("{older} servers run an older version."),
+    };
+    Some(item(MixedVersions, Info, summary, format!("Finish the upgrade to {newest}.")))
+}
+
+#[cfg(test)]
+mod tests {
+    use roadstead_api::{Backups, ClusterGateway};
+
+    use super::*;
+
+    fn summaries(cluster: &Cluster) -> Vec<String> {
+        findings(cluster, Timestamp(0)).items.into_iter().map(|item| item.summary).collect()
+    }
+
+    #[test]
+    fn a_store_of_another_cluster_is_not_also_reported_for_its_backups() {
+        let backups = Some(Backups { newest_at: None, is_overdue: true });
+        let overdue = Region { name: "eu".to_owned(), backups, ..Region::default() };
+        let foreign = Region { has_other_owner: true, ..overdue.clone() };
+        for (region, expected) in [
+            (overdue, "The metadata backup of region `eu` is overdue."),
+            (foreign, "The object store of region `eu` belongs to another cluster."),
+        ] {
+            assert_eq!(summaries(&Cluster { regions: vec![region], ..Cluster::default() }), [expected]);
+        }
+    }
+
+    #[test]
+    fn other_regions_are_reported_as_unchecked() {
+        let regions = ["eu", "us"].map(|name| Region { name: name.to_owned(), ..Region::default() }).to_vec();
+        let unchecked = findings(&Cluster { regions, ..Cluster::default() }, Timestamp(0)).unchecked;
+        assert_eq!(unchecked, ["the storage of other regions (`us`)"]);
+    }
+
+    #[test]
+    fn versions_are_compared_as_numbers() {
+        let gateway = |version: &str| ClusterGateway { version: version.to_owned(), ..ClusterGateway::default() };
+        let cluster = Cluster { gateways: ["0.10.0", "0.9.1", "0.10.0"].map(gateway).to_vec(), ..Cluster::default() };
+        assert_eq!(summaries(&cluster), ["1 server runs an older version."]);
+    }
+
+    #[test]
+    fn the_advice_for_a_silent_node_says_how_many_more_may_fail() {
+        let voter = ClusterNode { is_voter: Some(true), ..ClusterNode::default() };
+        let silent = ClusterNode { error: Some(String::new()), ..voter.clone() };
+        for (working, expected) in [(2, "If another voter fails"), (4, "the loss of 1 more voter")] {
+            let nodes = [vec![voter.clone(); working], vec![silent.clone()]].concat();
+            let items = findings(&Cluster { has_leader: true, nodes, ..Cluster::default() }, Timestamp(0)).items;
+            assert!(items.len() == 1 && items[0].advice.contains(expected), "{items:?}");
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! Computes the list of what needs attention, which the overview, `roadstead status` and `roadstead doctor` print.
+//!
+//! Open overview pages poll this endpoint, and people need it most in an outage. Most sources therefore use only what
+//! the gateway has in memory. Those that read the metadata run concurrently and have a time limit, and the response
+//! names any that could not be read.
+
+mod checks;
+mod cluster;
+mod expiries;
+mod item;
+mod limits;
+mod recalls;
+mod tags;
+mod upstreams;
+mod webhooks;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use roadstead_api::{Attention, AttentionItem, AttentionQuery, v1};
+use roadstead_proto::configuration::registry::RegistryId;
+use roadstead_proto::configuration::token::Role;
+use tracing::debug;
+
+use self::item::Scope;
+use crate::call::{AccessCall, Call, DiagnosisCall, FromCall as _, SettingsCall};
+use crate::error::ApiError;
+use crate::reply::Reply;
+use crate::router::Route;
+use crate::services::Services;
+use crate::v1::access::expiries::visible_expiries;
+use crate::v1::diagnosis::cluster::without_usage;
+
+/// How long a source may take before it is reported as unchecked.
+const SOURCE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The most queries that one source sends to the metadata at the same time.
+const QUERIES_AT_ONCE: usize = 16;
+
+pub(crate) fn routes() -> Vec<Route> {
+    vec![Route::with_services(v1::SHOW_ATTENTION, show)]
+}
+
+/// The result of one or more sources.
+#[derive(Default)]
+struct Findings {
+    items: Vec<AttentionItem>,
+    /// What could not be checked, in words that can follow "Could not check".
+    unchecked: Vec<String>,
+}
+
+async fn show(call: Call, services: Arc<Services>, query: AttentionQuery) -> Result<Reply, ApiError> {
+    let snapshot = call.snapshot();
+    let scope = Scope::new(&call, &snapshot);
+    let registry = match query.registry_id {
+        Some(id) => {
+            let registry = snapshot.registries.get(&RegistryId(id)).ok_or(ApiError::NotFound)?;
+            call.authorise(registry.registry.group)?;
+            Some(RegistryId(id))
+        }
+        None => None,
+    };
+
+    // Each source requires the same role as the endpoint that shows its data.
+    let diagnosis = DiagnosisCall::from_call(call.clone(), &services);
+    let servers = async { Ok::<_, ApiError>(cluster::findings(&without_usage(&diagnosis).await, scope.now)) };
+    let readings = &services.diagnosis.limit_readings;
+    let (servers, checks, tags, webhooks, limits) = tokio::join!(
+        read(&call, Role::Admin, "the cluster", servers),
+        read(&call, Role::Reader, "workers", checks::read(&call, &scope)),
+        read(&call, Role::Reader, "tags", tags::read(&call, &scope, &services.reports.tag_statuses)),
+        read(&call, Role::Maintainer, "webhooks", webhooks::read(&call, &scope)),
+        read(&call, Role::Maintainer, "limits", limits::read(&call, &scope, readings)),
+    );
+
+    let mut items = Vec::new();
+    if services.diagnosis.session.is_unavailable() {
+        items.push(cluster::metadata_unavailable());
+    }
+    items.extend(upstreams::items(&SettingsCall::from_call(call.clone(), &services), &scope, registry));
+    items.extend(upstreams::failed_warm_ups(&scope, registry));
+    items.extend(recalls::items(&scope));
+    items.extend(expiries::items(&scope, visible_expiries(&AccessCall::from_call(call.clone(), &services))));
+
+    let mut unchecked = Vec::new();
+    for findings in [servers, checks, tags, webhooks, limits] {
+        items.extend(findings.items);
+        unchecked.extend(findings.unchecked);
+    }
+
+    let items = item::sorted_and_collapsed(items);
+    Reply::json(&Attention { items, is_complete: unchecked.is_empty(), unchecked, checked_at: scope.now.into() })
+}
+
+/// Reads a source if the caller has `role`. If it fails or takes too long, `name` is reported as unchecked.
+async fn read(
+    call: &Call,
+    role: Role,
+    name: &'static str,
+    source: impl Future<Output = Result<Findings, ApiError>>,
+) -> Findings {
+    if call.caller.role < role {
+        return Findings::default();
+    }
+
+    match tokio::time::timeout(SOURCE_TIMEOUT, source).await {
+        Ok(Ok(findings)) => return findings,
+        Ok(Err(error)) => debug!(source = name, ?error, "could not check whether anything needs attention"),
+        Err(_) => debug!(source = name, "timed out while checking whether anything needs attention"),
+    }
+    Findings { items: Vec::new(), unchecked: vec![name.to_owned()] }
+}
+
+impl From<Vec<AttentionItem>> for Findings {
+    fn from(items: Vec<AttentionItem>) -> Self {
+        Self { items, unchecked: Vec::new() }
+    }
+}

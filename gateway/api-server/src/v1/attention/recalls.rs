@@ -1,0 +1,60 @@
+//! Items about recent recalls: one for each group, and one for the recalls that apply to all groups.
+
+use std::collections::{BTreeMap, HashSet};
+use std::time::Duration;
+
+use roadstead_api::{AttentionItem, AttentionKind, AttentionSeverity};
+use roadstead_proto::configuration::verdict::Verdict;
+use roadstead_proto::text::{account, count, sentence, short_id};
+
+use super::item::{Scope, item, subject};
+
+/// How long a recall is listed. One that is made on a Friday afternoon is still there on Monday morning.
+const LISTED_FOR: Duration = Duration::from_hours(3 * 24);
+
+pub(super) fn items(scope: &Scope<'_>) -> Vec<AttentionItem> {
+    let mut read_groups = HashSet::new();
+    let mut listed = HashSet::new();
+    let mut by_group: BTreeMap<Option<u64>, Vec<&Verdict>> = BTreeMap::new();
+    for view in &scope.registries {
+        // All registries of a group have the same verdicts.
+        if !read_groups.insert(view.registry.group) {
+            continue;
+        }
+
+        for recall in view.verdicts.recalled_digests() {
+            if scope.now.since(recall.at) < LISTED_FOR && listed.insert((recall.group, recall.digest)) {
+                by_group.entry(recall.group.map(|group| group.0)).or_default().push(recall);
+            }
+        }
+    }
+    by_group.values().filter_map(|recalls| describe(scope, recalls)).collect()
+}
+
+fn describe(scope: &Scope<'_>, recalls: &[&Verdict]) -> Option<AttentionItem> {
+    let newest = recalls.iter().max_by_key(|recall| (recall.at, recall.digest))?;
+    let digest = newest.digest.to_string();
+    let short = short_id(&digest);
+    let place = newest.group.map(|group| scope.in_group(group)).unwrap_or_default();
+    let summary = match recalls.len() as u64 {
+        1 => format!("Digest `{short}` was recalled{place}."),
+        many => format!("{} digests were recalled{place} in the last 3 days, most recently `{short}`.", count(many)),
+    };
+
+    let reason = newest.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+    let advice = format!(
+        "{} Roadstead no longer serves it, but clients that have already pulled it may still be running it.",
+        sentence(&format!("recalled by {}{reason}", account(&newest.author)))
+    );
+    let flag = newest.group.map(|group| scope.group_flag(group)).unwrap_or_default();
+    let command = if scope.is_maintainer && recalls.len() == 1 {
+        format!("roadstead image who {digest}{flag}")
+    } else {
+        format!("roadstead verdict list{flag}")
+    };
+    Some(AttentionItem {
+        subject: subject(newest.group, None, digest),
+        command: Some(command),
+        ..item(AttentionKind::RecentRecall, AttentionSeverity::Warning, summary, advice)
+    })
+}

@@ -1,0 +1,81 @@
+//! Items about tags in use that cannot move to their newest image: one for each group.
+
+use std::collections::HashSet;
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use roadstead_api::{AttentionItem, AttentionKind, AttentionSeverity};
+use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::policy::{TagState, TagStatus};
+use roadstead_proto::text::{count, shell_word};
+use roadstead_proto::time::Timestamp;
+
+use super::Findings;
+use super::item::{Scope, item, subject};
+use crate::call::Call;
+use crate::error::ApiError;
+use crate::report_cache::ReportCache;
+use crate::tag_statuses::{TagRow, TagStatuses};
+
+/// A tag that has waited for a check for this long is stuck.
+const WAIT_MAX: Duration = Duration::from_hours(1);
+
+pub(super) async fn read(
+    call: &Call,
+    scope: &Scope<'_>,
+    cache: &ReportCache<GroupId, TagStatuses>,
+) -> Result<Findings, ApiError> {
+    let mut reads = Vec::new();
+    for group in &scope.groups {
+        reads.push(TagStatuses::of_group(cache, &call.common, group.id));
+    }
+    let all = try_join_all(reads).await?;
+
+    let mut findings = Findings::default();
+    for (group, statuses) in scope.groups.iter().zip(all) {
+        findings.items.extend(describe(scope, group.id, &statuses.tags));
+        if !statuses.is_complete {
+            findings.unchecked.push(format!("some of the tags{}", scope.in_group(group.id)));
+        }
+    }
+    Ok(findings)
+}
+
+/// Why a tag is stuck, or `None` if it is not. Denials, cooldowns and pins are intended, so they need no attention.
+fn cause(status: &TagStatus, now: Timestamp) -> Option<&'static str> {
+    match status.state {
+        TagState::Recalled => Some("was recalled"),
+        TagState::FailedCheck => Some("has failed a check"),
+        TagState::WaitingForCheck if status.since.is_some_and(|since| now.since(since) >= WAIT_MAX) => {
+            Some("has been waiting for a check for over an hour")
+        }
+        _ => None,
+    }
+}
+
+fn describe(scope: &Scope<'_>, group: GroupId, rows: &[TagRow]) -> Option<AttentionItem> {
+    let stuck: Vec<_> = rows.iter().filter_map(|row| Some((row, cause(&row.status, scope.now)?))).collect();
+    let (worst, why) = *stuck.iter().min_by_key(|(row, _)| row.status.served.is_some())?;
+    // A tag has several rows if its status differs between upstreams or registries.
+    let tags: HashSet<_> = stuck.iter().map(|(row, _)| (&row.name, &row.tag)).collect();
+
+    let image = format!("{}:{}", worst.name, worst.tag);
+    let place = scope.in_group(group);
+    let summary = match tags.len() as u64 {
+        1 => format!("Tag `{image}`{place} is stuck."),
+        many => format!("{} tags{place} are stuck, including `{image}`.", count(many)),
+    };
+    let effect = if worst.status.served.is_some() {
+        "so clients get an older image that may lack security updates"
+    } else {
+        "and no older image can be served instead, so pulls fail"
+    };
+    let advice = format!("The tag's newest image {why}, {effect}.");
+
+    let registry = worst.registries.first()?;
+    Some(AttentionItem {
+        subject: subject(Some(group), None, &image),
+        command: Some(format!("roadstead image explain {} --registry {registry}", shell_word(&image))),
+        ..item(AttentionKind::TagsStuck, AttentionSeverity::Warning, summary, advice)
+    })
+}

@@ -1,0 +1,226 @@
+//! The list of what needs attention: each problem appears, and only for the roles and groups that may see it.
+
+use std::time::Duration;
+
+use roadstead_proto::clock::Clock as _;
+use roadstead_synthetic::registry::{Auth, Config, Credentials, Fault};
+use serde_json::{Value, json};
+
+use super::checks::{Worker, fail_a_new_image, with_a_passed_image};
+use super::{image, with_one_upstream};
+use crate::management_api::{ApiClient, ManagementWorld};
+use crate::support::webhook_receiver::{Fault as ReceiverFault, Receiver};
+use crate::support::world::{GatewayFixture, eventually, manifest, pause_time};
+
+const ATTENTION: &str = "/api/v1/attention";
+const MINUTE: Duration = Duration::from_mins(1);
+
+/// The first item of this kind that the client sees.
+async fn find(client: ApiClient<'_>, kind: &str) -> Option<Value> {
+    let attention = client.get(ATTENTION).await;
+    assert_eq!(attention.status, 200, "{attention:?}");
+    attention.body["items"].as_array().unwrap().iter().find(|item| item["kind"] == kind).cloned()
+}
+
+async fn until_listed(client: ApiClient<'_>, kind: &str) -> Value {
+    let mut item = None;
+    eventually(kind, async || {
+        item = find(client, kind).await;
+        item.is_some()
+    })
+    .await;
+    item.unwrap()
+}
+
+async fn assert_other_group_sees_nothing(office: &ManagementWorld) {
+    assert_eq!(office.other_maintainer().get(ATTENTION).await.body["items"], json!([]));
+}
+
+#[tokio::test]
+async fn nothing_needs_attention_on_a_new_server() {
+    let office = with_one_upstream().await;
+    for client in [office.admin(), office.reader()] {
+        let attention = client.get(ATTENTION).await.body;
+        assert_eq!((&attention["items"], &attention["is_complete"]), (&json!([]), &json!(true)), "{attention}");
+    }
+}
+
+#[tokio::test]
+async fn an_outage_of_the_metadata_is_reported_together_with_what_the_gateway_still_knows() {
+    pause_time();
+    let office = with_one_upstream().await;
+    office.add_rule("require corp.example/app passes signed").await;
+    office.recall(image(1).digest()).await;
+    office.world.meta.set_outage(true);
+
+    assert_eq!(until_listed(office.reader(), "metadata_unavailable").await["severity"], "error");
+    assert!(find(office.reader(), "recent_recall").await.is_some());
+    let attention = office.reader().get(ATTENTION).await.body;
+    assert_eq!((&attention["is_complete"], &attention["unchecked"][0]), (&json!(false), &json!("workers")));
+}
+
+#[tokio::test]
+async fn a_recall_is_listed_for_three_days_and_its_tag_for_as_long_as_it_is_stuck() {
+    let office = with_one_upstream().await;
+    for seed in [1, 2] {
+        office.pull_after_a_night_with(&image(seed)).await;
+    }
+    office.recall(image(2).digest()).await;
+
+    let recall = find(office.maintainer(), "recent_recall").await.unwrap();
+    assert_eq!(recall["severity"], "warning");
+    assert_eq!(recall["command"], format!("roadstead image who {}", image(2).digest()));
+    assert_eq!(find(office.reader(), "recent_recall").await.unwrap()["command"], "roadstead verdict list");
+    assert_other_group_sees_nothing(&office).await;
+
+    office.wait_days(3).await;
+    assert_eq!(find(office.reader(), "recent_recall").await, None);
+    assert_eq!(until_listed(office.reader(), "tags_stuck").await["summary"], "Tag `corp.example/app:1` is stuck.");
+}
+
+#[tokio::test]
+async fn a_tag_whose_new_image_fails_its_check_is_stuck() {
+    let office = with_one_upstream().await;
+    let worker = with_a_passed_image(&office).await;
+    fail_a_new_image(&office, &worker).await;
+    office.wait(MINUTE).await;
+    worker.finish(&image(2), false, &[]).await;
+
+    let stuck = until_listed(office.reader(), "tags_stuck").await;
+    assert!(stuck["advice"].as_str().unwrap().contains("has failed a check"), "{stuck}");
+    assert_other_group_sees_nothing(&office).await;
+}
+
+#[tokio::test]
+async fn a_worker_that_stops_polling_is_noticed_although_its_queue_is_empty() {
+    let office = with_one_upstream().await;
+    office.add_rule("require corp.example/app passes signed").await;
+    let never = find(office.reader(), "worker_silent").await.unwrap();
+    assert_eq!(never["summary"], "No worker has connected for check `signed` yet.");
+
+    let worker = Worker::of(&office, "signed").await;
+    for _ in 0..3 {
+        assert_eq!(worker.claim().await, Value::Null);
+        office.wait(3 * MINUTE).await;
+        assert_eq!(find(office.reader(), "worker_silent").await, None);
+    }
+
+    office.wait(3 * MINUTE).await;
+    let stopped = find(office.reader(), "worker_silent").await.unwrap();
+    assert_eq!(stopped["summary"], "The workers for check `signed` have stopped responding.");
+    assert_other_group_sees_nothing(&office).await;
+}
+
+#[tokio::test]
+async fn an_idle_worker_is_recorded_only_every_few_minutes() {
+    let office = with_one_upstream().await;
+    office.add_rule("require corp.example/app passes signed").await;
+    let worker = Worker::of(&office, "signed").await;
+
+    let mut recorded = Vec::new();
+    for _ in 0..3 {
+        office.wait(MINUTE).await;
+        worker.claim().await;
+        let queues = office.reader().get("/api/v1/groups/1/checks/queues").await.body;
+        let now = roadstead_api::Time::from(office.world.clock.now());
+        recorded.push(queues[0]["worker_active_at"] == now.as_str());
+    }
+    assert_eq!(recorded, [true, false, true]);
+}
+
+#[tokio::test]
+async fn pulls_that_wait_for_a_busy_worker_are_reported() {
+    pause_time();
+    let office = with_one_upstream().await;
+    office.add_rule("require corp.example/app passes signed").await;
+    for seed in [1, 2] {
+        office.world.upstream().push("app", &seed.to_string(), &image(seed));
+        assert_ne!(office.by_digest(&seed.to_string()).await.status, 200);
+    }
+
+    office.wait(6 * MINUTE).await;
+    assert_ne!(Worker::of(&office, "signed").await.claim().await, Value::Null);
+    assert_eq!(until_listed(office.reader(), "checks_delayed").await["subject"]["name"], "signed");
+}
+
+#[tokio::test]
+async fn a_failing_webhook_is_hidden_from_readers() {
+    pause_time();
+    let office = with_one_upstream().await;
+    for seed in [1, 2] {
+        office.pull_after_a_night_with(&image(seed)).await;
+    }
+    let receiver = Receiver::start().await;
+    receiver.inbox().fault = Some(ReceiverFault::Unavailable);
+    let webhooks = "/api/v1/groups/1/webhooks";
+    office.maintainer().put(webhooks, json!({ "name": "team chat", "address": receiver.address })).await;
+    office.recall(image(2).digest()).await;
+    eventually("a notice waits", async || office.maintainer().get(webhooks).await.body[0]["pending"] == 1).await;
+    office.wait(20 * MINUTE).await;
+
+    let failing = until_listed(office.maintainer(), "webhook_failing").await;
+    assert_eq!(failing["command"], "roadstead webhook test 'team chat'");
+    assert_eq!(find(office.reader(), "webhook_failing").await, None);
+    assert_other_group_sees_nothing(&office).await;
+}
+
+#[tokio::test]
+async fn refused_credentials_come_with_a_command_only_for_those_who_may_run_it() {
+    let config = Config { auth: Auth::Basic(Credentials::new("robot", "other")), ..Config::default() };
+    let world = GatewayFixture::with(vec![config], |settings| {
+        settings[0].credentials = Some(GatewayFixture::credentials("robot", "stored"));
+    });
+    let office = ManagementWorld::over(world.await).await;
+    assert_eq!(office.world.get(&manifest("a", "1")).await.status, 502);
+
+    let refused = find(office.maintainer(), "credentials_refused").await.unwrap();
+    assert_eq!(refused["severity"], "error");
+    assert_eq!(refused["command"], "roadstead upstream update 1 --password-file FILE");
+    assert_eq!(find(office.reader(), "credentials_refused").await.unwrap()["command"], Value::Null);
+    assert_other_group_sees_nothing(&office).await;
+}
+
+#[tokio::test]
+async fn a_shared_upstream_fails_only_for_the_group_whose_requests_failed() {
+    let office = ManagementWorld::open().await;
+    let other_registry = office.add_registry(&[]).await;
+    office.admin().post("/api/v1/registry_upstreams", json!({ "registry_id": 2, "upstream_id": 1 })).await;
+    office.world.upstream().set_faults([Fault::status(500, "UNKNOWN").on_manifests()]);
+    assert_eq!(office.world.get(&manifest("a", "1")).await.status, 502);
+
+    assert_eq!(find(office.reader(), "upstream_failing").await.unwrap()["subject"]["id"], 1);
+    assert_other_group_sees_nothing(&office).await;
+    let narrowed = office.reader().get(&format!("{ATTENTION}?registry_id={other_registry}")).await;
+    assert_eq!(narrowed.body["items"], json!([]));
+    assert_eq!(office.other_maintainer().get(&format!("{ATTENTION}?registry_id=1")).await.status, 404);
+}
+
+#[tokio::test]
+async fn an_expiring_token_is_shown_to_admins_and_to_itself() {
+    let office = with_one_upstream().await;
+    let fields = json!({ "name": "ci", "group_id": 1, "role": "reader", "expires_in_seconds": 20 * 24 * 3600 });
+    let created = office.admin().post("/api/v1/tokens", fields).await;
+    let itself = office.client(Some(created.body["token"].as_str().unwrap().to_owned().leak()));
+
+    let expiring = find(office.admin(), "token_expiring").await.unwrap();
+    assert_eq!(expiring["summary"], "Token `ci` in group `default` expires in 20 days.");
+    assert_eq!(expiring["severity"], "warning");
+    assert!(find(itself, "token_expiring").await.is_some());
+    assert_eq!(find(office.maintainer(), "token_expiring").await, None);
+
+    office.wait_days(7).await;
+    assert_eq!(find(office.admin(), "token_expiring").await.unwrap()["severity"], "error");
+}
+
+#[tokio::test]
+async fn a_limit_that_is_nearly_reached_is_shown_to_the_maintainers_of_its_group() {
+    let mut office = with_one_upstream().await;
+    office.add_registry(&[1]).await;
+    office.world.limits.registries_per_group = 2;
+    office.world.restart().await;
+
+    let near = until_listed(office.maintainer(), "limit_near").await;
+    assert_eq!(near["summary"], "The `registries` limit is 100% used.");
+    assert_eq!(find(office.reader(), "limit_near").await, None);
+    assert_other_group_sees_nothing(&office).await;
+}

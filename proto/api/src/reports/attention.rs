@@ -1,0 +1,136 @@
+use roadstead_proto::text::{counted, list};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::Time;
+
+/// Narrows the list of what needs attention.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct AttentionQuery {
+    /// Leaves out the items about upstreams and warm-ups that this registry does not use.
+    pub registry_id: Option<u64>,
+}
+
+/// What needs attention, as far as the caller's role and group may see it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Attention {
+    /// The items, the most severe first. If a kind has more than six, the sixth stands for all the remaining ones.
+    pub items: Vec<AttentionItem>,
+    /// Whether everything could be checked. If not, an empty list does not mean that all is well.
+    pub is_complete: bool,
+    /// What could not be checked, such as `webhooks`.
+    pub unchecked: Vec<String>,
+    /// When the list was computed.
+    pub checked_at: Time,
+}
+
+/// A problem or recent event that someone should look at.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct AttentionItem {
+    /// The kind of problem. Scripts should use this code, because the wording of the texts may change.
+    pub kind: AttentionKind,
+    /// How urgent the item is.
+    pub severity: AttentionSeverity,
+    /// What the item is about.
+    pub subject: AttentionSubject,
+    /// What has happened, in one sentence.
+    pub summary: String,
+    /// What the effect is, and what to do.
+    pub advice: String,
+    /// A command that fixes or investigates the problem; null if there is none that the caller may run.
+    pub command: Option<String>,
+}
+
+/// What an item is about. All fields are null for the whole cluster, and for an item that stands for several others.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct AttentionSubject {
+    /// The group that the subject belongs to.
+    pub group_id: Option<u64>,
+    /// The ID of the upstream, registry or token.
+    pub id: Option<u64>,
+    /// The name of the subject, such as that of a check, or a digest.
+    pub name: Option<String>,
+}
+
+names! {
+    /// How urgent an item is.
+    AttentionSeverity {
+        /// Something is failing, or expires within 14 days. `roadstead doctor` fails.
+        Error = "error",
+        /// Someone should look into it soon.
+        Warning = "warning",
+        /// Nothing is wrong yet.
+        Info = "info",
+    }
+}
+
+names! {
+    /// The kind of an item that needs attention.
+    AttentionKind {
+        /// The metadata accepts no writes.
+        MetadataUnavailable = "metadata_unavailable",
+        /// A node does not respond, reports a problem or lags behind. Only admins see it.
+        NodeUnhealthy = "node_unhealthy",
+        /// A clock differs from the others in the cluster. Only admins see it.
+        ClockSkew = "clock_skew",
+        /// The object store is full, refuses writes or belongs to another cluster. Only admins see it.
+        StorageUnavailable = "storage_unavailable",
+        /// The last two scheduled backups are missing. Only admins see it.
+        BackupOverdue = "backup_overdue",
+        /// Some servers run an older version. Only admins see it.
+        MixedVersions = "mixed_versions",
+        /// An upstream refuses its stored credentials.
+        CredentialsRefused = "credentials_refused",
+        /// The last request to an upstream, or the last renewal of its password, has failed.
+        UpstreamFailing = "upstream_failing",
+        /// An upstream's rate limit is nearly used up.
+        PullLimitLow = "pull_limit_low",
+        /// The last scheduled warm-up of a registry could not download all images.
+        WarmUpFailed = "warm_up_failed",
+        /// A digest was recalled within the last three days.
+        RecentRecall = "recent_recall",
+        /// No worker for a required check has been seen for five minutes.
+        WorkerSilent = "worker_silent",
+        /// Pulls have been waiting for a check for five minutes, although a worker is running.
+        ChecksDelayed = "checks_delayed",
+        /// Tags in use cannot move to their newest image.
+        TagsStuck = "tags_stuck",
+        /// The last delivery to a webhook has failed. Readers do not see it.
+        WebhookFailing = "webhook_failing",
+        /// A certificate expires within 30 days, or has expired.
+        CertificateExpiring = "certificate_expiring",
+        /// A token expires within 30 days, or has expired. Only admins and the token itself see it.
+        TokenExpiring = "token_expiring",
+        /// A limit is at least 80% used. Readers do not see it.
+        LimitNear = "limit_near",
+    }
+}
+
+impl AttentionKind {
+    /// Whether items of this kind are about the gateways, the nodes or their storage.
+    pub fn is_about_cluster(self) -> bool {
+        matches!(
+            self,
+            Self::MetadataUnavailable
+                | Self::NodeUnhealthy
+                | Self::ClockSkew
+                | Self::StorageUnavailable
+                | Self::BackupOverdue
+                | Self::MixedVersions
+                | Self::CertificateExpiring
+        )
+    }
+}
+
+impl Attention {
+    /// Sums up the list in one or two sentences. It says that nothing needs attention only if the list is complete.
+    pub fn summary(&self) -> String {
+        let found = match self.items.len() as u64 {
+            0 if self.is_complete => "Nothing needs attention.".to_owned(),
+            0 => "No problems were found, but the status is incomplete.".to_owned(),
+            1 => "1 item needs attention.".to_owned(),
+            items => format!("{} need attention.", counted(items, "item")),
+        };
+        if self.unchecked.is_empty() { found } else { format!("{found} Could not check {}.", list(&self.unchecked)) }
+    }
+}
