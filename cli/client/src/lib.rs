@@ -44,7 +44,8 @@ Exit codes: 0 success; 1 failure; 64 invalid command line, file or environment."
 #[derive(Debug, clap::Subcommand)]
 #[allow(clippy::large_enum_variant, reason = "a process has one")]
 pub enum Command {
-    /// Show the pulls of the last day, the registries, and the upstreams that fail
+    /// Show what needs attention, recent pulls and the registries
+    #[command(long_about = status::LONG_ABOUT)]
     Status(WithFlags<NoFlags>),
     /// Print a sign-in link for the web interface
     Ui(WithFlags<NoFlags>),
@@ -188,7 +189,7 @@ pub async fn run(command: Command, variable: impl Fn(&str) -> Option<OsString>) 
     };
 
     match command {
-        Command::Status(_) => say(status::run(&api()?).await?),
+        Command::Status(_) => status::run(&api()?, say).await?,
         Command::Ui(_) => say(login::ui::run(&api()?).await?),
         Command::Image(WithSubcommand { command, .. }) => image::run(&api()?, command, say).await?,
         Command::Audit(WithFlags { flags, .. }) => say(audit::run(&api()?, flags).await?),

@@ -1,12 +1,13 @@
 //! Renders results as a table and as JSON.
 
 use std::fmt::Display;
+use std::io::{self, IsTerminal as _};
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use roadstead_api::Time;
 use roadstead_cli_common::api::Received;
 use roadstead_cli_common::arguments::Format;
-use roadstead_cli_common::text_forms::{UNKNOWN, aligned, shown};
+use roadstead_cli_common::text_forms::{LINE_WIDTH, UNKNOWN, aligned, shown};
 pub(super) use roadstead_proto::text::size;
 use serde_json::Value;
 
@@ -97,6 +98,11 @@ impl ProgressLine {
     pub(super) fn end(self) {
         self.0.finish_and_clear();
     }
+}
+
+/// The width at which messages are wrapped. In a pipe they are not wrapped, so that `grep` finds each on one line.
+pub(super) fn line_width() -> usize {
+    if io::stdout().is_terminal() { LINE_WIDTH } else { usize::MAX }
 }
 
 /// Formats a value for a cell, without control characters, which could move the terminal's cursor.

@@ -35,7 +35,8 @@ async function story({ newPage, inspect, step }) {
 
   await step("the link of the first start signs in", async () => {
     await page.goto(readFileSync(`${work}/banner`, "utf8").match(/http:\S+\/ui\/sign-in\S+/)[0]);
-    await headline("Ready. The first pull takes two commands.");
+    await headline("Overview No issues");
+    await page.getByRole("heading", { name: "Get started" }).waitFor();
     await inspect(page, "overview-empty");
   });
 
@@ -78,7 +79,8 @@ async function story({ newPage, inspect, step }) {
     printed = pull(2, "dhi.io/python:3.13").stderr;
     assert.match(printed, /502/);
     await page.goto("/ui/");
-    await headline("Some pulls fail: the upstream “dhi” refuses our password.");
+    await headline("Overview Needs attention");
+    await page.getByText("Upstream dhi refuses its credentials.").waitFor();
     await inspect(page, "overview");
   });
 
@@ -113,7 +115,7 @@ async function story({ newPage, inspect, step }) {
     await page.getByText("The first pull has arrived").waitFor();
     pulls(2, "dhi.io/python:3.13");
     await page.reload();
-    await headline(/The cache saved|Roadstead has served/);
+    await headline("Overview No issues");
     await page.locator(".chart").hover();
     await page.locator(".reading").waitFor();
     await inspect(page, "overview-well");

@@ -94,7 +94,7 @@ async fn an_account_is_not_opened_to_anonymous_clients_unasked() {
     console.does(&words("apply -f open.toml"));
     let doctor = console.types(&["doctor"]).out;
     assert!(
-        doctor.contains("registry `open` needs no token, so its clients can pull all that the account of `private`"),
+        doctor.contains("registry `open` allows anonymous pulls, so its clients can pull any image that"),
         "{doctor}"
     );
 }
@@ -115,7 +115,7 @@ async fn a_file_that_fails_halfway_leaves_no_account_public() {
         let failure = console.fails(1, &words("apply -f change.toml --accept none"));
         assert!(failure.contains("steps were completed"), "{failure}");
         let doctor = console.types(&["doctor"]).out;
-        assert!(!doctor.contains("needs no token, so its clients can pull all"), "{change}: {doctor}");
+        assert!(!doctor.contains("allows anonymous pulls, so its clients can pull"), "{change}: {doctor}");
     }
 }
 
@@ -168,7 +168,7 @@ async fn doctor_names_an_account_that_another_group_uses() {
     let console = with_a_private_upstream().await;
     console.does(&words("group create team"));
     console.does(&words("registry create theirs --group team"));
-    let warns = || console.types(&["doctor"]).out.contains("so its clients can pull all that the account of `private`");
+    let warns = || console.types(&["doctor"]).out.contains("can pull any image that the credentials of `private`");
     assert!(!warns());
     console.does(&words("upstream link private --registry theirs"));
     assert!(warns());

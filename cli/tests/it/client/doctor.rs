@@ -74,7 +74,7 @@ async fn doctor_says_how_to_configure_a_client() {
     for part in [
         "ok  server",
         "ok  token",
-        "ok  registry  registry `default` has 1 upstream; pulls need no token",
+        "ok  registry  registry `default` has 1 upstream; anonymous pulls are allowed",
         "--  docker",
         "run `roadstead client-config install docker`",
     ] {
@@ -219,7 +219,7 @@ async fn all_commands_say_that_an_upstream_refuses_its_password() {
     let sentence = "upstream `default/hub` fails: refused the stored credentials (401 Unauthorized)";
     let told = console.doctor(&[]);
     assert_eq!(told.code, Some(1), "{told:?}");
-    assert!(told.out.contains(&format!("NO  upstream  {sentence}")), "{told:?}");
+    assert!(told.out.contains("NO  error     Upstream `hub` in group `default` refuses its credentials."), "{told:?}");
     for args in [
         &["upstream", "list"][..],
         &["upstream", "list", "--registry", "default"],
@@ -246,9 +246,9 @@ async fn doctor_takes_no_command_from_the_name_of_an_upstream() {
     console.does(&["upstream", "add", name, "http://127.0.0.1:1", "--registry", "1"]);
     assert_eq!(console.world.status(&format!("{}-absent", console.manifest())).await, 502);
     assert_eq!(console.world.status(&format!("{}?ns=[::1]:1", console.manifest())).await, 404);
-    console.until(|| console.doctor(&[]).out.contains("clients pull images of [::1]:1")).await;
+    console.until(|| console.doctor(&[]).out.contains("pulls from [::1]:1 bypass")).await;
     let told = console.doctor(&[]).out;
-    assert!(told.contains("--stands-for '[::1]:1'`") && told.matches("past the cache").count() == 1, "{told}");
+    assert!(told.contains("--stands-for '[::1]:1'`") && told.matches("bypass the cache").count() == 1, "{told}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -258,7 +258,7 @@ async fn doctor_reports_mirror_requests_that_no_upstream_stands_for() {
     console.does(&["upstream", "filter", "create", "local", "deny docker.io/library/redis"]);
     let url = format!("{}?ns=docker.io", console.manifest());
     assert_eq!(console.world.status(&url).await, 404);
-    console.until(|| console.doctor(&[]).out.contains("clients pull images of docker.io past the cache")).await;
+    console.until(|| console.doctor(&[]).out.contains("pulls from docker.io bypass the cache")).await;
     let told = console.doctor(&[]);
     assert!(told.code == Some(1) && told.out.contains("matches no official image"), "{told:?}");
 

@@ -11,11 +11,12 @@ async fn a_single_server_has_a_cluster_page_and_a_reader_is_told_what_it_lacks()
     let world = ServerFixture::new().await;
     let roadstead = world.start();
     let admin = Visitor::admin(&world, &roadstead).await;
-    assert_eq!(admin.open("/ui/cluster").await.headline(), "The server answers.");
+    assert_eq!(admin.open("/ui/cluster").await.headline(), "Cluster Healthy");
     assert!(admin.open("/ui/cluster/space").await.html.contains("Nothing is stored yet."));
 
     let page = Visitor::with_role(&world, &roadstead, "reader").await.open("/ui/cluster").await;
-    assert_eq!(page.headline(), "Only admins see the gateways and nodes.");
+    assert_eq!(page.headline(), "Cluster");
+    assert!(page.html.contains("Only admins can see the servers."), "{}", page.html);
     assert!(page.html.contains("Certificates") && !page.html.contains("Region"), "{}", page.html);
 }
 
@@ -29,7 +30,8 @@ async fn the_cluster_page_names_the_leader_and_a_node_that_does_not_answer() {
     let gateway = Roadstead::start(gateway);
 
     let page = Visitor::sign_in(&cluster.world, &gateway, TOKEN).await.open("/ui/cluster").await;
-    assert_eq!(page.headline(), "The node 127.0.0.1:1 does not answer.");
-    assert!(page.html.contains("<b>leader</b>") && page.html.contains("the authority of the cluster"), "{}", page.html);
-    assert!(page.html.contains("Changes need the only voter"), "{}", page.html);
+    assert_eq!(page.headline(), "Cluster Needs attention");
+    assert!(page.html.contains("Node <code>127.0.0.1:1</code> is not responding."), "{}", page.html);
+    assert!(page.html.contains("<b>leader</b>") && page.html.contains("Cluster CA"), "{}", page.html);
+    assert!(page.html.contains("Changes require the only voter"), "{}", page.html);
 }

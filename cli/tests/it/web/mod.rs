@@ -1,6 +1,7 @@
 //! The web interface, as a browser without JavaScript uses it. `tests/e2e` tests it in a real one.
 
 mod adoption;
+mod attention;
 mod cluster;
 mod diagnosis;
 mod documentation;

@@ -87,7 +87,7 @@ async fn a_registry_is_deleted_only_after_its_name_was_typed() {
 
     assert_eq!(admin.send("/ui/registries/1/delete", &[("confirmed", "yes")]).await.headline(), "Delete “default”?");
     assert_eq!(admin.send("/ui/registries/1/delete", &[("confirmed", "default")]).await.status, 303);
-    assert_eq!(admin.open("/ui/").await.headline(), "Nothing can be pulled yet.");
+    assert!(admin.open("/ui/").await.html.contains("Nothing can be pulled yet."));
 }
 
 #[tokio::test(flavor = "multi_thread")]

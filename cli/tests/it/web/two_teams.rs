@@ -127,7 +127,7 @@ async fn the_second_team_sees_its_own_pulls_from_the_shared_upstream_and_no_othe
     assert_eq!(shop.open("/ui/search?q=demo").await.location, format!("/ui/images/{name}?registry=2"));
     let headline = shop.open("/ui/images/library/demo").await.headline();
     assert!(headline.starts_with(&format!("{name} is cached")), "{headline}");
-    assert!(shop.open("/ui/cluster/space").await.html.contains("takes no space of its own"));
+    assert!(shop.open("/ui/cluster/space").await.html.contains("uses no storage of its own"));
     assert!(shop.open("/ui/upstreams/1").await.html.contains("ask a maintainer of that group"));
     let adoption = site.admin.open("/ui/adoption/team?name=token:checkout&group=2").await;
     assert_eq!(adoption.headline(), "The token “checkout” has no hardened upstream in its group.");
@@ -217,19 +217,11 @@ async fn an_upstream_that_is_added_with_a_refused_password_is_a_problem_of_its_g
     add(&maintainer, "force").await;
     for (visitor, advice) in [(&maintainer, "Replace the password"), (&reader, "Tell a maintainer of your group.")] {
         let overview = visitor.open("/ui/").await;
-        assert_eq!(overview.headline(), "Some pulls fail: the upstream “own” refuses our password.");
+        assert_eq!(overview.headline(), "Overview Needs attention");
+        assert!(overview.html.contains("Upstream <code>own</code> refuses its credentials."), "{}", overview.html);
         assert!(overview.html.contains(advice), "{}", overview.html);
     }
-    assert!(!other_group.open("/ui/").await.html.contains("“own”"));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn everything_works_only_while_every_upstream_has_answered() {
-    let site = Installation::new().await;
-    site.run("image warm demo:1-debian13");
-    until_it_shows(&site.admin, "/ui/", "Everything works.").await;
-    site.run("upstream add unasked http://127.0.0.1:1 --registry 2");
-    assert!(!site.admin.open("/ui/").await.html.contains("Everything works."));
+    assert!(!other_group.open("/ui/").await.html.contains("<code>own</code>"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -237,7 +229,7 @@ async fn a_failed_warm_up_is_shown_by_the_overview_the_registry_and_the_command(
     let site = Installation::new().await;
     let reader = site.member("shop", "reader").await;
     site.run("warm-up update library/demo:1 library/dmeo:1 --registry 2 --every 24h");
-    until_it_shows(&reader, "/ui/", "The warm-up of “default” could not download 1 image.").await;
+    until_it_shows(&reader, "/ui/", "The warm-up of registry <code>default</code> could not download 1 image.").await;
     let registry = reader.open("/ui/registries/2").await;
     assert_eq!(registry.headline(), "default Warm-up failed");
     assert!(registry.html.contains("<b>dmeo</b>:1"), "{}", registry.html);

@@ -27,8 +27,8 @@ async fn a_pull_limit_that_runs_low_is_a_problem_on_the_overview() {
     world.upstream.set_faults(headers.map(|(name, value)| Fault::header(name, value).on_manifests()));
     world.pull(&roadstead, TAG).await;
 
-    let headline = admin.open("/ui/").await.headline();
-    assert!(headline.starts_with("“local” allows 38 more pulls until "), "{headline}");
+    let overview = admin.open("/ui/").await.html;
+    assert!(overview.contains("Upstream <code>local</code> allows only 38 more pulls"), "{overview}");
     for address in ["/ui/upstreams", "/ui/upstreams/1", "/ui/registries/1"] {
         let page = admin.open(address).await;
         assert!(page.html.contains("38 of 200"), "{address}: {}", page.html);

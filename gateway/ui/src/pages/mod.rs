@@ -2,6 +2,7 @@
 //! template.
 
 mod adoption;
+mod attention;
 mod audit;
 mod cluster;
 mod help;

@@ -8,10 +8,11 @@ use roadstead_cli_common::api::{Api, ApiError};
 use roadstead_proto::clock::{Clock as _, SystemClock};
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::image::namespace::Namespace;
+use roadstead_proto::limits::EXPIRY_ERROR_DAYS;
 use roadstead_proto::text::{counted, shell_word};
 
+use super::Check;
 use super::Outcome::{self, Failed, Info, Passed};
-use super::{Check, DAYS_LEFT_MIN};
 use crate::find::Named as _;
 use crate::names::Names;
 use crate::output::cell;
@@ -244,7 +245,7 @@ impl ClientState {
         let days_left = SystemClock.now().days_until(expires_at);
         let says =
             format!("uses the token `{name}`, which expires in {}", counted(days_left.max(0).unsigned_abs(), "day"));
-        if days_left < DAYS_LEFT_MIN {
+        if days_left < EXPIRY_ERROR_DAYS {
             return self.check(Failed, format!("{says}; rotate it unless that has already been done, and {renew}"));
         }
         self.check(Passed, says)

@@ -30,9 +30,9 @@ pub(super) async fn published_accounts(api: &Api, upstreams: &[FullUpstream]) ->
             continue;
         }
 
-        let exposure = if registry.is_public { "needs no token" } else { "uses an upstream of another group" };
+        let exposure = if registry.is_public { "allows anonymous pulls" } else { "uses another group's upstream" };
         let text = format!(
-            "registry `{}` {exposure}, so its clients can pull all that the account of {} can read",
+            "registry `{}` {exposure}, so its clients can pull any image that the credentials of {} can access",
             registry.name(),
             joined(&names)
         );
@@ -49,12 +49,12 @@ pub(super) async fn endless_pins(api: &Api, group: u64) -> Option<Check> {
         return None;
     }
 
-    let text = format!("these tags get no security updates until `roadstead tag unpin`: {}", joined(&names));
+    let text = format!("these tags get no security updates until you run `roadstead tag unpin`: {}", joined(&names));
     Some(warning("pins", text))
 }
 
 pub(super) fn unlimited_store(region: &Region) -> Option<Check> {
-    let text = "the bucket grows without a limit; set `storage_budget`";
+    let text = "the bucket has no size limit; set `storage_budget` so that unused images are evicted";
     region.limit_bytes.is_none().then(|| warning("storage", text.to_owned()))
 }
 
@@ -63,6 +63,6 @@ pub(super) fn unlimited_store(region: &Region) -> Option<Check> {
 pub(super) fn slow_unpacking(machine: &Machine) -> Option<Check> {
     let has_engine = [Runtime::Docker, Runtime::Containerd].iter().any(|engine| engine.find(machine).is_some());
     let has_pigz = machine.search.iter().any(|folder| folder.join("unpigz").exists());
-    let says = "install it, and restart the engine: layers are then unpacked about a quarter faster";
+    let says = "install pigz and restart the container engine to unpack layers about 25% faster";
     (has_engine && !has_pigz).then(|| Check::new("pigz", Info, says))
 }

@@ -54,8 +54,8 @@ pub(super) async fn refused_mirror_requests(api: &Api, registry: &FullRegistry) 
         known.push(name.to_string());
 
         let says = format!(
-            "clients pull images of {name} past the cache, last {} at {}: no upstream stands for it; add one, or mark a mirror \
-             with `roadstead upstream update NAME --stands-for {}`",
+            "pulls from {name} bypass the cache, because no upstream serves that host (most recently {} at {}); add \
+             an upstream, or mark an existing mirror with `roadstead upstream update NAME --stands-for {}`",
             cell(&pull.image),
             seconds(&record.at),
             shell_word(&name),
@@ -99,6 +99,12 @@ pub(super) async fn rules_without_upstream(api: &Api, group: u64, upstreams: &[F
     let rules = rules.iter().filter_map(|rule| rule.to_domain().ok());
     let unmatched = rules.filter(|rule| !hosts.iter().any(|host| rule.image.may_be_at(host)));
     unmatched
-        .map(|rule| Check::new("rules", Info, format!("warning: no upstream stands for the host in `{}`", cell(rule))))
+        .map(|rule| {
+            Check::new(
+                "rules",
+                Info,
+                format!("warning: `{}` never applies, because no upstream serves its host", cell(rule)),
+            )
+        })
         .collect()
 }

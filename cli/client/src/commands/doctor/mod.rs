@@ -6,16 +6,15 @@ mod mirror_hosts;
 mod pull;
 
 use std::ffi::OsString;
-use std::io::{self, IsTerminal as _};
 
 use anyhow::ensure;
-use roadstead_api::{Backups, Expiry, FullRegistry, FullUpstream, Region, Role, v1};
-use roadstead_cli_common::api::{Api, Readiness};
+use roadstead_api::{AttentionQuery, AttentionSeverity, Backups, FullRegistry, FullUpstream, Region, Role, v1};
+use roadstead_cli_common::api::{Api, Readiness, Received};
 use roadstead_cli_common::dependency_confusion::{self, OrderedUpstream};
 use roadstead_cli_common::exit::sentence;
-use roadstead_cli_common::text_forms::{LINE_WIDTH, shown, wrapped};
+use roadstead_cli_common::text_forms::{shown, wrapped};
 use roadstead_proto::clock::{Clock as _, SystemClock};
-use roadstead_proto::limits::EXPIRY_WARNING_DAYS;
+use roadstead_proto::limits::EXPIRY_ERROR_DAYS;
 use roadstead_proto::text::counted;
 use roadstead_proto::time::Timestamp;
 use serde_json::json;
@@ -23,18 +22,19 @@ use serde_json::json;
 use self::Outcome::{Failed, Info, Passed};
 use self::clients::ClientState;
 use self::pull::TestPull;
+use super::status::next_step;
 use crate::error::Result;
 use crate::find::{Named as _, registry};
-use crate::names::{self, Names};
-use crate::output::{CommandOutput, cell, time};
+use crate::names::Names;
+use crate::output::{CommandOutput, cell, line_width, time};
 use crate::runtimes::{Address, InstalledClient, Machine, Runtime};
-use crate::upstream_failure;
 
 pub(crate) const LONG_ABOUT: &str = "\
 Check a server, and whether this machine pulls through it.
 
-Checks that the server responds, that the token is valid, that the metadata has a recent backup, that nothing expires soon, and that the registry has
-upstreams, none of which fails at any gateway.
+Checks that the server responds, that the token is valid and that the registry has upstreams, and lists what needs
+attention, as `roadstead status` does. The exit code is 1 if any line begins with NO. Errors in the list, such as a
+failing upstream, an overdue backup or an expiry within 14 days, count as failures. Warnings, such as a recall, do not.
 
 Then checks each installed client (docker, podman, containerd): whether it reads its configuration, which hosts it sends
 to Roadstead, whether its token is valid, and whether it falls back to the origin after a refusal.
@@ -59,11 +59,6 @@ pub struct Flags {
     #[arg(long, value_enum, value_name = "CLIENT", requires = "test")]
     with: Option<Runtime>,
 }
-
-/// A certificate or token with fewer days left fails the check.
-const DAYS_LEFT_MIN: i64 = 14;
-/// Maximum number of expiring certificates and tokens that `doctor` reports.
-const EXPIRIES_MAX: usize = 100;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Outcome {
@@ -137,7 +132,7 @@ pub async fn run(
             Ok(all) => {
                 let linked = all.iter().filter(|upstream| registry.link_to(upstream.id()).is_some());
                 let upstreams: Vec<_> = linked.filter_map(FullUpstream::naming).collect();
-                checks.extend(upstream_checks(&all, registry, flags.registry.is_none(), &names));
+                checks.extend(order_warnings(&all, registry));
                 checks.extend(hazards::published_accounts(api, &all).await);
                 checks.extend(hazards::endless_pins(api, registry.group()).await);
                 checks.extend(mirror_hosts::patterns(&upstreams));
@@ -173,9 +168,7 @@ pub async fn run(
     }
 
     let failed = checks.iter().filter(|check| check.outcome == Failed).count();
-    // Lines are wrapped only on a terminal. In a pipe, each check stays on one line for grep.
-    let line_width = if io::stdout().is_terminal() { LINE_WIDTH } else { usize::MAX };
-    say(report(&checks, line_width));
+    say(report(&checks, line_width()));
     ensure!(failed == 0, "failed checks: {failed}");
     Ok(())
 }
@@ -185,7 +178,7 @@ pub async fn run(
 fn readiness_checks(url: &str, readiness: &Readiness, now: Timestamp) -> Vec<Check> {
     let Readiness { status, text, certificate_expires_at } = readiness;
     if !status.is_success() {
-        return vec![Check::new("server", Failed, format!("{url} answers {status}: {}", text.trim()))];
+        return vec![Check::new("server", Failed, format!("{url} responded with {status}: {}", text.trim()))];
     }
 
     let mut checks = vec![Check::new("server", Passed, format!("{url} is ready"))];
@@ -193,8 +186,12 @@ fn readiness_checks(url: &str, readiness: &Readiness, now: Timestamp) -> Vec<Che
     checks.extend(text.lines().skip(1).map(|problem| Check::new("server", Failed, problem)));
     if let Some(expires_at) = *certificate_expires_at {
         let days = now.days_until(expires_at);
-        let outcome = if days >= DAYS_LEFT_MIN { Passed } else { Failed };
-        checks.push(Check::new("certificate", outcome, format!("it is valid for {days} days")));
+        let outcome = if days >= EXPIRY_ERROR_DAYS { Passed } else { Failed };
+        checks.push(Check::new(
+            "certificate",
+            outcome,
+            format!("the server's certificate is valid for {days} more days"),
+        ));
     }
     checks
 }
@@ -206,13 +203,17 @@ async fn server(api: &Api, name: Option<&str>, checks: &mut Vec<Check>) -> Resul
     checks.extend(readiness_checks(api.url(), &readiness, SystemClock.now()));
 
     let caller = api.call("check the token", v1::WHOAMI).await.map_err(|error| Check::failed("token", &error))?;
-    checks.push(Check::new("token", Passed, format!("`{}` has the role {}", cell(&caller.name), caller.role)));
+    checks.push(Check::new(
+        "token",
+        Passed,
+        format!("`{}` is valid and has the {} role", cell(&caller.name), caller.role),
+    ));
     if caller.role == Role::Admin {
         match api.call("check the backups", v1::SHOW_CLUSTER).await {
             Ok(cluster) => {
                 let region = cluster.into_value().regions.into_iter().next().unwrap_or_default();
                 checks.extend(hazards::unlimited_store(&region));
-                checks.push(backups(region));
+                checks.extend(backups(region));
             }
             Err(error) => checks.push(Check::failed("backup", &error)),
         }
@@ -221,74 +222,61 @@ async fn server(api: &Api, name: Option<&str>, checks: &mut Vec<Check>) -> Resul
     // An error is ignored here. If groups and registries cannot be listed, the registry check below fails too and
     // reports it.
     let names = async { Names::of_groups(api).await?.with_registries(api).await }.await.unwrap_or_default();
-    checks.extend(expiries(api, &names).await);
+    let found = registry(api, name).await.map(Received::into_value);
 
-    let found = registry(api, name).await.map_err(|error| Check::failed("registry", &*error))?.into_value();
+    // The list is printed even if the registry cannot be read, as in an outage of the metadata.
+    let registry_id = if name.is_some() { found.as_ref().ok().map(|found| found.id()) } else { None };
+    checks.extend(attention(api, &AttentionQuery { registry_id }).await);
+
+    let found = found.map_err(|error| Check::failed("registry", &*error))?;
     let upstreams = found.registry_upstreams.len() as u64;
-    let open = if found.needs_token { "pulls need a token" } else { "pulls need no token" };
+    let open = if found.needs_token { "pulls require a token" } else { "anonymous pulls are allowed" };
     let says = format!("registry `{}` has {}; {open}", names.registry(found.id()), counted(upstreams, "upstream"));
     let outcome = if upstreams > 0 { Passed } else { Failed };
     checks.push(Check::new("registry", outcome, says));
     Ok((found, names))
 }
 
-/// Checks that the metadata has a recent backup. In a cluster with several regions, this covers only the region of the
-/// responding server.
-fn backups(region: Region) -> Check {
+/// Shows when the metadata was last backed up in the responding server's region. `None` if backups are failing, because
+/// [`attention`] reports that.
+fn backups(region: Region) -> Option<Check> {
     let Some(Backups { newest_at, is_overdue }) = region.backups else {
-        return Check::new("backup", Info, "backups are turned off: `backup_interval` is 0s");
+        return Some(Check::new("backup", Info, "backups are turned off, because `backup_interval` is 0s"));
     };
-
-    let newest = newest_at.as_ref().map(|at| format!("the newest backup of the metadata is of {}", time(at)));
-    match (newest, is_overdue) {
-        _ if region.has_other_owner => Check::new("backup", Failed, "none is written to the store of another cluster"),
-        (Some(newest), false) => Check::new("backup", Passed, newest),
-        (None, false) => Check::new(
-            "backup",
-            Info,
-            "there is none yet: the first is written a minute after the start, or by `roadstead backup`",
-        ),
-        (newest, true) => {
-            let newest = newest.unwrap_or_else(|| "there is no backup of the metadata".to_owned());
-            Check::new("backup", Failed, format!("{newest}; the logs of the gateways say why no new one is written"))
-        }
+    if is_overdue || region.has_other_owner {
+        return None;
     }
+
+    let none_yet = "no backup yet; the first is written a minute after startup, or when you run `roadstead backup`";
+    Some(match newest_at {
+        Some(at) => Check::new("backup", Passed, format!("last backup: {} UTC", time(&at))),
+        None => Check::new("backup", Info, none_yet),
+    })
 }
 
-/// Reports the certificates and tokens that expire soon, as far as the caller may see them.
-async fn expiries(api: &Api, names: &Names) -> Vec<Check> {
-    let all = match api.list_first(EXPIRIES_MAX, "list what expires", v1::LIST_EXPIRIES).await {
-        Ok(all) => all,
-        Err(error) => return vec![Check::failed("expiry", &error)],
+/// Lists what needs attention, according to the server. Only errors fail the check.
+async fn attention(api: &Api, query: &AttentionQuery) -> Vec<Check> {
+    let attention = match api.call("list what needs attention", v1::SHOW_ATTENTION.fields(query)).await {
+        Ok(attention) => attention.into_value(),
+        Err(error) => return vec![Check::failed("status", &error)],
     };
 
-    let check = |Expiry { kind, name, group_id, days_left, .. }: &Expiry| {
-        let group = group_id.map(|group| format!(" of group `{}`", names.group(group))).unwrap_or_default();
-        let when = if *days_left < 0 { "has expired".to_owned() } else { format!("expires in {days_left} days") };
-        let remedy = if kind == "token" { "renew it with `roadstead token rotate`" } else { "replace it" };
-        let says = format!("the {kind} `{}`{group} {when}: {remedy}", cell(name));
-        let outcome = if *days_left < DAYS_LEFT_MIN { Failed } else { Info };
-        Check::new("expiry", outcome, says)
-    };
-    all.iter().filter(|expiry| expiry.days_left < EXPIRY_WARNING_DAYS).map(check).collect()
+    let is_well = attention.items.is_empty() && attention.is_complete;
+    let mut checks = vec![Check::new("status", if is_well { Passed } else { Info }, attention.summary())];
+    for item in &attention.items {
+        let outcome = if item.severity == AttentionSeverity::Error { Failed } else { Info };
+        checks.push(Check::new(item.severity.name(), outcome, format!("{} {}", item.summary, next_step(item))));
+    }
+    checks
 }
 
-/// Reports the failing upstreams of `registry`. With `of_all`, reports every failing upstream that the caller can see.
-///
-/// Also warns of dependency confusion. If a private upstream is tried before a public one, a pull of a private image
-/// can fall through to a public image of the same name. The private upstream's `owns` setting prevents that by
-/// reserving its image names. The warning does not fail the check, because the setup may be intended.
-fn upstream_checks(all: &[FullUpstream], registry: &FullRegistry, of_all: bool, names: &Names) -> Vec<Check> {
+/// Warns of dependency confusion. If a private upstream is tried before a public one, a pull of a private image can
+/// fall through to a public image of the same name. The private upstream's `owns` setting prevents that by reserving
+/// its image names. The warning does not fail the check, because the setup may be intended.
+fn order_warnings(all: &[FullUpstream], registry: &FullRegistry) -> Vec<Check> {
     let mut links = registry.registry_upstreams.clone();
     links.sort_by_key(|link| link.position);
     let upstreams = links.iter().filter_map(|link| all.iter().find(|upstream| upstream.id() == link.upstream_id));
-
-    let labels = names.labels(all);
-    let is_checked = |upstream: &&FullUpstream| of_all || registry.link_to(upstream.id()).is_some();
-    let failing = all.iter().filter(is_checked).filter_map(|upstream| {
-        let says = upstream_failure::sentence(&names::name(&labels, upstream.id()), upstream.failure.as_ref()?);
-        Some(Check::new("upstream", Failed, says))
-    });
 
     let ordered = upstreams.filter_map(|upstream @ FullUpstream { common, owns, host_only, .. }| {
         let has_credentials = upstream.account().is_some();
@@ -298,7 +286,7 @@ fn upstream_checks(all: &[FullUpstream], registry: &FullRegistry, of_all: bool, 
     });
 
     let check = |warning| Check::new("order", Info, format!("warning: {warning}"));
-    failing.chain(dependency_confusion::warnings(ordered).into_iter().map(check)).collect()
+    dependency_confusion::warnings(ordered).into_iter().map(check).collect()
 }
 
 fn report(checks: &[Check], line_width: usize) -> CommandOutput {
@@ -329,6 +317,7 @@ mod tests {
 
     use super::*;
     use roadstead_cli_common::arguments::Format;
+    use roadstead_cli_common::text_forms::LINE_WIDTH;
 
     #[test]
     fn an_unavailable_bucket_and_an_old_certificate_are_found() {
@@ -345,7 +334,7 @@ mod tests {
             [
                 (Passed, "https://a.example is ready"),
                 (Failed, "the object store is not responding"),
-                (Failed, "it is valid for 3 days"),
+                (Failed, "the server's certificate is valid for 3 more days"),
             ]
         );
     }

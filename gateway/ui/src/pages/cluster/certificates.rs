@@ -5,13 +5,13 @@ use roadstead_proto::limits::EXPIRY_WARNING_DAYS;
 
 use crate::components::{Sign, State};
 use crate::error::Result;
-use crate::format::{counted, timestamp};
+use crate::format::timestamp;
 use crate::visit::Visit;
 
 const ROWS_MAX: usize = 50;
 
 pub struct Certificate {
-    /// What the certificate is used for, such as a host name. The text follows the words "the certificate for".
+    /// What the certificate is used for, such as a host name.
     pub purpose: String,
     pub ends: String,
     pub days_left: i64,
@@ -25,17 +25,6 @@ impl Certificate {
             days @ 0..EXPIRY_WARNING_DAYS => Some(State::new(Sign::Warn, days)),
             _ => None,
         }
-    }
-
-    /// A sentence that warns of a certificate that has expired or expires soon. `None` for any other certificate.
-    pub fn warning(&self) -> Option<String> {
-        let state = match self.days_left {
-            ..0 => "has expired".to_owned(),
-            0 => "ends within a day".to_owned(),
-            days @ 1..EXPIRY_WARNING_DAYS => format!("ends in {}", counted(days.unsigned_abs(), "day")),
-            _ => return None,
-        };
-        Some(format!("The certificate for {} {state}.", self.purpose))
     }
 }
 
@@ -55,7 +44,7 @@ pub async fn read(visit: &Visit, cluster: Option<&Cluster>) -> Result<Vec<Certif
     if let Some(cluster) = cluster {
         for other in cluster.gateways.iter().filter(|other| other.name != cluster.gateway) {
             if let Some(end) = &other.certificate_expires_at {
-                rows.push(row(format!("the gateway “{}”", other.name), end));
+                rows.push(row(format!("Gateway “{}”", other.name), end));
             }
         }
     }
@@ -69,8 +58,8 @@ pub async fn read(visit: &Visit, cluster: Option<&Cluster>) -> Result<Vec<Certif
 fn purpose(setting: &str, host: &str) -> String {
     match setting {
         "server" => host.to_owned(),
-        "cluster" => "this gateway in the cluster".to_owned(),
-        "cluster_ca" => "the authority of the cluster".to_owned(),
+        "cluster" => "This gateway (cluster traffic)".to_owned(),
+        "cluster_ca" => "Cluster CA".to_owned(),
         other => other.to_owned(),
     }
 }

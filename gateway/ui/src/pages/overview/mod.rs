@@ -1,39 +1,35 @@
-//! The overview page. It shows whether pulls work, and which problems need attention now.
+//! The overview page: what needs attention, what the cache has saved, and the health of the upstreams.
 
-mod problems;
 mod savings;
 
 use askama::Template;
 use axum::Router;
+use axum::response::{Html, IntoResponse as _};
 use axum::routing::{get, post};
-use roadstead_api::{FullRegistry, v1};
+use roadstead_api::{AttentionQuery, FullRegistry, v1};
 
-use self::problems::Problem;
 use self::savings::SavingsSection;
-use super::cluster;
+use super::attention::AttentionList;
 use super::registries::example_advice;
 use super::upstream_health::{UpstreamHealth, UpstreamTable};
-use crate::components::{Command, Prose, Sign, Unavailable};
+use crate::components::{Badge, Command, Prose, Sign, Unavailable};
 use crate::error::Result;
-use crate::format::counted;
 use crate::visit::Visit;
 
-const PROBLEMS_SHOWN: usize = 5;
 const UPSTREAMS_SHOWN: usize = 20;
 
 pub fn routes() -> Router {
-    Router::new().route("/ui/", get(show)).route("/ui/price", post(savings::set_price))
+    Router::new()
+        .route("/ui/", get(show))
+        .route("/ui/status", get(show_status))
+        .route("/ui/price", post(savings::set_price))
 }
 
 #[derive(Template)]
 #[template(path = "overview/page.html")]
 struct Overview<'a> {
     visit: &'a Visit,
-    headline: String,
-    remark: String,
-    problems: Vec<Problem>,
-    /// The sentences about the parts of the system that have no problem.
-    well: String,
+    status: Status,
     /// The section on what the cache has saved. `None` if nothing was pulled in the last 30 days.
     savings: Result<Option<SavingsSection>>,
     /// The registry that the getting-started instructions use. It is set only while there are no pulls to show.
@@ -43,71 +39,82 @@ struct Overview<'a> {
     upstream_count: usize,
 }
 
+impl Overview<'_> {
+    /// The sentence above the getting-started instructions.
+    fn introduction(&self) -> &'static str {
+        if self.registry.as_ref().is_none_or(|registry| registry.registry_upstreams.is_empty()) {
+            return "Nothing can be pulled yet. Clients pull from a registry, which fetches images from its upstreams.";
+        }
+        self.visit.plain_http_advice().unwrap_or("These commands work with both docker and podman.")
+    }
+}
+
+/// The title and the list of what needs attention. The browser refreshes this part by itself.
+#[derive(Template)]
+#[template(path = "overview/status.html")]
+struct Status {
+    badge: Badge,
+    summary: Prose,
+    /// Shown so that a page whose refreshes fail is recognisably out of date.
+    updated_at: String,
+    list: AttentionList,
+}
+
+html_safe!(Status);
+
+impl Status {
+    async fn read(visit: &Visit) -> Self {
+        let attention = visit.api.call(v1::SHOW_ATTENTION.fields(&AttentionQuery::default())).await;
+        let (items, is_complete, summary) = match attention {
+            Ok(attention) => {
+                let summary = attention.summary();
+                (attention.items, attention.is_complete, summary)
+            }
+            Err(error) => (Vec::new(), false, format!("The status could not be checked. {}", error.sentence())),
+        };
+
+        let list = AttentionList::new(visit, &items);
+        let badge = match list.badge() {
+            Some(badge) => badge,
+            None if is_complete => Badge::new(Sign::Well, "No issues"),
+            None => Badge::new(Sign::Waiting, "Status incomplete"),
+        };
+        let updated_at = visit.clock.format(visit.clock.now, "%H:%M");
+        Self { badge, summary: Prose::verbatim(summary), updated_at, list }
+    }
+}
+
+async fn show_status(visit: Visit) -> Result {
+    if !visit.is_partial() {
+        return show(visit).await;
+    }
+    let status = Status::read(&visit).await;
+    Ok(Html(status.render()?).into_response())
+}
+
 async fn show(visit: Visit) -> Result {
-    let upstreams = visit.upstreams().await?;
-    let mut upstreams = UpstreamHealth::of(&visit, upstreams).await;
-    upstreams.sort_by_key(|health| health.state.sign.min(Sign::Well));
-    let registries = visit.registries().await?;
-    let mut problems = problems::find(&visit, &upstreams).await;
-    problems.extend(registries.iter().filter_map(problems::of_warm_up));
+    // The status is shown even if the rest cannot be read, as in an outage of the metadata.
+    let (status, savings, upstreams, registries) =
+        tokio::join!(Status::read(&visit), SavingsSection::read(&visit), upstream_health(&visit), visit.registries());
 
-    let with_sign = |sign| upstreams.iter().filter(|health| health.state.sign == sign).count() as u64;
-    let healthy = with_sign(Sign::Well);
-    let unproven = with_sign(Sign::Waiting);
-    let mut well = String::new();
-    if visit.is_admin()
-        && let Ok(cluster) = visit.api.call(v1::SHOW_CLUSTER).await
-    {
-        let summary = cluster::summary(&cluster);
-        well = format!("{}. ", summary.sentence);
-        problems.extend(summary.problems.into_iter().map(Problem::from));
-    }
-    problems.sort_by_key(|problem| problem.sign);
-
-    if healthy > 0 {
-        well += &format!("{} answered without a problem in the last 24 hours. ", counted(healthy, "upstream"));
-    }
-    if unproven > 0 {
-        well += &format!("No recent request shows the state of {}.", counted(unproven, "upstream"));
-    }
-    let well = well.trim_end().to_owned();
-
-    let savings = SavingsSection::read(&visit).await;
-    let mut registry = None;
-    if matches!(savings, Ok(None)) {
-        registry = registries.into_iter().min_by_key(|registry| registry.registry_upstreams.is_empty());
-    }
-
-    let (headline, remark) = match (problems.first(), &savings) {
-        (Some(worst), _) => (worst.headline.clone(), visit.clock.format(visit.clock.now, "%A %-d %B, %H:%M.")),
-        (None, Ok(Some(savings))) if healthy > 0 && unproven == 0 => {
-            (format!("Everything works. {}", savings.headline()), well.clone())
+    let (savings, registry) = match (savings, registries) {
+        (Ok(None), Ok(all)) => {
+            (Ok(None), all.into_iter().min_by_key(|registry| registry.registry_upstreams.is_empty()))
         }
-        (None, Ok(Some(savings))) => (savings.headline(), well.clone()),
-        (None, Err(_)) => {
-            ("The statistics cannot be read now.".to_owned(), "Cached images are served as usual.".to_owned())
-        }
-        (None, Ok(None)) => getting_started_headline(&visit, registry.as_ref()),
+        (Ok(None), Err(error)) => (Err(error), None),
+        (savings, _) => (savings, None),
     };
 
+    let mut upstreams = upstreams.unwrap_or_default();
+    upstreams.sort_by_key(|health| health.state.sign.min(Sign::Well));
     let upstream_count = upstreams.len();
     upstreams.truncate(UPSTREAMS_SHOWN);
     let upstreams = UpstreamTable { rows: upstreams };
-    let page =
-        Overview { visit: &visit, headline, remark, problems, well, savings, registry, upstreams, upstream_count };
-    visit.page("Overview", &page)
+
+    visit.page("Overview", &Overview { visit: &visit, status, savings, registry, upstreams, upstream_count })
 }
 
-/// The headline and the remark below it while there are no pulls to show.
-fn getting_started_headline(visit: &Visit, registry: Option<&FullRegistry>) -> (String, String) {
-    let Some(registry) = registry.filter(|registry| !registry.registry_upstreams.is_empty()) else {
-        return (
-            "Nothing can be pulled yet.".to_owned(),
-            "A registry gives clients one address, and asks its upstreams for images.".to_owned(),
-        );
-    };
-
-    let commands = if registry.needs_token { "two commands" } else { "one command" };
-    let advice = visit.plain_http_advice().unwrap_or("The commands work with docker and podman.");
-    (format!("Ready. The first pull takes {commands}."), advice.to_owned())
+async fn upstream_health(visit: &Visit) -> Result<Vec<UpstreamHealth>> {
+    let upstreams = visit.upstreams().await?;
+    Ok(UpstreamHealth::of(visit, upstreams).await)
 }

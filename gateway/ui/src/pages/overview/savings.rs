@@ -62,22 +62,12 @@ impl SavingsSection {
         Ok(Some(Self { chart, today, month, price: Form::new(price) }))
     }
 
-    pub fn headline(&self) -> String {
-        match (saved_bytes(&self.today), saved_bytes(&self.month)) {
-            (0, 0) => {
-                format!("Roadstead has served {}.", format::counted(self.month.pulls, "pull"))
-            }
-            (0, month) => format!("The cache saved {} in 30 days.", format::bytes(month)),
-            (today, _) => format!("The cache saved {} of downloads today.", format::bytes(today)),
-        }
-    }
-
     fn money(&self, saved: &Saved) -> String {
         format::money(saved.saved_money, self.price.values.text("currency"))
     }
 
     fn rows(&self) -> [(&'static str, &Saved); 2] {
-        [("Today", &self.today), ("30 days", &self.month)]
+        [("Today", &self.today), ("Last 30 days", &self.month)]
     }
 }
 
@@ -94,7 +84,7 @@ fn price_of(fields: &Fields) -> Option<f64> {
 }
 
 pub async fn set_price(visit: Visit) -> Result {
-    let refusal = "the price has to be a number such as 0.05, and the currency may have three characters";
+    let refusal = "enter the price as a number such as 0.05, and a currency of at most three characters";
     let price = price_of(&visit.form).ok_or_else(|| PageError::field("price", refusal))?;
 
     let value = Fields::of("price", price).with("currency", visit.form.text("currency")).link("");
@@ -122,7 +112,7 @@ fn chart(periods: &[TrafficPeriod], clock: LocalClock) -> Chart {
     let sum = |bytes: fn(&TrafficPeriod) -> u64| format::bytes(periods.iter().map(bytes).sum::<u64>());
 
     Chart {
-        title: "What the cache saved".to_owned(),
+        title: "Cache savings".to_owned(),
         summary: format!(
             "Bytes per hour since {}: {} served to clients, and {} downloaded from upstreams.",
             clock.format(time(first), "%-d %B"),

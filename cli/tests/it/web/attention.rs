@@ -1,0 +1,41 @@
+//! The overview, `status` and `doctor` print the same list of what needs attention.
+
+use roadstead_testkit::command;
+
+use super::Visitor;
+use crate::world::ServerFixture;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_overview_status_and_doctor_show_the_same_items_and_warnings_fail_neither_command() {
+    let world = ServerFixture::new().await;
+    let roadstead = world.start();
+    let admin = Visitor::admin(&world, &roadstead).await;
+    let run = |args: &[&str]| {
+        let mut process = command(&world.path(""), args);
+        process.env("ROADSTEAD_URL", &roadstead.url).env("ROADSTEAD_TOKEN", world.admin_token()).env("PATH", "");
+        let output = process.output().unwrap();
+        assert!(output.status.success(), "{args:?}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    assert_eq!(admin.open("/ui/").await.headline(), "Overview No issues");
+    assert!(run(&["status"]).contains("Nothing needs attention."));
+
+    let digest = format!("sha256:{}", "ab".repeat(32));
+    run(&["image", "recall", &digest, "--reason", "steals credentials", "--yes"]);
+    run(&["token", "create", "ci", "--role", "reader", "--expires-in", "20d"]);
+
+    let status: serde_json::Value = serde_json::from_str(&run(&["status", "--output", "json"])).unwrap();
+    let items = status["attention"]["items"].as_array().unwrap();
+    let kinds: Vec<_> = items.iter().map(|item| item["kind"].as_str().unwrap()).collect();
+    assert_eq!(kinds, ["recent_recall", "token_expiring"]);
+
+    let overview = admin.open("/ui/").await;
+    assert_eq!(overview.headline(), "Overview Needs attention");
+    let page = overview.html.replace("<code>", "`").replace("</code>", "`");
+    for text in [page, run(&["status"]), run(&["doctor"])] {
+        assert!(text.contains("2 items need attention."), "{text}");
+        for item in items {
+            assert!(text.contains(item["summary"].as_str().unwrap()), "{item}: {text}");
+        }
+    }
+}

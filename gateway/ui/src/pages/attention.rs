@@ -1,0 +1,104 @@
+//! Renders the items that need attention. The server decides what they are; this module only adds a link to each.
+
+use askama::Template;
+use roadstead_api::{AttentionItem, AttentionKind, AttentionSeverity};
+
+use crate::components::{Badge, Prose, Sign};
+use crate::visit::Visit;
+
+#[derive(Template)]
+#[template(path = "attention.html")]
+pub struct AttentionList {
+    rows: Vec<Row>,
+}
+
+html_safe!(AttentionList);
+
+struct Row {
+    sign: Sign,
+    /// The severity in words, for screen readers.
+    severity: &'static str,
+    summary: Prose,
+    advice: Prose,
+    action: Option<Action>,
+}
+
+/// A link to the page where an item is dealt with.
+struct Action {
+    label: &'static str,
+    address: String,
+}
+
+impl AttentionList {
+    pub fn new(visit: &Visit, items: &[AttentionItem]) -> Self {
+        let row = |item: &AttentionItem| {
+            let (sign, severity) = match item.severity {
+                AttentionSeverity::Error => (Sign::Bad, "Error"),
+                AttentionSeverity::Warning => (Sign::Warn, "Warning"),
+                AttentionSeverity::Info => (Sign::Dot, "Information"),
+            };
+            let (summary, advice) = (Prose::verbatim(&item.summary), Prose::verbatim(&item.advice));
+            Row { sign, severity, summary, advice, action: action(visit, item) }
+        };
+        Self { rows: items.iter().map(row).collect() }
+    }
+
+    /// Removes the links, for the page that they would lead to.
+    #[must_use]
+    pub fn without_actions(mut self) -> Self {
+        for row in &mut self.rows {
+            row.action = None;
+        }
+        self
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+
+    /// A badge in the colour of the most severe item. `None` if the list is empty.
+    pub fn badge(&self) -> Option<Badge> {
+        let worst = self.rows.iter().map(|row| row.sign).min()?;
+        Some(Badge::new(worst, "Needs attention"))
+    }
+}
+
+/// `None` if the visitor has no page on which to deal with the item.
+fn action(visit: &Visit, item: &AttentionItem) -> Option<Action> {
+    let subject = &item.subject;
+    let group = subject.group_id.unwrap_or(visit.caller.group_id);
+    let may_change = visit.may_change(group);
+    let upstream = subject.id.map_or_else(|| "/ui/upstreams".to_owned(), |id| format!("/ui/upstreams/{id}"));
+
+    let (label, address) = match item.kind {
+        AttentionKind::MetadataUnavailable if !visit.is_admin() => return None,
+        AttentionKind::MetadataUnavailable
+        | AttentionKind::NodeUnhealthy
+        | AttentionKind::ClockSkew
+        | AttentionKind::StorageUnavailable
+        | AttentionKind::MixedVersions => ("View cluster", "/ui/cluster".to_owned()),
+        AttentionKind::BackupOverdue => ("View backups", "/ui/settings/maintenance".to_owned()),
+        AttentionKind::CredentialsRefused | AttentionKind::UpstreamFailing | AttentionKind::PullLimitLow
+            if subject.id.is_none() =>
+        {
+            ("View upstreams", upstream)
+        }
+        AttentionKind::CredentialsRefused if may_change => ("Replace the password", upstream),
+        AttentionKind::UpstreamFailing if may_change => ("Test the connection", upstream),
+        AttentionKind::CredentialsRefused | AttentionKind::UpstreamFailing => ("View upstream", upstream),
+        AttentionKind::PullLimitLow => ("View usage", format!("{upstream}#limit")),
+        AttentionKind::WarmUpFailed => ("View failures", format!("/ui/registries/{}#warm", subject.id?)),
+        AttentionKind::RecentRecall => ("View recalls", format!("/ui/policy/recalls?group={group}")),
+        AttentionKind::WorkerSilent | AttentionKind::ChecksDelayed => {
+            ("View checks", format!("/ui/policy/checks?group={group}"))
+        }
+        AttentionKind::TagsStuck => ("View held images", format!("/ui/policy/held?group={group}")),
+        AttentionKind::WebhookFailing => ("View webhooks", format!("/ui/settings/webhooks?group={group}")),
+        AttentionKind::CertificateExpiring if subject.id.is_some() => ("View upstream", upstream),
+        AttentionKind::CertificateExpiring => ("View certificates", "/ui/cluster#certificates".to_owned()),
+        AttentionKind::TokenExpiring if !visit.is_admin() => return None,
+        AttentionKind::TokenExpiring => ("View tokens", "/ui/settings/tokens".to_owned()),
+        AttentionKind::LimitNear => ("Read about limits", "/ui/docs/reference/limits.md".to_owned()),
+    };
+    Some(Action { label, address })
+}
