@@ -75,10 +75,11 @@ async function story({ newPage, inspect, step }) {
     assert.deepEqual(await order(), ["dhi", "docker-hub", "mcr", "quay"]);
   });
 
-  await step("a refused password is shown on the overview", async () => {
+  await step("a refused password appears on the open overview when it refreshes itself", async () => {
+    await page.goto("/ui/");
     printed = pull(2, "dhi.io/python:3.13").stderr;
     assert.match(printed, /502/);
-    await page.goto("/ui/");
+    await page.waitForResponse(/\/ui\/status$/, { timeout: 60_000 });
     await headline("Overview Needs attention");
     await page.getByText("Upstream dhi refuses its credentials.").waitFor();
     await inspect(page, "overview");

@@ -196,6 +196,23 @@ async fn a_shared_upstream_fails_only_for_the_group_whose_requests_failed() {
 }
 
 #[tokio::test]
+async fn a_low_rate_limit_and_a_failed_warm_up_are_shown_only_to_their_group() {
+    pause_time();
+    let office = with_one_upstream().await;
+    let headers = [("ratelimit-limit", "200;w=21600"), ("ratelimit-remaining", "38;w=21600")];
+    let warm_up = json!({ "images": ["app:missing"] });
+    assert_eq!(office.maintainer().put("/api/v1/registries/1/warm_up", warm_up).await.status, 200);
+    assert_eq!(until_listed(office.reader(), "warm_up_failed").await["subject"]["id"], 1);
+
+    office.world.upstream().push("app", "1", &image(1));
+    office.world.upstream().set_faults(headers.map(|(name, value)| Fault::header(name, value).on_manifests()));
+    assert_eq!(office.by_digest("1").await.status, 200);
+    let low = until_listed(office.reader(), "pull_limit_low").await;
+    assert!(low["summary"].as_str().unwrap().contains("allows only 38 more pulls"), "{low}");
+    assert_other_group_sees_nothing(&office).await;
+}
+
+#[tokio::test]
 async fn an_expiring_token_is_shown_to_admins_and_to_itself() {
     let office = with_one_upstream().await;
     let fields = json!({ "name": "ci", "group_id": 1, "role": "reader", "expires_in_seconds": 20 * 24 * 3600 });
