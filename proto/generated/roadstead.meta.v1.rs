@@ -1874,6 +1874,9 @@ pub struct PullersQuery {
     /// Further digests. They are looked for only in the repositories that have one of `digests`, or have them cached.
     #[prost(string, repeated, tag = "7")]
     pub recalled_too: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The first hexadecimal digits of a hash. If set, only `group` applies, and the page has only `matching_digests`.
+    #[prost(string, tag = "8")]
+    pub hash_prefix: ::prost::alloc::string::String,
 }
 #[derive(Eq)]
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1898,6 +1901,9 @@ pub struct PullersPage {
     /// The digests of `rows` that are recalled, or that list a recalled manifest.
     #[prost(message, repeated, tag = "7")]
     pub recalled: ::prost::alloc::vec::Vec<RecalledImage>,
+    /// The pulled or refused digests that start with the query's `hash_prefix`.
+    #[prost(string, repeated, tag = "8")]
+    pub matching_digests: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RecalledImage {

@@ -27,6 +27,8 @@ pub(super) struct ListedImage {
     pub(super) bytes: u64,
     pub(super) shared_bytes: u64,
     pub(super) pulls: u64,
+    /// How many of the pulls were of signature tags and other attachments.
+    attachment_pulls: u64,
     /// When the image was last used, as `(is_from_manifest, time)`. The flag comes first, so that `max` prefers the use
     /// of a manifest to that of a layer. A layer may have been used by another image.
     last_used: (bool, Timestamp),
@@ -39,6 +41,11 @@ pub(super) struct ListedImage {
 impl ListedImage {
     pub(super) fn last_used(&self) -> Timestamp {
         self.last_used.1
+    }
+
+    /// Whether the repository was pulled from, but only for signatures and other attachments.
+    pub(super) fn has_only_attachments(&self) -> bool {
+        self.pulls > 0 && self.attachment_pulls == self.pulls
     }
 }
 
@@ -112,6 +119,9 @@ impl ImageListing {
         let key = (image.repository.clone(), image.upstream);
         if let Some(listed) = self.images.get_mut(&key) {
             listed.pulls = listed.pulls.saturating_add(counts.pulls);
+            if image.tag.as_ref().is_some_and(|tag| tag.subject().is_some()) {
+                listed.attachment_pulls = listed.attachment_pulls.saturating_add(counts.pulls);
+            }
             listed.last_used.1 = listed.last_used.1.max(Timestamp(counts.last_pulled_at));
         }
 

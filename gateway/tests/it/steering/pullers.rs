@@ -64,7 +64,23 @@ async fn the_answer_is_for_maintainers_of_the_group() {
     office.other_maintainer().get("/api/v1/pullers?group_id=1").await.not_found();
     assert_eq!(office.other_maintainer().get("/api/v1/pullers").await.body["pullers"], json!([]));
     let malformed = office.maintainer().get("/api/v1/pullers?image=sha256:12").await;
-    malformed.refused("image", "contains `sha256:12`, which is not sha256: followed by 64 hexadecimal digits");
+    malformed.refused("image", "is not a valid digest. Enter the full digest, or at least its first 12 digits");
+}
+
+#[tokio::test]
+async fn a_short_digest_is_expanded_only_within_the_group_that_knows_it() {
+    let office = with_two_clients().await;
+    let digest = image(1).digest().to_owned();
+    for length in [12, 13] {
+        let target = format!("/api/v1/pullers?image={}", &digest["sha256:".len()..][..length]);
+        let answer = office.maintainer().get(&target).await.body;
+        assert_eq!(answer["digest"], digest);
+        assert_eq!(answer["pullers"].as_array().unwrap().len(), 2, "{answer}");
+
+        let unknown =
+            "matches no digest that is cached, recalled or was pulled in the last 90 days. Enter the full digest";
+        office.other_maintainer().get(&target).await.refused("image", unknown);
+    }
 }
 
 #[tokio::test]

@@ -10,7 +10,7 @@ use roadstead_proto::cache::entry::EntryRef;
 use roadstead_proto::configuration::registry::{Group, GroupId, UpstreamId};
 use roadstead_proto::configuration::team::ANONYMOUS;
 use roadstead_proto::configuration::verdict::{Verdict, VerdictKind};
-use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::digest::{Algorithm, Digest, decode_hex};
 use roadstead_proto::image::name::Reference;
 use roadstead_proto::metadata::row::Children;
 use roadstead_proto::records::notices::{ClientsPage, ClientsQuery, ImageClient};
@@ -34,6 +34,11 @@ const LOOKUPS_MAX: usize = 16;
 const CLIENTS_PAGE: usize = 5000;
 
 pub(crate) fn search(rows: &dyn Rows, query: &PullersQuery) -> Result<PullersPage, RowsError> {
+    if !query.hash_prefix.is_empty() {
+        let matching_digests = digests_with_prefix(rows, query.group, &query.hash_prefix)?;
+        return Ok(PullersPage { matching_digests, ..PullersPage::default() });
+    }
+
     let mut page = PullersPage {
         dropped_at: count(rows, query.group())?.dropped_at,
         lost_gateways: load_all(rows, Table::LostGateways, &[])?,
@@ -99,6 +104,32 @@ pub(crate) fn search(rows: &dyn Rows, query: &PullersQuery) -> Result<PullersPag
         }
     }
     Ok(page)
+}
+
+/// The recorded digests whose hash starts with `digits`. It reads one row for each match, however many clients it has.
+fn digests_with_prefix(rows: &dyn Rows, only_group: Option<u64>, digits: &str) -> Result<Vec<String>, RowsError> {
+    // Keys consist of whole bytes, so an odd digit is compared after the scan.
+    let Some(start) = digits.get(..digits.len() - digits.len() % 2).and_then(decode_hex) else { return Ok(Vec::new()) };
+
+    let mut found = BTreeSet::new();
+    for group in load_resources::<Group>(rows)?.iter().filter(|group| only_group.is_none_or(|id| id == group.id.0)) {
+        for repository in repositories(rows, group)? {
+            for algorithm in [Algorithm::Sha256, Algorithm::Sha512] {
+                let prefix = table::puller_hash_prefix(group.id.0, &repository, algorithm, &start);
+                let mut after: Option<Vec<u8>> = None;
+                while let Some((key, _)) = rows.scan(Table::Pullers, &prefix, after.as_deref(), 1)?.pop() {
+                    let digest = table::puller_of_key(&key).and_then(|row| row.digest.parse::<Digest>().ok());
+                    let digest = digest.ok_or(InvalidKey(Table::Pullers))?;
+                    after =
+                        Some([table::puller_prefix(group.id.0, &repository, Some(&digest)), vec![u8::MAX]].concat());
+                    found.insert(digest);
+                }
+            }
+        }
+    }
+
+    let matching = found.iter().filter(|digest| digest.hex().starts_with(digits)).map(Digest::to_string);
+    Ok(matching.filter(|digest| digest != UNKNOWN_DIGEST).collect())
 }
 
 /// Lists one page of the accounts that have pulled digests of a repository.

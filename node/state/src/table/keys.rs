@@ -42,12 +42,17 @@ impl Key {
         self
     }
 
-    pub(super) fn digest(mut self, digest: &Digest) -> Self {
-        self.0.push(match digest.algorithm() {
+    pub(super) fn digest(self, digest: &Digest) -> Self {
+        self.hash(digest.algorithm(), digest.hash())
+    }
+
+    /// Appends a digest's hash. To build a prefix for a scan, pass only its first bytes.
+    pub(super) fn hash(mut self, algorithm: Algorithm, hash: &[u8]) -> Self {
+        self.0.push(match algorithm {
             Algorithm::Sha256 => 1,
             Algorithm::Sha512 => 2,
         });
-        self.0.extend_from_slice(digest.hash());
+        self.0.extend_from_slice(hash);
         self
     }
 

@@ -1,7 +1,7 @@
 //! Builds and parses the keys of `Table::StatisticsByDay`, `Table::StatisticsByHalfHour` and `Table::Pullers`.
 
 use roadstead_proto::day::Day;
-use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::digest::{Algorithm, Digest};
 use roadstead_proto::records::statistics::{Series, StatisticsRow};
 
 use super::keys::{Key, Parts, id_key};
@@ -77,6 +77,11 @@ pub fn puller_prefix(group: u64, repository: &str, digest: Option<&Digest>) -> V
         key = key.digest(digest);
     }
     key.0
+}
+
+/// The common prefix of a group's rows for those digests of a repository whose hash starts with the bytes `start`.
+pub fn puller_hash_prefix(group: u64, repository: &str, algorithm: Algorithm, start: &[u8]) -> Vec<u8> {
+    Key::default().id(group).text(repository).hash(algorithm, start).0
 }
 
 pub fn puller_key(group: u64, digest: &Digest, row: &StatisticsRow) -> Vec<u8> {

@@ -2,7 +2,7 @@ use roadstead_proto::limits;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{GroupName, Time};
+use crate::{GroupName, TagState, Time};
 
 /// The number of days over which pulls are counted. An image that was not used in this period is reported as unused.
 pub const IMAGE_USE_DAYS: u32 = 30;
@@ -22,8 +22,10 @@ pub struct ImageQuery {
     /// Filter by manifest digest or digest prefix. Without an algorithm, `sha256:` is assumed.
     #[schemars(length(max = limits::NAME_MAX))]
     pub digest: Option<String>,
-    /// Filter by kind.
+    /// Filter by kind. Without this or a filter by name or digest, images of the kind `attachments` are left out.
     pub only: Option<ImageKind>,
+    /// Filter by the most serious state of the image's tags. Nothing matches if `image` is also set.
+    pub state: Option<TagState>,
     /// The field to sort by, in descending order. Default: `pulls`.
     pub order_by: Option<ImageOrder>,
 }
@@ -33,8 +35,11 @@ pub struct ImageQuery {
 pub struct Images {
     /// The images of this page.
     pub images: Vec<Image>,
-    /// Counts of the images that match the query. The filter `only` is ignored for these counts.
+    /// Counts of the images that match the query. The filters `only` and `state` are ignored for these counts.
     pub matching: ImageCounts,
+    /// How many of the matching images are in each state, the most serious first. Unused states are left out.
+    #[serde(default)]
+    pub states: Vec<ImageStateCount>,
     /// The number of all images. Of the filters, only `image` applies.
     pub total_images: u64,
     /// The size of those images in bytes. A layer or manifest that several images share counts once.
@@ -45,10 +50,19 @@ pub struct Images {
     pub is_complete: bool,
 }
 
+/// The number of images in one state.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ImageStateCount {
+    /// The most serious state of an image's tags.
+    pub state: TagState,
+    /// The number of images.
+    pub images: u64,
+}
+
 /// Numbers of images by kind.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ImageCounts {
-    /// The number of images of any kind.
+    /// The number of images that are listed without the filters `only` and `state`.
     pub all: u64,
     /// The number of images from upstreams that are marked as serving hardened images.
     pub hardened: u64,
@@ -60,6 +74,9 @@ pub struct ImageCounts {
     pub unused_bytes: u64,
     /// The number of images whose last pull failed.
     pub failing: u64,
+    /// The number of images from which clients have pulled only signatures and other attachments.
+    #[serde(default)]
+    pub attachments: u64,
 }
 
 /// The cached content of one repository of one upstream, in this gateway's region.
@@ -82,8 +99,14 @@ pub struct Image {
     pub shared_bytes: u64,
     /// The number of pulls from the repository in the last 30 days.
     pub pulls: u64,
-    /// The number of the repository's tags that were pulled in the last 30 days.
+    /// The number of the repository's tags that were pulled in the last 30 days, excluding signature tags.
     pub pulled_tags: u64,
+    /// The most serious state of the tags in use, in the group that owns the upstream. Null if it is not known yet, and
+    /// in responses about a single image.
+    pub state: Option<TagState>,
+    /// The number of tags in that state; 0 if all tags are serving.
+    #[serde(default)]
+    pub tags_in_state: u64,
     /// When the image was last pulled. If no pull is recorded, when it was downloaded.
     pub last_used_at: Time,
     /// When the last pull of the image failed, if that was in the past 24 hours. Null if the image was used since, or
@@ -180,6 +203,8 @@ names! {
         Unused = "unused",
         /// The last pull of the image failed.
         Failing = "failing",
+        /// Clients have pulled only signatures and other attachments from the repository in the last 30 days.
+        Attachments = "attachments",
     }
 }
 

@@ -1,5 +1,6 @@
 use std::collections::BTreeSet;
 
+use roadstead_proto::image::digest::Digest;
 use roadstead_proto::limits;
 use roadstead_proto::text::counted;
 use schemars::JsonSchema;
@@ -15,8 +16,8 @@ pub const NO_FALLBACK_HEADER: &str = "roadstead-no-fallback";
 /// Selects the pulls to report.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct PullersQuery {
-    /// A digest, a finding such as `CVE-2027-1234`, or an image as for `docker pull`. An image without a tag matches
-    /// all tags. Default: all images.
+    /// A digest or at least its first 12 digits, a finding such as `CVE-2027-1234`, or an image as for `docker pull`.
+    /// An image without a tag matches all tags. Default: all images.
     #[schemars(length(max = limits::REQUEST_TARGET_MAX))]
     pub image: Option<String>,
     /// Filter by team.
@@ -40,6 +41,8 @@ pub struct PullersQuery {
 pub struct Pullers {
     /// One sentence for each reason why the result may be incomplete.
     pub missing: Vec<String>,
+    /// The full digest, if the query names a digest or its first digits.
+    pub digest: Option<String>,
     /// The recall or release of the digest, if the query names a digest.
     pub verdict: Option<DigestVerdict>,
     /// How many images were searched, if the query names a finding.
@@ -86,6 +89,53 @@ pub struct Puller {
     pub pulls: u64,
 }
 
+/// What the field `image` of a [`PullersQuery`] names.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum PullersSubject {
+    /// A full digest. It is searched for under all names, even if it was given as `name@digest`.
+    Digest(Digest),
+    /// The first digits of a digest, in lower case and without the algorithm.
+    ShortDigest(String),
+    /// Text that is meant as a digest, but is too short or is not hexadecimal.
+    InvalidDigest,
+    /// The ID of a finding, such as `CVE-2027-1234`.
+    Finding,
+    /// Anything else, which must be the name of an image.
+    Image,
+}
+
+impl PullersSubject {
+    /// The minimum length of a short digest. Tables show this many digits.
+    pub const SHORT_DIGITS: usize = 12;
+
+    /// Recognises the subject by its form.
+    pub fn of(text: &str) -> Self {
+        let text = text.trim();
+        let last = text.rsplit('@').next().unwrap_or_default().to_ascii_lowercase();
+        if let Ok(digest) = last.parse::<Digest>().or_else(|_| format!("sha256:{last}").parse()) {
+            return Self::Digest(digest);
+        }
+
+        let after_algorithm = last.strip_prefix("sha256:").or_else(|| last.strip_prefix("sha512:"));
+        let digits = after_algorithm.unwrap_or(&last);
+        if (Self::SHORT_DIGITS..64).contains(&digits.len()) && digits.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+            return Self::ShortDigest(digits.to_owned());
+        }
+        if after_algorithm.is_some() {
+            return Self::InvalidDigest;
+        }
+
+        // Image names have no capital letters.
+        let kind = text.split_once('-').map_or("", |(kind, _)| kind);
+        let is_upper_case = !kind.is_empty() && kind.bytes().all(|byte| byte.is_ascii_uppercase());
+        if !text.contains('/') && (is_upper_case || kind == "cve" || kind == "ghsa") {
+            Self::Finding
+        } else {
+            Self::Image
+        }
+    }
+}
+
 impl Puller {
     /// The full name with each of the tags.
     pub fn tagged_names(&self) -> Vec<String> {
@@ -98,14 +148,14 @@ impl Puller {
 }
 
 impl Pullers {
-    /// The numbers of clients and teams, such as `3 clients of 2 teams`.
+    /// The numbers of clients and teams, such as `3 clients in 2 teams`.
     pub fn summary(&self) -> String {
         let distinct = |field: fn(&Puller) -> &str| {
             BTreeSet::from_iter(self.pullers.iter().map(|puller| (puller.group_id, field(puller)))).len() as u64
         };
         let clients = distinct(|puller| &puller.principal);
         let teams = distinct(|puller| &puller.team);
-        format!("{} of {}", counted(clients, "client"), counted(teams, "team"))
+        format!("{} in {}", counted(clients, "client"), counted(teams, "team"))
     }
 
     pub fn to_csv(&self) -> String {
@@ -119,5 +169,28 @@ impl Pullers {
             text += &csv::line(&[group_id, team, principal, name, &tags, digest, first_at, last_at, pulls, &outcome]);
         }
         text
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_subject_is_recognised_by_its_form() {
+        let digest = Digest::sha256(b"");
+        let short = || PullersSubject::ShortDigest("9afe8af6ac7f".to_owned());
+        for (text, expected) in [
+            (format!("node@{digest}").as_str(), PullersSubject::Digest(digest)),
+            (digest.hex().as_str(), PullersSubject::Digest(digest)),
+            ("9AFE8AF6AC7F", short()),
+            ("node@sha256:9afe8af6ac7f", short()),
+            ("sha256:9afe", PullersSubject::InvalidDigest),
+            ("CVE-2027-1234", PullersSubject::Finding),
+            ("kube-proxy", PullersSubject::Image),
+            ("cafe", PullersSubject::Image),
+        ] {
+            assert_eq!(PullersSubject::of(text), expected, "{text}");
+        }
     }
 }

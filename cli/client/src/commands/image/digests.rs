@@ -1,12 +1,11 @@
-//! Resolves the arguments of `image recall`, `image who` and `verdict delete` to full digests.
+//! Resolves the arguments of `image recall` and `verdict delete` to full digests.
 //!
 //! A verdict on the wrong digest would look like a success, so an argument with more than one meaning is an error.
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use anyhow::{bail, ensure};
-use roadstead_api::{Explanation, GroupName, PullersQuery, v1};
+use anyhow::{Context as _, bail, ensure};
+use roadstead_api::{Explanation, GroupName, PullersQuery, PullersSubject, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::exit::progress;
 use roadstead_proto::image::digest::Digest;
@@ -16,10 +15,9 @@ use super::discovery::text_file;
 use crate::commands::tag::{self, FoundTag};
 use crate::error::{InputError, Result};
 use crate::find::{self, Named as _};
-use crate::output::{cell, joined};
+use crate::output::cell;
 
-/// The number of digits that tables show of a digest.
-const SHORT_DIGITS: usize = 12;
+const SHORT_DIGITS: usize = PullersSubject::SHORT_DIGITS;
 
 // Not a doc comment: clap would print it instead of the description of the command that flattens this struct.
 #[derive(Debug, clap::Args)]
@@ -58,13 +56,10 @@ enum Argument {
 
 impl Argument {
     fn parse(text: &str) -> Result<Self, InputError> {
-        let last = text.rsplit('@').next().unwrap_or_default();
-        let digits = last.strip_prefix("sha256:").unwrap_or(last);
-        if let Ok(digest) = last.parse::<Digest>().or_else(|_| format!("sha256:{last}").parse()) {
-            return Ok(Self::Digest(digest));
-        }
-        if (SHORT_DIGITS..64).contains(&digits.len()) && digits.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-            return Ok(Self::Short(digits.to_ascii_lowercase()));
+        match PullersSubject::of(text) {
+            PullersSubject::Digest(digest) => return Ok(Self::Digest(digest)),
+            PullersSubject::ShortDigest(digits) => return Ok(Self::Short(digits)),
+            PullersSubject::InvalidDigest | PullersSubject::Finding | PullersSubject::Image => {}
         }
 
         let is_like_digest = text.contains('@') || text.starts_with("sha256:") || text.starts_with("sha512:");
@@ -97,8 +92,6 @@ impl DigestArguments {
             Some(group) => group,
             None => GroupName::Id(find::registry(api, registry.as_deref()).await?.group()),
         };
-        let has_short = arguments.iter().any(|argument| matches!(argument, Argument::Short(_)));
-        let known = if has_short { known_digests(api, &group, all_groups).await? } else { BTreeSet::new() };
 
         let mut digests = Vec::new();
         for argument in arguments {
@@ -107,7 +100,9 @@ impl DigestArguments {
                     digests.push(digest.to_string());
                     continue;
                 }
-                Argument::Short(digits) => (cell(&digits), expand(&digits, &known)?),
+                Argument::Short(digits) => {
+                    (cell(&digits), expand(api, &digits, (!all_groups).then(|| group.clone())).await?)
+                }
                 Argument::Tag(image) => {
                     let FoundTag { group: found_in, explained, .. } =
                         tag::look_up(api, &image, registry.clone(), None).await?;
@@ -127,42 +122,12 @@ impl DigestArguments {
     }
 }
 
-/// Expands the argument of `image who` if it is a short digest. Anything else is left for the server to parse.
-pub(super) async fn expand_if_short(api: &Api, text: String, group: Option<&GroupName>) -> Result<String> {
-    let digits = match Argument::parse(&text) {
-        Ok(Argument::Short(digits)) => digits,
-        Ok(Argument::Digest(digest)) if !text.contains('@') => return Ok(digest.to_string()),
-        _ => return Ok(text),
-    };
-
-    let known = if let Some(group) = group {
-        known_digests(api, group, false).await?
-    } else {
-        let own_group = GroupName::Id(api.call("find the token's group", v1::WHOAMI).await?.group_id);
-        known_digests(api, &own_group, true).await?
-    };
-    expand(&digits, &known)
-}
-
-/// The digests that `image who` and `verdict list` can show.
-async fn known_digests(api: &Api, group: &GroupName, all_groups: bool) -> Result<BTreeSet<String>> {
-    let query = PullersQuery { group_id: (!all_groups).then(|| group.clone()), ..PullersQuery::default() };
-    let pulled = api.call("list the pulled digests", v1::SHOW_PULLERS.fields(&query)).await?.into_value();
-    let verdicts = api.list("list the verdicts", v1::LIST_VERDICTS.id(group.clone())).await?.into_value();
-
-    let pulled = pulled.pullers.into_iter().chain(pulled.refused).map(|puller| puller.digest);
-    Ok(pulled.chain(verdicts.into_iter().map(|verdict| verdict.digest)).collect())
-}
-
-/// The only known digest that begins with `digits`.
-fn expand(digits: &str, known: &BTreeSet<String>) -> Result<String> {
-    let is_match = |digest: &&String| digest.split_once(':').is_some_and(|(_, hex)| hex.starts_with(digits));
-    let matches: Vec<&String> = known.iter().filter(is_match).collect();
-    match matches[..] {
-        [digest] => Ok(digest.clone()),
-        [] => bail!("no pulled digest begins with {digits}; use the full digest, which `roadstead tag history` shows"),
-        _ => bail!("several digests begin with {digits}; specify one of {}", joined(&matches)),
-    }
+/// Asks the server for the only known digest that starts with `digits`, in one group or in all.
+async fn expand(api: &Api, digits: &str, group_id: Option<GroupName>) -> Result<String> {
+    let query = PullersQuery { image: Some(digits.to_owned()), group_id, ..PullersQuery::default() };
+    let action = format!("look up the digest {digits}");
+    let answer = api.call(action, v1::SHOW_PULLERS.fields(&query)).await?.into_value();
+    answer.digest.with_context(|| format!("the server does not recognise {digits} as a digest"))
 }
 
 /// The newest digest of a tag. It is used even if it is recalled already, so that repeating a recall does not also
@@ -211,13 +176,5 @@ mod tests {
         ] {
             assert_eq!(Argument::parse(&text).ok(), expected, "{text}");
         }
-    }
-
-    #[test]
-    fn a_short_digest_must_match_exactly_one() {
-        let known = BTreeSet::from(["sha256:ab01", "sha256:ab02"].map(str::to_owned));
-        assert_eq!(expand("ab01", &known).unwrap(), "sha256:ab01");
-        assert!(expand("ab0", &known).unwrap_err().to_string().contains("several digests"));
-        assert!(expand("b01", &known).unwrap_err().to_string().contains("no pulled digest"));
     }
 }

@@ -7,7 +7,6 @@ use roadstead_cli_common::api::Api;
 use roadstead_proto::text::{count, short_id};
 use serde_json::json;
 
-use super::digests::expand_if_short;
 use crate::commands::usage;
 use crate::error::Result;
 use crate::find::ImageNames;
@@ -89,7 +88,6 @@ const COLUMNS: [Column<Puller>; 8] = [
 ];
 
 pub(super) async fn run(api: &Api, Flags { image, filter, group, csv }: Flags) -> Result {
-    let image = expand_if_short(api, image, group.as_ref()).await?;
     let answer = filter.read(api, Some(image), group).await?;
     if csv {
         eprint!("{}", incomplete(&answer));

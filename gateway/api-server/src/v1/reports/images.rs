@@ -7,7 +7,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::StreamExt as _;
-use roadstead_api::{IMAGE_USE_DAYS, Image, ImageCounts, ImageKind, ImageOrder, ImageQuery, Images, v1};
+use futures::future::join_all;
+use roadstead_api::{
+    IMAGE_USE_DAYS, Image, ImageCounts, ImageKind, ImageOrder, ImageQuery, ImageStateCount, Images, TagState, v1,
+};
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::configuration::token::Role;
@@ -30,10 +33,13 @@ use crate::image_listing::{ImageKey, ImageListing, ListedImage};
 use crate::reply::Reply;
 use crate::report_cache::{ComputedReport, CountSource};
 use crate::router::Route;
+use crate::tag_statuses::TagStatuses;
 
 /// Time limit of the search for failed pulls. Without a raft quorum the search takes longer, and the images are then
 /// listed without their failures.
 const FAILURES_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long the list waits for the states of the tags. Their computation continues, and a later request gets them.
+const STATES_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![Route::with(v1::LIST_IMAGES, list)]
@@ -68,7 +74,21 @@ async fn list(call: ReportCall, query: ImageQuery) -> Result<Reply, ApiError> {
     let mut images: Vec<_> = listing.images.iter().filter(|(key, _)| matches(key)).collect();
 
     let used_since = Day::of(call.now()).before(IMAGE_USE_DAYS - 1).start();
-    let matching = counts(&call, images.iter().map(|(_, image)| *image), used_since);
+    let attachments = images.iter().filter(|(_, image)| image.has_only_attachments()).count() as u64;
+    let is_search = query.image.is_some() || search.is_some() || digests.is_some();
+    let is_listed = |image: &ListedImage| is_search || !image.has_only_attachments();
+    let listed = images.iter().map(|(_, image)| *image).filter(|image| is_listed(image));
+    let matching = ImageCounts { attachments, ..counts(&call, listed, used_since) };
+    images.retain(|(_, image)| is_listed(image) || query.only == Some(ImageKind::Attachments));
+
+    // The states are computed for a whole group, which a request for one image must not cause.
+    let states = if query.image.is_some() {
+        ImageStates::default()
+    } else {
+        ImageStates::read(&call, &configuration, group).await
+    };
+    let state_counts = states.counts(images.iter().map(|(key, _)| *key));
+    images.retain(|(key, _)| query.state.is_none() || states.of(key) == query.state);
     images.retain(|(_, image)| query.only.is_none_or(|kind| is_of_kind(&call, image, kind, used_since)));
 
     // The sort is stable, so ties stay in the order of their names.
@@ -79,6 +99,8 @@ async fn list(call: ReportCall, query: ImageQuery) -> Result<Reply, ApiError> {
     });
     let (images, extent) = call.page.cut(images, |(key, image)| Image {
         digest: digests.as_ref().and_then(|digests| digests.get(key)).map(ToString::to_string),
+        state: states.of(key),
+        tags_in_state: states.tags_of(key),
         ..shown(&call, &configuration, &listing, key, image)
     });
 
@@ -86,12 +108,61 @@ async fn list(call: ReportCall, query: ImageQuery) -> Result<Reply, ApiError> {
     let body = Images {
         images,
         matching,
+        states: state_counts,
         total_images: listing.images.len() as u64,
         total_bytes: listing.bytes,
         similar: similar.map(name),
         is_complete: !listing.is_cut,
     };
     call.paged(&body, extent)
+}
+
+/// The statuses of the tags of each upstream, in the group that owns the upstream.
+#[derive(Default)]
+struct ImageStates(HashMap<UpstreamId, Arc<TagStatuses>>);
+
+impl ImageStates {
+    /// Leaves out the upstreams of any group whose statuses cannot be read in time.
+    async fn read(call: &ReportCall, configuration: &Configuration, group: Option<GroupId>) -> Self {
+        let owners: BTreeSet<GroupId> = owned_upstreams(configuration, group).map(|upstream| upstream.group).collect();
+        let mut reads = Vec::new();
+        for owner in &owners {
+            let read = TagStatuses::of_group(&call.services.tag_statuses, &call.common, *owner);
+            reads.push(tokio::time::timeout(STATES_TIMEOUT, read));
+        }
+        let results = join_all(reads).await;
+
+        let mut states = Self::default();
+        for (owner, result) in owners.into_iter().zip(results) {
+            let Ok(Ok(statuses)) = result else { continue };
+            for upstream in owned_upstreams(configuration, Some(owner)) {
+                states.0.insert(upstream.id, Arc::clone(&statuses));
+            }
+        }
+        states
+    }
+
+    /// The most serious state of an image's tags. `None` if it is unknown.
+    fn of(&self, key: &ImageKey) -> Option<TagState> {
+        let statuses = self.0.get(&key.1)?;
+        match statuses.repositories.get(key) {
+            Some(status) => Some(status.state.into()),
+            None => statuses.is_complete.then_some(TagState::Serving),
+        }
+    }
+
+    fn tags_of(&self, key: &ImageKey) -> u64 {
+        self.0.get(&key.1).and_then(|statuses| statuses.repositories.get(key)).map_or(0, |status| status.tags)
+    }
+
+    fn counts<'a>(&self, keys: impl Iterator<Item = &'a ImageKey>) -> Vec<ImageStateCount> {
+        let states: Vec<TagState> = keys.filter_map(|key| self.of(key)).collect();
+        let count = |&state: &TagState| {
+            let images = states.iter().filter(|other| **other == state).count() as u64;
+            (images > 0).then_some(ImageStateCount { state, images })
+        };
+        TagState::ALL.iter().filter_map(count).collect()
+    }
 }
 
 /// When a pull of the image last failed. Hidden from callers with the reader role, who may not see the failed pulls of
@@ -106,6 +177,7 @@ fn is_of_kind(call: &ReportCall, image: &ListedImage, kind: ImageKind, used_sinc
         ImageKind::Replaceable => image.is_replaceable,
         ImageKind::Unused => image.last_used() < used_since,
         ImageKind::Failing => failed_at(call, image).is_some(),
+        ImageKind::Attachments => image.has_only_attachments(),
     }
 }
 
@@ -151,6 +223,7 @@ pub(super) fn shown(
         None => repository.to_string(),
     };
 
+    let pulled_tags = listing.pulls.get(key).into_iter().flat_map(|pulls| pulls.tags.keys());
     Image {
         image: repository.to_string(),
         name,
@@ -160,7 +233,9 @@ pub(super) fn shown(
         bytes: image.bytes,
         shared_bytes: image.shared_bytes,
         pulls: image.pulls,
-        pulled_tags: listing.pulls.get(key).map_or(0, |pulls| pulls.tags.len() as u64),
+        pulled_tags: pulled_tags.filter(|tag| tag.subject().is_none()).count() as u64,
+        state: None,
+        tags_in_state: 0,
         last_used_at: image.last_used().into(),
         failed_at: failed_at(call, image).map(Into::into),
         denied: is_denied_by_registries
@@ -172,7 +247,7 @@ pub(super) fn shown(
 }
 
 /// The images of the upstreams that a group owns, and the pulls through its registries.
-async fn listing_of_all(
+pub(super) async fn listing_of_all(
     call: &ReportCall,
     configuration: &Configuration,
     group: Option<GroupId>,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use http::HeaderValue;
-use roadstead_api::{self as api, Puller, Pullers, ScanCoverage, UsageFormat, csv, v1};
+use roadstead_api::{self as api, Puller, Pullers, PullersSubject, ScanCoverage, UsageFormat, csv, v1};
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::rule::time_text;
@@ -14,17 +14,20 @@ use roadstead_proto::image_reference::ImageReference;
 use roadstead_proto::limits;
 use roadstead_proto::records::checks::{FindingPage, FindingQuery};
 use roadstead_proto::records::statistics::{PullersPage, PullersQuery};
-use roadstead_proto::text::{count, counted};
+use roadstead_proto::text::{count, counted, list};
 use roadstead_proto::time::Timestamp;
 use roadstead_records::statistics::pullers::{sum, to_json};
 
 use super::filters::span;
+use super::images::listing_of_all;
 use super::usage::INCOMPLETE;
 use crate::call::ReportCall;
 use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::Route;
 use crate::services::newest_available;
+
+const INVALID_DIGEST: &str = "is not a valid digest. Enter the full digest, or at least its first 12 digits";
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![Route::with(v1::SHOW_PULLERS, show)]
@@ -45,11 +48,19 @@ async fn show(call: ReportCall, query: api::PullersQuery) -> Result<Reply, ApiEr
         ..Default::default()
     };
 
-    let finding = query.image.as_deref().map(str::trim).filter(|text| is_finding(text));
-    let (digest, image) = match query.image.as_deref() {
-        Some(text) if finding.is_none() => parse_subject(text)?,
-        _ => (None, None),
-    };
+    let (mut digest, mut finding, mut image) = (None, None, None);
+    if let Some(text) = query.image.as_deref().map(str::trim) {
+        match PullersSubject::of(text) {
+            PullersSubject::Digest(full) => digest = Some(full),
+            PullersSubject::ShortDigest(digits) => digest = Some(expand(&call, &configuration, group, &digits).await?),
+            PullersSubject::InvalidDigest => return Err(ApiError::field("image", INVALID_DIGEST)),
+            PullersSubject::Finding => finding = Some(text),
+            PullersSubject::Image => {
+                image = Some(text.parse::<ImageReference>().map_err(|error| ApiError::field("image", error))?);
+            }
+        }
+    }
+
     // The host of an upstream may have a path, so the repository may be any end of the name.
     if let Some(image) = &image {
         let path = image.repository.as_str();
@@ -66,6 +77,7 @@ async fn show(call: ReportCall, query: api::PullersQuery) -> Result<Reply, ApiEr
         answer.refused.retain(is_of(image));
     }
 
+    answer.digest = digest.map(|digest| digest.to_string());
     let verdicts = verdicts(&configuration, group).filter(|verdict| Some(verdict.digest) == digest);
     answer.verdict = verdicts
         .min_by_key(|verdict| (verdict.kind != VerdictKind::Recalled, verdict.group, verdict.cause))
@@ -82,14 +94,44 @@ async fn show(call: ReportCall, query: api::PullersQuery) -> Result<Reply, ApiEr
     Ok(reply.with([(INCOMPLETE, HeaderValue::from_static("true"))].into_iter().collect()))
 }
 
-/// Whether the text is an ID such as `CVE-2027-1234`. The name of an image has no capitals.
-fn is_finding(text: &str) -> bool {
-    if text.contains('/') {
-        return false;
+/// Expands a short digest to the only known digest that starts with `digits`. An unknown one is an error, because an
+/// empty answer would suggest that nobody has pulled the image.
+async fn expand(
+    call: &ReportCall,
+    configuration: &Configuration,
+    group: Option<GroupId>,
+    digits: &str,
+) -> Result<Digest, ApiError> {
+    let query = PullersQuery { group: group.map(|id| id.0), hash_prefix: digits.to_owned(), ..PullersQuery::default() };
+    let slot = call.services.usage_reports.take(&call.caller.group).await;
+    call.services.statistics.flush().await;
+    let pulled = newest_available(|consistency| call.common.meta.pullers(&query, consistency)).await?;
+    drop(slot);
+
+    let mut matches: BTreeSet<Digest> = pulled.matching_digests.iter().filter_map(|text| text.parse().ok()).collect();
+    let with_verdict = verdicts(configuration, group).map(|verdict| verdict.digest);
+    matches.extend(with_verdict.filter(|digest| digest.hex().starts_with(digits)));
+    // A digest can be cached without having been pulled, for example while a cooldown holds it.
+    if matches.is_empty() {
+        let listing = listing_of_all(call, configuration, group).await?;
+        matches.extend(listing.with_digest(&format!("sha256:{digits}")).into_values());
     }
 
-    let Some((kind, _)) = text.split_once('-') else { return false };
-    kind == "cve" || kind == "ghsa" || (!kind.is_empty() && kind.bytes().all(|byte| byte.is_ascii_uppercase()))
+    only_match(&matches).map_err(|reason| ApiError::field("image", reason))
+}
+
+fn only_match(matches: &BTreeSet<Digest>) -> Result<Digest, String> {
+    match matches.first() {
+        Some(digest) if matches.len() == 1 => Ok(*digest),
+        Some(_) => {
+            let digests: Vec<String> = matches.iter().map(Digest::to_string).collect();
+            Err(format!("matches several digests: {}. Enter the full digest", list(&digests)))
+        }
+        None => {
+            Err("matches no digest that is cached, recalled or was pulled in the last 90 days. Enter the full digest"
+                .to_owned())
+        }
+    }
 }
 
 /// Who has got a digest in which a check has found something.
@@ -136,20 +178,6 @@ async fn search_scans(call: &ReportCall, group: Option<u64>, finding: &str) -> R
             return Ok(found);
         }
     }
-}
-
-/// Reads a digest, or an image without one. The digest of `name@digest` is looked for under all names.
-fn parse_subject(text: &str) -> Result<(Option<Digest>, Option<ImageReference>), ApiError> {
-    let digest = text.trim().rsplit('@').next().unwrap_or_default();
-    if digest.starts_with("sha256:") || digest.starts_with("sha512:") {
-        return Ok((Some(parse_digest("image", digest)?), None));
-    }
-
-    // Tables show the first 12 digits of a digest. Taken for a name, they would find no client.
-    if digest.len() >= 12 && digest.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-        return Ok((Some(parse_digest("image", &format!("sha256:{digest}"))?), None));
-    }
-    Ok((None, Some(text.parse().map_err(|error| ApiError::field("image", error))?)))
 }
 
 pub(crate) fn parse_digest(field: &'static str, text: &str) -> Result<Digest, ApiError> {
@@ -212,7 +240,7 @@ pub(crate) async fn pullers(
     let missing = reasons_for_gaps(call, &page, search.from, until);
     let (pullers, refused) =
         (sum(page.rows, &page.recalled, configuration), sum(page.refusals, &page.recalled, configuration));
-    Ok(Pullers { missing, verdict: None, scans: None, pullers, refused })
+    Ok(Pullers { missing, digest: None, verdict: None, scans: None, pullers, refused })
 }
 
 /// The reasons why pulls between the times `from` and `until` may be missing.
@@ -268,4 +296,19 @@ fn reasons_for_gaps(call: &ReportCall, page: &PullersPage, from: u64, until: u64
         ));
     }
     missing
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_short_digest_must_match_exactly_one_digest() {
+        let (first, second) = (Digest::sha256(b"1"), Digest::sha256(b"2"));
+        assert_eq!(only_match(&BTreeSet::from([first])), Ok(first));
+        assert!(only_match(&BTreeSet::new()).unwrap_err().starts_with("matches no digest"));
+
+        let ambiguous = only_match(&BTreeSet::from([first, second])).unwrap_err();
+        assert!(ambiguous.contains(&first.to_string()) && ambiguous.contains(&second.to_string()), "{ambiguous}");
+    }
 }
