@@ -6,7 +6,10 @@
 
 use roadstead_proto::text::{self, account, list, sentence, short_id};
 
-use crate::{Cause, ExplainedUpstream, Explanation, Freshness, StoredImage, Time, Verdict};
+use crate::{
+    Cause, CheckState, DigestVerdict, ExplainedUpstream, Explanation, Freshness, StoredImage, TagDigest, TagState,
+    Time, Verdict,
+};
 
 /// The images whose blobs are all in the cache. Attestation manifests, which have the platform `unknown/unknown`, are
 /// left out.
@@ -81,47 +84,80 @@ pub fn headline(explained: &Explanation, time: &dyn Fn(&Time) -> String) -> (Str
     }
 
     let (answer, mut detail) = availability(explained, time);
-    let Some(newest) = by_rules.history.first() else { return (answer, detail) };
-
-    if newest.is_recalled()
-        && let Some(verdict) = newest.verdict
-    {
-        detail += &format!(" Its newest image was {verdict}, so pulls get an older one.");
-    }
-    if let Some(check) = &newest.missing_check {
-        detail += &format!(" Its newest image has not passed the check “{check}”, so pulls get an older one.");
-    }
-    if let Some(until) = &newest.held_until {
-        detail += &format!(" A newer image is held until {}.", time(until));
+    let recall = by_rules.recall.as_ref().map(|recall| recall_sentence(recall, &format!("at {}", time(&recall.at))));
+    for reason in recall.into_iter().chain(delay_sentence(explained, time)) {
+        detail.push(' ');
+        detail.push_str(&reason);
     }
 
     (answer, detail)
 }
 
-fn availability(explained: &Explanation, time: &dyn Fn(&Time) -> String) -> (String, String) {
+/// What keeps a digest of the tag's history from being served. `None` if nothing does.
+pub fn obstacle(explained: &Explanation, seen: &TagDigest) -> Option<TagState> {
+    if seen.is_recalled() {
+        return Some(TagState::Recalled);
+    }
+
+    let Some(check) = &seen.missing_check else { return seen.held_until.as_ref().map(|_| TagState::Held) };
+    let result = explained.by_rules.checks.iter().find(|result| result.digest == seen.digest && result.check == *check);
+    let has_failed = result.is_some_and(|result| result.state == CheckState::Failed);
+    Some(if has_failed { TagState::FailedCheck } else { TagState::WaitingForCheck })
+}
+
+/// Says who recalled a digest, when and why. `when` is a phrase such as `4 minutes ago`.
+pub fn recall_sentence(recall: &DigestVerdict, when: &str) -> String {
+    let digest = short_id(&recall.digest);
+    let by = match &recall.cause {
+        Some(index) => format!("together with {}", short_id(index)),
+        None => format!("by {}", account(&recall.author)),
+    };
+    let reason = recall.reason.as_ref().map(|reason| format!(": “{reason}”")).unwrap_or_default();
+    format!("{digest} was recalled {by} {when}{reason}.")
+}
+
+/// Says which check or cooldown delays the newest digest of the tag. `None` if neither does.
+pub fn delay_sentence(explained: &Explanation, time: &dyn Fn(&Time) -> String) -> Option<String> {
+    let newest = explained.by_rules.history.first()?;
+    let check = newest.missing_check.as_deref().unwrap_or_default();
+    let delay = match obstacle(explained, newest)? {
+        TagState::FailedCheck => format!("failed the check “{check}”"),
+        TagState::WaitingForCheck => format!("is waiting for the check “{check}”"),
+        TagState::Held => format!("is in cooldown until {}", time(newest.held_until.as_ref()?)),
+        _ => return None,
+    };
+    Some(format!("The newest image, {}, {delay}.", short_id(&newest.digest)))
+}
+
+/// Like [`headline`], but only about the cache and the upstreams. It leaves out the rules of the group.
+pub fn availability(explained: &Explanation, time: &dyn Fn(&Time) -> String) -> (String, String) {
     let Some(source) = find_upstream(explained, explained.answered_by) else { return without_copy(explained, time) };
     let from = match size(explained) {
         Some(size) => format!("{size}, from “{}”.", source.name),
-        None => format!("It comes from “{}”.", source.name),
+        None => format!("It was downloaded from “{}”.", source.name),
     };
 
     let is_partial = !explained.stored_images.is_empty() && complete_images(explained).next().is_none();
     let failing = find_upstream(explained, explained.asked_first).filter(|first| first.failure.is_some());
     let (answer, consequence) = match (explained.freshness, failing, &explained.fresh_until) {
         (Freshness::Expired, Some(first), _) => {
-            (format!("has expired, and “{}” is failing.", first.name), " The copy is too old to be served.")
+            (format!("has expired, and “{}” is failing.", first.name), " The cached copy is too old to be served.")
         }
         (Freshness::Stale, Some(first), _) => (
             format!("is cached, but “{}” is failing.", first.name),
             " Pulls get the cached copy, which may be out of date.",
         ),
-        _ if is_partial => ("is partly cached.".to_owned(), " A pull downloads the missing layers."),
+        _ if is_partial => ("is partly cached.".to_owned(), " The next pull will download the missing layers."),
         (Freshness::Fresh, _, Some(until)) => (format!("is cached and fresh until {}.", time(until)), ""),
-        (Freshness::Fresh, _, None) => ("is cached, and stays fresh.".to_owned(), ""),
-        (Freshness::Stale, ..) => {
-            ("is cached, and the next pull revalidates it.".to_owned(), " If the upstream fails, pulls get this copy.")
-        }
-        _ => ("is cached, but has expired.".to_owned(), " It is served only if the upstream confirms it."),
+        (Freshness::Fresh, _, None) => ("is cached and does not expire.".to_owned(), ""),
+        (Freshness::Stale, ..) => (
+            "is cached, and the next pull will revalidate it.".to_owned(),
+            " If the upstream is unavailable, the cached copy is served.",
+        ),
+        _ => (
+            "is cached, but has expired.".to_owned(),
+            " It is served only if the upstream confirms that it is still current.",
+        ),
     };
 
     (answer, from + consequence)
@@ -132,21 +168,21 @@ fn without_copy(explained: &Explanation, time: &dyn Fn(&Time) -> String) -> (Str
     let pair = |answer: &str, detail: &str| (answer.to_owned(), detail.to_owned());
 
     if allowed().next().is_none() {
-        return pair("cannot be pulled.", "The registry has no upstream for it.");
+        return pair("cannot be pulled.", "No upstream of this registry serves this name.");
     }
 
     if allowed().all(|upstream| upstream.not_here) {
         let Some(denying) = explained.upstreams.iter().find(|upstream| upstream.verdict == Verdict::Denied) else {
             return pair("was not found at any upstream.", "Check the name and the tag.");
         };
-        let answer = format!("is denied at “{}”, and no other upstream has it.", denying.name);
+        let answer = format!("is denied by a filter of “{}”, and no other upstream has it.", denying.name);
         return (answer, reason_of(denying).unwrap_or_default());
     }
 
     if let Some(denying) = denying_upstream(explained) {
         let reason = reason_of(denying).map(|reason| reason + " ").unwrap_or_default();
-        let detail = format!("{reason}A pull fails unless another upstream has an image of this name.");
-        return (format!("is denied at “{}”.", denying.name), detail);
+        let detail = format!("{reason}Pulls fail unless another upstream has an image with this name.");
+        return (format!("is denied by a filter of “{}”.", denying.name), detail);
     }
 
     if let Some(first) = find_upstream(explained, explained.asked_first) {
@@ -160,23 +196,23 @@ fn without_copy(explained: &Explanation, time: &dyn Fn(&Time) -> String) -> (Str
     }
 
     if explained.last_failure.as_ref().is_some_and(|story| story.cause == Cause::NotFound) {
-        return pair("is not cached, and a pull did not find it.", "Check the name and the tag.");
+        return pair("is not cached, and the last pull did not find it.", "Check the name and the tag.");
     }
 
     if allowed().any(|upstream| upstream.hidden) {
         return pair(
-            "may come from an upstream of another group.",
-            "Its cache status appears about a minute after a client in your group has pulled it.",
+            "may come from another group’s upstream.",
+            "Its cache status appears about a minute after a client in your group pulls it.",
         );
     }
 
     if let Some(deletion) = &explained.deletion {
         let at = Time::parse(&deletion.at).map(|at| time(&at.into())).unwrap_or_default();
-        let detail = format!("Deleted by {} at {at}. The next pull downloads it again.", account(&deletion.by));
+        let detail = format!("Deleted by {} ({at}). The next pull will download it again.", account(&deletion.by));
         return ("was deleted from the cache.".to_owned(), detail);
     }
 
-    pair("is not cached.", "A pull downloads it from the first upstream that has it, if any does.")
+    pair("is not cached.", "The next pull will download it from the first upstream that has it.")
 }
 
 fn find_upstream(explained: &Explanation, id: Option<u64>) -> Option<&ExplainedUpstream> {
@@ -221,7 +257,7 @@ mod tests {
             (json!({ "refused": "a rule" }), json!({ "verdict": "denied" }), "may not be pulled."),
             (fresh, json!({}), "is cached and fresh until 08:02."),
             (partial, json!({}), "is partly cached."),
-            (stale.clone(), json!({}), "is cached, and the next pull revalidates it."),
+            (stale.clone(), json!({}), "is cached, and the next pull will revalidate it."),
             (stale, json!({ "failure": failure }), "is cached, but “hub” is failing."),
         ] {
             assert_eq!(

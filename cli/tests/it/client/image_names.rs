@@ -34,7 +34,7 @@ async fn all_commands_accept_all_names_of_an_image() {
         console.until(|| console.does(&search).contains("local     docker.io/library/nginx:1.27")).await;
         assert!(run("explain").contains(image.digest()), "{name:?}");
         run("delete");
-        assert!(run("explain").contains("was deleted from the cache.\nBy admin (token)"), "{name:?}");
+        assert!(run("explain").contains("was deleted from the cache.\nDeleted by admin (token)"), "{name:?}");
         assert_eq!(console.does(&["cache", "list", "--layers"]), "Nothing is cached.\n", "{name:?}");
     }
 }
@@ -50,7 +50,7 @@ async fn a_tag_that_a_new_password_made_stale_has_no_date_in_the_future() {
     console.does(&["image", "warm", "nginx:1.27"]);
     set_password("second");
     let explained = console.does(&["image", "explain", "nginx:1.27"]);
-    assert!(explained.contains("the next pull revalidates it"), "{explained}");
+    assert!(explained.contains("the next pull will revalidate it"), "{explained}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

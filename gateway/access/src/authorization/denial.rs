@@ -7,7 +7,7 @@ use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::rule::{CheckName, Effect, GroupRule, Rule, time_text};
 use roadstead_proto::configuration::verdict::Verdict;
 use roadstead_proto::image::digest::Digest;
-use roadstead_proto::policy::Obstacle;
+use roadstead_proto::policy::{Obstacle, TagState};
 use roadstead_proto::time::Timestamp;
 
 /// The maximum length of a rule's text in the statistics of refused pulls, in characters.
@@ -137,6 +137,22 @@ impl Denial {
     /// The denial of a tag that `rule` pins to a digest which neither the cache nor an upstream has.
     pub fn of_pin(rule: &GroupRule) -> Self {
         Self::of_group(rule, None)
+    }
+
+    /// The state of a tag or digest whose pulls get this denial.
+    pub fn state(&self) -> TagState {
+        match &self.reason {
+            Reason::Recalled(_) => TagState::Recalled,
+            Reason::Unchecked(_, Unchecked { progress: CheckProgress::Failed(_), .. }) => TagState::FailedCheck,
+            Reason::Unchecked(..) => TagState::WaitingForCheck,
+            Reason::Held { .. } | Reason::Unconfirmed(_) => TagState::Held,
+            Reason::Rule(_) | Reason::NotAllowed { .. } | Reason::Worker => TagState::Denied,
+        }
+    }
+
+    /// The recall that causes this denial, if one does.
+    pub fn recall(&self) -> Option<&Verdict> {
+        if let Reason::Recalled(recall) = &self.reason { Some(recall) } else { None }
     }
 
     pub(super) fn of_worker() -> Self {

@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::story::{Step, Story};
-use crate::{CheckResult, Effect, Role, Rule, Time, UpstreamFailure, VerdictKind};
+use crate::{CheckResult, DigestVerdict, Effect, Role, Rule, TagState, Time, UpstreamFailure, VerdictKind};
 
 /// The predicted outcome of a pull.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -93,6 +93,12 @@ pub struct RuleOutcome {
     pub history: Vec<TagDigest>,
     /// The checks of the served digest and of the newer ones.
     pub checks: Vec<CheckResult>,
+    /// The names of the checks that rules require for the tag.
+    pub required_checks: Vec<String>,
+    /// The recall that refuses the pull or keeps a newer digest from being served; null if there is none.
+    pub recall: Option<DigestVerdict>,
+    /// The kind of reason for which the pull is refused; null unless `refused` is set.
+    pub refusal_state: Option<TagState>,
 }
 
 /// A digest that a tag has pointed to.
@@ -108,6 +114,9 @@ pub struct TagDigest {
     pub verdict: Option<VerdictKind>,
     /// A required check that the digest has not passed; null if there is none.
     pub missing_check: Option<String>,
+    /// The required checks that the digest has passed.
+    #[serde(default)]
+    pub passed_checks: Vec<String>,
 }
 
 impl TagDigest {

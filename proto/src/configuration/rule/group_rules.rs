@@ -84,7 +84,7 @@ impl GroupRule {
             Effect::Pin => ("is pinned", "will be pinned"),
             Effect::Require => ("needs a check", "will need a check"),
             Effect::Cooldown => {
-                ("is new, but no older one is known, so it is not held", "will be held while it is new")
+                ("was served during its cooldown because no older image is known", "will be held while it is new")
             }
             Effect::Warn | Effect::Allow => ("is discouraged", "will be discouraged"),
         };

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use roadstead_access::authorization::{Denial, Permit};
-use roadstead_api::{self as api, DecidingRule, ExplainedUpstream, Explanation, Rule, Time, Verdict};
+use roadstead_api::{self as api, DecidingRule, ExplainedUpstream, Explanation, Rule, RuleOutcome, Time, Verdict};
 use roadstead_base::telemetry::steps;
 use roadstead_cache::resolve::PullForecast;
 use roadstead_metadata::snapshot::{RegistryView, UpstreamView};
@@ -76,6 +76,15 @@ impl Findings<'_> {
         self.permit.err().or(self.by_rules.denial.as_ref())
     }
 
+    fn rule_outcome(&self) -> RuleOutcome {
+        let mut outcome = self.by_rules.outcome.clone();
+        if let Some(denial) = self.denial() {
+            outcome.refusal_state = Some(denial.state().into());
+            outcome.recall = outcome.recall.or_else(|| denial.recall().map(Into::into));
+        }
+        outcome
+    }
+
     /// Finds the first allowed upstream that is known to have this digest in this repository. Returns the upstream and
     /// the metadata record that says so.
     fn access(&self) -> Option<(UpstreamId, &ContentAccess)> {
@@ -114,7 +123,7 @@ impl Findings<'_> {
             name,
             reference: self.reference.to_string(),
             steps: self.steps(steps, freshness, asked_first),
-            by_rules: self.by_rules.outcome.clone(),
+            by_rules: self.rule_outcome(),
             refused: self.denial().map(ToString::to_string),
             digest: self.digest.map(|digest| digest.to_string()),
             size: access.map(|(_, access)| access.size),

@@ -7,7 +7,7 @@ use roadstead_api::{CheckResult, DecidingRule, Rule, RuleOutcome, TagDigest};
 use roadstead_base::telemetry::steps;
 use roadstead_cache::admission::facts::tag_evidence;
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
-use roadstead_proto::configuration::rule::time_text;
+use roadstead_proto::configuration::rule::{CheckName, time_text};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::Tag;
 use roadstead_proto::image::tag_history::{SeenDigest, TagHistory};
@@ -95,6 +95,15 @@ impl RuleEffects {
 
         let repository = candidate.permit.repository();
         let evidence = tag_evidence(&*call.common.meta, &candidates.registry, view, repository, &history).await?;
+        effects.outcome.required_checks = required_checks(&rules, tag).into_iter().map(ToString::to_string).collect();
+
+        let newer_count = history.iter().position(|seen| Some(seen.digest) == served).unwrap_or(1);
+        let mut newer = history.iter().take(newer_count);
+        let recall = newer.find_map(|seen| rules.recall_within(seen.digest, &evidence).ok().flatten());
+        // A platform that was recalled with its index has no author of its own.
+        let recall = recall.map(|recall| recall.cause.and_then(|index| rules.recall(index)).unwrap_or(recall));
+        effects.outcome.recall = recall.map(Into::into);
+
         let mut skipped = Vec::new();
         let mut is_newer = effects.digest.is_some();
         for seen in history.iter() {
@@ -150,6 +159,18 @@ impl RuleEffects {
     }
 }
 
+/// The checks that a tag must pass now, each once and in alphabetical order. Signature tags need none.
+fn required_checks<'a>(rules: &'a ImageRules, tag: &Tag) -> Vec<&'a CheckName> {
+    if tag.subject().is_some() {
+        return Vec::new();
+    }
+
+    let mut checks: Vec<_> = rules.required(Some(tag), rules.now()).map(|(_, check)| check).collect();
+    checks.sort();
+    checks.dedup();
+    checks
+}
+
 /// The state of one digest of a tag's history, and a sentence that says why the tag does not get it.
 fn describe(
     rules: &ImageRules,
@@ -162,10 +183,10 @@ fn describe(
     let recall = rules.recall_within(digest, evidence).ok().flatten();
     let verdict = recall.or_else(|| rules.verdict_on(digest));
 
+    let facts = evidence.facts_of(digest);
     let (mut held_until, mut missing_check) = (None, None);
     if !is_served && verdict.is_none() && tag.subject().is_none() {
         held_until = rules.cooldown(tag).and_then(|rule| rules.held_until(rule, seen));
-        let facts = evidence.facts_of(digest);
         let mut required = rules.required(Some(tag), rules.now()).map(|(_, check)| check);
         missing_check = required.find(|check| !facts.has_passed(check, Some(tag)));
     }
@@ -185,12 +206,14 @@ fn describe(
             None => rules.cooldown(tag).map(|_| steps::held_is_unconfirmed(digest)),
         },
     };
+    let passed = required_checks(rules, tag).into_iter().filter(|check| facts.has_passed(check, Some(tag)));
     let shown = TagDigest {
         digest: digest.to_string(),
         first_seen_at: seen.first_seen_at.into(),
         held_until: held_until.map(Into::into),
         verdict: verdict.map(|verdict| verdict.kind.into()),
         missing_check: missing_check.map(ToString::to_string),
+        passed_checks: passed.map(ToString::to_string).collect(),
     };
     (shown, step)
 }
