@@ -175,10 +175,10 @@ function showChosen(form) {
   if (chosen.length === 0) return;
   const sum = (name) => chosen.reduce((sum, box) => sum + Number(box.dataset[name]), 0);
   const [images, them] = chosen.length === 1 ? ["1 image", "it"] : [`${chosen.length} images`, "them"];
-  const shared = sum("shared") > 0 ? " Layers that other images use stay." : "";
-  form.querySelector("[data-chosen]").textContent = `${images} chosen.`;
+  const shared = sum("shared") > 0 ? " Layers that other images use are kept." : "";
+  form.querySelector("[data-chosen]").textContent = `${images} selected.`;
   form.querySelector("[data-freed]").textContent = `Purging ${them} frees ${sizeText(sum("bytes") - sum("shared"))}.${shared}`;
-  form.querySelector(".loses").textContent = `Purge ${images} …`;
+  form.querySelector(".loses").textContent = `Purge ${images}…`;
 }
 let lastChosen;
 let hasShift = false;

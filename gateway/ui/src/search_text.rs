@@ -1,18 +1,18 @@
 //! Recognises what was typed into a search field.
 
+use roadstead_api::PullersSubject;
 use roadstead_proto::image_reference::ImageReference;
 use roadstead_proto::limits;
-
-/// Pages show this many digits of a digest or a request ID.
-const SHORT_ID: usize = 12;
 
 /// The kind of text that was typed into a search field.
 #[derive(Debug, PartialEq, Eq)]
 pub enum SearchText<'a> {
     /// A single word: part of a name, or a request ID that a client chose itself.
     Word(&'a str),
-    /// A digest, the beginning of one, or a request ID.
+    /// A digest, the beginning of one, or a request ID. It may follow a name and `@`, as pages print it.
     Digest(&'a str),
+    /// The ID of a vulnerability, such as `CVE-2027-1234`.
+    Finding(&'a str),
     /// A pull command such as `docker pull alpine`, or an image name that includes a host, a tag or a digest.
     Image(ImageReference),
     /// Free text, such as a name that contains spaces, or an error message that a client printed.
@@ -21,13 +21,18 @@ pub enum SearchText<'a> {
 
 impl<'a> SearchText<'a> {
     pub fn parse(text: &'a str) -> Self {
-        let hex = text.strip_prefix("sha256:").or_else(|| text.strip_prefix("sha512:")).unwrap_or(text);
-        let is_long_enough = hex.len() >= SHORT_ID || hex.len() < text.len();
-        if is_long_enough && hex.len() <= 128 && hex.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-            return Self::Digest(text);
+        let has_spaces = text.contains(char::is_whitespace);
+        match PullersSubject::of(text) {
+            _ if has_spaces => {}
+            // A complete reference keeps its name, so that a reader can be led to the page of that image.
+            PullersSubject::Digest(_) if text.contains('@') && text.parse::<ImageReference>().is_ok() => {}
+            PullersSubject::Digest(_) | PullersSubject::ShortDigest(_) | PullersSubject::InvalidDigest => {
+                return Self::Digest(text);
+            }
+            PullersSubject::Finding if text.contains(|c: char| c.is_ascii_digit()) => return Self::Finding(text),
+            PullersSubject::Finding | PullersSubject::Image => {}
         }
 
-        let has_spaces = text.contains(char::is_whitespace);
         let lower = text.to_lowercase();
         let is_error = lower.split_whitespace().any(|word| ["error", "failed"].contains(&word.trim_matches(':')));
         match text.parse::<ImageReference>() {
@@ -45,10 +50,13 @@ mod tests {
     #[test]
     fn a_text_is_recognised_by_its_form() {
         let image = |name: &str| SearchText::Image(name.parse().unwrap());
-        for text in ["", "library/python", "Audit", "ci-4711", "cafe", "python:"] {
+        for text in ["", "library/python", "Audit", "ci-4711", "cafe", "cve-scanner", "python:"] {
             assert_eq!(SearchText::parse(text), SearchText::Word(text));
         }
-        for text in ["9a1f4c7e02bd", "sha256:9a1f"] {
+        for text in ["CVE-2027-1234", "cve-2027-1234", "GHSA-x4jg-mjrx-434g"] {
+            assert_eq!(SearchText::parse(text), SearchText::Finding(text));
+        }
+        for text in ["9a1f4c7e02bd", "sha256:9a1f", "node@9a1f4c7e02bd"] {
             assert_eq!(SearchText::parse(text), SearchText::Digest(text));
         }
         for text in ["audit log", "Error: failed to pull python:3", "manifest unknown (request 00c1f2)"] {

@@ -120,12 +120,12 @@ async function story({ newPage, inspect, step }) {
     await page.getByLabel("Reason").fill("the new one crashes");
     await inspect(page, "rule-pin");
     await addRule();
-    await headline(/is pinned to/);
+    await headline(/3\.13 Pinned$/);
     await inspect(page, "image-pinned");
     assert.equal(pulled("data"), original);
-    await click("Delete the pin");
+    await click("Unpin");
     await click(/^Delete the rule/);
-    await headline(/is cached/);
+    await headline(/3\.13 Serving$/);
   });
 
   await step("a cooldown holds the new image until it is released", async () => {
@@ -141,27 +141,29 @@ async function story({ newPage, inspect, step }) {
     await page.locator(".notice").waitFor();
     assert.equal(pulled("data"), original);
     await page.goto("/ui/images/library/python:3.13?registry=1");
-    await text("A newer image is held until");
+    await headline(/Newest image in cooldown$/);
+    await text("is in cooldown until");
     await inspect(page, "image-held");
     await click(/^Release/);
-    await click("Release it");
-    await headline(/is released/);
+    await click("Release digest");
+    await headline(/Released/);
     assert.notEqual(pulled("data"), original);
   });
 
   await step("a recall names who has got the image, and takes the tag back", async () => {
     await page.goto("/ui/images/library/python:3.13?registry=1");
-    await click("Recall this digest");
+    await click("Recall…");
     await text("data (token)");
     await inspect(page, "who");
     await page.getByLabel("Reason").fill("It steals credentials");
-    await click("Recall it");
-    await headline(/python@[0-9a-f]{12} is recalled/);
-    await text("went back to");
+    await click("Recall digest");
+    await headline(/python@[0-9a-f]{12} Recalled/);
+    await text("now serves");
     await inspect(page, "who-recalled");
     assert.equal(pulled("data"), original);
     await page.goto("/ui/images/library/python:3.13?registry=1");
-    await text("Its newest image was recalled");
+    await headline(/Newest image recalled$/);
+    await text(/was recalled by .* “It steals credentials”/);
     await inspect(page, "image-recalled");
   });
 }

@@ -136,7 +136,7 @@ async function story({ newPage, inspect, step }) {
 
   await step("the image is deleted", async () => {
     await page.goto("/ui/images");
-    await page.getByLabel("Choose docker.io/library/alpine").check();
+    await page.getByLabel("Select docker.io/library/alpine").check();
     await inspect(page, "images");
     await click(/^Purge/);
     await headline(/^Purge/);
@@ -150,12 +150,12 @@ async function story({ newPage, inspect, step }) {
     await page.keyboard.press("Control+k");
     await page.keyboard.insertText(printed);
     await click("Explain this error");
-    await headline("The pull failed because “dhi” refuses our password.");
+    await page.getByText("The pull failed because “dhi” rejected Roadstead’s credentials.").waitFor();
     assert.match(new URL(page.url()).search, /^\?q=\w+$/);
     await click("Why did my pull fail?");
-    await page.getByLabel("Paste what the client printed").fill(printed);
+    await page.getByLabel("Paste the client’s error message").fill(printed);
     await click("Explain the failure");
-    await headline("The pull failed because “dhi” refuses our password.");
+    await page.getByText("The pull failed because “dhi” rejected Roadstead’s credentials.").waitFor();
     await inspect(page, "why");
   });
 

@@ -18,6 +18,17 @@ async fn an_operator_gets_from_a_new_installation_to_the_explanation_of_a_failed
     println!("{}", sandbox.run(&format!("node '{}' . {}", story.display(), if is_long() { "long" } else { "" })));
 }
 
+/// The steps are in `browser/incident.js`.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_responder_finds_a_digest_recalls_it_and_exports_who_pulled_it() {
+    let sandbox = Sandbox::new();
+    let _upstreams = public_registries::start(&sandbox).await;
+    let _roadstead = sandbox.serve(&format!("--anonymous-pull false --upstream-ca {CA_FILE}"));
+    sandbox.set("ROADSTEAD_SCREENSHOTS", std::env::var_os("ROADSTEAD_SCREENSHOTS").unwrap_or_default());
+    let story = repository("tests/e2e/browser/incident.js");
+    println!("{}", sandbox.run(&format!("node '{}' {}", story.display(), if is_long() { "long" } else { "" })));
+}
+
 /// The steps are in `browser/steering.js`. It moves the clock of Roadstead ahead.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_operator_moves_a_team_to_a_hardened_image_and_rolls_a_tag_back() {

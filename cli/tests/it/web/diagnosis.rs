@@ -32,5 +32,7 @@ async fn the_address_of_an_explanation_can_be_shared_and_has_no_secret_of_the_lo
     let address = Visitor::admin(&world, &roadstead).await.send("/ui/why", &[("text", &log)]).await.location;
     assert!(!address.contains("hunter2"), "{address}");
     let colleague = Visitor::with_role(&world, &roadstead, "reader").await;
-    assert_eq!(colleague.open(&address).await.headline(), "The pull failed because the client refuses plain HTTP.");
+    let page = colleague.open(&address).await;
+    assert_eq!(page.headline(), "Pull diagnosis Failed");
+    assert!(page.html.contains("The pull failed because the client refuses plain HTTP."), "{}", page.html);
 }

@@ -1,9 +1,29 @@
 //! The list of images, the page of one, and the search.
 
+use roadstead_synthetic::image::Image;
+use roadstead_testkit::{Roadstead, eventually};
+
 use super::Visitor;
 use crate::world::{ServerFixture, TAG};
 
 const PAGE: &str = "/ui/images/library/demo:1?registry=1";
+
+fn short(digest: &str) -> &str {
+    &digest["sha256:".len()..][..12]
+}
+
+/// Pulls the tag, moves it at the upstream, and pulls it again. Returns the newer image.
+async fn pull_two_digests(world: &ServerFixture, roadstead: &Roadstead, admin: &Visitor) -> Image {
+    world.pull(roadstead, TAG).await;
+    world.until_recorded(roadstead).await;
+
+    let newer = Image::builder(2).layers(&[100]).build();
+    world.upstream.push("library/demo", TAG, &newer);
+    admin.send(PAGE, &[]).await;
+    assert_eq!(world.get(roadstead, "manifests/1").await.headers()["docker-content-digest"], newer.digest());
+    world.until_recorded(roadstead).await;
+    newer
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_image_is_downloaded_listed_and_purged_after_a_question() {
@@ -11,20 +31,21 @@ async fn an_image_is_downloaded_listed_and_purged_after_a_question() {
     let roadstead = world.start();
     let maintainer = Visitor::with_role(&world, &roadstead, "maintainer").await;
     let name = world.full_name("library/demo");
-    assert_eq!(maintainer.open(PAGE).await.headline(), format!("{name}:1 is not cached."));
+    assert_eq!(maintainer.open(PAGE).await.headline(), format!("{name}:1 Not cached"));
 
     assert_eq!(maintainer.send(PAGE, &[]).await.location, PAGE);
     world.until_recorded(&roadstead).await;
-    let headline = maintainer.open(PAGE).await.headline();
-    assert!(headline.starts_with(&format!("{name}:1 is cached and fresh until")), "{headline}");
+    let page = maintainer.open(PAGE).await;
+    assert_eq!(page.headline(), format!("{name}:1 Serving"));
+    assert!(page.html.contains(&format!("Serving {} from the cache.", short(world.image.digest()))), "{}", page.html);
 
     let purge = [("change", "purge"), ("image", "1/library/demo"), ("confirmed", "yes")];
     // A change ends the listing that the gateway keeps.
     Visitor::with_role(&world, &roadstead, "reader").await;
-    assert_eq!(maintainer.open("/ui/images").await.headline(), "1 image takes 1.05 MB.");
+    assert!(maintainer.open("/ui/images").await.html.contains("The cache holds 1 image (1.05\u{a0}MB)."));
     assert_eq!(maintainer.send("/ui/images", &purge[..2]).await.headline(), format!("Purge {name}?"));
     assert_eq!(maintainer.send("/ui/images", &purge).await.location, "/ui/images");
-    assert_eq!(maintainer.open("/ui/images").await.headline(), "No image is cached yet.");
+    assert!(maintainer.open("/ui/images").await.html.contains("No images are cached yet."));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -34,7 +55,7 @@ async fn the_list_has_a_column_of_tags_and_no_filter_without_images() {
     world.pull(&roadstead, TAG).await;
     world.until_recorded(&roadstead).await;
     let html = Visitor::admin(&world, &roadstead).await.open("/ui/images").await.html;
-    assert!(html.contains("Pulled tags") && !html.contains("only=failing") && !html.contains("Denied"), "{html}");
+    assert!(html.contains("Pulled tags") && !html.contains("only=failing") && !html.contains("status="), "{html}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -65,7 +86,9 @@ async fn a_search_with_one_hit_leads_to_it() {
     for (text, expected) in [
         ("demo", page("").as_str()),
         ("docker%20pull%20demo:1", &page(":1")),
-        (&digest["sha256:".len()..][..12], &page(&format!("@{digest}"))),
+        (short(digest), &format!("/ui/who?image={}", short(digest))),
+        (&format!("demo@{digest}"), &format!("/ui/who?image={digest}")),
+        ("CVE-2027-1234", "/ui/who?image=CVE-2027-1234"),
         ("local", "/ui/upstreams/1"),
         ("audit%20log", "/ui/audit"),
         ("manifest%20unknown", "/ui/why?q=manifest%20unknown"),
@@ -84,11 +107,11 @@ async fn a_fresh_tag_is_checked_at_its_upstream_on_request() {
     let roadstead = world.start();
     world.pull(&roadstead, "1").await;
     world.until_recorded(&roadstead).await;
-    let newer = roadstead_synthetic::image::Image::builder(2).layers(&[100]).build();
+    let newer = Image::builder(2).layers(&[100]).build();
     world.upstream.push("library/demo", "1", &newer);
     let admin = Visitor::admin(&world, &roadstead).await;
     let page = "/ui/images/library/demo:1?registry=1";
-    assert!(admin.open(page).await.html.contains("Check the upstream now"));
+    assert!(admin.open(page).await.html.contains("Check for an update"));
     admin.send(page, &[]).await;
     assert_eq!(world.get(&roadstead, "manifests/1").await.headers()["docker-content-digest"], newer.digest());
 }
@@ -105,4 +128,105 @@ async fn denying_an_image_leads_to_a_rule_of_the_group() {
     let (before, _) = html.split_once("\">Deny this image").unwrap();
     let (_, address) = before.rsplit_once('"').unwrap();
     assert!(address.starts_with("/ui/policy/rule?effect=deny") && address.ends_with("demo&#38;in=1"), "{address}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_page_and_the_list_show_a_recall_and_the_digest_that_is_served_instead() {
+    let world = ServerFixture::new().await;
+    let roadstead = world.start();
+    let alice = Visitor::named(&world, &roadstead, "alice", "maintainer").await;
+    let newer = pull_two_digests(&world, &roadstead, &alice).await;
+    let recall = [("change", "recall"), ("reason", "steals credentials")];
+    let recalled = alice.send(&format!("/ui/who?image={}", newer.digest()), &recall).await;
+    assert_eq!(recalled.headline(), format!("Digest {} Recalled", short(newer.digest())));
+
+    let page = alice.open(PAGE).await;
+    assert_eq!(page.headline(), format!("{}:1 Newest image recalled", world.full_name("library/demo")));
+    let sentence =
+        format!("Serving {}. {} was recalled by alice (token)", short(world.image.digest()), short(newer.digest()));
+    for text in [sentence.as_str(), "“steals credentials”", "Recalled</span>", "Serving</span>", ">1 team</a>"] {
+        assert!(page.html.contains(text), "{text} is missing from {}", page.html);
+    }
+
+    let reader = Visitor::with_role(&world, &roadstead, "reader").await;
+    let html = reader.open(PAGE).await.html;
+    assert!(html.contains(&sentence) && !html.contains("Pulled by") && !html.contains("/ui/who"), "{html}");
+
+    let is_listed = async || alice.open("/ui/images?status=recalled").await.html.contains("1 tag recalled");
+    eventually("the list shows the recall", is_listed).await;
+    assert!(alice.open("/ui/images?status=held").await.html.contains("No images match this filter"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_required_check_has_a_column() {
+    let world = ServerFixture::new().await;
+    let roadstead = world.start();
+    let admin = Visitor::admin(&world, &roadstead).await;
+    world.pull(&roadstead, TAG).await;
+    world.until_recorded(&roadstead).await;
+    let rule = [("effect", "require"), ("image", "**"), ("check", "signed"), ("add", "require ** passes signed")];
+    assert_eq!(admin.send("/ui/policy/rule", &rule).await.status, 303);
+
+    let page = admin.open(PAGE).await;
+    assert_eq!(page.headline(), format!("{}:1 Waiting for check", world.full_name("library/demo")));
+    assert!(page.html.contains("<th scope=\"col\">signed</th>"), "{}", page.html);
+    assert!(page.html.contains("Pulls are refused.") && !page.html.contains("Serving"), "{}", page.html);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_short_digest_that_has_left_the_cache_leads_to_its_clients_and_their_csv() {
+    let world = ServerFixture::new().await;
+    let roadstead = world.start();
+    let admin = Visitor::admin(&world, &roadstead).await;
+    world.pull(&roadstead, TAG).await;
+    world.until_recorded(&roadstead).await;
+    admin.send("/ui/images", &[("change", "purge"), ("image", "1/library/demo"), ("confirmed", "yes")]).await;
+
+    let digest = world.image.digest();
+    let found = admin.send("/ui/search", &[("q", short(digest))]).await;
+    let address = admin.open(&found.location).await.location;
+    assert_eq!(address, format!("/ui/who?image={digest}"));
+    let html = admin.open(&address).await.html;
+    assert!(html.contains("Pulled by 1 client in 1 team") && html.contains("Recall digest"), "{html}");
+
+    let csv = admin.open(&format!("{address}&csv=yes")).await.html;
+    assert!(csv.lines().count() == 2 && csv.contains(digest), "{csv}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_search_without_results_is_not_an_all_clear() {
+    let world = ServerFixture::new().await;
+    let roadstead = world.start();
+    let admin = Visitor::admin(&world, &roadstead).await;
+    world.pull(&roadstead, TAG).await;
+    world.until_recorded(&roadstead).await;
+
+    let unknown = admin.open("/ui/who?image=0123456789ab").await;
+    assert_eq!(unknown.headline(), "Pull history Not searched");
+    assert!(unknown.html.contains("This does not mean that nobody pulled the image."), "{}", unknown.html);
+
+    let unscanned = admin.open("/ui/who?image=CVE-2027-1234").await;
+    assert_eq!(unscanned.headline(), "CVE-2027-1234 Incomplete results");
+
+    let reader = Visitor::with_role(&world, &roadstead, "reader").await;
+    for text in ["CVE-2027-1234", "0123456789ab"] {
+        let html = reader.open(&format!("/ui/search?q={text}")).await.html;
+        assert!(html.contains("Pull history was not searched"), "{html}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn signature_tags_are_hidden_until_they_are_asked_for() {
+    let world = ServerFixture::new().await;
+    let signature = format!("{}.sig", world.image.digest().replace(':', "-"));
+    world.upstream.push("library/demo", &signature, &Image::builder(2).layers(&[100]).build());
+    let roadstead = world.start();
+    world.pull(&roadstead, TAG).await;
+    assert_eq!(world.get(&roadstead, &format!("manifests/{signature}")).await.status(), 200);
+    world.until_recorded(&roadstead).await;
+
+    let admin = Visitor::admin(&world, &roadstead).await;
+    let html = admin.open(PAGE).await.html;
+    assert!(html.contains("Show 1 signature or attachment tag") && !html.contains(&signature), "{html}");
+    assert!(admin.open(&format!("{PAGE}&attachments=yes")).await.html.contains(&signature));
 }

@@ -121,12 +121,12 @@ async fn the_second_team_sees_its_own_pulls_from_the_shared_upstream_and_no_othe
     let site = Installation::new().await;
     let shop = site.member("shop", "maintainer").await;
     let list = shop.open("/ui/images").await;
-    assert_eq!(list.headline(), "Your group pulled 1 image from shared upstreams.");
+    assert!(list.html.contains("Your group pulled 1 image from shared upstreams"), "{}", list.html);
     assert!(list.html.contains("<b>demo</b>:1") && !list.html.contains("<b>old</b>"), "{}", list.html);
     let name = site.world.full_name("library/demo:1");
     assert_eq!(shop.open("/ui/search?q=demo").await.location, format!("/ui/images/{name}?registry=2"));
     let headline = shop.open("/ui/images/library/demo").await.headline();
-    assert!(headline.starts_with(&format!("{name} is cached")), "{headline}");
+    assert_eq!(headline, format!("{name} Serving"));
     assert!(shop.open("/ui/cluster/space").await.html.contains("uses no storage of its own"));
     assert!(shop.open("/ui/upstreams/1").await.html.contains("ask a maintainer of that group"));
     let adoption = site.admin.open("/ui/adoption/team?name=token:checkout&group=2").await;
@@ -161,8 +161,9 @@ async fn adoption_names_a_counterpart_with_the_host_that_a_pull_needs() {
 async fn a_denied_image_has_no_pull_command_and_an_allowed_one_has_its_platforms() {
     let site = Installation::new().await;
     let denied = site.admin.open("/ui/images/library/old:1?registry=1").await;
-    assert_eq!(denied.headline(), "library/old:1 is denied at “local”.");
-    assert!(!denied.html.contains("Download it now") && !denied.html.contains("docker pull"), "{}", denied.html);
+    assert_eq!(denied.headline(), "library/old:1 Denied");
+    assert!(denied.html.contains("is denied by a filter of “local”."), "{}", denied.html);
+    assert!(!denied.html.contains("Download now") && !denied.html.contains("docker pull"), "{}", denied.html);
 
     site.world.upstream.push(REPOSITORY, "2", &Index::new(Form::Oci, vec![site.world.image.clone()]));
     site.run("image warm library/demo:2");
@@ -173,12 +174,12 @@ async fn a_denied_image_has_no_pull_command_and_an_allowed_one_has_its_platforms
     let name = site.world.full_name(REPOSITORY);
     let of_team = format!("deny {name}:1 for data");
     site.run_with(&["rule", "add", &of_team, "--yes"]);
-    until_it_shows(&site.admin, allowed, &format!("a rule of their own: “{of_team}”")).await;
+    until_it_shows(&site.admin, allowed, &format!("applies to some teams: “{of_team}”")).await;
     let reader = site.member("default", "reader").await;
-    assert!(!reader.open("/ui/images?q=demo").await.html.contains("Denied by a rule"));
+    assert!(!reader.open("/ui/images?q=demo").await.html.contains("All tags denied"));
     site.run_with(&["rule", "add", &format!("deny {name}")]);
-    until_it_shows(&reader, "/ui/images?q=demo", "Denied by a rule").await;
-    assert!(!site.admin.open("/ui/images?q=demo").await.html.contains("Denied by a rule"), "registry 2 allows it");
+    until_it_shows(&reader, "/ui/images?q=demo", "All tags denied").await;
+    assert!(!site.admin.open("/ui/images?q=demo").await.html.contains("All tags denied"), "registry 2 allows it");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -68,7 +68,7 @@ async fn the_page_of_a_failed_pull_draws_when_the_failures_began() {
     }
 
     let drawn = async {
-        let chart = "In 12 hours, 2 requests failed for any reason";
+        let chart = "Last 12 hours: 2 requests failed for any reason";
         while !admin.open("/ui/why?q=library/demo:2").await.html.contains(chart) {}
     };
     tokio::time::timeout(TIMEOUT, drawn).await.expect("the chart has both requests");

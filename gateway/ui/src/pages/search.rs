@@ -1,12 +1,15 @@
-//! The global search. It finds pages, registries, upstreams and images, and the cause of a pasted error message.
+//! The global search. It finds pages, registries, upstreams and images, who pulled a digest or a vulnerable image,
+//! and the cause of a pasted error message.
 
 use askama::Template;
 use axum::Router;
 use axum::response::{Html, IntoResponse as _, Redirect};
 use axum::routing::get;
-use roadstead_api::{FullRegistry, FullUpstream, Image, ImageQuery, v1};
+use roadstead_api::{FullRegistry, FullUpstream, Image, ImageQuery, PullersQuery, PullersSubject, v1};
+use roadstead_proto::image::name::Reference;
 use roadstead_proto::image_reference::{ImageReference, with_reference};
 use roadstead_proto::records::story::search_terms::is_request_id;
+use serde_json::json;
 
 use super::images::{self, SharedImages};
 use super::why;
@@ -23,6 +26,9 @@ const HITS_MAX: usize = 6;
 /// The title and URL of pages that are not in the menu but can be found by the search.
 const OTHER_PAGES: [(&str, &str); 2] =
     [("Why did my pull fail?", "/ui/why"), ("Help, documentation and keyboard shortcuts", "/ui/help")];
+
+const MAINTAINERS_ONLY: &str = "Pull history was not searched, because that requires the maintainer role. Ask a \
+                                maintainer to find out whether anyone pulled an affected image.";
 
 pub fn routes() -> Router {
     Router::new().route("/ui/search", get(show).post(show))
@@ -53,8 +59,12 @@ impl Hit {
         Self::image(&name, image.registry_id, &format!("from {}", image.upstream_name))
     }
 
+    fn pullers(subject: &str, label: impl ToString) -> Self {
+        Self::new(images::search_address(subject), label, "pull history")
+    }
+
     fn why(text: &str, label: &str) -> Self {
-        Self::new(Fields::of("q", text).link("/ui/why"), label, "why a pull failed")
+        Self::new(Fields::of("q", text).link("/ui/why"), label, "failed pulls")
     }
 }
 
@@ -65,6 +75,8 @@ struct Hits {
     /// Suggested actions that are listed in addition to the matches. One example is to search the failed pulls for the
     /// text.
     offers: Vec<Hit>,
+    /// Says what was not searched, so that a short or empty list is not mistaken for an all-clear.
+    caveat: Option<&'static str>,
 }
 
 html_safe!(Hits);
@@ -88,7 +100,7 @@ async fn show(visit: Visit) -> Result {
         // failure is rendered as a search result.
         let hits = hits.unwrap_or_else(|_| {
             let retry = Fields::of("q", text).link("/ui/search");
-            Hits { found: Vec::new(), offers: vec![Hit::new(retry, "The search failed", "see why")] }
+            Hits { offers: vec![Hit::new(retry, "The search failed", "see why")], ..Hits::default() }
         });
         return Ok(Html(hits.render()?).into_response());
     }
@@ -97,7 +109,7 @@ async fn show(visit: Visit) -> Result {
     match &hits.found[..] {
         [only] if visit.form.has("q") && only.link.starts_with("/ui/why?") => why::explain(&visit, pasted).await,
         [only] => Ok(Redirect::to(&only.link).into_response()),
-        _ => visit.page("Find", &SearchPage { text, hits }),
+        _ => visit.page("Search", &SearchPage { text, hits }),
     }
 }
 
@@ -105,13 +117,10 @@ async fn search(visit: &Visit, text: &str) -> Result<Hits> {
     let mut found = match SearchText::parse(text) {
         SearchText::Word("") => pages(visit, ""),
         SearchText::Word(word) => return by_word(visit, word).await,
-        SearchText::Image(image) => vec![by_reference(visit, &image).await?],
+        SearchText::Image(image) => return by_image(visit, &image).await,
         SearchText::Prose(text) => by_name(visit, text).await?,
-        SearchText::Digest(start) => {
-            let query = ImageQuery { digest: Some(start.to_string()), ..ImageQuery::default() };
-            let cached = visit.api.call(v1::LIST_IMAGES.fields(&query).page(1, HITS_MAX)).await?;
-            cached.images.iter().map(|image| Hit::cached(image, image.digest.as_deref())).collect()
-        }
+        SearchText::Digest(digest) => return by_digest(visit, digest).await,
+        SearchText::Finding(id) => return Ok(by_finding(visit, id)),
     };
 
     if found.is_empty() && (text.contains(char::is_whitespace) || !text.contains(':')) {
@@ -119,7 +128,62 @@ async fn search(visit: &Visit, text: &str) -> Result<Hits> {
         found.push(Hit::why(text, label));
     }
 
-    Ok(Hits { found, offers: Vec::new() })
+    Ok(Hits { found, ..Hits::default() })
+}
+
+/// Leads a maintainer to who pulled a digest, whether or not it is cached. A reader gets the cached images.
+async fn by_digest(visit: &Visit, text: &str) -> Result<Hits> {
+    // Request IDs are hexadecimal too.
+    let request = is_request_id(text.as_bytes()).then(|| Hit::why(text, "Explain this request"));
+    if request.is_some() && is_known_request(visit, text).await {
+        return Ok(Hits { found: Vec::from_iter(request), ..Hits::default() });
+    }
+
+    if !visit.is_maintainer() {
+        let digest = text.rsplit('@').next().map(str::to_owned);
+        let query = ImageQuery { digest, ..ImageQuery::default() };
+        let cached = visit.api.call(v1::LIST_IMAGES.fields(&query).page(1, HITS_MAX)).await?;
+        let found = cached.images.iter().map(|image| Hit::cached(image, image.digest.as_deref())).collect();
+        let caveat = cached.images.is_empty().then_some(MAINTAINERS_ONLY);
+        return Ok(Hits { found, offers: Vec::from_iter(request), caveat });
+    }
+
+    let mut found = vec![Hit::pullers(text, "Who pulled this digest")];
+    let is_short = matches!(PullersSubject::of(text), PullersSubject::ShortDigest(_));
+    if is_short && request.is_some() {
+        let query = PullersQuery { image: Some(text.to_owned()), ..PullersQuery::default() };
+        if visit.api.call(v1::SHOW_PULLERS.fields(&query)).await.is_err() {
+            found.extend(request);
+        }
+    }
+    Ok(Hits { found, ..Hits::default() })
+}
+
+/// Whether `id` identifies a recorded failed or slow request.
+async fn is_known_request(visit: &Visit, id: &str) -> bool {
+    let why = visit.api.call(v1::WHY.unchecked_fields(json!({ "text": id }))).await;
+    let id = id.to_ascii_lowercase();
+    why.is_ok_and(|why| why.stories.iter().any(|story| story.request_id.starts_with(&id)))
+}
+
+fn by_finding(visit: &Visit, id: &str) -> Hits {
+    // A client may choose a request ID that looks like a finding.
+    let offers = vec![Hit::why(id, "Search for a request with this ID")];
+    if !visit.is_maintainer() {
+        return Hits { found: Vec::new(), offers, caveat: Some(MAINTAINERS_ONLY) };
+    }
+    Hits { found: vec![Hit::pullers(id, format!("Who pulled images with {id}"))], offers, caveat: None }
+}
+
+/// Leads to the page of an image. If the reference has a digest, a maintainer is led to who pulled it instead.
+async fn by_image(visit: &Visit, image: &ImageReference) -> Result<Hits> {
+    let page = by_reference(visit, image).await?;
+    let Some(digest) = image.reference.as_ref().and_then(Reference::digest).filter(|_| visit.is_maintainer()) else {
+        return Ok(Hits { found: vec![page], ..Hits::default() });
+    };
+
+    let pullers = Hit::pullers(&digest.to_string(), "Who pulled this digest");
+    Ok(Hits { found: vec![pullers], offers: vec![page], caveat: None })
 }
 
 async fn by_word(visit: &Visit, word: &str) -> Result<Hits> {
@@ -129,7 +193,7 @@ async fn by_word(visit: &Visit, word: &str) -> Result<Hits> {
     let mut found = by_name(visit, word).await?;
     found.extend(cached.images.iter().map(|image| Hit::cached(image, None)));
     if cached.matching.all > cached.images.len() as u64 {
-        let label = format!("All {} images with “{word}”", count(cached.matching.all));
+        let label = format!("All {} images matching “{word}”", count(cached.matching.all));
         found.push(Hit::new(Fields::of("q", word).link("/ui/images"), label, "list"));
     }
 
@@ -138,7 +202,7 @@ async fn by_word(visit: &Visit, word: &str) -> Result<Hits> {
         found.push(Hit::image(&row.name, row.usage.registry_id, &format!("from {}", row.upstream)));
     }
 
-    let mut offers: Vec<Hit> = cached.similar.iter().map(|name| Hit::image(name, None, "did you mean this?")).collect();
+    let mut offers: Vec<Hit> = cached.similar.iter().map(|name| Hit::image(name, None, "similar name")).collect();
     if let Ok(image) = word.parse::<ImageReference>() {
         let named = by_reference(visit, &image).await?;
         if found.iter().all(|hit| hit.link != named.link) {
@@ -146,10 +210,10 @@ async fn by_word(visit: &Visit, word: &str) -> Result<Hits> {
         }
     }
     if found.is_empty() && is_request_id(word.as_bytes()) {
-        offers.push(Hit::why(word, "Look for a request with this ID"));
+        offers.push(Hit::why(word, "Search for a request with this ID"));
     }
 
-    Ok(Hits { found, offers })
+    Ok(Hits { found, offers, caveat: None })
 }
 
 fn pages(visit: &Visit, lower: &str) -> Vec<Hit> {

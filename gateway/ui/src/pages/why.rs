@@ -1,5 +1,5 @@
-//! The page "Why did my pull fail?". From the error that a client printed, it finds the recorded steps and the cause of
-//! the failed pull.
+//! The page that diagnoses a pull. From the error that a client printed, it finds the recorded steps and the cause of
+//! the failure.
 
 use askama::Template;
 use axum::Router;
@@ -11,7 +11,7 @@ use roadstead_proto::records::story::search_terms::SearchTerms;
 use roadstead_proto::time::Timestamp;
 use serde_json::json;
 
-use crate::components::{Chart, Form, ImageName, Prose, Series, Sign};
+use crate::components::{Badge, Chart, Form, ImageName, Prose, Series, Sign};
 use crate::error::Result;
 use crate::fields::Fields;
 use crate::format::{self, LocalClock};
@@ -23,6 +23,7 @@ const TEXT_CHARACTERS_MAX: usize = 2000;
 const CHART_HALF_HOURS: u64 = 24;
 /// The time axis has one label for this many half hours, because the chart has room for only three labels.
 const HALF_HOURS_OF_A_LABEL: usize = 8;
+const INCOMPLETE: &str = "The metadata nodes are not responding, so recent pulls through other gateways are missing.";
 
 pub fn routes() -> Router {
     Router::new().route("/ui/why", get(show).post(show))
@@ -32,7 +33,9 @@ pub fn routes() -> Router {
 #[template(path = "why.html")]
 struct WhyPage<'a> {
     visit: &'a Visit,
-    headline: String,
+    badge: Option<Badge>,
+    /// The sentence that names the cause. Empty before a search.
+    finding: String,
     advice: String,
     action: Option<(&'static str, String)>,
     /// The record of the failed or slow pull that best matches the search.
@@ -85,8 +88,10 @@ pub async fn explain(visit: &Visit, text: &str) -> Result {
 
     let mut page = WhyPage {
         visit,
-        headline: "Why did my pull fail?".to_owned(),
-        advice: "Failed and slow pulls are kept for 7 days, with each of their steps.".to_owned(),
+        badge: None,
+        finding: String::new(),
+        advice: "Find out why a pull failed or was slow. Roadstead keeps the steps of these pulls for 7 days."
+            .to_owned(),
         action: None,
         story: None,
         alike: None,
@@ -100,13 +105,15 @@ pub async fn explain(visit: &Visit, text: &str) -> Result {
     {
         page.show_findings(why).await?;
     }
-    visit.page("Why did my pull fail?", &page)
+    visit.page("Pull diagnosis", &page)
 }
 
 impl<'a> WhyPage<'a> {
     async fn show_findings(&mut self, why: &'a Why) -> Result<()> {
         let Some(cause) = why.cause else {
-            "No failed pull fits this.".clone_into(&mut self.headline);
+            self.badge = Some(Badge::new(Sign::Dot, "No match"));
+            "No recorded failure matches this text.".clone_into(&mut self.finding);
+            self.doubt = (!why.is_complete).then_some(INCOMPLETE);
             self.advice.clone_from(&why.advice);
             return Ok(());
         };
@@ -132,7 +139,8 @@ impl<'a> WhyPage<'a> {
         let name = upstream.map_or("an upstream".to_owned(), |upstream| format!("“{}”", upstream.name));
 
         let (reason, advice) = reason_and_advice(cause, &name);
-        self.headline = self.headline_for(cause, &reason);
+        self.finding = self.finding_for(cause, &reason);
+        self.badge = Some(self.badge_for(cause));
         advice.unwrap_or_else(|| cause.general_advice()).clone_into(&mut self.advice);
 
         let changeable = upstream.filter(|upstream| self.visit.may_change(upstream.group_id));
@@ -143,22 +151,31 @@ impl<'a> WhyPage<'a> {
     fn doubt_about(&self, why: &Why) -> Option<&'static str> {
         let is_certain = why.is_certain || !self.form.values.has("text");
         if !why.is_complete {
-            Some("The metadata nodes do not answer, so the newest pulls of other gateways are missing.")
+            Some(INCOMPLETE)
         } else if !is_certain {
             Some(
-                "This is the newest failure that fits the text. It may not be yours. If Roadstead is a mirror, the client may have printed the error of its next registry.",
+                "This is the most recent failure that matches the text, and it may not be yours. If Roadstead is a \
+                 mirror, the client may have printed the error from the next registry that it tried.",
             )
         } else {
             None
         }
     }
 
-    fn headline_for(&self, cause: Cause, reason: &str) -> String {
+    fn badge_for(&self, cause: Cause) -> Badge {
         match self.story {
-            _ if cause == Cause::Slow => "The pull worked, but it was slow.".to_owned(),
-            Some(story) if !story.failed => format!("The pull worked, although {reason}."),
+            _ if cause == Cause::Slow => Badge::new(Sign::Warn, "Slow"),
+            Some(story) if !story.failed => Badge::new(Sign::Warn, "Succeeded with problems"),
+            _ => Badge::new(Sign::Bad, "Failed"),
+        }
+    }
+
+    fn finding_for(&self, cause: Cause, reason: &str) -> String {
+        match self.story {
+            _ if cause == Cause::Slow => "The pull succeeded, but it was slow.".to_owned(),
+            Some(story) if !story.failed => format!("The pull succeeded, although {reason}."),
             Some(_) if SearchTerms::of(self.visit.query.text("q")).has_no_error() => {
-                format!("The log has no known error of a pull. Some pull of its image failed because {reason}.")
+                format!("The log contains no known pull error, but a pull of the same image failed because {reason}.")
             }
             _ => format!("The pull failed because {reason}."),
         }
@@ -169,15 +186,15 @@ impl<'a> WhyPage<'a> {
     fn suggested_action(&self, cause: Cause, upstream: Option<u64>) -> Option<(&'static str, String)> {
         let registry = self.story.and_then(|story| story.registry_id);
         match (cause, upstream) {
-            (Cause::UpstreamCredentials, Some(id)) => Some(("Replace the password", format!("/ui/upstreams/{id}"))),
+            (Cause::UpstreamCredentials, Some(id)) => Some(("Update credentials", format!("/ui/upstreams/{id}"))),
             (Cause::UpstreamUnavailable | Cause::UpstreamTimeout | Cause::UpstreamRenewal, Some(id)) => {
                 Some(("Test the connection", format!("/ui/upstreams/{id}")))
             }
-            (Cause::Rule, Some(id)) => Some(("See the filters", format!("/ui/upstreams/{id}#filters"))),
-            (Cause::Rule, None) => registry.map(|id| ("See the rules", format!("/ui/policy?in={id}"))),
+            (Cause::Rule, Some(id)) => Some(("View filters", format!("/ui/upstreams/{id}#filters"))),
+            (Cause::Rule, None) => registry.map(|id| ("View rules", format!("/ui/policy?in={id}"))),
             (Cause::SignIn, _) if self.visit.is_admin() => Some(("Create a token", "/ui/settings/tokens".to_owned())),
             (Cause::Storage | Cause::Gateway, _) if self.visit.is_admin() => {
-                Some(("See the cluster", "/ui/cluster".to_owned()))
+                Some(("View cluster", "/ui/cluster".to_owned()))
             }
             _ => None,
         }
@@ -205,7 +222,7 @@ async fn failures_over_time(visit: &Visit, story: &Story) -> Option<Chart> {
         let period = periods.iter().find(|period| format::timestamp(&period.start) == start);
         (start, period.map_or(0, |period| if is_rule { period.refused_pulls } else { period.failed_pulls }))
     });
-    let name = if is_rule { "refused by any rule" } else { "failed for any reason" };
+    let name = if is_rule { "refused by a rule" } else { "failed for any reason" };
     chart(name, &failures.collect::<Vec<_>>(), visit.clock)
 }
 
@@ -220,8 +237,8 @@ fn chart(name: &'static str, failures: &[(Timestamp, u64)], clock: LocalClock) -
     let values = failures.iter().map(|(_, count)| *count as f64).collect();
 
     Some(Chart {
-        title: "This registry, by half hour".to_owned(),
-        summary: format!("In 12 hours, {total} {name}, the first in the half hour from {}.", time(*first)),
+        title: "Failures in this registry, per half hour".to_owned(),
+        summary: format!("Last 12 hours: {total} {name}, starting at about {}.", time(*first)),
         height: 132.0,
         times: times.collect(),
         series: vec![Series { name, fill: "f-bad-soft", line: "l-bad", values }],
@@ -232,33 +249,34 @@ fn chart(name: &'static str, failures: &[(Timestamp, u64)], clock: LocalClock) -
 /// Returns the text that completes "The pull failed because …", and optional advice. That advice replaces the API's
 /// advice, which is written for users of the command line.
 fn reason_and_advice(cause: Cause, upstream: &str) -> (String, Option<&'static str>) {
-    let later = Some("Nothing is wrong with your job or your token. Pull again later.");
+    let later = Some("The problem is not in your job or your token. Retry the pull later.");
     let (reason, advice) = match cause {
         Cause::UpstreamUnavailable => ("UPSTREAM is unavailable", later),
-        Cause::UpstreamTimeout => ("UPSTREAM answers too slowly", later),
-        Cause::UpstreamCredentials => ("UPSTREAM refuses our password", None),
-        Cause::UpstreamRenewal => ("UPSTREAM gets no new password", None),
-        Cause::UpstreamRefusal => ("UPSTREAM refuses this image", None),
-        Cause::RateLimit => ("the pull limit of UPSTREAM is used up", later),
-        Cause::DamagedContent => ("UPSTREAM sent damaged content", None),
+        Cause::UpstreamTimeout => ("UPSTREAM timed out", later),
+        Cause::UpstreamCredentials => ("UPSTREAM rejected Roadstead’s credentials", None),
+        Cause::UpstreamRenewal => ("the credentials for UPSTREAM could not be renewed", None),
+        Cause::UpstreamRefusal => ("UPSTREAM denied access to this image", None),
+        Cause::RateLimit => ("the pull limit of UPSTREAM was reached", later),
+        Cause::DamagedContent => ("UPSTREAM sent corrupt content", None),
         Cause::NotFound => ("no upstream has this image", None),
         Cause::Rule => ("a rule denies this image", None),
         Cause::CheckPending => ("the image was waiting for a check", None),
         Cause::SignIn => ("the client has no valid token", None),
-        Cause::InvalidRequest => {
-            ("its address is wrong", Some("The page of a registry shows what to put in front of an image’s name."))
-        }
-        Cause::Overload => ("the gateway has too many requests", None),
-        Cause::Storage => ("the storage is full or fails", None),
+        Cause::InvalidRequest => (
+            "the image reference is invalid",
+            Some("Each registry’s page shows the prefix to put before an image name."),
+        ),
+        Cause::Overload => ("the gateway was overloaded", None),
+        Cause::Storage => ("the storage is full or unavailable", None),
         Cause::GatewayStopped => ("the gateway was stopped", None),
-        Cause::Gateway => ("the gateway had a fault", None),
+        Cause::Gateway => ("the gateway had an internal error", None),
         Cause::Slow => ("it was slow", None),
         Cause::ClientDiskFull => ("the client’s disk is full", None),
-        Cause::ClientConnection => ("the client does not reach or trust the server that it names", None),
+        Cause::ClientConnection => ("the client cannot reach the server or does not trust its certificate", None),
         Cause::ClientPlainHttp => ("the client refuses plain HTTP", None),
-        Cause::ClientPlatform => ("the image lacks the client’s platform", None),
+        Cause::ClientPlatform => ("the image is not available for the client’s platform", None),
         Cause::ClientUnpack => ("the client cannot unpack the image", None),
-        Cause::ClientSettings => ("the client’s own setup stops it", None),
+        Cause::ClientSettings => ("the client’s own configuration blocks it", None),
     };
     (reason.replace("UPSTREAM", upstream), advice)
 }

@@ -65,7 +65,7 @@ pub async fn change_chosen(visit: Visit) -> Result {
     let next = address("next").unwrap_or("/ui/images");
     let chosen = selected_images(&visit).await?;
     if chosen.is_empty() {
-        return visit.done(next, "Nothing was changed: no cached image was chosen.");
+        return visit.done(next, "Nothing was changed, because no cached image was selected.");
     }
 
     match visit.form.text("change") {
@@ -74,7 +74,7 @@ pub async fn change_chosen(visit: Visit) -> Result {
             Some(page) => Ok(page),
             None => purge(&visit, &chosen, next).await,
         },
-        _ => Err(PageError::field("change", "the form names no change")),
+        _ => Err(PageError::field("change", "must be `download` or `purge`")),
     }
 }
 
@@ -109,18 +109,22 @@ fn purge_question(chosen: &[SelectedImage<'_>], back: &str) -> Question {
     }
 
     let own: u64 = chosen.iter().map(|image| image.stored.bytes.saturating_sub(image.stored.shared_bytes)).sum();
-    let goes = if chosen.iter().any(|image| image.reference.is_some()) {
-        "Layers that other tags or images use stay.".to_owned()
+    let effect = if chosen.iter().any(|image| image.reference.is_some()) {
+        "Layers that other tags or images use are kept.".to_owned()
     } else if chosen.iter().any(|image| image.stored.shared_bytes > 0) {
-        format!("All tags of {} go. This frees {}. Layers that other images use stay.", list(&names), bytes(own))
+        format!(
+            "This removes all tags of {} from the cache and frees {}. Shared layers are kept.",
+            list(&names),
+            bytes(own)
+        )
     } else {
-        format!("All tags of {} go. This frees {}.", list(&names), bytes(own))
+        format!("This removes all tags of {} from the cache and frees {}.", list(&names), bytes(own))
     };
 
     let (them, keep) = if chosen.len() == 1 { ("it", "Keep it") } else { ("them", "Keep them") };
     Question::new(
         format!("Purge {}?", subject(chosen)),
-        format!("{goes} The next pull downloads {them} again, from the first upstream that has {them}."),
+        format!("{effect} Purging does not block pulls: the next pull downloads {them} again."),
         back,
     )
     .cancel_label(keep)
@@ -137,7 +141,10 @@ async fn purge(visit: &Visit, chosen: &[SelectedImage<'_>], next: &str) -> Resul
     if is_complete {
         visit.done(next, format!("Purged {subject}."))
     } else {
-        visit.done(next, format!("Purged a part of {subject}: there are too many tags for one step. Purge again."))
+        visit.done(
+            next,
+            format!("Purged only some tags of {subject}, because there are too many. Purge again to continue."),
+        )
     }
 }
 
@@ -164,7 +171,12 @@ pub async fn download_one(visit: Visit, Path(name): Path<String>) -> Result {
 }
 
 async fn download(visit: &Visit, by_registry: BTreeMap<u64, Vec<String>>, next: &str) -> Result {
-    let busy = |_| PageError::new(StatusCode::SERVICE_UNAVAILABLE, "too many downloads of your group are running");
+    let busy = |_| {
+        PageError::new(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "too many downloads are running for your group. Try again later",
+        )
+    };
     let permit = download_slots(visit.caller.group_id).try_acquire_owned().map_err(busy)?;
 
     let api = visit.api.clone();
@@ -178,7 +190,7 @@ async fn download(visit: &Visit, by_registry: BTreeMap<u64, Vec<String>>, next: 
     });
 
     let Ok(ended) = tokio::time::timeout(DOWNLOAD_WAIT, running).await else {
-        return visit.done(next, "The download goes on in the background. Load this page again to see its result.");
+        return visit.done(next, "The download continues in the background. Reload this page to see the result.");
     };
     let results = ended.map_err(PageError::internal)??;
 
@@ -188,9 +200,9 @@ async fn download(visit: &Visit, by_registry: BTreeMap<u64, Vec<String>>, next: 
     }
 
     match &results[..] {
-        [] => visit.done(next, "Nothing was downloaded: no registry uses the upstream of these images."),
-        [(name, line)] => visit.done(next, format!("{name} is checked and stored, {}.", bytes(line.bytes))),
-        _ => visit.done(next, format!("{} tags are checked and stored.", results.len())),
+        [] => visit.done(next, "Nothing was downloaded, because no registry uses the upstream of these images."),
+        [(name, line)] => visit.done(next, format!("{name} is up to date in the cache ({}).", bytes(line.bytes))),
+        _ => visit.done(next, format!("{} tags are up to date in the cache.", results.len())),
     }
 }
 

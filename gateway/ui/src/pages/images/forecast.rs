@@ -1,13 +1,13 @@
-//! Builds the section "Why this answer" of an image's page, which explains what each upstream would do in a pull.
+//! Builds the section "Upstreams" of an image's page, which explains what each upstream would do in a pull.
 
 pub use roadstead_api::forecast::{complete_images, is_denied, size, size_and_platforms};
 use roadstead_api::{ExplainedUpstream, Explanation, Freshness, Time, Verdict};
 use roadstead_proto::time::DAY;
 
 use crate::components::Sign;
-use crate::format::{LocalClock, sentence, timestamp};
+use crate::format::{LocalClock, counted, sentence, timestamp};
 
-/// One step in the section "Why this answer" of an image's page.
+/// One step in the section "Upstreams" of an image's page.
 pub struct Reason {
     pub sign: Sign,
     pub title: String,
@@ -24,11 +24,23 @@ pub fn near_time(clock: &LocalClock, time: &Time) -> String {
     }
 }
 
+/// Formats a past time to follow a verb: `just now`, `4 minutes ago`, `at 14:02` or `on 3 November`.
+pub fn past_time(clock: &LocalClock, time: &Time) -> String {
+    let at = timestamp(time);
+    match clock.now.since(at).as_secs() / 60 {
+        0 => "just now".to_owned(),
+        minutes @ 1..60 => format!("{} ago", counted(minutes, "minute")),
+        _ if clock.midnight(at) == clock.midnight(clock.now) => format!("at {}", clock.text(time)),
+        _ => format!("on {}", clock.text(time)),
+    }
+}
+
 /// Explains what a pull of the image would do at each upstream, in the order in which they are asked. The list ends
-/// with the upstream that provides the image.
+/// with the upstream that provides the image. No step is marked as a success, because these steps say nothing about
+/// recalls or checks.
 pub fn reasons(explained: &Explanation, clock: &LocalClock) -> Vec<Reason> {
     // There is nothing to list if the registry's own rule refuses the pull: no upstream is asked, and the page's
-    // headline already names the rule.
+    // summary already names the rule.
     if explained.refused.is_some() && explained.upstreams.iter().all(|upstream| upstream.verdict != Verdict::Denied) {
         return Vec::new();
     }
@@ -38,10 +50,10 @@ pub fn reasons(explained: &Explanation, clock: &LocalClock) -> Vec<Reason> {
     let mut reasons: Vec<Reason> = upstreams.map(|upstream| reason(explained, upstream, clock)).collect();
     if explained.freshness == Freshness::Fresh {
         let text = match &explained.fresh_until {
-            Some(until) => format!("Pulls do not wait for the upstream before {}.", near_time(clock, until)),
-            None => "Pulls do not wait for the upstream.".to_owned(),
+            Some(until) => format!("Answers pulls without contacting the upstream until {}.", near_time(clock, until)),
+            None => "Answers pulls without contacting the upstream.".to_owned(),
         };
-        reasons.push(Reason { sign: Sign::Well, title: "From the cache".to_owned(), text });
+        reasons.push(Reason { sign: Sign::Dot, title: "Cache".to_owned(), text });
     }
 
     reasons
@@ -51,22 +63,28 @@ fn reason(explained: &Explanation, upstream: &ExplainedUpstream, clock: &LocalCl
     let is_fresh = explained.freshness == Freshness::Fresh;
     let plain = |sign, text: &str| (sign, text.to_owned());
     let (sign, text) = match (upstream.verdict, &upstream.rule, &upstream.failure) {
-        (Verdict::Denied, Some(deciding), _) => (Sign::No, format!("denies it by the rule “{}”.", deciding.rule)),
-        (Verdict::Denied, None, _) => plain(Sign::No, "has no rule that allows it."),
+        (Verdict::Denied, Some(deciding), _) => {
+            (Sign::No, format!("The filter “{}” denies this image.", deciding.rule))
+        }
+        (Verdict::Denied, None, _) => plain(Sign::No, "No filter allows this image."),
         (Verdict::NotOwner, ..) => {
-            plain(Sign::No, "is not asked: it owns other names, or another upstream owns this one.")
+            plain(Sign::No, "Skipped, because it owns only other names or another upstream owns this name.")
         }
-        (_, _, Some(failure)) if !is_fresh => (Sign::Warn, format!("fails. {}", sentence(&failure.cause))),
+        (_, _, Some(failure)) if !is_fresh => {
+            (Sign::Warn, format!("Requests are failing. {}", sentence(&failure.cause)))
+        }
         _ if Some(upstream.id) == explained.answered_by => {
-            let checked = explained.checked_at.as_ref().map(|at| format!(" Last confirmed: {}.", near_time(clock, at)));
-            (Sign::Well, format!("has it, and no rule forbids it.{}", checked.unwrap_or_default()))
+            let checked = explained.checked_at.as_ref().map(|at| format!(" Last checked: {}.", near_time(clock, at)));
+            (Sign::Dot, format!("The cached copy came from this upstream.{}", checked.unwrap_or_default()))
         }
-        _ if upstream.not_here => plain(Sign::No, "has no such image."),
-        _ if is_fresh => plain(Sign::Dot, "is not asked while the copy is fresh."),
-        _ if upstream.reserved => plain(Sign::Waiting, "delivered the tag before, so no later upstream is asked."),
-        _ if upstream.evicted => plain(Sign::Waiting, "delivered the tag before. The image is no longer stored."),
-        _ if Some(upstream.id) == explained.asked_first => plain(Sign::Waiting, "is asked first."),
-        _ => plain(Sign::Waiting, "is asked if no upstream before it has the image."),
+        _ if upstream.not_here => plain(Sign::No, "Does not have this image."),
+        _ if is_fresh => plain(Sign::Dot, "Skipped while the cached copy is fresh."),
+        _ if upstream.reserved => plain(Sign::Waiting, "Served this tag before, so later upstreams are skipped."),
+        _ if upstream.evicted => plain(Sign::Waiting, "Served this tag before, but the image is no longer cached."),
+        _ if Some(upstream.id) == explained.asked_first => {
+            plain(Sign::Waiting, "The next pull tries this upstream first.")
+        }
+        _ => plain(Sign::Waiting, "Tried if no earlier upstream has the image."),
     };
 
     Reason { sign, title: upstream.name.clone(), text }

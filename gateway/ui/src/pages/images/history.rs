@@ -1,14 +1,26 @@
-//! The history of a tag: the digests that it has pointed to. The visitor can pin the tag to one of them. If a rule
-//! delays updates of the tag, the visitor can also release a new digest before the delay ends.
+//! The table of the digests that a tag has pointed to, with their status, their checks and who pulled them.
+
+use std::collections::HashSet;
+use std::time::Duration;
 
 use askama::Template;
-use roadstead_api::{Explanation, FullRegistry, Rule, TagDigest};
+use roadstead_api::forecast::obstacle;
+use roadstead_api::{
+    CheckResult, CheckState, Explanation, FullRegistry, GroupName, Pullers, PullersQuery, Rule, TagDigest, TagState,
+    VerdictKind, v1,
+};
 
-use crate::components::Pager;
+use super::status::{served, state_badge};
+use crate::components::{Badge, ImageName, Pager, Sign, State};
 use crate::fields::Fields;
-use crate::format::short_id;
+use crate::format::{counted, short_id};
 use crate::pages::rule_form;
 use crate::visit::Visit;
+
+/// The number of digests that are shown at first.
+const DIGESTS_SHOWN: usize = 5;
+/// How long the page waits for the list of clients, which may have to queue behind long reports.
+const PULLERS_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Template)]
 #[template(path = "images/history.html")]
@@ -19,6 +31,8 @@ pub struct History<'a> {
     /// The name of the image whose page shows this history. The history's forms redirect to that page after a change.
     page: &'a str,
     explained: &'a Explanation,
+    /// Who pulled the repository. `None` if the visitor may not see that, or if it could not be read.
+    pullers: Option<Pullers>,
     rows: Pager,
     may_change: bool,
 }
@@ -27,25 +41,93 @@ html_safe!(History<'_>);
 
 impl<'a> History<'a> {
     /// The history of the page's tag. `None` if the page is for a digest, or if the tag has never been pulled.
-    pub fn of(visit: &'a Visit, registry: &FullRegistry, page: &'a str, explained: &'a Explanation) -> Option<Self> {
+    pub async fn read(
+        visit: &'a Visit,
+        registry: &FullRegistry,
+        page: &'a str,
+        explained: &'a Explanation,
+    ) -> Option<Self> {
         let count = explained.by_rules.history.len();
         if count == 0 {
             return None;
         }
 
+        let group = registry.common.group_id;
+        let may_change = visit.may_change(group);
         Some(Self {
             visit,
             registry: registry.common.id,
-            group: registry.common.group_id,
+            group,
             page,
             explained,
-            rows: Pager::first(5, visit.uri.path(), &visit.query, "history", count),
-            may_change: visit.may_change(registry.common.group_id),
+            pullers: if may_change { read_pullers(visit, group, &explained.name).await } else { None },
+            rows: Pager::first(DIGESTS_SHOWN, visit.uri.path(), &visit.query, "digests", count),
+            may_change,
         })
     }
 
     fn is_served(&self, seen: &TagDigest) -> bool {
-        self.explained.refused.is_none() && self.explained.digest.as_ref() == Some(&seen.digest)
+        served(self.explained) == Some(seen.digest.as_str())
+    }
+
+    /// Whether the tag pointed to `seen` before the digest that it serves. If it serves none of its history, that is
+    /// true of all but the newest digest.
+    fn is_superseded(&self, seen: &TagDigest) -> bool {
+        let history = &self.explained.by_rules.history;
+        let current = history.iter().position(|other| self.is_served(other)).unwrap_or(0);
+        history.iter().skip(current + 1).any(|older| older.digest == seen.digest)
+    }
+
+    fn status(&self, seen: &TagDigest) -> Badge {
+        if seen.is_recalled() {
+            return state_badge(TagState::Recalled);
+        }
+        if self.is_served(seen) {
+            return state_badge(TagState::Serving);
+        }
+        if self.is_superseded(seen) {
+            return Badge::new(Sign::Dot, "Superseded");
+        }
+        obstacle(self.explained, seen).map_or_else(|| Badge::new(Sign::Dot, "Not served"), state_badge)
+    }
+
+    /// The line below a digest's status: the end of its cooldown, or that it was released.
+    fn status_note(&self, seen: &TagDigest) -> Option<String> {
+        if seen.verdict == Some(VerdictKind::Released) {
+            return Some("Released".to_owned());
+        }
+
+        let until = seen.held_until.as_ref().filter(|_| !self.is_superseded(seen))?;
+        Some(format!("Cooldown ends {}", super::forecast::near_time(&self.visit.clock, until)))
+    }
+
+    /// One cell for each required check.
+    fn check_cells(&self, seen: &TagDigest) -> Vec<State> {
+        let by_rules = &self.explained.by_rules;
+        let cell = |check: &String| {
+            let result = by_rules.checks.iter().find(|result| result.digest == seen.digest && result.check == *check);
+            check_cell(result, seen.passed_checks.contains(check))
+        };
+        by_rules.required_checks.iter().map(cell).collect()
+    }
+
+    /// How many teams have pulled a digest, under any tag of the repository or by the digest itself.
+    fn pulled_by(&self, seen: &TagDigest) -> String {
+        let Some(answer) = &self.pullers else { return "Show".to_owned() };
+        let of_digest = answer.pullers.iter().filter(|puller| puller.digest == seen.digest);
+        let teams: HashSet<&str> = of_digest.map(|puller| puller.team.as_str()).collect();
+        if teams.is_empty() { "None recorded".to_owned() } else { counted(teams.len() as u64, "team") }
+    }
+
+    /// Why the column "Pulled by" cannot be relied on, if it cannot.
+    fn pullers_warning(&self) -> Option<State> {
+        let text = match &self.pullers {
+            Some(answer) if answer.missing.is_empty() => return None,
+            Some(answer) => format!("The number of teams may be too low. {}", answer.missing.join(" ")),
+            None if self.may_change => "The number of teams could not be loaded. Reload to try again.".to_owned(),
+            None => return None,
+        };
+        Some(State::new(Sign::Warn, text))
     }
 
     fn rule(&self) -> Option<&Rule> {
@@ -56,32 +138,51 @@ impl<'a> History<'a> {
         super::pullers::address(self.group, &format!("{}@{}", self.explained.name, seen.digest))
     }
 
-    /// The button next to a digest in the tag's history, such as "Pin": its label, and the URL of the form that it
-    /// opens.
+    fn page_of(&self, seen: &TagDigest) -> String {
+        ImageName::address(&format!("{}@{}", self.explained.name, seen.digest), Some(self.registry))
+    }
+
+    /// The link next to a digest that makes the tag serve it: its label, and the URL of the form that it opens.
     fn action(&self, seen: &TagDigest) -> Option<(&'static str, String)> {
-        if !self.may_change || seen.is_recalled() {
+        if seen.is_recalled() || self.is_served(seen) {
             return None;
         }
 
-        let is_held = seen.held_until.is_some() || seen.missing_check.is_some();
-        if is_held {
+        let is_superseded = self.is_superseded(seen);
+        if seen.missing_check.is_some() || (seen.held_until.is_some() && !is_superseded) {
             return Some(("Release", self.who(seen) + "&release=yes"));
         }
+        is_superseded.then(|| ("Roll back", pin_address(self.registry, self.explained, &seen.digest, self.page)))
+    }
+}
 
-        let is_served = self.is_served(seen);
-        let is_pinned = self.explained.pin().is_some();
-        let is_newest = seen == &self.explained.by_rules.history[0];
-        let label = if is_served && !is_pinned {
-            "Pin"
-        } else if !is_served && !is_newest {
-            "Roll back"
-        } else {
-            return None;
-        };
+/// The URL of the form that pins the explained tag to `digest`, and then returns to the page of the image `page`.
+pub fn pin_address(registry: u64, explained: &Explanation, digest: &str, page: &str) -> String {
+    let Explanation { name, reference, .. } = explained;
+    let values = Fields::of("effect", "pin").with("image", format!("{name}:{reference}")).with("digest", digest);
+    rule_form::address(registry, &values.with("page", page))
+}
 
-        let Explanation { name, reference, .. } = self.explained;
-        let values =
-            Fields::of("effect", "pin").with("image", format!("{name}:{reference}")).with("digest", &seen.digest);
-        Some((label, rule_form::address(self.registry, &values.with("page", self.page))))
+/// Reads the clients of one repository. The query does not touch other repositories.
+async fn read_pullers(visit: &Visit, group: u64, name: &str) -> Option<Pullers> {
+    let query =
+        PullersQuery { image: Some(name.to_owned()), group_id: Some(GroupName::Id(group)), ..PullersQuery::default() };
+    let answer = tokio::time::timeout(PULLERS_TIMEOUT, visit.api.call(v1::SHOW_PULLERS.fields(&query))).await;
+    answer.ok()?.ok()
+}
+
+/// The cell for one check of one digest. The API has a `result` only for the newest digests and the served one.
+fn check_cell(result: Option<&CheckResult>, has_passed: bool) -> State {
+    let Some(result) = result else { return State::new(Sign::Dot, if has_passed { "Passed" } else { "No pass" }) };
+    match result.state {
+        CheckState::Passed => State::new(Sign::Dot, "Passed"),
+        CheckState::Accepted if has_passed => State::new(Sign::Warn, "No regression"),
+        CheckState::Failed if has_passed => State::new(Sign::Warn, "Recheck failed"),
+        CheckState::Failed if result.blocking_count > 0 => {
+            State::new(Sign::Bad, counted(u64::from(result.blocking_count), "finding"))
+        }
+        CheckState::Failed | CheckState::Accepted => State::new(Sign::Bad, "Failed"),
+        CheckState::Waiting => State::new(Sign::Waiting, "Waiting"),
+        CheckState::Running => State::new(Sign::Waiting, "Running"),
     }
 }

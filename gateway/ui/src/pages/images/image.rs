@@ -1,4 +1,4 @@
-//! The page of one image. It shows whether the image can be pulled, and what a pull would get.
+//! The page of one image: what a pull would get and why, the digests of its tag, and the actions on it.
 
 use askama::Template;
 use axum::extract::Path;
@@ -13,9 +13,9 @@ use roadstead_proto::image_reference::{ImageReference, with_reference};
 use roadstead_proto::policy::ClientRules;
 
 use super::forecast::{self, Reason};
-use super::history::History;
-use super::{SharedImages, split_reference};
-use crate::components::{Bar, Command, ImageName, Pager, Sign, State, Unavailable};
+use super::history::{History, pin_address};
+use super::{SharedImages, is_attachment, split_reference, status};
+use crate::components::{Badge, Bar, Command, ImageName, Pager, Sign, State, Unavailable};
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
 use crate::format::{count, counted, short_id, timestamp};
@@ -50,10 +50,13 @@ struct ImagePage<'a> {
     registries: Vec<&'a FullRegistry>,
     explained: &'a Explanation,
     rules: Vec<Rule>,
-    headline: (String, String),
+    badge: Badge,
+    summary: String,
     reasons: Vec<Reason>,
     history: Option<History<'a>>,
     details: &'a ImageDetails,
+    /// The number of cached signature tags and other attachments, whether or not `details` lists them.
+    attachments: usize,
     /// The size and the platforms, as text, for each of the first tags in the page's list of tags.
     contents: Vec<Option<(String, String)>>,
     shared: SharedImages<'a>,
@@ -85,7 +88,7 @@ pub async fn show(visit: Visit, Path(name): Path<String>) -> Result {
     shared.rows.retain(|row| row.usage.registry_id == Some(id) && is_of_image(&row.usage));
 
     let explain = |details: &ImageDetails| {
-        let most_pulled = details.tags.first().map(|tag| tag.tag.as_str());
+        let most_pulled = details.tags.iter().map(|tag| tag.tag.as_str()).find(|tag| !is_attachment(tag));
         let most_pulled = most_pulled.or_else(|| shared.rows.iter().find_map(|row| row.usage.tag.as_deref()));
         let reference = reference.or(most_pulled).or(details.newest_digest.as_deref()).unwrap_or("latest");
         v1::EXPLAIN.fields(&ExplanationQuery {
@@ -109,6 +112,9 @@ pub async fn show(visit: Visit, Path(name): Path<String>) -> Result {
         explained = visit.api.call(explain(&details)).await?;
     }
 
+    let attachments = details.tags.iter().filter(|tag| is_attachment(&tag.tag)).count();
+    details.tags.retain(|tag| visit.query.has("attachments") || !is_attachment(&tag.tag));
+
     let name = explained.requested();
     let measured_count = if visit.query.has("tags") { 0 } else { TAGS_SHOWN };
     let served = details.tags.iter().take(measured_count).map(|tag| served_digest(&explained, tag));
@@ -116,6 +122,7 @@ pub async fn show(visit: Visit, Path(name): Path<String>) -> Result {
     let contents =
         join_all(served.map(|digest| read_size_and_platforms(&visit, id, requested_repository, digest))).await;
     let rules = rule_form::rules_in(&visit, registry).await?;
+    let history = History::read(&visit, registry, &name, &explained).await;
 
     let of_group = registries.iter().filter(|other| other.common.group_id == registry.common.group_id);
     let page = ImagePage {
@@ -125,10 +132,12 @@ pub async fn show(visit: Visit, Path(name): Path<String>) -> Result {
         registries: of_group.collect(),
         explained: &explained,
         rules,
-        headline: roadstead_api::forecast::headline(&explained, &|at| forecast::near_time(&visit.clock, at)),
+        badge: status::badge(&explained),
+        summary: status::summary(&explained, &visit.clock),
         reasons: forecast::reasons(&explained, &visit.clock),
-        history: History::of(&visit, registry, &name, &explained),
+        history,
         details: &details,
+        attachments,
         contents,
         shared,
         failure,
@@ -183,7 +192,7 @@ async fn choose_registry<'a>(
 
 fn sign_of(result: &CheckResult) -> Sign {
     match result.state {
-        CheckState::Passed => Sign::Well,
+        CheckState::Passed => Sign::Dot,
         CheckState::Accepted => Sign::Warn,
         CheckState::Failed if result.has_passed => Sign::Warn,
         CheckState::Failed => Sign::Bad,
@@ -208,6 +217,44 @@ impl ImagePage<'_> {
             None => name.clone(),
         };
         super::pullers::address(self.registry.common.group_id, &image)
+    }
+
+    /// The form that pins the tag to the digest that it serves. `None` if there is nothing to pin.
+    fn pin_address(&self) -> Option<String> {
+        let digest = status::served(self.explained).filter(|_| self.history.is_some())?;
+        Some(pin_address(self.registry.common.id, self.explained, digest, self.name))
+    }
+
+    /// The label and URL of the link to the recall. It is for the served digest, or else for the newest one.
+    fn recall_link(&self) -> Option<(&'static str, String)> {
+        let explained = self.explained;
+        let recall = explained.by_rules.recall.as_ref();
+        let (label, digest) = match (status::served(explained), recall) {
+            (Some(digest), _) => ("Recall…", digest),
+            (None, Some(recall)) => ("View recall", recall.digest.as_str()),
+            (None, None) => ("Recall…", explained.digest.as_deref()?),
+        };
+        Some((label, self.who(Some(digest))))
+    }
+
+    /// The check results that are shown in full. Those of a tag's digests are in its table, unless they have failed.
+    fn detailed_checks(&self) -> Vec<&CheckResult> {
+        let is_in_table = |result: &CheckResult| {
+            self.explained.by_rules.required_checks.contains(&result.check)
+                && !matches!(result.state, CheckState::Failed | CheckState::Accepted)
+        };
+        self.explained.by_rules.checks.iter().filter(|result| !is_in_table(result)).collect()
+    }
+
+    /// The label and URL of the link that shows or hides signature tags. `None` if the image has none.
+    fn attachments_link(&self) -> Option<(String, String)> {
+        if self.attachments == 0 {
+            return None;
+        }
+
+        let (verb, value) = if self.visit.query.has("attachments") { ("Hide", "") } else { ("Show", "yes") };
+        let link = self.visit.query.clone().with("attachments", value).with("tags", "").link(self.visit.uri.path());
+        Some((format!("{verb} {}", counted(self.attachments as u64, "signature or attachment tag")), link + "#tags"))
     }
 
     /// The form for a group rule that denies all tags of the image. An upstream's filter would not be enough, because
@@ -265,7 +312,7 @@ impl ImagePage<'_> {
     }
 
     /// The rules that refuse or replace this image for some teams. They are listed separately, because the page's
-    /// headline describes only what the visitor's own pull would get.
+    /// summary describes only what the visitor's own pull would get.
     fn team_rules(&self) -> Vec<String> {
         let name = match self.explained.by_rules.replaces.as_deref() {
             Some(replaced) => split_reference(replaced).0,
@@ -305,16 +352,16 @@ impl ImagePage<'_> {
     fn freshness(&self, tag: &ImageTag) -> String {
         let time = |until: &Time| forecast::near_time(&self.visit.clock, until);
         match &tag.fresh_until {
-            None => "no limit".to_owned(),
+            None => "No expiry".to_owned(),
             Some(until) if timestamp(until) > self.visit.clock.now => time(until),
-            Some(until) => format!("stale since {}", time(until)),
+            Some(until) => format!("Stale since {}", time(until)),
         }
     }
 
     /// For the last failed pull of the image: the URL of the page that explains it, and a sentence with its time.
     fn last_failure(&self) -> Option<(String, State)> {
         let story = self.explained.last_failure.as_ref()?;
-        let text = format!("A pull failed at {}.", forecast::near_time(&self.visit.clock, &story.at));
+        let text = format!("A pull failed {}.", forecast::past_time(&self.visit.clock, &story.at));
         Some((Fields::of("q", &story.request_id).link("/ui/why"), State::new(Sign::Warn, text)))
     }
 

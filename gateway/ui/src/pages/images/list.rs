@@ -4,10 +4,11 @@ use std::collections::HashSet;
 
 use askama::Template;
 use axum::response::{IntoResponse as _, Redirect};
-use roadstead_api::{Image, ImageCounts, ImageKind, ImageOrder, ImageQuery, Images, v1};
+use roadstead_api::{Image, ImageCounts, ImageKind, ImageOrder, ImageQuery, Images, TagState, v1};
 
 use super::SharedImages;
-use crate::components::{Bar, ImageName, Pager, Sign, State};
+use super::status::{in_state, sign_of, state_badge};
+use crate::components::{Badge, Bar, ImageName, Pager, Sign, State};
 use crate::error::Result;
 use crate::fields::Fields;
 use crate::format::{bytes, count, counted};
@@ -23,9 +24,11 @@ struct ListPage<'a> {
     text: &'a str,
     found: &'a Images,
     shared: SharedImages<'a>,
-    headline: (String, String),
+    summary: String,
     /// The label and the address of each filter, and whether it is the current one.
     filters: Vec<(String, String, bool)>,
+    /// The same for the filters by status.
+    state_filters: Vec<(String, String, bool)>,
     order: ImageOrder,
     pager: Pager,
     /// The link to the global search for the same text, which also finds things other than cached images.
@@ -39,21 +42,26 @@ pub async fn show(visit: Visit) -> Result {
         return Ok(Redirect::to(&Fields::of("q", text).link("/ui/search")).into_response());
     }
 
-    let only = visit.query.parsed("only");
+    // The page offers one filter at a time, because the API counts the images for each filter separately.
+    let only = visit.query.parsed("only").filter(|_| !visit.query.has("status"));
     let order = visit.query.parsed("order").unwrap_or(ImageOrder::Pulls);
-    let query = ImageQuery { search: visit.query.optional("q"), only, order_by: Some(order), ..ImageQuery::default() };
+    let state: Option<TagState> = visit.query.parsed("status");
+    let query =
+        ImageQuery { search: visit.query.optional("q"), only, state, order_by: Some(order), ..ImageQuery::default() };
     let number = visit.query.parsed("page").unwrap_or(1_u32).max(1) as usize;
     let found = visit.api.call(v1::LIST_IMAGES.fields(&query).page(number, Pager::ROWS)).await?;
     let shared = SharedImages::read(&visit, text).await?;
 
-    let headline = if shared.has_upstreams && found.matching.all == 0 {
-        headline_of_shared(&shared, text)
+    let sentences = if shared.has_upstreams && found.matching.all == 0 {
+        summary_of_shared(&shared, text)
+    } else if shared.rows.is_empty() {
+        summary(&found, text)
     } else {
-        let (answer, mut detail) = headline(&found, text);
-        if !shared.rows.is_empty() {
-            detail += " Images from shared upstreams are not counted, and follow below.";
-        }
-        (answer, detail)
+        summary(&found, text) + " Images from shared upstreams are listed separately below."
+    };
+    let total = match state {
+        Some(state) => number_in(&found, state),
+        None => number_of(&found.matching, only),
     };
 
     let page = ListPage {
@@ -61,49 +69,48 @@ pub async fn show(visit: Visit) -> Result {
         text,
         found: &found,
         shared,
-        headline,
-        filters: filters(&visit.query, &found.matching, only),
+        summary: sentences,
+        filters: filters(&visit.query, &found.matching, only, state),
+        state_filters: state_filters(&visit.query, &found, state),
         order,
-        pager: Pager::page(PATH, &visit.query, "page", number_of(&found.matching, only) as usize),
+        pager: Pager::page(PATH, &visit.query, "page", total as usize),
         search_link: (!text.is_empty()).then(|| Fields::of("q", text).link("/ui/search")),
     };
     visit.page("Images", &page)
 }
 
-/// Returns the image list's headline and its subtitle. `text` is the search text.
-fn headline(found: &Images, text: &str) -> (String, String) {
+/// The sentences below the title. `text` is the search text.
+fn summary(found: &Images, text: &str) -> String {
     let ImageCounts { all, unused, unused_bytes, .. } = found.matching;
-    let take = if found.total_images == 1 { "takes" } else { "take" };
     let at_least = if found.is_complete { "" } else { "at least " };
-    let total = format!("{} {take} {at_least}{}.", counted(found.total_images, "image"), bytes(found.total_bytes));
-    let frees = bytes(unused_bytes);
+    let total =
+        format!("The cache holds {at_least}{} ({}).", counted(found.total_images, "image"), bytes(found.total_bytes));
 
     match (found.total_images, all, unused) {
-        (0, ..) if text.is_empty() => ("No image is cached yet.".to_owned(), String::new()),
-        (0, ..) => (format!("No image matches “{text}”."), "Nothing is cached yet.".to_owned()),
-        (_, 0, _) => (format!("No image matches “{text}”."), total),
-        (_, 1, _) if !text.is_empty() => (format!("1 image matches “{text}”."), format!("In all, {total}")),
-        _ if !text.is_empty() => (format!("{} images match “{text}”.", count(all)), format!("In all, {total}")),
-        (_, _, 0) => (total, "Each was used in the last 30 days.".to_owned()),
-        (_, _, 1) => (total, format!("1 was not used for 30 days. Purging it frees {frees}.")),
-        _ => (total, format!("{} were not used for 30 days. Purging them frees {frees}.", count(unused))),
+        (0, ..) => "No images are cached yet.".to_owned(),
+        (_, 0, _) if !text.is_empty() => format!("No cached image matches “{text}”. {total}"),
+        (_, 1, _) if !text.is_empty() => format!("1 image matches “{text}”. {total}"),
+        _ if !text.is_empty() => format!("{} images match “{text}”. {total}", count(all)),
+        (_, _, 0) => total,
+        _ => format!(
+            "{total} Purging the {} unused for 30 days would free {}.",
+            counted(unused, "image"),
+            bytes(unused_bytes)
+        ),
     }
 }
 
-/// The headline and subtitle for a group that has no matching image in its own cache, but uses upstreams of other
-/// groups. The headline counts the images that the group has pulled through those upstreams.
-fn headline_of_shared(shared: &SharedImages<'_>, text: &str) -> (String, String) {
+/// The summary for a group that has no matching image in its own cache, but uses upstreams of other groups. It counts
+/// the images that the group has pulled through those upstreams.
+fn summary_of_shared(shared: &SharedImages<'_>, text: &str) -> String {
     let repositories: HashSet<_> = shared.rows.iter().map(|row| &row.usage.name).collect();
     let images = match repositories.len() as u64 {
         number if shared.is_cut => format!("at least {}", counted(number, "image")),
-        0 => "no image".to_owned(),
+        0 => "no images".to_owned(),
         number => counted(number, "image"),
     };
-    let matching = if text.is_empty() { String::new() } else { format!(" with “{text}”") };
-    (
-        format!("Your group pulled {images}{matching} from shared upstreams."),
-        "In the last 30 days. What other groups have pulled there is not listed.".to_owned(),
-    )
+    let matching = if text.is_empty() { String::new() } else { format!(" matching “{text}”") };
+    format!("Your group pulled {images}{matching} from shared upstreams in the last 30 days.")
 }
 
 fn number_of(counts: &ImageCounts, kind: Option<ImageKind>) -> u64 {
@@ -113,35 +120,78 @@ fn number_of(counts: &ImageCounts, kind: Option<ImageKind>) -> u64 {
         Some(ImageKind::Replaceable) => counts.replaceable,
         Some(ImageKind::Unused) => counts.unused,
         Some(ImageKind::Failing) => counts.failing,
+        Some(ImageKind::Attachments) => counts.attachments,
     }
 }
 
-fn filters(query: &Fields, counts: &ImageCounts, current: Option<ImageKind>) -> Vec<(String, String, bool)> {
+fn number_in(found: &Images, state: TagState) -> u64 {
+    found.states.iter().find(|entry| entry.state == state).map_or(0, |entry| entry.images)
+}
+
+/// The URL of the list's first page with one filter, which is the query parameter `name`.
+fn filter_link(query: &Fields, name: &str, value: &str) -> String {
+    query.clone().with("only", "").with("status", "").with("page", "").with(name, value).link(PATH)
+}
+
+fn filters(
+    query: &Fields,
+    counts: &ImageCounts,
+    current: Option<ImageKind>,
+    state: Option<TagState>,
+) -> Vec<(String, String, bool)> {
     let all = [
         ("All", None),
         ("Hardened", Some(ImageKind::Hardened)),
-        ("Hardened one exists", Some(ImageKind::Replaceable)),
+        ("Hardened alternative available", Some(ImageKind::Replaceable)),
         ("Unused for 30 days", Some(ImageKind::Unused)),
-        ("Failing", Some(ImageKind::Failing)),
+        ("Failed pulls", Some(ImageKind::Failing)),
+        ("Signatures only", Some(ImageKind::Attachments)),
     ];
 
     let mut filters = Vec::new();
     for (label, kind) in all {
-        let is_current = kind == current;
+        let is_current = kind == current && state.is_none();
         let label = match number_of(counts, kind) {
             0 if is_current => label.to_owned(),
             0 => continue,
             number => format!("{label} {}", count(number)),
         };
-        let link = query.clone().with("only", kind.map_or("", ImageKind::name)).with("page", "").link(PATH);
-        filters.push((label, link, is_current));
+        filters.push((label, filter_link(query, "only", kind.map_or("", ImageKind::name)), is_current));
     }
     filters
+}
+
+/// One filter for each state other than `Serving` that an image is in.
+fn state_filters(query: &Fields, found: &Images, current: Option<TagState>) -> Vec<(String, String, bool)> {
+    let mut filters = Vec::new();
+    for &state in TagState::ALL {
+        let (number, is_current) = (number_in(found, state), current == Some(state));
+        if is_current || (number > 0 && state != TagState::Serving) {
+            let label = format!("{} {}", state.label(), count(number));
+            filters.push((label, filter_link(query, "status", state.name()), is_current));
+        }
+    }
+    filters
+}
+
+/// The status of a row: the most serious state of its tags, with the number of tags in that state.
+fn badge(image: &Image) -> Badge {
+    match image.state {
+        _ if image.denied => Badge::new(Sign::Bad, "All tags denied"),
+        None => Badge::new(Sign::Dot, "Unknown"),
+        Some(TagState::Serving) => state_badge(TagState::Serving),
+        Some(state) => Badge::new(sign_of(state), in_state(&counted(image.tags_in_state, "tag"), state)),
+    }
 }
 
 impl ListPage<'_> {
     fn sorted_by(&self, order: &str) -> String {
         self.visit.query.clone().with("order", order).with("page", "").link(PATH)
+    }
+
+    /// Whether the status of some matching images is missing, so that the filters by status may miss them.
+    fn has_unknown_states(&self) -> bool {
+        self.found.states.iter().map(|entry| entry.images).sum::<u64>() < self.found.matching.all
     }
 
     fn has_hardened(&self) -> bool {
@@ -156,7 +206,7 @@ impl ListPage<'_> {
     }
 
     fn failure(&self, image: &Image) -> Option<State> {
-        Some(State::new(Sign::Bad, format!("failed {}", self.visit.clock.text(image.failed_at.as_ref()?))))
+        Some(State::new(Sign::Bad, format!("Pull failed: {}", self.visit.clock.text(image.failed_at.as_ref()?))))
     }
 
     fn bar(&self, image: &Image) -> Bar {
@@ -170,19 +220,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_headline_counts_all_images_or_those_that_match() {
+    fn the_summary_counts_all_images_or_those_that_match() {
         for (total_images, all, unused, text, expected) in [
-            (0, 0, 0, "", "No image is cached yet. "),
-            (1, 1, 0, "", "1 image takes 412 GB. Each was used in the last 30 days."),
-            (1284, 1284, 61, "", "1,284 images take 412 GB. 61 were not used for 30 days. Purging them frees 38.0 GB."),
-            (9, 2, 0, "py", "2 images match “py”. In all, 9 images take 412 GB."),
-            (9, 0, 0, "pyhton", "No image matches “pyhton”. 9 images take 412 GB."),
+            (0, 0, 0, "", "No images are cached yet."),
+            (1, 1, 0, "", "The cache holds 1 image (412 GB)."),
+            (
+                1284,
+                1284,
+                61,
+                "",
+                "The cache holds 1,284 images (412 GB). Purging the 61 images unused for 30 days would free 38.0 GB.",
+            ),
+            (9, 2, 0, "py", "2 images match “py”. The cache holds 9 images (412 GB)."),
+            (9, 0, 0, "pyhton", "No cached image matches “pyhton”. The cache holds 9 images (412 GB)."),
         ] {
             let matching = ImageCounts { all, unused, unused_bytes: 38_000_000_000, ..ImageCounts::default() };
             let total_bytes = 412_000_000_000;
             let found = Images { total_images, total_bytes, matching, is_complete: true, ..Images::default() };
-            let (first, second) = headline(&found, text);
-            assert_eq!(format!("{first} {second}").replace('\u{a0}', " "), expected);
+            assert_eq!(summary(&found, text).replace('\u{a0}', " "), expected);
         }
     }
 }

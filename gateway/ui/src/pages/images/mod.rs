@@ -8,12 +8,14 @@ mod list;
 mod pullers;
 mod recall;
 mod shared;
+mod status;
 
 use axum::Router;
 use axum::routing::get;
 use roadstead_api::{ImageQuery, Images, v1};
-use roadstead_proto::image::name::split_tag;
+use roadstead_proto::image::name::{Tag, split_tag};
 
+pub use self::pullers::search_address;
 pub use self::shared::SharedImages;
 use crate::error::Result;
 use crate::visit::Visit;
@@ -29,6 +31,11 @@ pub fn routes() -> Router {
 pub async fn named(visit: &Visit, repository: &str, most: usize) -> Result<Images> {
     let query = ImageQuery { image: Some(repository.to_owned()), ..ImageQuery::default() };
     visit.api.call(v1::LIST_IMAGES.fields(&query).page(1, most)).await
+}
+
+/// Whether a tag holds a signature or another attachment of an image, such as `sha256-….sig`.
+fn is_attachment(tag: &str) -> bool {
+    tag.parse::<Tag>().is_ok_and(|tag| tag.subject().is_some())
 }
 
 /// Separates a repository from its tag or digest.

@@ -1,45 +1,80 @@
-//! The page that shows who has got an image or a digest. For a digest, it has the forms that recall and release it.
+//! The page that shows who pulled an image, a digest, or the images that have a finding such as a CVE. For a digest, it
+//! has the forms that recall and release it.
+
+use std::collections::BTreeSet;
 
 use askama::Template;
-use roadstead_api::{GroupName, Pullers, PullersQuery, UsageFormat, VerdictEffects, VerdictKind, v1};
+use axum::response::{IntoResponse as _, Redirect};
+use http::StatusCode;
+use roadstead_api::forecast::recall_sentence;
+use roadstead_api::{
+    DigestVerdict, GroupName, Puller, Pullers, PullersQuery, PullersSubject, TagState, UsageFormat, VerdictEffects,
+    VerdictKind, v1,
+};
 
-use crate::components::{Form, ImageName, Pager, Sign, State};
+use super::forecast::past_time;
+use super::status::state_badge;
+use crate::components::{Badge, Form, ImageName, Pager, Sign, State};
 use crate::error::Result;
 use crate::fields::Fields;
-use crate::format::{self, short_id};
+use crate::format::{self, counted, short_id};
 use crate::visit::Visit;
 
 pub(super) const PATH: &str = "/ui/who";
 /// The most refused clients that the page lists.
 const REFUSED_SHOWN: usize = 100;
+/// The number of digests that are shown at first for an image or a finding.
+const DIGESTS_SHOWN: usize = 10;
 
 #[derive(Template)]
 #[template(path = "images/who.html")]
 struct WhoPage<'a> {
     visit: &'a Visit,
-    /// The image or digest, as the headline names it.
-    subject: String,
-    /// Set if the page is about one digest.
-    digest: Option<&'a str>,
-    answer: Pullers,
+    title: &'a str,
+    /// The group that was searched; `None` for all groups.
+    group: Option<u64>,
+    /// Whether the visitor can choose between this group and all groups.
+    has_other_groups: bool,
+    answer: &'a Pullers,
+    /// One client's row for each pulled digest. Empty if the page is about a single digest.
+    pulled_digests: Vec<&'a Puller>,
+    digest_rows: Pager,
     rows: Pager,
     form: Form,
     effects: Option<VerdictEffects>,
 }
 
-/// The URL of the page for an image or a digest.
+/// Replaces the answer if the API cannot tell which digest or image is meant.
+#[derive(Template)]
+#[template(path = "images/unresolved.html")]
+struct UnresolvedPage<'a> {
+    text: &'a str,
+    /// Completes a sentence whose subject is `text`.
+    reason: &'a str,
+    group: &'a str,
+}
+
+/// The URL of the page for an image or a digest in one group.
 pub(super) fn address(group: u64, image: &str) -> String {
     Fields::of("group", group).with("image", image).link(PATH)
 }
 
-pub(super) fn group(visit: &Visit) -> GroupName {
-    GroupName::Id(visit.query.parsed("group").unwrap_or(visit.caller.group_id))
+/// The URL of the page for a digest or a finding, in all groups that the visitor can see.
+pub fn search_address(subject: &str) -> String {
+    Fields::of("image", subject).link(PATH)
 }
 
-pub(super) fn digest(visit: &Visit) -> Option<&str> {
-    let last_part = visit.query.text("image").rsplit('@').next()?;
-    let is_digest = last_part.starts_with("sha256:") || last_part.starts_with("sha512:");
-    is_digest.then_some(last_part)
+/// The group in which the page's forms recall or release a digest.
+pub(super) fn group(visit: &Visit) -> u64 {
+    visit.query.parsed("group").unwrap_or(visit.caller.group_id)
+}
+
+/// The digest in the page's URL, if it is a full one.
+pub(super) fn digest(visit: &Visit) -> Option<String> {
+    match PullersSubject::of(visit.query.text("image")) {
+        PullersSubject::Digest(digest) => Some(digest.to_string()),
+        _ => None,
+    }
 }
 
 pub async fn show(visit: Visit) -> Result {
@@ -48,21 +83,172 @@ pub async fn show(visit: Visit) -> Result {
 
 pub(super) async fn page(visit: &Visit, form: Form, effects: Option<VerdictEffects>) -> Result {
     let image = visit.query.text("image");
-    let query = PullersQuery { image: Some(image.to_owned()), group_id: Some(group(visit)), ..PullersQuery::default() };
+    // An admin's search covers all groups. Otherwise a digest that only other groups have pulled would look unused.
+    let has_other_groups = visit.is_admin() && visit.groups().await?.len() > 1;
+    let searched = if has_other_groups && !visit.query.has("group") { None } else { Some(group(visit)) };
+    let query = PullersQuery {
+        image: Some(image.to_owned()),
+        group_id: searched.map(GroupName::Id),
+        ..PullersQuery::default()
+    };
     if visit.query.has("csv") {
         let query = PullersQuery { format: Some(UsageFormat::Csv), ..query };
         return visit.download(v1::SHOW_PULLERS.fields(&query), "pulls.csv").await;
     }
 
-    let answer = visit.api.call(v1::SHOW_PULLERS.fields(&query)).await?;
-    let digest = digest(visit);
-    let subject = if digest == Some(image) { short_id(image) } else { image.to_owned() };
-    let rows = Pager::page(PATH, &visit.query, "clients", answer.pullers.len());
-    visit.page(&subject.clone(), &WhoPage { visit, subject, digest, answer, rows, form, effects })
+    let answer = match visit.api.call(v1::SHOW_PULLERS.fields(&query)).await {
+        Err(error) if error.status == StatusCode::BAD_REQUEST && error.field.as_deref() == Some("image") => {
+            let page = UnresolvedPage { text: image, reason: &error.message, group: visit.query.text("group") };
+            return visit.page("Pull history", &page);
+        }
+        answer => answer?,
+    };
+
+    // The forms act on the digest in the URL. It must be the full one, so that its meaning cannot change.
+    let name = image.rsplit_once('@').map(|(name, _)| name);
+    if let Some(full) = &answer.digest
+        && digest(visit).is_none()
+    {
+        let image = name.map_or_else(|| full.clone(), |name| format!("{name}@{full}"));
+        return Ok(Redirect::to(&visit.query.clone().with("image", image).link(PATH)).into_response());
+    }
+
+    let title = match (&answer.digest, name) {
+        (Some(digest), None) => format!("Digest {}", short_id(digest)),
+        _ => image.to_owned(),
+    };
+    let pulled_digests = if answer.digest.is_some() { Vec::new() } else { one_per_digest(&answer.pullers) };
+    let page = WhoPage {
+        visit,
+        title: &title,
+        group: searched,
+        has_other_groups,
+        answer: &answer,
+        digest_rows: Pager::first(DIGESTS_SHOWN, PATH, &visit.query, "digests", pulled_digests.len()),
+        pulled_digests,
+        rows: Pager::page(PATH, &visit.query, "clients", answer.pullers.len()),
+        form,
+        effects,
+    };
+    visit.page(&title, &page)
+}
+
+/// Keeps the most recent row of each digest in each group, the most recently pulled digest first.
+fn one_per_digest(pullers: &[Puller]) -> Vec<&Puller> {
+    let mut rows: Vec<&Puller> = pullers.iter().collect();
+    rows.sort_by(|left, right| right.last_at.as_str().cmp(left.last_at.as_str()));
+
+    let mut seen = BTreeSet::new();
+    rows.retain(|&puller| seen.insert((puller.group_id, &puller.digest)));
+    rows
 }
 
 impl WhoPage<'_> {
-    fn is_recalled(&self) -> bool {
-        self.answer.verdict.as_ref().is_some_and(|verdict| verdict.kind == VerdictKind::Recalled)
+    /// The verdict that applies in the whole of the searched scope.
+    fn verdict(&self) -> Option<&DigestVerdict> {
+        self.answer.verdict.as_ref().filter(|verdict| self.group.is_some() || verdict.group_id.is_none())
     }
+
+    fn recall(&self) -> Option<&DigestVerdict> {
+        self.verdict().filter(|verdict| verdict.kind == VerdictKind::Recalled)
+    }
+
+    /// If all groups were searched and only some have recalled the digest, the URL of the page in one of those.
+    fn partial_recall(&self) -> Option<String> {
+        let verdict = self.answer.verdict.as_ref().filter(|verdict| verdict.kind == VerdictKind::Recalled)?;
+        let group = verdict.group_id.filter(|_| self.group.is_none())?;
+        Some(address(group, &verdict.digest))
+    }
+
+    fn badges(&self) -> Vec<Badge> {
+        let mut badges = Vec::new();
+        match self.verdict().map(|verdict| verdict.kind) {
+            Some(VerdictKind::Recalled) => badges.push(state_badge(TagState::Recalled)),
+            Some(VerdictKind::Released) => badges.push(Badge::new(Sign::Dot, "Released")),
+            None => {}
+        }
+        if !self.answer.missing.is_empty() {
+            badges.push(Badge::new(Sign::Warn, "Incomplete results"));
+        }
+        badges
+    }
+
+    fn summary(&self) -> String {
+        let answer = self.answer;
+        let mut sentences = Vec::new();
+        if let Some(verdict) = self.verdict() {
+            let when = past_time(&self.visit.clock, &verdict.at);
+            sentences.push(match verdict.kind {
+                VerdictKind::Recalled => recall_sentence(verdict, &when),
+                VerdictKind::Released => {
+                    let reason = verdict.reason.as_ref().map(|reason| format!(": “{reason}”")).unwrap_or_default();
+                    format!("Released by {} {when}{reason}.", format::account(&verdict.author))
+                }
+            });
+            if self.has_other_groups && verdict.group_id.is_none() {
+                sentences.push("This applies to all groups.".to_owned());
+            }
+        }
+
+        let clients = answer.summary();
+        sentences.push(match (&answer.scans, answer.pullers.is_empty()) {
+            (Some(_), true) => "No stored scan of a pulled image reports this finding.".to_owned(),
+            (Some(_), false) => format!("Images with this finding were pulled by {clients} in the last 90 days."),
+            (None, true) => "No pulls recorded in the last 90 days.".to_owned(),
+            (None, false) => format!("Pulled by {clients} in the last 90 days."),
+        });
+        if !answer.refused.is_empty() {
+            sentences.push("Some clients were refused and may have pulled directly from the origin.".to_owned());
+        }
+        sentences.join(" ")
+    }
+
+    /// What the search does not cover, even if the API reports no gaps.
+    fn limits(&self) -> Vec<String> {
+        let mut limits = Vec::new();
+        if let Some(scans) = &self.answer.scans {
+            limits.push(format!(
+                "Scan coverage: {} of {} in use. Images that were never scanned, and vulnerabilities published after \
+                 an image’s last scan, cannot be found.",
+                format::count(scans.images_in_use.saturating_sub(scans.unscanned)),
+                counted(scans.images_in_use, "image")
+            ));
+        }
+        limits.push(
+            "Roadstead does not know about pulls that bypassed it, and keeps pull records for 90 days. A machine may \
+             still be running an image that it pulled earlier."
+                .to_owned(),
+        );
+        if self.answer.digest.is_some() && self.answer.pullers.is_empty() {
+            limits.push(
+                "Image IDs and layer digests are not searched. Use the manifest digest, which Docker lists under \
+                 RepoDigests."
+                    .to_owned(),
+            );
+        }
+        limits
+    }
+
+    /// The URL of the same search in all groups, if the visitor can widen it.
+    fn all_groups_address(&self) -> Option<String> {
+        (self.has_other_groups && self.group.is_some()).then(|| search_address(self.visit.query.text("image")))
+    }
+
+    fn csv_address(&self) -> Option<String> {
+        let has_rows = !self.answer.pullers.is_empty() || !self.answer.refused.is_empty();
+        has_rows.then(|| self.visit.query.clone().with("csv", "yes").link(PATH))
+    }
+
+    fn is_release(&self) -> bool {
+        self.visit.query.has("release") && self.effects.is_none()
+    }
+
+    fn shown_digests(&self) -> Vec<&Puller> {
+        self.digest_rows.of(&self.pulled_digests).to_vec()
+    }
+}
+
+/// The URL of the page for the digest that a client pulled.
+fn digest_address(puller: &Puller) -> String {
+    address(puller.group_id, &format!("{}@{}", puller.name, puller.digest))
 }

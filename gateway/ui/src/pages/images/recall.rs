@@ -1,6 +1,6 @@
 //! The forms that recall a digest, release it, or undo either.
 
-use roadstead_api::{Recall, Release, UndoVerdicts, v1};
+use roadstead_api::{GroupName, Recall, Release, UndoVerdicts, v1};
 
 use super::pullers::{digest, group, page};
 use crate::components::Form;
@@ -8,7 +8,7 @@ use crate::error::Result;
 use crate::visit::Visit;
 
 pub async fn change(visit: Visit) -> Result {
-    let digests = Vec::from_iter(digest(&visit).map(str::to_owned));
+    let digests = Vec::from_iter(digest(&visit));
     let (reason, all_groups) = (visit.form.optional("reason"), visit.form.has("all"));
     let request = match visit.form.text("change") {
         "undo" => v1::UNDO_VERDICTS.fields(&UndoVerdicts { digests, all_groups }),
@@ -18,7 +18,7 @@ pub async fn change(visit: Visit) -> Result {
         }
     };
 
-    match visit.api.call(request.id(group(&visit))).await {
+    match visit.api.call(request.id(GroupName::Id(group(&visit)))).await {
         Ok(effects) => page(&visit, Form::default(), Some(effects)).await,
         Err(error) => page(&visit, Form::refused(&visit.form, error)?, None).await,
     }

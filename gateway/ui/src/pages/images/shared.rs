@@ -5,6 +5,7 @@ use askama::Template;
 use roadstead_api::{FullUpstream, Usage, UsageGrouping, UsageQuery, v1};
 use roadstead_proto::image::filter::ImageFilter;
 
+use super::is_attachment;
 use crate::components::{ImageName, Pager};
 use crate::error::Result;
 use crate::format;
@@ -50,7 +51,8 @@ impl<'a> SharedImages<'a> {
         }
 
         let is_cut = usage.len() >= USAGE_ROWS_MAX;
-        let pulled = usage.into_iter().filter(|usage| usage.pulls > 0);
+        let pulled =
+            usage.into_iter().filter(|usage| usage.pulls > 0 && !usage.tag.as_deref().is_some_and(is_attachment));
         Ok(Self {
             visit,
             has_upstreams,

@@ -1,0 +1,113 @@
+//! The badge and the sentence at the top of an image's page. Both come from one explanation, so they cannot disagree
+//! with each other or with the table of digests.
+
+use roadstead_api::forecast::{availability, complete_images, delay_sentence, is_denied, obstacle, recall_sentence};
+use roadstead_api::{Explanation, Freshness, TagState, Time, Verdict};
+
+use super::forecast::{near_time, past_time};
+use crate::components::{Badge, Sign};
+use crate::format::{LocalClock, sentence, short_id};
+
+/// The sign for a state. Cooldowns and pins are normal operation, so they are not warnings.
+pub fn sign_of(state: TagState) -> Sign {
+    match state {
+        TagState::Denied | TagState::Recalled | TagState::FailedCheck => Sign::Bad,
+        TagState::WaitingForCheck => Sign::Warn,
+        TagState::Held | TagState::Pinned => Sign::Dot,
+        TagState::Serving => Sign::Well,
+    }
+}
+
+pub fn state_badge(state: TagState) -> Badge {
+    Badge::new(sign_of(state), state.label())
+}
+
+/// Says that something is in a state, as in "2 tags in cooldown".
+pub fn in_state(subject: &str, state: TagState) -> String {
+    format!("{subject} {}", state.label().to_lowercase())
+}
+
+/// The digest that pulls get. `None` if they are refused, or if the digest is not known yet.
+pub fn served(explained: &Explanation) -> Option<&str> {
+    let digest = explained.digest.as_deref().filter(|_| !is_denied(explained))?;
+    let is_recalled = explained.by_rules.history.iter().any(|seen| seen.digest == digest && seen.is_recalled());
+    (!is_recalled).then_some(digest)
+}
+
+pub fn badge(explained: &Explanation) -> Badge {
+    if is_denied(explained) {
+        return Badge::new(Sign::Bad, explained.by_rules.refusal_state.unwrap_or(TagState::Denied).label());
+    }
+    if explained.by_rules.replaces.is_some() {
+        return Badge::new(Sign::Dot, "Replaced");
+    }
+    if explained.pin().is_some() {
+        return state_badge(TagState::Pinned);
+    }
+    if let Some(state) = explained.by_rules.history.first().and_then(|newest| obstacle(explained, newest)) {
+        // Pulls still get an older digest, so this is at most a warning.
+        return Badge::new(sign_of(state).max(Sign::Warn), in_state("Newest image", state));
+    }
+
+    let has_copy = explained.answered_by.is_some() && explained.freshness != Freshness::Expired;
+    let first = explained.upstreams.iter().find(|upstream| Some(upstream.id) == explained.asked_first);
+    if first.is_some_and(|upstream| upstream.failure.is_some()) {
+        return Badge::new(if has_copy { Sign::Warn } else { Sign::Bad }, "Upstream failing");
+    }
+
+    let allowed = || explained.upstreams.iter().filter(|upstream| upstream.verdict == Verdict::Allowed);
+    if has_copy {
+        state_badge(TagState::Serving)
+    } else if allowed().any(|upstream| upstream.cached) {
+        Badge::new(Sign::Dot, "Cached")
+    } else if allowed().all(|upstream| upstream.not_here) {
+        Badge::new(Sign::Warn, "Not found")
+    } else if allowed().any(|upstream| upstream.hidden) {
+        Badge::new(Sign::Dot, "Shared upstream")
+    } else {
+        Badge::new(Sign::Dot, "Not cached")
+    }
+}
+
+/// Says what pulls get, and why.
+pub fn summary(explained: &Explanation, clock: &LocalClock) -> String {
+    let by_rules = &explained.by_rules;
+    let time = |at: &Time| near_time(clock, at);
+    let recall = by_rules.recall.as_ref().map(|recall| recall_sentence(recall, &past_time(clock, &recall.at)));
+    let mut sentences = Vec::new();
+
+    if let Some(reason) = &explained.refused {
+        sentences.push("Pulls are refused.".to_owned());
+        if recall.is_none() || by_rules.refusal_state != Some(TagState::Recalled) {
+            sentences.push(sentence(reason));
+        }
+        sentences.extend(recall);
+        return sentences.join(" ");
+    }
+
+    if by_rules.replaces.is_some() {
+        sentences.push(format!("A rule replaces this image with {}:{}.", explained.name, explained.reference));
+    }
+
+    let digest = served(explained).map(short_id);
+    if let Some(pin) = explained.pin() {
+        let reason = pin.reason.as_ref().map(|reason| format!(": “{reason}”")).unwrap_or_default();
+        let digest = short_id(pin.digest.as_deref().unwrap_or_default());
+        sentences.push(format!("Serving {digest} because the tag is pinned to it{reason}."));
+        sentences.extend(recall);
+        return sentences.join(" ");
+    }
+
+    let causes: Vec<String> = recall.into_iter().chain(delay_sentence(explained, &time)).collect();
+    let is_cached = explained.freshness == Freshness::Fresh && complete_images(explained).next().is_some();
+    match digest {
+        Some(digest) if !causes.is_empty() => sentences.push(format!("Serving {digest}.")),
+        Some(digest) if is_cached => sentences.push(format!("Serving {digest} from the cache.")),
+        _ => {
+            let (answer, detail) = availability(explained, &time);
+            sentences.push(format!("The image {answer} {detail}"));
+        }
+    }
+    sentences.extend(causes);
+    sentences.join(" ")
+}
