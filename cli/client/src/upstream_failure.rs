@@ -11,18 +11,20 @@ pub(super) fn sentence(name: &str, failure: &UpstreamFailure) -> String {
     let UpstreamFailure { at, gateway, cause, refuses_credentials, renewal_failed } = failure;
     let remedy = if *refuses_credentials {
         format!(
-            "a maintainer of its group stores new ones with `roadstead upstream update {} --password-file FILE`",
+            "a maintainer of its group can store new credentials with `roadstead upstream update {} --password-file \
+             FILE`",
             shell_word(name)
         )
     } else if *renewal_failed {
-        "cached images are still served; correct its keys, its role or its file, and the gateway tries again".to_owned()
+        "cached images are still served; check its keys, role or password file, and the gateway will retry".to_owned()
     } else {
         format!(
-            "the next pull that works ends this; `roadstead upstream test {}` shows an admin the cause",
+            "this clears after the next successful pull, and an admin can see the cause with `roadstead upstream \
+             test {}`",
             shell_word(name)
         )
     };
-    format!("upstream `{name}` fails: {} (at {}, gateway {}); {remedy}", cell(cause), time(at), cell(gateway))
+    format!("upstream `{name}` is failing: {} (at {}, gateway {}); {remedy}", cell(cause), time(at), cell(gateway))
 }
 
 /// Renders one sentence for each failing upstream, as a paragraph to print below a table.

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 const NODES: [&str; 10] =
     ["NODE", "ADDRESS", "ROLE", "VOTER", "APPLIED", "LAG", "LOG", "STATE", "CERTIFICATE", "VERSION"];
 const GATEWAYS: [&str; 8] =
-    ["GATEWAY", "REGION", "ADDRESS", "VERSION", "DOWNLOADS", "REQUESTS", "CERTIFICATE", "HEARD"];
+    ["GATEWAY", "REGION", "ADDRESS", "VERSION", "DOWNLOADS", "REQUESTS", "CERTIFICATE", "LAST SEEN"];
 
 /// Renders the status as text, with a table of nodes and a table of gateways.
 pub(super) fn table(status: &StatusResponse, now: Timestamp) -> String {

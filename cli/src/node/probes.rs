@@ -84,9 +84,9 @@ impl RequestHandler for Probes {
 
 // Prometheus gauges with the raft status of this node. They are updated for each scrape.
 roadstead_base::metrics_table!(Gauges {
-    ready: Gauge("roadstead_node_ready", "Whether this node answers by the state of its cluster"),
+    ready: Gauge("roadstead_node_ready", "Whether this node is ready to serve requests"),
     leads: Gauge("roadstead_node_leads", "Whether this node is the leader"),
-    has_leader: Gauge("roadstead_node_has_leader", "Whether this node knows of a leader"),
+    has_leader: Gauge("roadstead_node_has_leader", "Whether this node has a known leader"),
     voters: Gauge("roadstead_node_voters", "Number of voters in the cluster, as seen by this node"),
     term: Gauge("roadstead_node_term", "Raft term"),
     committed: Gauge("roadstead_node_committed_index", "Last entry that is known to be committed"),

@@ -196,7 +196,7 @@ impl Banner {
 
         let docker_host = self.docker_desktop_host().unwrap_or_else(|| self.host());
         if !self.anonymous_pull {
-            writeln!(f, "\nPulls need a token. Create a read-only token, and use it as the password to sign in:\n")?;
+            writeln!(f, "\nPulls require a token. Create a read-only token, and use it as the password to sign in:\n")?;
             let create = format!("roadstead token create laptop --url {}", shell_word(self.url()));
             match &self.token {
                 Some(AdminTokenSource::File(path)) => {
@@ -295,7 +295,7 @@ The first command to try:
         let shown = open.to_string();
         for part in [
             "Pull prefix  127.0.0.1:8080/all/  (and on port 8080 of this machine's other addresses",
-            "Pulls need a token.",
+            "Pulls require a token.",
             "roadstead token create laptop --url http://127.0.0.1:8080 --token-file /data/admin-token\n",
             "docker login --username laptop 127.0.0.1:8080\n",
         ] {

@@ -135,7 +135,7 @@ async fn a_renewed_authority_of_a_bucket_is_used_without_a_restart() {
     let store = open_for_reading(&bucket, &ChecksumKeys::new(&[0; 32], &[]), &meter).unwrap();
     let object = ObjectKey { digest: Digest::sha256(b"a"), token: FencingToken(1) };
     let is_distrusted =
-        async || format!("{:?}", store.get(&object, 1, 0..1).await.err()).contains("no trusted authority");
+        async || format!("{:?}", store.get(&object, 1, 0..1).await.err()).contains("not signed by a trusted CA");
     assert!(is_distrusted().await);
 
     world.write("ca.pem", "");

@@ -49,7 +49,7 @@ async fn clients_of_other_machines_need_a_token() {
     let mut command = command(&world.path(""), &args);
     command.args(["--upstream", &upstream]).args(TO_LOOPBACK);
     let roadstead = Roadstead::start(command);
-    roadstead.printed_line("Pulls need a token");
+    roadstead.printed_line("Pulls require a token");
     let login = roadstead.printed_line("  docker login ");
     let host = if cfg!(target_os = "macos") { "host.docker.internal" } else { "127.0.0.1" };
     assert!(login.contains(&format!("--username laptop {host}:")), "{login}");

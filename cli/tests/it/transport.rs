@@ -31,7 +31,7 @@ async fn an_upstream_authority_is_trusted_when_configured() {
     let named = world.upstream_arg();
     let distrusting = Roadstead::start(world.serve(&["--upstream", &named]));
     unreachable(&world, &distrusting).await;
-    distrusting.logged("no trusted authority");
+    distrusting.logged("not signed by a trusted CA");
     distrusting.logged("add its certificate authority to the upstream with `--upstream-ca FILE`");
     distrusting.stop();
 
@@ -158,7 +158,7 @@ async fn a_failing_proxy_is_reported_without_its_password() {
     proxy.refuse();
     let refused = start(proxy.url("me:hunter2@"));
     unreachable(&world, &refused).await;
-    refused.logged(&format!("through the proxy {} that the environment names", proxy.addr()));
+    refused.logged(&format!("through the proxy {} from the environment", proxy.addr()));
     refused.logged("proxy authorization required");
     assert!(!refused.stop().logged.contains("hunter2"));
 

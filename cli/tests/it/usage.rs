@@ -44,7 +44,7 @@ async fn an_invalid_file_is_refused_with_the_line() {
             "[[upstream]]\nname = 'a'\nurl = 'https://a.example'\nusername = 'me'\npassword_env = 'ABSENT_PASSWORD'",
             "the environment variable ABSENT_PASSWORD, which is not set",
         ),
-        ("upstream_ca = 'serve.toml'", "serve.toml: it holds no readable PEM certificate"),
+        ("upstream_ca = 'serve.toml'", "serve.toml: it contains no readable PEM certificate"),
     ] {
         let file = world.write("serve.toml", text);
         let (code, said) = refused(world.serve(&["--config", &file]));

@@ -82,13 +82,13 @@ pub fn advice(error: &str) -> Option<&'static str> {
         || error.contains("peer is incompatible")
     {
         Some(
-            "the server has to offer TLS 1.3, or TLS 1.2 with ECDHE and AES-GCM or ChaCha20: enable one of them, or put a \
-             reverse proxy in front of it; if it does, it may require a client certificate",
+            "the server must offer TLS 1.3, or TLS 1.2 with ECDHE and AES-GCM or ChaCha20: enable one of them, or \
+             put a reverse proxy in front of it; if it already offers one, it may require a client certificate",
         )
     } else if contains_any(&["invalid HTTP version parsed", "invalid HTTP status-code parsed"]) {
         Some(
-            "the response has to begin like `HTTP/1.1 200`, with one space: check the port and the scheme, or put a reverse \
-             proxy in front of the server",
+            "the response must begin like `HTTP/1.1 200`, with one space: check the port and the scheme, or put a \
+             reverse proxy in front of the server",
         )
     } else if error.contains("invalid peer certificate: BadSignature") {
         Some("the server needs the private key of its certificate, and an RSA key needs 2048 to 8192 bits")

@@ -15,15 +15,17 @@ use x509_cert::der::{Decode as _, Encode as _};
 /// Why a PEM text is invalid. The text is never shown, because it may be a private key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum PemError {
-    #[error("it holds no readable PEM certificate (`-----BEGIN CERTIFICATE-----`)")]
+    #[error("it contains no readable PEM certificate (`-----BEGIN CERTIFICATE-----`)")]
     NoCertificate,
     /// A certificate cannot be parsed. Holds its position in the PEM text, starting at 1.
     #[error(
-        "its certificate number {0} cannot be parsed: it needs dates from 1970 on, and a serial number of at most 20 bytes"
+        "its certificate number {0} cannot be parsed: dates must not be earlier than 1970, and the serial number \
+         must not exceed 20 bytes"
     )]
     BadCertificate(usize),
     #[error(
-        "it holds no readable PEM private key (`-----BEGIN PRIVATE KEY-----`, `-----BEGIN RSA PRIVATE KEY-----` or `-----BEGIN EC PRIVATE KEY-----`)"
+        "it contains no readable PEM private key (`-----BEGIN PRIVATE KEY-----`, `-----BEGIN RSA PRIVATE KEY-----` \
+         or `-----BEGIN EC PRIVATE KEY-----`)"
     )]
     NoKey,
     /// A private key that needs a password.
@@ -33,7 +35,7 @@ pub enum PemError {
     #[error("its private key has an unsupported type: use ECDSA P-256 or P-384, Ed25519 or RSA")]
     UnusableKey,
     /// The key belongs to another certificate.
-    #[error("the private key does not belong to the first certificate of the certificate file")]
+    #[error("the private key does not belong to the first certificate in the certificate file")]
     OtherKey,
 }
 

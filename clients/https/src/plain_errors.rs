@@ -19,9 +19,9 @@ const REPLACEMENTS: [(&str, &str); 18] = [
     ("failed to lookup address information", "the host name cannot be resolved"),
     (
         "received corrupt message of type InvalidContentType",
-        "it answers without TLS: if it is a plain HTTP server, begin its URL with http://",
+        "the server responded without TLS: if it uses plain HTTP, begin its URL with http://",
     ),
-    ("certificate: UnknownIssuer", "certificate: no trusted authority has signed it"),
+    ("certificate: UnknownIssuer", "certificate: it is not signed by a trusted CA"),
     ("certificate: BadSignature", "certificate: its signature is wrong"),
     ("invalid peer certificate", "its certificate is not accepted"),
 ];
@@ -33,7 +33,7 @@ pub fn plain_error(error: &str) -> String {
 
     let tls_failure = text.split_once("received fatal alert: ").or_else(|| text.split_once("peer is incompatible: "));
     let text = match tls_failure {
-        Some((_, name)) => format!("the TLS handshake fails:{}", name.chars().map(spaced).collect::<String>()),
+        Some((_, name)) => format!("the TLS handshake failed:{}", name.chars().map(spaced).collect::<String>()),
         None => text.to_owned(),
     };
     text.replace("unknown c a", "unknown CA")
@@ -53,8 +53,8 @@ mod tests {
     fn only_the_cause_is_left() {
         for (cause, expected) in [
             ("tcp connect error: Connection refused (os error 111)", "Connection refused"),
-            ("received fatal alert: CertificateRequired", "the TLS handshake fails: certificate required"),
-            ("received fatal alert: UnknownCA", "the TLS handshake fails: unknown CA"),
+            ("received fatal alert: CertificateRequired", "the TLS handshake failed: certificate required"),
+            ("received fatal alert: UnknownCA", "the TLS handshake failed: unknown CA"),
             ("something new", "something new"),
         ] {
             assert_eq!(plain_error(&format!("error sending request: client error (Connect): {cause}")), expected);

@@ -37,7 +37,7 @@ pub struct Proxy {
 /// The value of a variable is not a valid proxy. The value is not shown, because it may contain a password.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the environment variable {0} does not name a proxy that can be used: set it to http://[user:password@]host:port or \
+    "the environment variable {0} is not a valid proxy URL: set it to http://[user:password@]host:port or \
      https://[user:password@]host:port, or unset it"
 )]
 pub struct ProxyError(&'static str);

@@ -27,7 +27,7 @@ static SYSTEM: LazyLock<Vec<CertificateDer<'static>>> = LazyLock::new(|| {
     if found.certs.is_empty() {
         tracing::warn!(
             errors = ?found.errors,
-            "the system has no certificate authorities, so public servers are not trusted: install ca-certificates, or set \
+            "no CA certificates are installed, so public servers are not trusted: install ca-certificates, or set \
              SSL_CERT_FILE"
         );
     }
@@ -164,7 +164,7 @@ fn refusal(error: Error, check: FailedCheck) -> rustls::Error {
     );
     let can_pin = check == FailedCheck::Chain && !is_date_or_usage;
 
-    let other = format!("it or an issuer is malformed or not supported ({error:.60})");
+    let other = format!("a certificate in the chain is malformed or unsupported ({error:.60})");
     let reason = match error {
         // No advice is added here: each caller recognises this error, and names its own setting for certificate
         // authorities.
@@ -175,17 +175,23 @@ fn refusal(error: Error, check: FailedCheck) -> rustls::Error {
             let presented = presented.iter().take(20).map(bare).collect();
             return rustls::CertificateError::NotValidForNameContext { expected, presented }.into();
         }
-        Error::CertExpired { .. } | Error::InvalidCertValidity => "it or an issuer has expired: renew it",
-        Error::CertNotValidYet { .. } => "it or an issuer is not valid yet: check the clocks",
-        Error::RequiredEkuNotFoundContext(_) => "it or an issuer is not for servers: see its extendedKeyUsage",
-        Error::BadDerTime => "it or an issuer has a date before 1970 or an invalid one: issue it again",
-        Error::UnsupportedCertVersion => "it or an issuer has version 1: issue it again, with extensions",
-        Error::UnsupportedCriticalExtension => "it or an issuer has an unknown critical extension: remove it",
-        Error::CaUsedAsEndEntity => "it is marked as an authority: issue it with CA:FALSE",
-        Error::EndEntityUsedAsCa => "an issuer may not sign: it needs CA:TRUE and keyCertSign",
-        Error::PathLenConstraintViolated => "an issuer allows fewer intermediates: see its pathlen",
-        Error::NameConstraintViolation => "an issuer may not sign for its names: see its nameConstraints",
-        Error::InvalidSignatureForPublicKey => "a signature is wrong, or by an RSA key outside 2048 to 8192 bits",
+        Error::CertExpired { .. } | Error::InvalidCertValidity => "a certificate in the chain has expired: renew it",
+        Error::CertNotValidYet { .. } => "a certificate in the chain is not valid yet: check the clocks",
+        Error::RequiredEkuNotFoundContext(_) => {
+            "a certificate in the chain is not for servers: check its extendedKeyUsage"
+        }
+        Error::BadDerTime => "a certificate in the chain has an invalid date, or a date before 1970: reissue it",
+        Error::UnsupportedCertVersion => "a certificate in the chain uses X.509 version 1: reissue it with extensions",
+        Error::UnsupportedCriticalExtension => {
+            "a certificate in the chain has an unknown critical extension: reissue it without that extension"
+        }
+        Error::CaUsedAsEndEntity => "it is marked as a CA: reissue it with CA:FALSE",
+        Error::EndEntityUsedAsCa => "an issuer is not allowed to sign certificates: it needs CA:TRUE and keyCertSign",
+        Error::PathLenConstraintViolated => "the chain has more intermediates than an issuer allows: check its pathlen",
+        Error::NameConstraintViolation => "an issuer is not allowed to sign for these names: check its nameConstraints",
+        Error::InvalidSignatureForPublicKey => {
+            "a signature is wrong, or was made with an RSA key outside 2048 to 8192 bits"
+        }
         Error::UnsupportedSignatureAlgorithmContext(_) | Error::UnsupportedSignatureAlgorithmForPublicKeyContext(_) => {
             "an issuer uses an algorithm that is not supported: use SHA-2 with RSA or P-256, P-384, P-521"
         }
@@ -195,7 +201,7 @@ fn refusal(error: Error, check: FailedCheck) -> rustls::Error {
         _ => other.as_str(),
     };
 
-    let pin = if can_pin { "; or pin the server: give its own certificate as its certificate authority" } else { "" };
+    let pin = if can_pin { "; or pin the server by configuring its own certificate as the CA" } else { "" };
     // `rustls::Error::Other` is used, because `CertificateError::Other` prints its text in the `Debug` form.
     let text: Box<dyn std::error::Error + Send + Sync> = format!("invalid peer certificate: {reason}{pin}").into();
     rustls::Error::Other(OtherError(Arc::from(text)))

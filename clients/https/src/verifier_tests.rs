@@ -118,8 +118,8 @@ fn the_limits_of_an_authority_apply_and_pinning_avoids_them() {
     let limits: [(Limit, &str); 6] = [
         (|root| root.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth], "not for servers"),
         (|root| root.is_ca = IsCa::Ca(BasicConstraints::Constrained(0)), "pathlen"),
-        (|root| root.is_ca = IsCa::ExplicitNoCa, "may not sign"),
-        (|root| root.key_usages = vec![KeyUsagePurpose::DigitalSignature], "may not sign"),
+        (|root| root.is_ca = IsCa::ExplicitNoCa, "not allowed to sign"),
+        (|root| root.key_usages = vec![KeyUsagePurpose::DigitalSignature], "not allowed to sign"),
         (|root| root.not_after = date_time_ymd(2001, 1, 1), "has expired"),
         (|root| root.not_before = date_time_ymd(3001, 1, 1), "not valid yet"),
     ];

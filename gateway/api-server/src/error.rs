@@ -232,7 +232,7 @@ impl ApiError {
             ),
             Self::Unavailable(cause) => unavailable(cause),
             Self::Meta(error) => {
-                warn!(%error, "a management request failed: no answer from the metadata");
+                warn!(%error, "a management request failed: the metadata nodes did not respond");
                 match error.code() {
                     ErrorCode::Unavailable | ErrorCode::NotLeader => unavailable(
                         "the metadata nodes are unavailable or have a full disk; a change may or may not have been made",

@@ -153,7 +153,7 @@ pub struct ReferredBy(pub Option<IpAddr>);
 
 /// An address that the network policy forbids for upstreams.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{address} is closed to upstreams ({description}); {}", advice(*.is_led, .network))]
+#[error("{address} is not an allowed upstream address ({description}); {}", advice(*.is_led, .network))]
 pub struct ForbiddenAddress {
     pub address: IpAddr,
     pub description: &'static str,
@@ -163,9 +163,9 @@ pub struct ForbiddenAddress {
 
 fn advice(is_led: bool, network: &IpNet) -> String {
     if is_led {
-        return "redirects and token realms of upstreams outside its network may not use it".to_owned();
+        return "an upstream outside that network may not use it as a redirect target or token realm".to_owned();
     }
-    format!("the gateway's operator can open it: --allow-upstream-network {network}")
+    format!("the gateway's operator can allow it with --allow-upstream-network {network}")
 }
 
 impl ForbiddenAddress {

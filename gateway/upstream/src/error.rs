@@ -95,7 +95,7 @@ pub enum UpstreamFault {
     #[error("its credentials cannot be renewed: {0}")]
     NotRenewed(String),
     /// The token realm is on a host that must not get the credentials.
-    #[error("its token endpoint {FOREIGN_REALM}; the gateway's log has the host")]
+    #[error("its token endpoint {FOREIGN_REALM}; see the gateway's log for the host")]
     ForeignRealm(String),
     /// The registry redirected the request, but the target did not deliver the content: the signed link has expired, or
     /// a firewall answered instead. The fields are the target's status and its host.
@@ -114,7 +114,7 @@ pub enum UpstreamFault {
     #[error(transparent)]
     Full(#[from] BuffersFull),
     /// No request was sent: it waited too long in this gateway's queue for the upstream.
-    #[error("too many requests of this gateway wait for the upstream")]
+    #[error("too many requests are already waiting for the upstream at this gateway")]
     QueueFull,
     /// The upstream refuses the image and gives a reason.
     #[error("denied the image: {}: {}", .0.code, .0.message)]
@@ -133,8 +133,8 @@ pub enum UpstreamFault {
 pub type Result<T, E = UpstreamFault> = std::result::Result<T, E>;
 
 const SEE_LOG: &str = "the gateway's log has the cause";
-const FOREIGN_REALM: &str = "is on another domain or lacks HTTPS, so the credentials were not sent; the upstream's setting \
-                             `token_host` (--token-host) allows a host on another domain";
+const FOREIGN_REALM: &str = "is on another domain or lacks HTTPS, so the credentials were not sent; to allow a host \
+                             on another domain, set the upstream's `token_host` (--token-host)";
 
 /// The error message for a request that the open circuit breaker has refused. If the upstream was unreachable, the
 /// message is that of the original failure and does not mention the breaker. Otherwise clients could use the breaker's
@@ -408,7 +408,7 @@ mod tests {
     fn a_closed_port_looks_like_an_open_one_and_like_an_unknown_host() {
         let closed = UpstreamFault::Connection("connection refused".into());
         let silent = UpstreamFault::timeout(Duration::from_secs(1));
-        let forbidden = UpstreamFault::ForbiddenAddress("10.0.0.1 is closed to upstreams".to_owned());
+        let forbidden = UpstreamFault::ForbiddenAddress("10.0.0.1 is not an allowed upstream address".to_owned());
         assert_eq!((closed.to_string(), closed.to_string()), (silent.to_string(), forbidden.to_string()));
         assert_eq!(closed.reason(), forbidden.reason());
         let paused = UpstreamFault::Paused { fault: Box::new(closed), retry_in: Duration::from_secs(1) };

@@ -60,7 +60,7 @@ pub struct GroupPath(String);
 
 /// The text is not a group reference.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("invalid group: expected a number from 1, or a path of letters, digits, `_`, `-` and `.`, divided by `/`")]
+#[error("invalid group: expected a number from 1, or a path of letters, digits, `_`, `-` and `.`, separated by `/`")]
 pub struct GroupError;
 
 impl GroupPath {

@@ -41,7 +41,7 @@ pub enum Refusal {
     /// The claim rule does not exist.
     #[error("claim rule {0} does not exist")]
     NoClaimRule(ClaimRuleId),
-    #[error("this worker has not claimed the check of the digest")]
+    #[error("this worker has not claimed the check for this digest")]
     NoCheckRun,
     #[error("the group has reached its limit of {0} digests in use: raise `entries_per_group`")]
     TooManyDigests(u64),
@@ -51,16 +51,16 @@ pub enum Refusal {
     OtherGroup(UpstreamId),
     /// The change is refused because it would let anonymous clients pull from an upstream of another group.
     #[error(
-        "lets clients without a token pull every image of upstream {0}, which belongs to another group, with the password that is \
-         stored for it; an admin can allow that with open_shared_upstreams"
+        "would let clients without a token pull any image from upstream {0}, which belongs to another group, using \
+         its stored password; an admin can allow that with open_shared_upstreams"
     )]
     OpensSharedUpstream(UpstreamId),
     /// The upstream's address or account may not be changed, because another group's virtual registry allows anonymous
     /// pulls from it. Anyone could then pull all images of the new account.
     #[error(
-        "clients without a token pull from this upstream through registry {0} of another group, and could pull everything that \
-         the new address or account gives access to; an admin has to set anonymous_pull of that registry to false first, or \
-         remove the upstream from it"
+        "clients without a token pull from this upstream through registry {0} of another group, and could pull \
+         everything that the new address or account gives access to; an admin must first set anonymous_pull to false \
+         on that registry, or remove the upstream from it"
     )]
     OpenElsewhere(RegistryId),
     /// The name is already used in the group.
@@ -71,7 +71,9 @@ pub enum Refusal {
     PathTaken,
     #[error("is in use by registry {0}")]
     PrefixInUse(RegistryId),
-    #[error("belonged to another group, whose clients may still use it; `roadstead registry release-prefix` frees it")]
+    #[error(
+        "belonged to another group, whose clients may still use it; free it with `roadstead registry release-prefix`"
+    )]
     PrefixReserved,
     /// The initial group cannot be deleted, because it holds the admin token.
     #[error("is the first group, which holds the admin token")]

@@ -134,7 +134,7 @@ async fn doctor_reports_why_a_pull_failed() {
     console.install("podman", "echo 'no such image' >&2; exit 125");
     let told = console.doctor(&["--pull", "library/absent:1"]);
     assert_eq!(told.code, Some(1), "{told:?}");
-    assert!(told.out.contains("NO  pull") && told.out.contains("fails: no such image"), "{told:?}");
+    assert!(told.out.contains("NO  pull") && told.out.contains("failed: no such image"), "{told:?}");
     assert!(told.err.contains("failed checks: 1"), "{told:?}");
     let told = console.doctor(&["--pull", "library/absent:1", "--with", "docker"]);
     assert!(told.out.contains("the selected client is not installed"), "{told:?}");
@@ -216,7 +216,7 @@ async fn all_commands_say_that_an_upstream_refuses_its_password() {
     console.does(&["upstream", "add", "hub", "http://127.0.0.1:1", "--registry", "ci"]);
     assert_eq!(reqwest::get(console.manifest()).await.unwrap().status(), 502);
 
-    let sentence = "upstream `default/hub` fails: refused the stored credentials (401 Unauthorized)";
+    let sentence = "upstream `default/hub` is failing: refused the stored credentials (401 Unauthorized)";
     let told = console.doctor(&[]);
     assert_eq!(told.code, Some(1), "{told:?}");
     assert!(told.out.contains("NO  error     Upstream `hub` in group `default` refuses its credentials."), "{told:?}");

@@ -33,9 +33,10 @@ async fn an_upstream_is_only_added_if_its_password_works() {
         let file = console.world.write("password", password);
         console.types(&["upstream", "add", "dhi", url, "--hardened", "--username", "me", "--password-file", &file])
     };
-    for (url, cause) in
-        [(private.url(), "rejected the credentials"), (private.url().replace("http:", "https:"), "answers without TLS")]
-    {
+    for (url, cause) in [
+        (private.url(), "rejected the credentials"),
+        (private.url().replace("http:", "https:"), "responded without TLS"),
+    ] {
         let refused = add(&url, "wrong");
         assert!(refused.code == Some(1) && refused.err.contains(cause), "{refused:?}");
         assert!(!console.does(&["upstream", "list"]).contains("dhi"));

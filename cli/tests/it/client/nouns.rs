@@ -91,7 +91,7 @@ async fn an_upstream_with_a_private_authority_is_added() {
     assert!(console.does(&["apply", "-f", &exported]).contains("ca nothing -> one certificate"));
     let invalid = console.world.write("invalid.pem", "-----BEGIN CERTIFICATE-----");
     let refused = console.fails(1, &["upstream", "update", "private", "--upstream-ca", &invalid]);
-    assert!(refused.contains("ca it holds no readable PEM certificate"), "{refused}");
+    assert!(refused.contains("ca it contains no readable PEM certificate"), "{refused}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -232,7 +232,7 @@ async fn an_image_is_explained_before_and_after_its_pull() {
     console.world.pull(&console.roadstead, TAG).await;
     let explains = |part: &str| console.does(&["image", "explain", &image]).contains(part);
     console.until(|| explains("fresh until") && explains("from “local”")).await;
-    assert!(explains("Pulls need no token."), "this server listens on this machine only");
+    assert!(explains("Pulls do not require a token."), "this server listens on this machine only");
 
     console.does(&["upstream", "filter", "create", "local", "deny never/pulled"]);
     let whole = format!("{}{image}", console.roadstead.prefix);

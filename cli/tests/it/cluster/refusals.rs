@@ -87,12 +87,15 @@ fn invalid_settings_are_refused_without_side_effects() {
     for (words, part) in [
         (own(&["node"]), "has no ID"),
         (own(&["node", "--node-id", "1", "--listen", "0.0.0.0:0"]), "set --address HOST:PORT"),
-        (own(&["node", "--node-id", "1", "--listen", "0.0.0.0:0", "--address", "a.example:1"]), "and there is no TLS"),
+        (
+            own(&["node", "--node-id", "1", "--listen", "0.0.0.0:0", "--address", "a.example:1"]),
+            "and TLS is not configured",
+        ),
         ([own(&["node", "--node-id", "1"]), gateway.to_vec()].concat(), "is not valid for the role node"),
         ([own(&["node", "--node-id", "1"]), mixed].concat(), "the certificate cannot be used with its key"),
         (own(&["gateway", "--shared-directory", "b"]), "no node is configured"),
         (own(&["gateway", "--node", "127.0.0.1:1"]), "no bucket is configured"),
-        (own(&["gateway", "--node", "a.example:1", "--shared-directory", "b"]), "and there is no TLS"),
+        (own(&["gateway", "--node", "a.example:1", "--shared-directory", "b"]), "and TLS is not configured"),
         (own(&["gateway", "--node", "a.example"]), "`a.example` is not HOST:PORT"),
         (own(&["cluster", "status", "--node", "1"]), "`1` is not HOST:PORT"),
         (own(&["cluster", "add", "--id", "0", "--address", "a:1"]), "--id"),

@@ -121,7 +121,7 @@ async fn a_gateway_explains_a_pull_that_has_just_failed_at_another_one() {
     loop {
         let mut explain = command(&cluster.world.path(""), &["image", "explain", &image, "--url", &here.url]);
         let said = String::from_utf8(explain.env("ROADSTEAD_TOKEN", ADMIN).output().unwrap().stdout).unwrap();
-        if said.contains("at gateway gw-b)") && said.contains("upstream `local` fails: responded with 500") {
+        if said.contains("at gateway gw-b)") && said.contains("upstream `local` is failing: responded with 500") {
             break;
         }
         assert!(Instant::now() < deadline, "{said}");

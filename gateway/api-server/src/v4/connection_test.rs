@@ -46,12 +46,13 @@ pub(super) fn routes() -> Vec<Route> {
 
 /// The result for an unknown host and for a host whose address the network policy forbids, also in redirects and token
 /// realms. Both get one text, so that callers cannot discover internal host names.
-const NOWHERE: &str = "the host is unknown, or at an address that is closed to upstreams; the gateway's operator \
-                       can open its network: --allow-upstream-network";
+const NOWHERE: &str = "the host is unknown, or its address is not allowed for upstreams; the gateway's operator can \
+                       allow its network with --allow-upstream-network";
 
 /// The result for every failure that is not an HTTP response, if the caller must not learn which ports are open. See
 /// [`is_answer`].
-const NO_REGISTRY: &str = "Connection timeout: no registry answers there; the gateway's log has the cause";
+const NO_REGISTRY: &str =
+    "Connection timeout: no registry responded at this address; see the gateway's log for the cause";
 
 /// How many of the newest cached manifests are read to find a layer. Some are indexes and signatures.
 const MANIFESTS_FOR_A_LAYER: usize = 20;
@@ -65,8 +66,8 @@ fn test_result<T>(tested: &Result<T, TestFailure>) -> ConnectionTest {
     match at {
         FailedHost::Layers(host) => {
             let reason = format!(
-                "the sign-in works, but the layers do not arrive from {host}, which the firewall or proxy has to allow: \
-                 {}{cause}",
+                "the sign-in works, but layers cannot be downloaded from {host}, which the firewall or proxy must \
+                 allow: {}{cause}",
                 heading(code)
             );
             failed(Code::LayersUnreachable, &reason)
@@ -122,7 +123,7 @@ fn describe_fault(fault: &UpstreamFault) -> String {
     match fault {
         fault if is_unresolvable_or_forbidden(fault) => NOWHERE.to_owned(),
         UpstreamFault::CredentialsSealed(why) => {
-            format!("the stored password cannot be opened ({why}); or give the upstream its password anew")
+            format!("the stored password cannot be decrypted ({why}); alternatively, set the upstream's password again")
         }
         UpstreamFault::Status { status, .. }
         | UpstreamFault::CredentialsRefused(status)

@@ -111,7 +111,10 @@ pub(super) fn credentials(call: &SettingsCall, fields: &ConnectionFields) -> Res
         // This is logged as a warning, because the refusal tells the caller that the value is a valid secret.
         warn!(request = ?call.request, name = call.caller.name().name, "one of Roadstead's own secrets was submitted \
              as an upstream password: rotate it unless this caller is meant to know it");
-        return Err(ApiError::field("password", "is a token or key of Roadstead itself, and is not sent to upstreams"));
+        return Err(ApiError::field(
+            "password",
+            "is one of Roadstead's own tokens or keys, which are never sent to upstreams",
+        ));
     }
 
     Ok(params)
@@ -213,7 +216,7 @@ fn changed_settings(
     {
         return Err(ApiError::field(
             "username",
-            "and password are needed again for this change; empty ones remove the stored keys",
+            "and password must be sent again for this change; send empty values to remove the stored keys",
         ));
     }
 

@@ -231,7 +231,7 @@ impl ClientConnection {
         };
 
         if has_oversized_headers(&response) {
-            let message = "the answer would repeat an address that is too long: shorten the query or the host name\n";
+            let message = "the URL is too long to include in the response: shorten the query or the host name\n";
             response = (StatusCode::URI_TOO_LONG, message).into_response();
         }
 

@@ -78,7 +78,7 @@ pub enum SealError {
     #[error("a secret key has 64 lower-case hexadecimal digits; during a key rotation, the new key comes first")]
     Key,
     /// The secret was encrypted with a key that is not in the keyring.
-    #[error("sealed under another key: restore the key that was in use when the credentials were stored")]
+    #[error("encrypted with another key: restore the key that was in use when the credentials were stored")]
     OtherKey,
     /// The ciphertext was changed.
     #[error("the sealed secret is damaged")]

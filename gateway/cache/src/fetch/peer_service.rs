@@ -48,7 +48,7 @@ impl PeerService {
 
         let key = request.key.clone().map(LeaseKey::from_message);
         let Some(Ok(LeaseKey::Blob { region, source, digest })) = key else {
-            return Err(Status::invalid_argument("the key is not that of a download"));
+            return Err(Status::invalid_argument("the key does not identify a download"));
         };
         if region != *self.session.region() {
             return Err(Status::failed_precondition("this gateway belongs to another region"));

@@ -118,7 +118,7 @@ impl Members {
     pub(super) async fn resolve(&self, name: &str) -> Result<Vec<String>, String> {
         let reason = match timeout(limits::RPC_CONNECT_TIMEOUT, self.dialer.resolve(name)).await {
             Ok(Ok(addresses)) if !addresses.is_empty() => return Ok(addresses),
-            Ok(Ok(_)) => format!("the name `{name}` has no address"),
+            Ok(Ok(_)) => format!("the name `{name}` does not resolve to any address"),
             Ok(Err(error)) => format!("the name `{name}` cannot be resolved: {error}"),
             Err(_) => format!("the name `{name}` could not be resolved in time"),
         };

@@ -54,7 +54,7 @@ lines! {
     ranges_are_ignored => case("`Range` is ignored when the download is resumed")
         .with_faults([on_get(Effect::Truncate { after: MISSED }).times(1), Fault::new(Effect::IgnoreRange)])
         .requests(gets(2)).sending_at_most(150),
-    ranges_are_refused => case("400 three times when the download is resumed, so that it begins again")
+    ranges_are_refused => case("400 three times when the download is resumed, so it restarts from the beginning")
         .with_faults([on_get(Effect::Truncate { after: MISSED }).times(1), status(400, "UNSUPPORTED").skip(1).times(3), on_get(Effect::WrongRange { by: 10 })])
         .requests(gets(5)).sending_at_most(150),
     another_range_is_sent => case("a range other than the requested one is sent, once")
@@ -81,14 +81,14 @@ lines! {
     the_last_chunk_is_missing => case("no `Content-Length`, and the connection is closed after the last byte, before the end of the chunks")
         .with_faults([on_get(Effect::Chunked), on_get(Effect::Truncate { after: 9_000_000 }).times(1)]).requests(gets(2)),
     the_size_is_unknown => case("no `Content-Length`").with_faults([on_get(Effect::Chunked)]),
-    the_connection_is_dropped_before_the_answer => case("the connection is dropped before the answer, once")
+    the_connection_is_dropped_before_the_answer => case("the connection is dropped before the response, once")
         .with_faults([on_get(Effect::Disconnect).times(1)]).requests(gets(2)),
-    every_connection_is_dropped => case("every connection is dropped before the answer")
+    every_connection_is_dropped => case("every connection is dropped before the response")
         .with_faults([on_get(Effect::Disconnect)]).expect(ClientResult::Error(502, "UNAVAILABLE")).requests(gets(2)),
-    no_answer => case("no answer at all")
+    no_answer => case("no response")
         .with_faults([on_get(Effect::Hold)]).short_timeouts()
         .requests([(Kind::BlobGet, 1), (Kind::Ping, 1)]).expect(ClientResult::Error(504, "UNAVAILABLE")),
-    no_answer_after_the_manifest => case("no answer at all")
+    no_answer_after_the_manifest => case("no response")
         .with_faults([on_get(Effect::Hold)]).short_timeouts().pull(Pull::LayerOfManifest)
         .requests([(Kind::BlobGet, 1), (Kind::Ping, 1)]).expect(ClientResult::Interrupted),
     a_server_error => case("500").with_faults([status(500, "UNKNOWN")]).expect(ClientResult::Error(502, "UNAVAILABLE")),
@@ -106,10 +106,10 @@ lines! {
     a_blob_is_missing => case("404").with_faults([status(404, "BLOB_UNKNOWN")]).expect(ClientResult::Error(404, "BLOB_UNKNOWN")),
     a_blob_is_denied => case("403 with the code `DENIED`").with_faults([status(403, "DENIED")])
         .requests([(Kind::BlobGet, 1), (Kind::Ping, 1)]).expect(ClientResult::Error(404, "BLOB_UNKNOWN")),
-    a_403_without_the_code_denied => case("403 with a text")
+    a_403_without_the_code_denied => case("403 with a plain-text body")
         .with_faults([Fault::bare_status(403, "Your Authorization Token has expired").on(Kind::BlobGet)])
         .expect(ClientResult::Error(502, "UNAVAILABLE")),
-    a_redirect_has_expired => case("the redirect's target answers 403 because the signature has expired, once")
+    a_redirect_has_expired => case("the redirect's target returns 403 because the signature has expired, once")
         .with_registry(redirecting()).with_faults([Fault::bare_status(403, "expired").on(Kind::CdnGet).times(1)]).requests(redirected(2, 2)),
     a_redirect_expires_in_the_middle => case("the signature expires in the middle, and the connection is closed")
         .with_registry(redirecting())
@@ -118,14 +118,14 @@ lines! {
             Fault::new(Effect::Truncate { after: MISSED }).on(Kind::CdnGet).times(1),
         ])
         .requests(redirected(2, 2)).sending_at_most(100),
-    a_redirect_leads_nowhere => case("the redirect's target answers 404, always")
+    a_redirect_leads_nowhere => case("the redirect's target always returns 404")
         .with_registry(redirecting()).with_faults([Fault::bare_status(404, "gone").on(Kind::CdnGet)])
         .expect(ClientResult::Error(502, "UNAVAILABLE")).requests(redirected(2, 2)),
     a_redirect_loop => case("the redirect leads back to itself")
         .with_faults([Fault::redirect_to("{registry}{target}").on(Kind::BlobGet)])
         .expect(ClientResult::Error(502, "UNAVAILABLE")).requests(gets(6)),
-    a_redirect_to_an_unsupported_scheme => case("the redirect leads to an address other than HTTP")
+    a_redirect_to_an_unsupported_scheme => case("the redirect leads to a URL that is not HTTP or HTTPS")
         .with_faults([Fault::redirect_to("ftp://127.0.0.1/x").on(Kind::BlobGet)]).expect(ClientResult::Error(502, "UNAVAILABLE")),
-    a_slow_upstream => case("15 MB/s, and the answer is delayed by 300 ms")
+    a_slow_upstream => case("15 MB/s, and the response is delayed by 300 ms")
         .with_faults([on_get(Effect::Latency { millis: 300 }), Fault::bandwidth(15_000_000).on(Kind::BlobGet)]),
 }

@@ -30,23 +30,23 @@ fn credentials() -> Option<Credentials> {
 lines! {
     "Tokens",
 
-    the_endpoint_fails => tag("the token endpoint answers 500", [Fault::status(500, "UNKNOWN").on(Kind::Token)]),
-    the_endpoint_limits => tag("the token endpoint answers 429", [Fault::status(429, "TOOMANYREQUESTS").on(Kind::Token)])
+    the_endpoint_fails => tag("the token endpoint returns 500", [Fault::status(500, "UNKNOWN").on(Kind::Token)]),
+    the_endpoint_limits => tag("the token endpoint returns 429", [Fault::status(429, "TOOMANYREQUESTS").on(Kind::Token)])
         .expect(ClientResult::Error(429, "TOOMANYREQUESTS")),
-    the_endpoint_is_silent => tag("the token endpoint does not answer", [at_endpoint(Effect::Hold)]).short_timeouts()
+    the_endpoint_is_silent => tag("the token endpoint does not respond", [at_endpoint(Effect::Hold)]).short_timeouts()
         .expect(ClientResult::Error(504, "UNAVAILABLE")),
     the_endpoint_answers_with_a_page => tag("200 and an HTML page instead of a token", [at_endpoint(Effect::Garbage)]),
-    the_endpoint_is_endless => tag("the token endpoint's answer never ends", [at_endpoint(Effect::Endless)]),
+    the_endpoint_is_endless => tag("the token endpoint's response never ends", [at_endpoint(Effect::Endless)]),
     the_endpoint_refuses_anonymous_clients => tag("the token endpoint refuses an anonymous pull of this repository (401)", [])
         .with_registry(registry(TokenAuth { private: ["a/b".to_owned()].into(), refusal: TokenRefusal::Unauthorized, ..TokenAuth::default() }))
         .expect(ClientResult::Error(404, "MANIFEST_UNKNOWN")),
-    the_registry_refuses_a_valid_token => tag("the token is issued without the scope, and the registry answers 401", [])
+    the_registry_refuses_a_valid_token => tag("the token is issued without the scope, and the registry returns 401", [])
         .with_registry(registry(TokenAuth { private: ["a/b".to_owned()].into(), ..TokenAuth::default() }))
         .expect(ClientResult::Error(404, "MANIFEST_UNKNOWN")).requests([(Kind::ManifestGet, 2), (Kind::Token, 1)]),
     the_credentials_are_refused => tag("the token endpoint refuses the stored credentials (401)", [])
         .with_registry(registry(TokenAuth { credentials: credentials(), anonymous: false, ..TokenAuth::default() }))
         .signed_in("user", "wrong").requests([(Kind::ManifestGet, 1), (Kind::Token, 2)]),
-    the_challenge_is_only_at_the_root => tag("anonymous clients get 404, and only `/v2/` answers with a challenge", [
+    the_challenge_is_only_at_the_root => tag("anonymous clients get 404, and only `/v2/` returns a challenge", [
             Fault::status(404, "NAME_UNKNOWN").on(Kind::ManifestGet).times(1),
         ])
         .with_registry(registry(TokenAuth { credentials: credentials(), anonymous: false, ..TokenAuth::default() }))
@@ -56,10 +56,10 @@ lines! {
             Fault::redirect_to("{registry}{target}").on(Kind::Token).times(1),
         ])
         .expect(ClientResult::Complete).stored().requests([(Kind::ManifestGet, 2), (Kind::Token, 2)]),
-    the_challenge_names_another_scope => tag("the challenge names a placeholder as scope", [])
+    the_challenge_names_another_scope => tag("the challenge has a placeholder as its scope", [])
         .with_registry(registry(TokenAuth { challenge_scope: Some("repository:user/image:pull".into()), ..TokenAuth::default() }))
         .expect(ClientResult::Complete).stored().requests([(Kind::ManifestGet, 2), (Kind::Token, 1)]),
-    only_access_token_is_present => tag("the answer has `access_token` only, and no lifetime", [])
+    only_access_token_is_present => tag("the response has `access_token` only, and no lifetime", [])
         .with_registry(registry(TokenAuth { field: TokenField::AccessToken, expires_in: None, ..TokenAuth::default() }))
         .expect(ClientResult::Complete).stored().requests([(Kind::ManifestGet, 2), (Kind::Token, 1)]),
 }

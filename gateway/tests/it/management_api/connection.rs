@@ -106,7 +106,9 @@ async fn open_and_closed_ports_are_indistinguishable() {
     });
     office.world.upstream().set_faults([Fault::new(Effect::Hold)]);
     let silent = office.world.upstream().url();
-    let expected = failure("Error: Connection timeout: no registry answers there; the gateway's log has the cause");
+    let expected = failure(
+        "Error: Connection timeout: no registry responded at this address; see the gateway's log for the cause",
+    );
     for url in ["http://127.0.0.1:1", "http://registry.invalid", &hangs_up, &silent] {
         let started = Instant::now();
         assert_eq!(office.tried(json!({ "url": url })).await, expected, "{url}");
@@ -187,7 +189,7 @@ async fn internal_and_unknown_names_are_indistinguishable() {
     assert_eq!(inside, nowhere);
     let result = inside["result"].as_str().unwrap();
     assert!(
-        result.starts_with("Error: Connection failed: the host is unknown, or at an address that is closed"),
+        result.starts_with("Error: Connection failed: the host is unknown, or its address is not allowed"),
         "{result}"
     );
     let other = async |url: &str| office.reader().post(&v4("upstreams/1/test"), json!({ "url": url })).await;
@@ -211,7 +213,7 @@ async fn an_undecryptable_password_is_reported() {
         let reply = office.reader().post(&v4("upstreams/1/test"), said).await;
         let result = reply.body["result"].as_str().unwrap_or_default();
         assert!(
-            result.starts_with("Error: the stored password cannot be opened (sealed under another key"),
+            result.starts_with("Error: the stored password cannot be decrypted (encrypted with another key"),
             "{reply:?}"
         );
         assert_eq!((reply.status, &reply.body["success"]), (200, &json!(false)));

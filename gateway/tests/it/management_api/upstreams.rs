@@ -203,7 +203,7 @@ async fn only_an_admin_learns_that_a_host_name_has_a_forbidden_address() {
     let body = json!({ "url": "http://localhost:5000", "name": "a" });
     let refused = office.admin().post(&path, body.clone()).await;
     let reason = refused.body["message"]["url"][0].as_str().unwrap_or_default();
-    assert!(refused.status == 400 && reason.contains("is closed to upstreams"), "{refused:?}");
+    assert!(refused.status == 400 && reason.contains("is not an allowed upstream address"), "{refused:?}");
     // To others, it looks like a name that does not resolve.
     for url in ["http://localhost:5000", "http://registry.invalid"] {
         assert_eq!(office.maintainer().post(&path, json!({ "url": url, "name": "a" })).await.status, 201, "{url}");
@@ -214,7 +214,7 @@ async fn only_an_admin_learns_that_a_host_name_has_a_forbidden_address() {
 async fn tokens_of_the_server_are_no_passwords() {
     let office = ManagementWorld::open().await;
     let account = json!({ "username": "robot", "password": "rst_reader" });
-    let reason = "is a token or key of Roadstead itself, and is not sent to upstreams";
+    let reason = "is one of Roadstead's own tokens or keys, which are never sent to upstreams";
     office.maintainer().patch(&v4("upstreams/1"), account.clone()).await.refused("password", reason);
     office.reader().post(&v4("upstreams/1/test"), account).await.refused("password", reason);
     let account = json!({ "username": "robot", "password": "the-key-of-the-bucket" });

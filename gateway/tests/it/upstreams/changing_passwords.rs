@@ -33,7 +33,7 @@ async fn no_file_outside_of_the_folder_for_passwords_is_sent() {
     std::os::unix::fs::symlink(&outside, folder.join("link")).unwrap();
     for file in [outside, folder.join("../passwords-and-keys"), folder.join("link")] {
         let fields = json!({ "auth": "file", "auth_as": "robot", "auth_file": file });
-        assert_says(&office.admin().post(&v4("upstreams/1/test"), fields).await, "not below the folder");
+        assert_says(&office.admin().post(&v4("upstreams/1/test"), fields).await, "outside the gateway's auth_file_dir");
     }
 }
 
@@ -46,7 +46,7 @@ async fn a_new_password_in_the_file_is_used_at_once_also_after_a_refusal() {
     office.admin().patch(FIRST, json!({ "auth": "file", "auth_as": "robot", "auth_file": file })).await;
 
     std::fs::write(&file, "rst_admin").unwrap();
-    assert_says(&office.admin().post(&v4("upstreams/1/test"), json!({})).await, "a secret of Roadstead itself");
+    assert_says(&office.admin().post(&v4("upstreams/1/test"), json!({})).await, "one of Roadstead's own secrets");
     for (password, status) in [("old\n", 502), ("new\n", 200)] {
         std::fs::write(&file, password).unwrap();
         assert_eq!(office.world.get(&manifest("team/app", "1")).await.status, status);
@@ -81,6 +81,9 @@ async fn a_maintainer_can_neither_use_the_machine_nor_redirect_what_an_admin_has
         json!({ "group_id": 1, "name": "b", "url": ECR, "auth": "aws", "username": "AKIA", "password": "secret" });
     let path = format!("/api/v1/upstreams/{}", maintainer.post("/api/v1/upstreams", with_keys).await.id());
     assert_says(&maintainer.patch(&path, json!({ "username": "", "password": "" })).await, "only an admin");
-    assert_says(&maintainer.patch(&path, json!({ "auth_as": "arn:aws:iam::1:role/other" })).await, "are needed again");
-    assert_says(&admin.patch(FIRST, json!({ "auth": "aws" })).await, "to get credentials of AWS");
+    assert_says(
+        &maintainer.patch(&path, json!({ "auth_as": "arn:aws:iam::1:role/other" })).await,
+        "must be sent again",
+    );
+    assert_says(&admin.patch(FIRST, json!({ "auth": "aws" })).await, "to use AWS credentials");
 }

@@ -307,7 +307,7 @@ async fn connection_errors_state_cause_and_remedy() {
     let unknown_identity = || ConnectionSettings { identity: identity(&Authority::new("x").client("x")), ..plain() };
     let only_http2 = ConnectionSettings { http: HttpVersion::Http2, ..plain() };
     for (tls, trusted, settings, part) in [
-        (open(&http2), None, plain(), "no trusted authority has signed it (add its certificate authority"),
+        (open(&http2), None, plain(), "it is not signed by a trusted CA (add its certificate authority"),
         (open(&http1), trusting(&authority), only_http2, "see http in an [[upstream_connection]]"),
         (closed(&http1), trusting(&authority), plain(), "see client_certificate in an [[upstream_connection]]"),
         (closed(&http2), trusting(&authority), plain(), "see client_certificate in an [[upstream_connection]]"),

@@ -107,11 +107,10 @@ struct TokenAnswer {
 
 /// The `Authorization` header and its lifetime, from the response of a token endpoint.
 fn parse_response(body: &[u8]) -> Result<(HeaderValue, Duration)> {
-    let answer: TokenAnswer = serde_json::from_slice(body).map_err(|_| {
-        UpstreamFault::bad_answer("the response of the token endpoint is not valid JSON of the token specification")
-    })?;
+    let answer: TokenAnswer = serde_json::from_slice(body)
+        .map_err(|_| UpstreamFault::bad_answer("the token endpoint did not return a valid JSON token response"))?;
     let token = [answer.access_token, answer.token].into_iter().flatten().find(|token| !token.is_empty());
-    let token = token.ok_or_else(|| UpstreamFault::bad_answer("the response of the token endpoint has no token"))?;
+    let token = token.ok_or_else(|| UpstreamFault::bad_answer("the token endpoint's response contains no token"))?;
 
     let lifetime = answer.expires_in.as_u64().map_or(TOKEN_DEFAULT_LIFETIME, Duration::from_secs);
     Ok((secret_header(&format!("Bearer {token}"))?, lifetime))

@@ -64,7 +64,7 @@ pub(super) async fn login(api: &CloudApi, host: &str, keys: Option<Login>, role:
         None => machine_credential(api, region, &endpoints.sts).await.map_err(|error| {
             // Only the innermost error is shown. The outer ones contain the URL of the request, which includes the web
             // identity token.
-            format!("the machine has no identity at AWS: {}", error_chain(&error).last().unwrap_or(&error))
+            format!("this machine has no AWS identity: {}", error_chain(&error).last().unwrap_or(&error))
         })?,
     };
 
@@ -89,7 +89,7 @@ async fn assume_role(
     let response = api.send(signed(request, credential, "sts", region)?).await?;
 
     let xml = String::from_utf8_lossy(&response);
-    assumed(&xml).ok_or_else(|| "the response of STS has no credentials".to_owned())
+    assumed(&xml).ok_or_else(|| "the STS response contains no credentials".to_owned())
 }
 
 /// Calls `GetAuthorizationToken`, whose token encodes the user name and password for the registry.
@@ -103,7 +103,7 @@ async fn request_ecr_login(api: &CloudApi, ecr: String, region: &str, credential
     let issued = &response["authorizationData"][0];
     let pair = STANDARD.decode(string_field(issued, "authorizationToken")?).unwrap_or_default();
     let (username, password) =
-        str::from_utf8(&pair).unwrap_or_default().split_once(':').ok_or("the token of ECR is invalid")?;
+        str::from_utf8(&pair).unwrap_or_default().split_once(':').ok_or("the ECR token is invalid")?;
     let login = Login { username: username.to_owned(), password: Secret::new(password) };
     Ok((login, api.lifetime(issued["expiresAt"].as_f64(), USUAL_LIFETIME)))
 }
@@ -138,7 +138,7 @@ fn signed(
     // The signer of `object_store` panics on a URL without a scheme and on keys that are invalid in a header, so both
     // are checked first.
     if request.uri().scheme().is_none() {
-        return Err(format!("the endpoint of {service} in the environment is no URL"));
+        return Err(format!("the {service} endpoint in the environment is not a valid URL"));
     }
     let mut header_bytes = credential.token.iter().chain([&credential.key_id]).flat_map(|text| text.bytes());
     if !header_bytes.all(|byte| byte.is_ascii_graphic()) {

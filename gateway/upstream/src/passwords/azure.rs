@@ -22,7 +22,7 @@ pub(super) async fn login(api: &CloudApi, host: &str, client_id: Option<&str>) -
     let client_id = client_id.map(str::to_owned).or_else(|| variable("AZURE_CLIENT_ID"));
     let identity = request_machine_token(api, client_id)
         .await
-        .map_err(|error| format!("the machine has no identity at Azure: {error}"))?;
+        .map_err(|error| format!("this machine has no Azure identity: {error}"))?;
 
     let fields =
         [("grant_type", "access_token"), ("service", host), ("access_token", string_field(&identity, "access_token")?)];

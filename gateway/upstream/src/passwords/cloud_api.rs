@@ -79,7 +79,7 @@ impl CloudApi {
         let host = request.uri().host().unwrap_or_default().to_owned();
         let advice = hop_limit_advice(request.uri().path()).map(|advice| format!(" ({advice})")).unwrap_or_default();
         let (status, body) =
-            self.exchange(request).await.map_err(|error| format!("{host} gives no answer: {error}{advice}"))?;
+            self.exchange(request).await.map_err(|error| format!("{host} did not respond: {error}{advice}"))?;
         if status.is_success() {
             return Ok(body);
         }
@@ -90,7 +90,7 @@ impl CloudApi {
 
     pub(super) async fn json(&self, request: store_client::HttpRequest) -> Result<Value, String> {
         let body = self.send(request).await?;
-        serde_json::from_slice(&body).map_err(|_| "the response is no JSON".to_owned())
+        serde_json::from_slice(&body).map_err(|_| "the response is not valid JSON".to_owned())
     }
 
     /// The lifetime of a new password that expires at `expires_at`, in Unix seconds, capped at `max_lifetime`. If the
@@ -105,7 +105,7 @@ impl CloudApi {
     async fn exchange(&self, request: store_client::HttpRequest) -> Result<(StatusCode, Bytes), String> {
         let (head, body) = request.into_parts();
         let request = HttpRequest {
-            url: head.uri.to_string().parse().map_err(|_| "its address is no URL")?,
+            url: head.uri.to_string().parse().map_err(|_| "its address is not a valid URL")?,
             body: if head.method == http::Method::GET { None } else { body.as_bytes().cloned() },
             method: head.method,
             headers: head.headers,

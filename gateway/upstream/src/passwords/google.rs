@@ -19,12 +19,12 @@ pub(super) async fn login(api: &CloudApi, key: Option<Login>, service_account: O
         Some(key) => {
             // The error of `object_store` is discarded, because it may quote the key.
             let token =
-                sign_token(api, &key.password).await.map_err(|_| "the password is no key of a service account")?;
+                sign_token(api, &key.password).await.map_err(|_| "the password is not a service account key")?;
             (token, USUAL_LIFETIME)
         }
-        None => request_machine_token(api)
-            .await
-            .map_err(|error| format!("the machine has no identity at Google: {error}"))?,
+        None => {
+            request_machine_token(api).await.map_err(|error| format!("this machine has no Google identity: {error}"))?
+        }
     };
 
     if let Some(account) = service_account {

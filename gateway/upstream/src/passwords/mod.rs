@@ -182,7 +182,7 @@ impl Passwords {
         let renewed = tokio::time::timeout(RENEWAL_TIMEOUT, self.obtain(view)).await;
 
         let mut state = account.state.lock();
-        match renewed.unwrap_or_else(|_| Err(format!("no answer within {RENEWAL_TIMEOUT:?}"))) {
+        match renewed.unwrap_or_else(|_| Err(format!("no response within {RENEWAL_TIMEOUT:?}"))) {
             Ok((login, lifetime)) => {
                 // The password is used until shortly before its expiry, so that it does not expire during a request.
                 let margin = (lifetime / 10).min(Duration::from_mins(1));
@@ -233,38 +233,40 @@ impl Passwords {
             (Some(_), Some(keys)) if role.is_none() => Ok((keys, Duration::MAX)),
             (Some(AuthMethod::Google), keys) => google::login(&self.cloud, keys, role).await,
             (Some(AuthMethod::Azure), None) => azure::login(&self.cloud, host, role).await,
-            _ => Err("its address is no registry of that cloud".to_owned()),
+            _ => Err("the upstream's URL is not a registry of that cloud provider".to_owned()),
         }
     }
 
     async fn read_password_file(&self, path: &str) -> std::io::Result<Secret> {
         let refused = |reason| Err(std::io::Error::other(reason));
         let Some(folder) = &self.folder else {
-            return refused("the gateway reads no password files until its setting auth_file_dir names their folder");
+            return refused(
+                "password files are disabled; set auth_file_dir on the gateway to the directory that contains them",
+            );
         };
 
         // Symbolic links are resolved first, so that a link cannot lead out of the allowed folder.
         let path = &tokio::fs::canonicalize(path).await?;
         let folder = tokio::fs::canonicalize(folder).await?;
         if !path.starts_with(folder) {
-            return refused("it is not below the folder that the gateway's setting auth_file_dir names");
+            return refused("it is outside the gateway's auth_file_dir");
         }
 
         // Opening a pipe would block a thread for ever.
         let file = tokio::fs::metadata(path).await?;
         if !file.is_file() || file.len() > limits::CREDENTIAL_MAX as u64 {
-            return refused("it is no regular file of at most 16 KiB");
+            return refused("it must be a regular file of at most 16 KiB");
         }
 
         let text = tokio::fs::read_to_string(path).await?;
         // The length check also rejects files in `/proc`, because they report a size of zero.
         if text.len() as u64 != file.len() {
-            return refused("it has changed while it was read");
+            return refused("it changed while it was being read");
         }
 
         match text.trim_end_matches(['\r', '\n']) {
             "" => refused("it is empty"),
-            text if (self.is_own_secret)(text) => refused("it holds a secret of Roadstead itself"),
+            text if (self.is_own_secret)(text) => refused("it contains one of Roadstead's own secrets"),
             text => Ok(Secret::new(text)),
         }
     }

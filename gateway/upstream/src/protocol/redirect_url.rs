@@ -77,7 +77,7 @@ pub(crate) fn redirect_target(from: &Url, headers: &HeaderMap) -> Result<Url> {
     }
 
     match (from.scheme(), target.scheme()) {
-        ("https", "http") => Err(not_followed("it leads from https to http")),
+        ("https", "http") => Err(not_followed("it would downgrade from https to http")),
         (_, "http" | "https") => Ok(verbatim(target, location)),
         _ => Err(not_followed("its target is not an http or https URL")),
     }

@@ -173,7 +173,7 @@ impl StatusResponse {
         };
         let code = self.body.codes.first().filter(is_code).map_or("DENIED", String::as_str).to_owned();
         let message = match self.body.message.trim() {
-            "" => format!("the upstream answered {}", self.status),
+            "" => format!("the upstream responded with {}", self.status),
             text => text.chars().map(|c| if c.is_control() { ' ' } else { c }).take(MESSAGE_MAX).collect(),
         };
         UpstreamFault::Denied(Box::new(UpstreamDenial { status, code, message }))
@@ -207,7 +207,7 @@ pub(crate) fn check_content(headers: &HeaderMap) -> Result<()> {
 }
 
 pub(crate) fn web_page() -> UpstreamFault {
-    UpstreamFault::bad_answer("a web page instead of the response of a registry")
+    UpstreamFault::bad_answer("received a web page instead of a registry response")
 }
 
 /// Whether the status may mean that access is denied. This includes 404, because some registries hide private content

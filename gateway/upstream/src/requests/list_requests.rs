@@ -59,7 +59,7 @@ struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
 fn read_tags(body: &[u8], earlier_tags: usize) -> Result<Vec<Tag>> {
     let page = match serde_json::from_slice::<TagPage<'_>>(body) {
         Ok(page) if page.name.is_some() || page.tags.is_some() => page,
-        _ => return Err(UpstreamFault::bad_answer("the list of tags is not valid JSON of the distribution API")),
+        _ => return Err(UpstreamFault::bad_answer("the response is not a valid JSON tag list")),
     };
 
     let names = page.tags.unwrap_or_default().0;

@@ -20,7 +20,7 @@ const SEE_IDENTITY: &str = "it requires a client certificate, or refuses the one
                             [[upstream_connection]]";
 const SEE_IDENTITY_PERHAPS: &str = "it closed the connection without an error, which may mean that it requires another client \
                                     certificate: see client_certificate in an [[upstream_connection]]";
-const SEE_HTTP: &str = "it does not support the offered version of HTTP: see http in an [[upstream_connection]]";
+const SEE_HTTP: &str = "it does not support the offered HTTP version: see http in an [[upstream_connection]]";
 
 /// TLS alerts by which servers refuse a client certificate, or its absence.
 const REFUSALS: [&str; 7] = [
@@ -98,7 +98,7 @@ pub(super) fn connection_error(
         text = format!("{text} ({remedy})");
     }
     if let Some(proxy) = proxy.and_then(|proxy| proxy.target.uri().authority()) {
-        text = format!("through the proxy {proxy} that the environment names: {text}");
+        text = format!("through the proxy {proxy} from the environment: {text}");
     }
 
     // The text is that of rustls. As in `remedy`, its typed error may have been lost.

@@ -36,7 +36,7 @@ use url::{Host, Url};
 const CLOSED: [(&str, &str); 27] = [
     ("127.0.0.0/8", "loopback"),
     ("::1/128", "loopback"),
-    ("169.254.0.0/16", "link-local, where clouds keep their metadata service"),
+    ("169.254.0.0/16", "link-local, used by cloud metadata services"),
     ("fe80::/10", "link-local"),
     ("168.63.129.16/32", "the address of Azure's platform service"),
     ("10.0.0.0/8", "private"),
@@ -59,7 +59,7 @@ const CLOSED: [(&str, &str); 27] = [
     ("240.0.0.0/4", "reserved"),
     ("100::/64", "discarded"),
     // Addresses in the next networks embed other addresses, at positions that only the operator of the network knows.
-    ("64:ff9b:1::/48", "translated to inner addresses"),
+    ("64:ff9b:1::/48", "translated to internal addresses"),
     ("2001::/32", "a tunnel"),
     ("5f00::/16", "for segment routing"),
 ];

@@ -90,8 +90,8 @@ fn an_error_names_the_flag_that_opens_the_network() {
     let message = NetworkPolicy::default().check("169.254.169.254".parse().unwrap()).unwrap_err().to_string();
     assert_eq!(
         message,
-        "169.254.169.254 is closed to upstreams (link-local, where clouds keep their metadata service); the gateway's \
-         operator can open it: --allow-upstream-network 169.254.169.254/32"
+        "169.254.169.254 is not an allowed upstream address (link-local, used by cloud metadata services); the \
+         gateway's operator can allow it with --allow-upstream-network 169.254.169.254/32"
     );
     let message = NetworkPolicy::default().check("::ffff:10.0.0.1".parse().unwrap()).unwrap_err().to_string();
     assert!(message.contains("--allow-upstream-network 10.0.0.1/32"), "{message}");

@@ -65,7 +65,7 @@ pub const LIST_REGISTRY_UPSTREAMS: Endpoint<u64, (), Vec<UpstreamOfRegistry>> = 
 pub const CREATE_UPSTREAM: Endpoint<u64, UpstreamFields, UpstreamOfRegistry> = Endpoint::post(
     "createUpstreamV4",
     "/api/v4/virtual_registries/container/registries/{id}/upstreams",
-    "Create an upstream, as the last one of a virtual registry",
+    "Create an upstream at the end of a virtual registry's lookup order",
 )
 .requires(&["url", "name"]);
 pub const SHOW_UPSTREAM: Endpoint<u64, (), UpstreamWithRegistries> =
@@ -95,7 +95,7 @@ pub const TEST_UPSTREAM: Endpoint<u64, ConnectionTestFields, ConnectionTest> = E
 pub const CREATE_LINK: Endpoint<(), LinkFields, Link> = Endpoint::post(
     "createLinkV4",
     "/api/v4/virtual_registries/container/registry_upstreams",
-    "Add an upstream to a virtual registry of its group, as the last one",
+    "Add an upstream to the end of a virtual registry in its group",
 )
 .may_be_missing();
 pub const MOVE_LINK: Endpoint<u64, LinkPosition, Link> = Endpoint::patch(
@@ -120,7 +120,7 @@ pub const LIST_CACHE_ENTRIES: Endpoint<u64, CacheEntryQuery, Vec<CacheEntry>> = 
 pub const DELETE_CACHE_ENTRY: Endpoint<String, (), ()> = Endpoint::delete(
     "deleteCacheEntryV4",
     "/api/v4/virtual_registries/container/cache_entries/{*id}",
-    "Delete a cache entry, with the content that no other image has",
+    "Delete a cache entry and any content that no other image uses",
 );
 
 // Cleanup policies.

@@ -83,24 +83,24 @@ pub fn check_auth(before: Option<&UpstreamSettings>, after: &UpstreamSettings, b
     let (field, reason) = match method {
         _ if after.uses_machine() && !is_kept && by != Role::Admin => (
             "auth",
-            "uses a file or the identity of the gateway's machine, so only an admin can set it, or change where it is sent",
+            "uses a file or the gateway's machine identity, so only an admin can set it or change where it is sent",
         ),
         File if !file.starts_with('/') => ("auth_file", "must be an absolute path"),
         File if account.is_empty() || account.contains(':') => ("auth_as", "must be the user name, without a colon"),
-        File if credentials.is_some() => ("username", "must be empty with a file; `auth_as` is the user name then"),
+        File if credentials.is_some() => {
+            ("username", "must be empty when a file is used; set the user name in `auth_as`")
+        }
         File => return Ok(()),
         _ if !file.is_empty() => ("auth_file", "is only used if `auth` is `file`"),
         Password if !account.is_empty() => ("auth_as", "is only used if `auth` is `file` or a cloud"),
         Password => return Ok(()),
         Aws if is_elsewhere => {
-            ("url", "must be like https://123456789012.dkr.ecr.eu-west-1.amazonaws.com to get credentials of AWS")
+            ("url", "must be like https://123456789012.dkr.ecr.eu-west-1.amazonaws.com to use AWS credentials")
         }
-        Google if is_elsewhere => {
-            ("url", "must be like https://europe-west3-docker.pkg.dev to get credentials of Google")
-        }
-        Azure if is_elsewhere => ("url", "must be like https://example.azurecr.io to get credentials of Azure"),
+        Google if is_elsewhere => ("url", "must be like https://europe-west3-docker.pkg.dev to use Google credentials"),
+        Azure if is_elsewhere => ("url", "must be like https://example.azurecr.io to use Azure credentials"),
         _ if token_host.is_some() => {
-            ("token_host", "must be empty, because credentials of a cloud go only to its registry")
+            ("token_host", "must be empty, because cloud credentials are sent only to the provider's registry")
         }
         _ if account.is_empty() => return Ok(()),
         Aws if !account.starts_with("arn:") => ("auth_as", "must be like arn:aws:iam::123456789012:role/pull"),

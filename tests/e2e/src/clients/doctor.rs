@@ -66,6 +66,6 @@ async fn doctor_knows_whether_an_engine_pulls_through_roadstead() {
     sandbox.write(HOSTS_TOML, &(sandbox.read(HOSTS_TOML) + &second_host));
     sandbox.run("roadstead upstream filter create docker.io 'deny library/multi'");
     says(&sandbox, &pull_with("containerd"), 1, "NO  pull ", &bypassed);
-    says(&sandbox, &pull_with("podman"), 1, "NO  pull ", " fails: ");
+    says(&sandbox, &pull_with("podman"), 1, "NO  pull ", " failed: ");
     roadstead.stop();
 }

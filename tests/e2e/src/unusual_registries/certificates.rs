@@ -9,9 +9,9 @@ const PSS: &str = "-sigopt rsa_padding_mode:pss -sigopt rsa_pss_saltlen:digest";
 const NO_AUTHORITY: &str = "basicConstraints=CA:FALSE";
 const FOR_CLIENTS: &str = "extendedKeyUsage=clientAuth";
 const CRITICAL: &str = "1.2.3.4=critical,DER:0500";
-const UNKNOWN: &str = "no trusted authority";
+const UNKNOWN: &str = "not signed by a trusted CA";
 const WRONG_NAME: &str = "not valid for name";
-const WRONG_SIGNATURE: &str = "a signature is wrong, or by an RSA key outside";
+const WRONG_SIGNATURE: &str = "a signature is wrong, or was made with an RSA key outside";
 const UNSUPPORTED: &str = "algorithm that is not supported";
 
 /// A server with this certificate, issued by this authority.
@@ -32,7 +32,7 @@ fn a_server_may_be_its_own_authority() {
     let own = |title, certificate: Certificate| case(title, &[&certificate], &[&certificate]);
     let usual = || server().with(AUTHORITY);
     compare_with_skopeo([
-        own("marked as an authority", usual().key_of("2048")),
+        own("marked as a CA", usual().key_of("2048")),
         own("marked as no authority", server().with(NO_AUTHORITY)),
         own("with SHA-1", usual().options("-sha1")),
         own("for another name", named("server").with(AUTHORITY).with("subjectAltName=IP:127.0.0.2"))
@@ -95,7 +95,7 @@ fn common_algorithms_are_accepted_and_weak_ones_refused() {
             .flat_map(|kind| [with_key(kind, ""), with_key(kind, TLS_1_2)]),
     );
     cases.extend(
-        old.iter().map(|statements| with_key("2048", statements).refused("has to offer TLS 1.3").unlike_skopeo()),
+        old.iter().map(|statements| with_key("2048", statements).refused("must offer TLS 1.3").unlike_skopeo()),
     );
     compare_with_skopeo(cases);
 }
@@ -119,9 +119,9 @@ fn the_limits_of_an_authority_apply() {
             .refused("BadDer")
             .unlike_skopeo(),
         below("expired", root().expired()).refused("has expired"),
-        below("marked as none", named("root").with(NO_AUTHORITY)).refused("may not sign"),
-        below("without basic constraints", named("root").with("keyUsage=keyCertSign")).refused("may not sign"),
-        below("without keyCertSign", root().with("keyUsage=digitalSignature")).refused("may not sign"),
+        below("marked as none", named("root").with(NO_AUTHORITY)).refused("not allowed to sign"),
+        below("without basic constraints", named("root").with("keyUsage=keyCertSign")).refused("not allowed to sign"),
+        below("without keyCertSign", root().with("keyUsage=digitalSignature")).refused("not allowed to sign"),
         below("for clients", root().with(FOR_CLIENTS)).refused("not for servers"),
         below("with an unknown critical extension", root().with(CRITICAL)).refused("critical extension"),
         constrained("permitted;DNS:localhost,permitted;IP:127.0.0.0/255.0.0.0"),
@@ -144,7 +144,7 @@ fn every_certificate_of_a_chain_is_checked() {
     let through = |title, middle: Certificate| trusting(title, middle.by(&root()), root());
     let with_length = |length| named("root").with(&format!("{AUTHORITY},pathlen:{length}"));
     compare_with_skopeo([
-        last("marked as an authority", server().with(AUTHORITY)).refused("marked as an authority").unlike_skopeo(),
+        last("marked as a CA", server().with(AUTHORITY)).refused("marked as a CA").unlike_skopeo(),
         last("for any purpose", server().with("extendedKeyUsage=anyExtendedKeyUsage"))
             .refused("not for servers")
             .unlike_skopeo(),
@@ -163,8 +163,8 @@ fn every_certificate_of_a_chain_is_checked() {
         through("as usual", middle()),
         through("P-521", middle().key_of("P-521")),
         through("expired", middle().expired()).refused("has expired"),
-        through("marked as no authority", named("middle").with(NO_AUTHORITY)).refused("may not sign"),
-        through("without basic constraints", named("middle").with(NAMES)).refused("may not sign"),
+        through("marked as no authority", named("middle").with(NO_AUTHORITY)).refused("not allowed to sign"),
+        through("without basic constraints", named("middle").with(NAMES)).refused("not allowed to sign"),
         through("of version 1", named("middle")).refused("version 1"),
         through("for clients", middle().with(FOR_CLIENTS)).refused("not for servers"),
         trusting("configured", middle(), middle()),

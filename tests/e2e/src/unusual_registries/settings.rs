@@ -102,7 +102,7 @@ async fn a_bucket_is_refused_until_it_has_its_authority() {
     let server = Registry::start(&sandbox, &[unusual()], Oddities::default());
     let bucket = format!("[storage.s3]\nbucket = 'images'\nendpoint = 'https://{}'\n", server.host);
     let keys = "AWS_ACCESS_KEY_ID=id AWS_SECRET_ACCESS_KEY=secret";
-    start(&sandbox, keys, &bucket, "127.0.0.1:1").logged("set ca in");
+    start(&sandbox, keys, &bucket, "127.0.0.1:1").logged("set `ca` in");
     let _roadstead = start(&sandbox, keys, &format!("{bucket}ca = '{}'", unusual().file()), "127.0.0.1:1");
     eventually("the bucket is asked", async || server.was_asked_for("/images/")).await;
 }
@@ -115,7 +115,7 @@ fn a_login_keeps_its_authority() {
     sandbox.run("ln -s roadstead bin/docker-credential-roadstead");
     sandbox.set("ROADSTEAD_URL", format!("https://{GATEWAY}"));
     let login = |ca: &Certificate| format!("roadstead login --ca {} <{ADMIN_TOKEN_FILE}", ca.file());
-    assert!(sandbox.fails(&login(&unusual())).contains("no trusted authority"));
+    assert!(sandbox.fails(&login(&unusual())).contains("not signed by a trusted CA"));
     sandbox.run(&login(&own));
     sandbox.run("roadstead upstream list");
 }

@@ -32,16 +32,18 @@ use crate::runtimes::{Address, InstalledClient, Machine, Runtime};
 pub(crate) const LONG_ABOUT: &str = "\
 Check a server, and whether this machine pulls through it.
 
-Checks that the server responds, that the token is valid and that the registry has upstreams, and lists what needs
-attention, as `roadstead status` does. The exit code is 1 if any line begins with NO. Errors in the list, such as a
-failing upstream, an overdue backup or an expiry within 14 days, count as failures. Warnings, such as a recall, do not.
+This command changes no settings. It checks that the server responds, that the token is valid and that the registry
+has upstreams, and then lists what needs attention, as `roadstead status` does.
 
-Then checks each installed client (docker, podman, containerd): whether it reads its configuration, which hosts it sends
-to Roadstead, whether its token is valid, and whether it falls back to the origin after a refusal.
+For each installed client (docker, podman, containerd), it checks that the client reads its configuration and has a
+valid token. It also reports which hosts go through Roadstead, and whether a refused pull falls back to the origin.
 
-Changes no settings. With --pull, pulls an image and verifies that the server has served it: by its usual name if the
-client sends that host to Roadstead, and otherwise with the prefix. With --refused, tries to pull an image that a rule
-refuses, and verifies that the client does not get it elsewhere.";
+Use --pull to pull an image and verify that Roadstead served it. The image is pulled by its usual name if the client
+sends that host to Roadstead, and with the registry's prefix otherwise. Use --refused with an image that a rule
+refuses, to verify that the client cannot get it from somewhere else.
+
+The exit code is 1 if any line begins with NO. Errors, such as a failing upstream, an overdue backup or an expiry
+within 14 days, count as failures. Warnings, such as a recall, do not.";
 
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("test").multiple(true))]

@@ -114,7 +114,7 @@ impl<'a> TestPull<'a> {
         };
 
         if let Err(message) = self.run() {
-            return Check::new("pull", Failed, format!("`{command}` fails: {message}"));
+            return Check::new("pull", Failed, format!("`{command}` failed: {message}"));
         }
         let Some(before) = before else {
             let says = format!("`{command}` works, but the server cannot confirm that it served the image");

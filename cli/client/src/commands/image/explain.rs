@@ -185,7 +185,8 @@ fn verdict(upstream: &ExplainedUpstream) -> String {
 
 fn who_may_pull_text(explained: &Explanation) -> String {
     let mut text =
-        if explained.needs_token { "\nPulls need a token.\n" } else { "\nPulls need no token.\n" }.to_owned();
+        if explained.needs_token { "\nPulls require a token.\n" } else { "\nPulls do not require a token.\n" }
+            .to_owned();
     if let Some(who) = explained.who_may_pull.as_ref().filter(|who| !who.is_empty()) {
         let _ = write!(text, "\n{}", rows(&PULLERS, who));
     }
@@ -239,7 +240,7 @@ mod tests {
                 "manifest    application/vnd.oci.image.index.v1+json, 1.54 kB\n",
                 "bytes       stored here: the manifest, all 3 blobs of linux/amd64, 1 of 3 blobs of linux/arm64\n",
                 "denied by `deny library/**` (from the hub; use inner/alpine instead)",
-                "Pulls need a token.",
+                "Pulls require a token.",
                 "ci            token  reader",
             ],
         );
@@ -257,7 +258,7 @@ mod tests {
         explained["asked_first"] = 2.into();
         explained["upstreams"][1]["cached"] = false.into();
         let text = text(&explained);
-        contains(&text, &["library/alpine:3.20 is ", "not stored here", "Pulls need no token."]);
+        contains(&text, &["library/alpine:3.20 is ", "not stored here", "Pulls do not require a token."]);
         assert!(!text.contains("WHO MAY PULL"), "{text}");
     }
 

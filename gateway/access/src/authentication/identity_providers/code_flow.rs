@@ -47,7 +47,8 @@ const SUB_MAX: usize = 255;
 const PROTOCOL_CLAIMS: [&str; 12] =
     ["iss", "aud", "azp", "exp", "iat", "nbf", "jti", "sid", "nonce", "auth_time", "at_hash", "c_hash"];
 
-const NO_ENDPOINTS: &str = "it has no authorization_endpoint and token_endpoint with HTTPS or the scheme of the issuer";
+const NO_ENDPOINTS: &str =
+    "its authorization_endpoint and token_endpoint must be set, and must use HTTPS or the issuer's scheme";
 
 /// The random values and the redirect URI of one OIDC sign-in. Only the browser that began the sign-in may receive
 /// them.

@@ -8,7 +8,7 @@ use url::Url;
 use super::request::{self, ProviderError, ProviderErrorKind};
 
 const NOT_A_CONFIGURATION: &str = "it is not an OpenID provider configuration";
-const OTHER_ISSUER: &str = "its issuer is not exactly the configured one";
+const OTHER_ISSUER: &str = "its issuer does not exactly match the configured issuer";
 
 /// The fields of the discovery document (section 3) that Roadstead uses. The endpoints are optional, because providers
 /// for CI jobs publish only their keys.

@@ -185,7 +185,7 @@ impl UpstreamDownload<'_> {
         }
 
         if size.is_some_and(|size| writer.received_bytes() != size) {
-            return Ok(Some(UpstreamFault::Connection("the body ended before its length".into())));
+            return Ok(Some(UpstreamFault::Connection("the body ended before its declared length".into())));
         }
 
         Ok(None)

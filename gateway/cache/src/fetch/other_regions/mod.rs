@@ -203,7 +203,7 @@ impl Regions {
     fn record_failure(&self, other: &OtherRegion, location: &BlobLocation, why: &CopyError) {
         let is_missing = matches!(why, CopyError::Store { source, .. } if source.is_miss());
         if is_missing {
-            info!(object = %location.key, %why, "another region has no copy after all");
+            info!(object = %location.key, %why, "the copy in another region no longer exists");
             self.metrics.region_copies.add_with(label(&other.region), "lost", 1);
             self.unreadable.insert(location.key, ());
         } else {

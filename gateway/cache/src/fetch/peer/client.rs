@@ -26,7 +26,7 @@ pub(crate) const FOLLOW_METHOD: &str = "roadstead.peer.v1.Peer/Follow";
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FollowError {
     /// The gateway is down or unreachable.
-    #[error("no connection to the gateway at {address}: {reason}")]
+    #[error("cannot connect to the gateway at {address}: {reason}")]
     Unreachable {
         /// The peer address that the other gateway has registered.
         address: String,
@@ -41,7 +41,7 @@ pub(crate) enum FollowError {
     },
     /// The other gateway has no download of this blob to share. It has either given up the download or never started
     /// it.
-    #[error("the gateway does not lead the download any more")]
+    #[error("the gateway no longer leads the download")]
     HandedOver,
 }
 

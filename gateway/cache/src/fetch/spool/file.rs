@@ -67,7 +67,8 @@ impl UnnamedFile {
         let length = bytes.len() as u64;
         let of_group = self.of_group.load(Ordering::Relaxed);
         FreeSpaceFloor(self.floor.0.saturating_add(of_group)).admit(&self.file, length).map_err(|error| {
-            let message = format!("{error} (including {of_group} bytes, as much as the group's downloads take)");
+            let message =
+                format!("{error} (including {of_group} bytes reserved to match the size of the group's downloads)");
             io::Error::new(error.kind(), message)
         })?;
 
