@@ -125,7 +125,9 @@ pub(crate) async fn start(plan: Plan, stop: &CancellationToken) -> Result<Option
     };
 
     let gateway = Gateway::start(config, components).await.context(GATEWAY_FAILED)?;
-    let gateway = gateway.with_peers(peers).with_web_interface(WebInterface::new);
+    let ui_banner = settings.options.ui_banner.as_deref();
+    let gateway =
+        gateway.with_peers(peers).with_web_interface(|backend| WebInterface::new(backend).with_banner(ui_banner));
     banner.warnings.extend(gateway.check_owner().await);
     Ok(Some(Started { gateway, pulls, admin, banner, directory }))
 }

@@ -135,7 +135,8 @@ pub(crate) async fn start(plan: Plan, listeners: &Listeners, stop: &Cancellation
     };
 
     let gateway = Gateway::start(config, components).await.context(GATEWAY_FAILED)?;
-    let gateway = gateway.with_web_interface(|backend| WebInterface::with_link(backend, link));
+    let ui_banner = settings.options.ui_banner.as_deref();
+    let gateway = gateway.with_web_interface(|backend| WebInterface::with_link(backend, link).with_banner(ui_banner));
     banner.warnings.extend(restore_warning.into_iter().chain(gateway.check_owner().await));
     Ok(Started { node, gateway, banner, directory })
 }

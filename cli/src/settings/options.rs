@@ -75,6 +75,11 @@ pub(crate) struct PullOptions {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub(crate) anonymous_pull: Option<bool>,
 
+    /// Message to show at the top of every page of the web interface, including the sign-in page. It can contain
+    /// Markdown links and emphasis
+    #[arg(long, value_name = "TEXT", hide_short_help = true)]
+    pub(crate) ui_banner: Option<String>,
+
     /// File with additional CA certificates (PEM) to trust for upstreams
     #[arg(long, value_name = "FILE")]
     pub(crate) upstream_ca: Option<PathBuf>,
@@ -212,6 +217,7 @@ impl Default for PullOptions {
             public_url: None,
             trusted_proxies: Vec::new(),
             anonymous_pull: None,
+            ui_banner: None,
             upstream_ca: None,
             auth_file_dir: None,
             allow_upstream_networks: Vec::new(),

@@ -1,5 +1,6 @@
 //! The parts of a browser's request that need no session: its URL, the theme, the time zone, and cookies.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::header::COOKIE;
@@ -34,10 +35,12 @@ pub struct Browser {
     pub clock: LocalClock,
     /// The services for signing in and out. Pages use the management API instead.
     pub backend: Backend,
+    /// The operator's message for the top of the page, as HTML.
+    pub banner: Option<Arc<str>>,
 }
 
 impl Browser {
-    pub fn new(backend: &Backend, head: &Parts, form: Fields) -> Self {
+    pub fn new(backend: &Backend, head: &Parts, form: Fields, banner: Option<Arc<str>>) -> Self {
         let zone = find_cookie(&head.headers, &format!("roadstead-{ZONE}")).and_then(|minutes| minutes.parse().ok());
         Self {
             base_url: backend.public_url.of(head),
@@ -47,6 +50,7 @@ impl Browser {
             form,
             clock: LocalClock::new(backend.clock.now(), zone.unwrap_or(0)),
             backend: backend.clone(),
+            banner,
         }
     }
 

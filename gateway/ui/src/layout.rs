@@ -43,6 +43,7 @@ struct Layout<'a> {
     title: &'a str,
     section: &'a str,
     theme: &'a str,
+    banner: Option<&'a str>,
     notice: Option<&'a str>,
     content: &'a str,
 }
@@ -60,6 +61,7 @@ pub fn render(browser: &Browser, caller: Option<&Caller>, title: &str, content: 
         title,
         section: browser.uri.path().split('/').nth(2).unwrap_or_default(),
         theme: theme.as_deref().unwrap_or_default(),
+        banner: browser.banner.as_deref(),
         notice: notice.as_deref(),
         content: &content.dyn_render()?,
     };

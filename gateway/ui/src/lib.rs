@@ -7,6 +7,7 @@
 
 mod api;
 mod assets;
+mod banner;
 mod browser;
 #[macro_use]
 mod components;

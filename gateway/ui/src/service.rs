@@ -27,7 +27,7 @@ use crate::error::{PageError, Result};
 use crate::fields::Fields;
 use crate::sign_in::{self, SignInLink};
 use crate::visit::Visit;
-use crate::{assets, documentation, layout, pages, security_headers};
+use crate::{assets, banner, documentation, layout, pages, security_headers};
 
 const NO_METADATA: &str =
     "The session cannot be checked, because no metadata node answers. Run “roadstead cluster status”.";
@@ -43,6 +43,8 @@ const PUBLIC_FORM_MAX: usize = 16 * 1024;
 pub struct WebInterface {
     backend: Backend,
     router: Router,
+    /// The operator's message, as HTML.
+    banner: Option<Arc<str>>,
 }
 
 impl WebInterface {
@@ -58,7 +60,14 @@ impl WebInterface {
             .merge(sign_in)
             .merge(documentation::routes())
             .route("/ui/theme", axum::routing::post(set_theme));
-        Self { backend, router: router.fallback(|_: Visit| async { PageError::not_found() }) }
+        Self { backend, router: router.fallback(|_: Visit| async { PageError::not_found() }), banner: None }
+    }
+
+    /// Shows a message in Markdown at the top of every page, including those that need no sign-in.
+    #[must_use]
+    pub fn with_banner(self, markdown: Option<&str>) -> Self {
+        let html = markdown.map(banner::render).filter(|html| !html.is_empty());
+        Self { banner: html.map(Arc::from), ..self }
     }
 
     async fn respond(&self, request: IncomingRequest) -> Response {
@@ -72,7 +81,7 @@ impl WebInterface {
 
         let api = Api { transport: InProcess::new(Arc::clone(&self.backend.api), &request) };
         let IncomingRequest { mut head, body, .. } = request;
-        let mut browser = Browser::new(&self.backend, &head, Fields::default());
+        let mut browser = Browser::new(&self.backend, &head, Fields::default(), self.banner.clone());
         let signed_in = match self.admit(&api, &head, body, &mut browser).await {
             Ok(signed_in) => signed_in,
             Err(error) => return error_page(&browser, None, &error),

@@ -2,6 +2,7 @@
 
 mod adoption;
 mod attention;
+mod banner;
 mod cluster;
 mod diagnosis;
 mod documentation;
