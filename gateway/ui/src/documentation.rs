@@ -88,6 +88,12 @@ impl Page {
                     events.extend(content.into_iter().chain([Event::End(TagEnd::Heading(level))]));
                     titles.push(title);
                 }
+                // A link's title can name a page of this interface, which then replaces the link's target. Elsewhere,
+                // such as on GitHub, there is no interface, and the link leads to that page's documentation.
+                Event::Start(Tag::Link { link_type, title, id, .. }) if title.starts_with("/ui/") => {
+                    is_link = true;
+                    events.push(Event::Start(Tag::Link { link_type, dest_url: title, title: "".into(), id }));
+                }
                 Event::Start(Tag::Link { ref dest_url, .. }) => {
                     is_link = is_served(path, dest_url);
                     events.extend(is_link.then_some(event));

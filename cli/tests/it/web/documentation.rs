@@ -26,13 +26,17 @@ async fn without_a_token_every_link_leads_to_a_page_and_its_heading() {
             let page = stranger.open(address.path()).await;
             assert_eq!(page.status, 200, "{address}");
             let links = [" href=\"", " src=\""].into_iter().flat_map(|attribute| values(&page.html, attribute));
-            waiting.extend(links.filter(|link| !link.contains("://")).map(|link| address.join(link).unwrap()));
+            let targets = links.filter(|link| !link.contains("://")).map(|link| address.join(link).unwrap());
+            // The demo's test follows the links from its tour into the interface.
+            let is_tour = address.path() == "/ui/docs/start/demo.md";
+            waiting.extend(targets.filter(|target| !is_tour || target.path().starts_with("/ui/docs")));
             pages.insert(address.path().to_owned(), page.html);
         }
         let anchors = values(&pages[address.path()], " id=\"");
         assert!(address.fragment().is_none_or(|anchor| anchors.contains(&anchor)), "{address}");
     }
     assert!(pages["/ui/docs/fixing/my-pull-fails.md"].contains("<table>"));
+    assert!(pages["/ui/docs/start/demo.md"].contains("<a href=\"/ui/policy/held\">"));
     assert!(pages.contains_key("/ui/docs/images/why.png"));
     assert_eq!(stranger.open("/ui/docs/book.toml").await.status, 404);
 }

@@ -39,8 +39,10 @@ fn prose(page: &str) -> impl Iterator<Item = &str> {
     page.split("```").step_by(2).flat_map(str::lines)
 }
 
+/// The targets of the links in a page, without their titles.
 fn links(page: &str) -> impl Iterator<Item = &str> {
-    prose(page).flat_map(|line| line.split("](").skip(1)).filter_map(|rest| Some(rest.split_once(')')?.0))
+    let links = prose(page).flat_map(|line| line.split("](").skip(1)).filter_map(|rest| Some(rest.split_once(')')?.0));
+    links.filter_map(|link| link.split(" \"").next())
 }
 
 /// The anchor that GitHub and mdBook give to a heading.
