@@ -98,10 +98,10 @@ impl LocalRoadstead {
     }
 
     /// A command with an empty environment, so that the user's settings and proxies do not apply. It runs in its own
-    /// process group, so that Ctrl-C does not reach it and running pulls can complete. Spaces separate the arguments.
+    /// process group, so that Ctrl-C does not reach it and running pulls can complete.
     fn command(&self, arguments: &str) -> Command {
         let mut command = Command::new(&self.program);
-        command.args(arguments.split_whitespace()).env_clear().env("HOME", self.directory());
+        command.args(split_arguments(arguments)).env_clear().env("HOME", self.directory());
         command.current_dir(self.directory()).stdin(Stdio::null()).process_group(0);
         command
     }
@@ -146,6 +146,20 @@ impl Drop for LocalRoadstead {
             let _ = process.wait();
         }
     }
+}
+
+/// Splits a command line at spaces. Text in double quotes is one argument of its own.
+fn split_arguments(line: &str) -> Vec<&str> {
+    let mut arguments = Vec::new();
+    for (index, part) in line.split('"').enumerate() {
+        let is_quoted = index % 2 == 1;
+        if is_quoted {
+            arguments.push(part);
+        } else {
+            arguments.extend(part.split_whitespace());
+        }
+    }
+    arguments
 }
 
 fn random_hex() -> anyhow::Result<String> {

@@ -18,9 +18,10 @@ pub(crate) const BAD_USAGE: u8 = 64;
 #[derive(Debug, clap::Parser)]
 #[command(name = "roadstead-loadtest", version)]
 pub(crate) enum Command {
-    /// Start Roadstead, synthetic upstreams and a small CI fleet on this machine, to try the web interface.
+    /// Start Roadstead, synthetic upstreams and a small CI fleet on this machine, with a guided tour in the browser.
     ///
-    /// It runs the program in ROADSTEAD_BIN, or the `roadstead` beside this one. Ctrl-C ends it and deletes its data.
+    /// The demo runs the program in ROADSTEAD_BIN, or the `roadstead` next to this one. Press Ctrl-C to stop it and
+    /// delete its data.
     Demo,
     /// Run a load test. Exits with 0 if all thresholds are met, and with 2 otherwise.
     Run(Box<run::Args>),

@@ -20,45 +20,61 @@ fn is_empty(directory: &Path) -> bool {
     directory.read_dir().unwrap().next().is_none()
 }
 
-/// Opens the sign-in link, and then each page until it has something of the demo.
-async fn visit_pages(link: &str) {
+/// The pages that the tour links to, each with text that the tour promises.
+const TOUR: [(&str, &str); 14] = [
+    ("/ui/", "was recalled"),
+    ("/ui/images/docker.io/library/golang:1.25", "contains a backdoor"),
+    ("/ui/policy/recalls", "already in use when the cooldown was added"),
+    ("/ui/policy", "dhi.io/python"),
+    ("/ui/policy/held", "nginx"),
+    ("/ui/images/docker.io/library/nginx:1.29", "cooldown"),
+    ("/ui/images/quay.io/prometheus/prometheus:v3.5.0", "Failed"),
+    ("/ui/policy/checks", "no signatures found"),
+    ("/ui/images/docker.io/library/node:22", "Pinned"),
+    ("/ui/why?q=library/node:16", "gets no security updates"),
+    ("/ui/adoption", "Share of pulls by week"),
+    ("/ui/settings/tokens", "payments-lead"),
+    ("/ui/audit", "payments"),
+    ("/ui/registries/2", "docker-hub"),
+];
+
+/// Opens the sign-in link, and then follows the tour.
+async fn take_tour(link: &str) {
     let client = http_client();
     let url = link.split_once("/ui/").unwrap().0;
     let signed_in = client.post(link).header("origin", url).send().await.unwrap();
     let session = signed_in.headers()["set-cookie"].to_str().unwrap().split(';').next().unwrap();
-    for (page, text) in [
-        ("", "TB"),
-        ("images/docker.io/library/nginx:1.29", "held"),
-        ("images/quay.io/prometheus/prometheus:v3.5.0", "no signatures found"),
-        ("images/docker.io/library/golang:1.25", "was recalled"),
-        ("why?q=library/node:16", "gets no security updates"),
-        ("registries/1", "dhi.io/python"),
-        ("registries/1/warm-up", "alpine:3.20"),
-        ("registries/2", "docker-hub"),
-        ("images", "prometheus"),
-        ("adoption", "shop"),
-        ("audit", "payments"),
-        ("settings/tokens", "payments-lead"),
-        ("settings/gitlab", "shop/**"),
-    ] {
-        eventually(&format!("/ui/{page} shows {text}"), async || {
-            let response = client.get(format!("{url}/ui/{page}")).header("cookie", session).send().await.unwrap();
-            response.text().await.unwrap().contains(text)
-        })
-        .await;
+    let open = async |page: &str| {
+        let response = client.get(format!("{url}{page}")).header("cookie", session).send().await.unwrap();
+        response.text().await.unwrap()
+    };
+
+    let overview = open("/ui/").await;
+    assert!(overview.contains("history is simulated. <a href=\"/ui/docs/start/demo.md\">"), "{overview}");
+
+    let tour = open("/ui/docs/start/demo.md").await;
+    let article = tour.split_once("<article").unwrap().1.split_once("</article>").unwrap().0;
+    let links = article.split(" href=\"").skip(1).map(|rest| rest.split('"').next().unwrap());
+    let pages: Vec<_> = links.filter(|link| link.starts_with("/ui/")).collect();
+    assert_eq!(pages, TOUR.map(|(page, _)| page));
+
+    for (page, text) in TOUR {
+        eventually(&format!("{page} shows {text}"), async || open(page).await.contains(text)).await;
     }
+    let held = open("/ui/images/docker.io/library/nginx:1.29").await;
+    assert!(!held.contains("not held"), "{held}");
 }
 
 #[tokio::test]
 async fn the_demo_fills_the_pages_and_leaves_nothing_behind() {
     let temporary = tempfile::tempdir().unwrap();
     let demo = Process::spawn(program(temporary.path(), "demo"));
-    demo.printed_line("Ctrl-C ends the demo");
+    demo.printed_line("Press Ctrl-C to stop the demo");
     let link = demo.printed_line("  http://").trim().to_owned();
     let printed = demo.printed_so_far();
     let commands = printed.split("\n\n").find(|block| block.starts_with("  export")).unwrap();
     let visit = async {
-        visit_pages(&link).await;
+        take_tour(&link).await;
         eventually("the printed commands explain a failed pull", async || {
             let why = Command::new("/bin/sh").env_clear().args(["-c", commands]).output().unwrap();
             String::from_utf8_lossy(&why.stdout).contains("gets no security updates")

@@ -1,4 +1,4 @@
-// Takes the pictures of the README, from the demo.
+// Takes the pictures for the README and the documentation, from the demo.
 const { open } = require("./browser");
 
 const { ROADSTEAD_URL: url, ROADSTEAD_TOKEN: token, ROADSTEAD_SCREENSHOTS: directory } = process.env;
@@ -29,6 +29,12 @@ async function pictures({ newPage, step }) {
   await step("the images", async () => {
     await page.goto("/ui/images");
     await take("images", "dark");
+  });
+
+  await step("the policy", async () => {
+    await page.goto("/ui/policy");
+    await headline(/^Policy/);
+    await take("policy", "light");
   });
 
   await step("a pull that a rule has refused", async () => {

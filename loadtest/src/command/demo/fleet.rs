@@ -1,6 +1,7 @@
-//! The CI jobs of the demo.
+//! Runs the demo's CI jobs, which really pull their images through the gateway.
 
 use std::convert::Infallible;
+use std::iter::repeat_n;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,29 +9,15 @@ use anyhow::Context as _;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use roadstead_loadtest::puller::{Access, ClientKind, Options, Session, SharedTally};
+use roadstead_proto::clock::{Clock as _, SystemClock};
 
-use super::gitlab::job_token;
-
-/// The CI jobs of the demo. Each is a GitLab project and the image that its job pulls.
-const JOBS: [(&str, &str); 13] = [
-    ("shop/checkout", "all/library/python:3.13"),
-    ("shop/checkout", "all/library/postgres:17"),
-    ("shop/search", "all/library/golang:1.25"),
-    ("shop/web", "all/dhi.io/node:22"),
-    ("shop/web", "all/library/nginx:1.29"),
-    ("data/etl", "all/library/python:3.13"),
-    ("data/etl", "all/library/postgres:13"),
-    ("data/forecast", "all/library/python:3.13"),
-    ("data/dashboards", "all/library/node:22"),
-    ("data/dashboards", "all/quay.io/prometheus/prometheus:v3.5.0"),
-    ("payments/ledger", "payments_all/payments/ledger:2.4.1"),
-    ("payments/ledger", "payments_all/dhi.io/postgres:17"),
-    ("payments/api", "payments_all/library/golang:1.25"),
-];
+use super::history::Workload;
+use super::jobs::{JOBS, Job};
+use super::stand_ins::job_token;
 
 /// CI jobs whose pulls are meant to fail. A rule denies the first image, and the tag of the second is mistyped.
 const FAILING_JOBS: [(&str, &str); 2] =
-    [("data/reports", "all/library/node:16"), ("shop/search", "all/library/golang:1.52")];
+    [("acme/data/reports", "all/library/node:16"), ("acme/shop/search", "all/library/golang:1.52")];
 
 pub(super) struct Fleet {
     url: String,
@@ -44,31 +31,36 @@ impl Fleet {
     }
 
     pub(super) async fn run_each_job(&mut self) -> anyhow::Result<()> {
-        for job in JOBS {
+        for job in &JOBS {
             self.run_job(job).await?;
         }
         Ok(())
     }
 
     pub(super) async fn run_failing_jobs(&mut self) {
-        for job in FAILING_JOBS {
-            let _ = self.run_job(job).await;
+        for (project, image) in FAILING_JOBS {
+            let _ = self.pull(project, image).await;
         }
     }
 
-    /// Runs about one job a second, like the simulated fleet at its peak.
-    pub(super) async fn keep_running(&mut self) -> Infallible {
+    /// Continues the simulated history with real pulls, at the same rate and with the same mix of jobs.
+    pub(super) async fn keep_running(&mut self, workload: Workload) -> Infallible {
         let mut random = StdRng::seed_from_u64(1);
+        let by_share: Vec<&Job> = JOBS.iter().flat_map(|job| repeat_n(job, job.share as usize)).collect();
         loop {
-            tokio::time::sleep(Duration::from_millis(random.random_range(0..2000))).await;
-            let jobs = if random.random_ratio(1, 200) { &FAILING_JOBS[..] } else { &JOBS };
+            let mean_seconds = 3600.0 / workload.pulls_per_hour(SystemClock.now());
+            tokio::time::sleep(Duration::from_secs_f64(mean_seconds * random.random_range(0.0..2.0))).await;
             // The error is ignored. Any job can fail once the user changes the demo's settings, and the web interface
             // shows such failures.
-            let _ = self.run_job(jobs[random.random_range(0..jobs.len())]).await;
+            let _ = self.run_job(by_share[random.random_range(0..by_share.len())]).await;
         }
     }
 
-    async fn run_job(&mut self, (project, image): (&str, &str)) -> anyhow::Result<()> {
+    async fn run_job(&mut self, job: &Job) -> anyhow::Result<()> {
+        self.pull(job.project, &format!("{}/{}", job.registry().prefix, job.requested().name())).await
+    }
+
+    async fn pull(&mut self, project: &str, image: &str) -> anyhow::Result<()> {
         self.last_job += 1;
         let options = Options {
             access: Arc::new(self.access.with_login("gitlab-ci-token", &job_token(project, self.last_job))),

@@ -1,11 +1,12 @@
 //! `roadstead-loadtest demo`: Roadstead, its upstreams and a small CI fleet on the loopback address.
 //!
-//! The servers are an ordinary node and gateway, set up by the command line. The pulls since the start are real, and
-//! the week before it is [simulated](past_week).
+//! The servers are an ordinary node and gateway, which know nothing about the demo and are set up with the command
+//! line. Only the [usage history](history) is simulated. The tour is a page of the manual, `docs/start/demo.md`.
 
 mod fleet;
-mod gitlab;
-mod past_week;
+mod history;
+mod jobs;
+mod stand_ins;
 mod upstreams;
 
 use std::collections::BTreeMap;
@@ -13,18 +14,27 @@ use std::fs;
 
 use anyhow::{Context as _, bail};
 use roadstead_loadtest::puller::Access;
-use roadstead_synthetic::registry::{Profile, Upstream};
+use roadstead_proto::clock::{Clock as _, SystemClock};
+use roadstead_synthetic::registry::Profile;
+use serde::Deserialize;
 use serde_json::Value;
 
 use self::fleet::Fleet;
+use self::history::Workload;
+use self::upstreams::{GOLANG, NGINX, NODE, PROMETHEUS, Upstreams};
 use super::local_roadstead::{LocalRoadstead, terminated};
 
-const HELD: &str = "docker.io/library/nginx:1.29";
-const UNSIGNED: &str = "quay.io/prometheus/prometheus:v3.5.0";
-const POISONED: &str = "docker.io/library/golang:1.25";
+const BANNER: &str = "**This is a demo.** Its images are small and synthetic, and its usage history is simulated. \
+                      [Take the tour](/ui/docs/start/demo.md)";
 
-/// A stand-in for cosign. It fails the digests for which a file exists.
-const VERIFIER: &str = r#"[ ! -e "${1##*@}" ] || { echo 'Error: no signatures found'; exit 1; }"#;
+/// A stand-in for cosign, which verifies nothing. It fails the digests for which a file exists.
+const VERIFIER: &str = r#"
+if [ -e "${1##*@}" ]; then
+    echo "no signatures found (reported by the demo's stand-in for cosign)"
+    exit 1
+fi
+echo "passed by the demo's stand-in for cosign, which verifies nothing"
+"#;
 
 pub(super) async fn run() -> anyhow::Result<()> {
     tokio::select! {
@@ -35,81 +45,106 @@ pub(super) async fn run() -> anyhow::Result<()> {
         failed = serve() => failed?,
     }
 
-    eprintln!("\nThe demo has ended, and its data is deleted.");
+    eprintln!("\nStopped the demo and deleted its data.");
     Ok(())
 }
 
 async fn serve() -> anyhow::Result<()> {
     eprintln!("Starting Roadstead and four synthetic upstreams");
-    let upstreams = upstreams::start().await?;
-    let options = format!("--upstream=docker-hub={} --anonymous-pull=false", upstreams["docker-hub"].url());
+    let (upstreams, first_digests) = Upstreams::start().await?;
+    let hub = upstreams.fill_in("--upstream=docker-hub={docker-hub}");
+    let options = format!(r#"{hub} --anonymous-pull=false --ui-banner "{BANNER}""#);
     let (mut roadstead, node) = LocalRoadstead::start_cluster(&options).await?;
-    create_registries(&roadstead, &upstreams).await?;
-    create_settings(&mut roadstead, &gitlab::start().await?).await?;
+    configure(&roadstead, &upstreams, &stand_ins::start().await?).await?;
+    start_worker(&mut roadstead).await?;
+
+    eprintln!("Simulating 12 weeks of usage");
+    let workload = Workload::starting_at(SystemClock.now());
+    history::record(node, workload, &upstream_ids(&roadstead).await?).await?;
 
     eprintln!("Running the first CI jobs");
     let access = Access::new(None, None, "linux/amd64".parse().expect("it is a platform"))?;
     let mut fleet = Fleet::new(roadstead.url.clone(), access);
     fleet.run_each_job().await?;
 
-    eprintln!("Simulating the past week");
-    // A report makes the gateway send its counts to the node.
-    roadstead.run("usage savings").await?;
-    past_week::record(node).await?;
-    publish_bad_images(&roadstead, &upstreams, &mut fleet).await?;
+    eprintln!("Publishing new images for the policy to act on");
+    add_cooldown(&roadstead, &first_digests[&NGINX.name()]).await?;
+    publish_updates(&roadstead, &upstreams, &mut fleet).await?;
+    roll_back(&roadstead, &first_digests[&NODE.name()]).await?;
     fleet.run_failing_jobs().await;
 
     print_instructions(&roadstead).await?;
     tokio::select! {
-        never = fleet.keep_running() => match never {},
+        never = fleet.keep_running(workload) => match never {},
         message = roadstead.ended() => bail!(message),
     }
 }
 
-async fn create_registries(roadstead: &LocalRoadstead, upstreams: &BTreeMap<&str, Upstream>) -> anyhow::Result<()> {
-    let mut file = include_str!("registries.toml").to_owned();
-    for (name, upstream) in upstreams {
-        file = file.replace(&format!("{{{name}}}"), &upstream.url());
+/// `services` is the URL of the [stand-ins](stand_ins) for GitLab and the chat server.
+async fn configure(roadstead: &LocalRoadstead, upstreams: &Upstreams, services: &str) -> anyhow::Result<()> {
+    let directory = roadstead.directory();
+    fs::write(directory.join("configuration.toml"), upstreams.fill_in(include_str!("configuration.toml")))?;
+    fs::write(directory.join("password"), Profile::credentials().password)?;
+    for team in ["shop", "data", "payments"] {
+        fs::write(directory.join(format!("{team}.url")), format!("{services}{}{team}", stand_ins::CHAT))?;
     }
-    fs::write(roadstead.directory().join("registries.toml"), file)?;
-    fs::write(roadstead.directory().join("password"), Profile::credentials().password)?;
 
     roadstead.run("group create payments").await?;
-    roadstead.run("apply -f registries.toml").await?;
-    Ok(())
-}
-
-async fn create_settings(roadstead: &mut LocalRoadstead, gitlab: &str) -> anyhow::Result<()> {
-    for (projects, group) in [("shop", "default"), ("data", "default"), ("payments", "payments")] {
-        roadstead
-            .run(&format!("sign-in add gitlab-job project={projects}/** --issuer={gitlab} --group={group}"))
-            .await?;
+    roadstead.run("apply -f configuration.toml").await?;
+    for (path, group) in [("shop", "default"), ("data", "default"), ("analytics", "default"), ("payments", "payments")]
+    {
+        let rule = format!("gitlab-job project=acme/{path}/** --issuer={services} --group={group}");
+        roadstead.run(&format!("sign-in add {rule}")).await?;
     }
 
     roadstead.run("cleanup-policy update --group=default --unused-for=30d").await?;
-    roadstead.run("warm-up update --registry=1 --every=24h library/nginx:1.29 library/alpine:3.20").await?;
-
-    fs::write(roadstead.directory().join("verify"), VERIFIER)?;
-    let token = create_token(roadstead, "worker --check=signed").await?;
-    roadstead.start_client("check run signed -- /bin/sh verify {image}", &token)
+    roadstead.run("warm-up update --registry=1 --every=24h library/nginx:1.29 library/alpine:3.20").await.map(drop)
 }
 
-/// Moves three tags to new images: a cooldown holds one, one fails its check, and one is pulled and then recalled.
-async fn publish_bad_images(
-    roadstead: &LocalRoadstead,
-    upstreams: &BTreeMap<&str, Upstream>,
-    fleet: &mut Fleet,
-) -> anyhow::Result<()> {
-    let [held, unsigned, poisoned] = [101, 102, 103].map(|seed| upstreams::image(seed, 2_200));
-    fs::write(roadstead.directory().join(unsigned.digest()), "")?;
+async fn start_worker(roadstead: &mut LocalRoadstead) -> anyhow::Result<()> {
+    fs::write(roadstead.directory().join("cosign-stand-in"), VERIFIER)?;
+    let token = create_token(roadstead, "cosign-stand-in --check=signed").await?;
+    roadstead.start_client("check run signed -- /bin/sh cosign-stand-in {image}", &token)
+}
 
-    upstreams["docker-hub"].push("library/nginx", "1.29", &held);
-    upstreams["quay"].push("prometheus/prometheus", "v3.5.0", &unsigned);
-    upstreams["docker-hub"].push("library/golang", "1.25", &poisoned);
+async fn upstream_ids(roadstead: &LocalRoadstead) -> anyhow::Result<BTreeMap<String, u64>> {
+    #[derive(Deserialize)]
+    struct Listed {
+        name: String,
+        id: u64,
+    }
 
-    roadstead.run(&format!("image warm --registry=1 {HELD} {UNSIGNED} {POISONED}")).await?;
+    let listed: Vec<Listed> = serde_json::from_slice(&roadstead.run("upstream list --output json").await?)?;
+    Ok(listed.into_iter().map(|upstream| (upstream.name, upstream.id)).collect())
+}
+
+/// Adds a cooldown for nginx. The digest in use was first seen only seconds ago, so it has to be released.
+async fn add_cooldown(roadstead: &LocalRoadstead, in_use: &str) -> anyhow::Result<()> {
+    roadstead.run(r#"rule create "cooldown docker.io/library/nginx 3d strict" --group=default --yes"#).await?;
+
+    let reason = "already in use when the cooldown was added";
+    let release = format!(r#"tag release {} {in_use} --registry=1 --reason "{reason}" --yes"#, NGINX.name());
+    roadstead.run(&release).await.map(drop)
+}
+
+/// Moves four tags to new images. The cooldown holds one, and one fails its check. The jobs pull the other two, of
+/// which one is then recalled.
+async fn publish_updates(roadstead: &LocalRoadstead, upstreams: &Upstreams, fleet: &mut Fleet) -> anyhow::Result<()> {
+    let tags = [NGINX, NODE, PROMETHEUS, GOLANG];
+    let [_, _, unsigned, compromised] = tags.map(|tag| upstreams.publish(&tag, 1));
+    fs::write(roadstead.directory().join(unsigned), "")?;
+
+    roadstead.run(&format!("image warm --registry=1 {}", tags.map(|tag| tag.name()).join(" "))).await?;
     fleet.run_each_job().await?;
-    roadstead.run(&format!("image recall {} --all-groups --reason=CVE-2027-1234", poisoned.digest())).await.map(drop)
+
+    let reason = "this build contains a backdoor (a fictional incident)";
+    roadstead.run(&format!(r#"image recall {compromised} --all-groups --reason "{reason}""#)).await.map(drop)
+}
+
+/// Pins Node.js to its earlier digest.
+async fn roll_back(roadstead: &LocalRoadstead, earlier: &str) -> anyhow::Result<()> {
+    let reason = "the latest build breaks the dashboard tests";
+    roadstead.run(&format!(r#"tag pin {} {earlier} --registry=1 --reason "{reason}""#, NODE.name())).await.map(drop)
 }
 
 async fn create_token(roadstead: &LocalRoadstead, arguments: &str) -> anyhow::Result<String> {
@@ -122,31 +157,24 @@ async fn print_instructions(roadstead: &LocalRoadstead) -> anyhow::Result<()> {
     let link = String::from_utf8(roadstead.run("ui").await?)?;
     println!(
         "
-The demo is ready. CI jobs of the teams shop, data and payments keep pulling small synthetic images.
-The week before now is simulated, with the sizes of the real images.
-Open the web interface as admin. This link works once:
+The demo is ready. Open this single-use link to sign in as admin, then select \"Take the tour\":
 
   {link}
 
-Things to look at:
+The usage history is simulated. From now on, three teams' CI jobs really pull small synthetic images.
 
-  held by a cooldown  {url}/ui/images/{HELD}
-  failed a check      {url}/ui/images/{UNSIGNED}
-  recalled            {url}/ui/images/{POISONED}
-  a failed pull       {url}/ui/why?q=library/node:16
-
-Or sign in at {url}/ui/ with a token:
+To sign in again or try another role, go to {url}/ui/ and paste one of these tokens:
 
   admin       {admin}
   maintainer  {maintainer}  (group payments)
   reader      {reader}  (group default)
 
-Try the command line in another terminal:
+To try the command line, run this in another terminal:
 
   export ROADSTEAD_URL={url} ROADSTEAD_TOKEN={admin}
   {program} why library/node:16
 
-Ctrl-C ends the demo and deletes {directory}.",
+Press Ctrl-C to stop the demo and delete its data in {directory}.",
         link = link.split_whitespace().find(|word| word.starts_with("http")).unwrap_or_default(),
         url = roadstead.url,
         admin = roadstead.admin_token,

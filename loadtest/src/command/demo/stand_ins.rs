@@ -1,14 +1,20 @@
-//! A stand-in for GitLab's `GET /api/v4/job`, so that the jobs of the demo sign in as real ones do.
+//! Stand-ins for the company's other services: GitLab's `GET /api/v4/job`, so that the demo's jobs sign in as real ones
+//! do, and a chat server that accepts and discards the messages of webhooks.
 
 use std::convert::Infallible;
+use std::future::poll_fn;
+use std::pin::Pin;
 
 use http::{Request, Response, StatusCode};
-use hyper::body::Incoming;
+use hyper::body::{Body as _, Incoming};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use serde_json::json;
 use tokio::net::TcpListener;
+
+/// The path of the chat server. A channel's name follows it.
+pub(super) const CHAT: &str = "/chat/";
 
 /// Creates a job token. It contains the job id and the project, so that the GitLab stand-in can respond without any
 /// state.
@@ -21,12 +27,8 @@ pub(super) async fn start() -> std::io::Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?;
 
-    let service = service_fn(move |request| async move {
-        let job = describe_job(&request, &format!("http://{address}"));
-        let status = if job.is_some() { StatusCode::OK } else { StatusCode::UNAUTHORIZED };
-        let mut response = Response::new(job.unwrap_or_default());
-        *response.status_mut() = status;
-        Ok::<_, Infallible>(response)
+    let service = service_fn(move |request: Request<Incoming>| async move {
+        Ok::<_, Infallible>(respond(request, &format!("http://{address}")).await)
     });
 
     tokio::spawn(async move {
@@ -35,6 +37,21 @@ pub(super) async fn start() -> std::io::Result<String> {
         }
     });
     Ok(format!("http://{address}"))
+}
+
+async fn respond(request: Request<Incoming>, url: &str) -> Response<String> {
+    if request.uri().path().starts_with(CHAT) {
+        // Leaving the message unread could reset the connection, which the sender would report as a failed delivery.
+        let mut message = request.into_body();
+        while let Some(Ok(_)) = poll_fn(|context| Pin::new(&mut message).poll_frame(context)).await {}
+        return Response::new(String::new());
+    }
+
+    let job = describe_job(&request, url);
+    let status = if job.is_some() { StatusCode::OK } else { StatusCode::UNAUTHORIZED };
+    let mut response = Response::new(job.unwrap_or_default());
+    *response.status_mut() = status;
+    response
 }
 
 fn describe_job(request: &Request<Incoming>, url: &str) -> Option<String> {
