@@ -7,7 +7,8 @@ use roadstead_api::client::ResponseError;
 use roadstead_api::error::{ApiErrorCode, ErrorBody, InvalidRule};
 use roadstead_api::hazard::Hazard;
 
-pub const RULES_CONFLICT: &str = "Your change was not saved, because another one was made at the same time. Check the current rules below, and repeat it.";
+pub const RULES_CONFLICT: &str = "Your change was not saved, because someone else made a change at the same time. \
+                                  Review the current rules below, and try again.";
 
 /// An error of the management API, or of a page.
 #[derive(Debug, Clone, Template)]
@@ -34,7 +35,7 @@ impl PageError {
 
     pub fn internal(error: impl std::fmt::Display) -> Self {
         tracing::warn!(%error, "a page of the web interface failed");
-        Self::new(StatusCode::INTERNAL_SERVER_ERROR, "The gateway’s log has the cause.")
+        Self::new(StatusCode::INTERNAL_SERVER_ERROR, "An internal error occurred. See the gateway’s log for details.")
     }
 
     /// The error for an invalid value in the form field `name`.
@@ -74,10 +75,10 @@ impl PageError {
 
     pub fn title(&self) -> &'static str {
         match self.status.as_u16() {
-            403 => "Not allowed",
-            404 | 405 => "Not found",
-            400..500 => "Refused",
-            _ => "Failed",
+            403 => "Access denied",
+            404 | 405 => "Page not found",
+            400..500 => "Invalid request",
+            _ => "Server error",
         }
     }
 

@@ -30,7 +30,7 @@ use crate::visit::Visit;
 use crate::{assets, banner, documentation, layout, pages, security_headers};
 
 const NO_METADATA: &str =
-    "The session cannot be checked, because no metadata node answers. Run “roadstead cluster status”.";
+    "Your session cannot be verified, because no metadata node is responding. Run “roadstead cluster status”.";
 
 /// Maximum size of a form from a signed-in visitor, in bytes. The largest forms hold CA certificates or a list of
 /// images.
@@ -100,7 +100,7 @@ impl WebInterface {
         match response.extensions_mut().remove::<PageError>() {
             Some(error) => error_page(&browser, caller.as_ref(), &error),
             // The router itself rejects a wrong method or a non-numeric path parameter without HTML. The visitor gets
-            // the page "Not found" instead.
+            // "Page not found" instead.
             None if response.status().is_client_error() && !is_html(&response) => {
                 error_page(&browser, caller.as_ref(), &PageError::not_found())
             }
@@ -118,7 +118,7 @@ impl WebInterface {
     ) -> Result<Option<(Api, Caller, Timestamp)>> {
         let is_form = head.method != Method::GET && head.method != Method::HEAD;
         if is_form && !is_same_origin(&head.headers, &browser.base_url) {
-            let message = format!("Only the pages of {} may send this form. Nothing was changed.", browser.base_url);
+            let message = format!("This form can only be submitted from {}. Nothing was changed.", browser.base_url);
             return Err(PageError::new(StatusCode::FORBIDDEN, message));
         }
 

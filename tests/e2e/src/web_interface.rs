@@ -79,3 +79,14 @@ async fn an_operator_requires_a_check_and_releases_an_image_that_fails_it() {
     let story = repository("tests/e2e/browser/checks.js");
     println!("{}", sandbox.run(&format!("node '{}' {}", story.display(), if is_long() { "long" } else { "" })));
 }
+
+/// The steps are in `browser/teams.js`, which also receives the webhook's messages.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_admin_adds_a_team_and_its_webhook() {
+    let sandbox = Sandbox::new();
+    let _upstreams = public_registries::start(&sandbox).await;
+    let _roadstead = sandbox.serve(&format!("--anonymous-pull false --upstream-ca {CA_FILE}"));
+    sandbox.set("ROADSTEAD_SCREENSHOTS", std::env::var_os("ROADSTEAD_SCREENSHOTS").unwrap_or_default());
+    let story = repository("tests/e2e/browser/teams.js");
+    println!("{}", sandbox.run(&format!("node '{}' {}", story.display(), if is_long() { "long" } else { "" })));
+}

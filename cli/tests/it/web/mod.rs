@@ -14,6 +14,7 @@ mod registries;
 mod rules;
 mod settings;
 mod sign_in;
+mod teams_and_webhooks;
 mod two_teams;
 mod upstreams;
 

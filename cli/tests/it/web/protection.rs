@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 use super::{Page, Visitor};
 use crate::world::{ServerFixture, TAG};
 
-const PAGES: [&str; 17] = [
+const PAGES: [&str; 22] = [
     "/ui/",
     "/ui/registries/1",
     "/ui/registries/1/add",
@@ -26,6 +26,11 @@ const PAGES: [&str; 17] = [
     "/ui/audit",
     "/ui/why",
     "/ui/settings/tokens",
+    "/ui/settings/tokens/worker",
+    "/ui/settings/teams",
+    "/ui/settings/teams/form",
+    "/ui/settings/webhooks",
+    "/ui/settings/webhooks/form",
 ];
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,6 +1,9 @@
 //! The pages below `/ui/settings`.
 
+use std::time::{SystemTime, UNIX_EPOCH};
+
 use reqwest::header::SET_COOKIE;
+use roadstead_proto::day::Day;
 
 use super::{Page, Visitor};
 use crate::world::{ServerFixture, TAG};
@@ -17,13 +20,15 @@ async fn a_token_is_shown_once_and_its_revocation_ends_its_session() {
     let world = ServerFixture::new().await;
     let roadstead = world.start();
     let admin = Visitor::admin(&world, &roadstead).await;
-    let fields = [("name", "ci"), ("role", "reader"), ("group_id", "1"), ("days", "7")];
+    let today = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs() / 86_400;
+    let next_week = Day(u32::try_from(today).unwrap() + 7).to_string();
+    let fields = [("name", "ci"), ("role", "reader"), ("group_id", "1"), ("expires_at", next_week.as_str())];
 
     let created = admin.send(TOKENS, &fields).await;
     let token = shown_token(&created.html);
     assert!(created.html.contains(&format!("echo {token} | docker login")));
     let list = admin.open(TOKENS).await;
-    assert_eq!(list.headline(), "The token “ci” expires within 14 days.");
+    assert_eq!(list.headline(), "Tokens 1 token expiring soon");
     assert!(!list.html.contains(&token));
     let again = admin.send(TOKENS, &fields).await;
     assert!(again.status == 400 && again.html.contains("already been taken"), "{}", again.html);
@@ -47,10 +52,7 @@ async fn the_visitor_who_replaces_the_admin_token_stays_signed_in() {
     assert_ne!(shown_token(&response.text().await.unwrap()), world.admin_token());
     assert!(admin.open(TOKENS).await.location.starts_with("/ui/sign-in"));
     admin.cookie = cookie;
-    assert_eq!(
-        admin.open(TOKENS).await.headline(),
-        "Only the admin token exists. Create others for pulls and colleagues."
-    );
+    assert_eq!(admin.open(TOKENS).await.headline(), "Tokens");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -63,14 +65,16 @@ async fn jobs_are_accepted_once_their_provider_or_instance_has_a_rule() {
 
     let fields = [("name", "CI"), ("kind", "github"), ("issuer", "http://127.0.0.1:1"), ("audience", "cache")];
     let provider = admin.send("/ui/settings/providers", &fields).await.location;
-    assert_eq!(admin.open(&provider).await.headline(), "“CI” has no claim rule, so its tokens are refused.");
+    assert_eq!(admin.open(&provider).await.headline(), "CI No rules");
     admin.send(&format!("{provider}/rules"), &grant("claims", "repository = shop/*")).await;
-    assert_eq!(admin.open(&provider).await.headline(), "Tokens of “CI” are accepted by 1 claim rule.");
+    assert_eq!(admin.open(&provider).await.headline(), "CI 1 rule");
 
     admin.send("/ui/settings/gitlab", &[("url", "http://127.0.0.1:1")]).await;
     admin.send("/ui/settings/gitlab/rules", &grant("project", "shop/**")).await;
     admin.send("/ui/settings/gitlab", &[("url", "http://127.0.0.1:2")]).await;
-    assert_eq!(admin.open("/ui/settings/gitlab").await.headline(), "Jobs of 127.0.0.1:2 are accepted by 1 rule.");
+    let gitlab = admin.open("/ui/settings/gitlab").await;
+    assert_eq!(gitlab.headline(), "GitLab 1 rule");
+    assert!(gitlab.html.contains("Jobs from http://127.0.0.1:2"), "{}", gitlab.html);
 
     admin.send("/ui/registries/2/delete", &[("confirmed", "shop")]).await;
     let refused = admin.send("/ui/settings/groups/2/delete", &[("confirmed", "yes")]).await;
@@ -92,9 +96,9 @@ async fn a_rule_that_may_admit_strangers_is_saved_only_after_a_question() {
     ] {
         let rules = format!("{page}/rules");
         assert!(admin.send(&rules, &[field]).await.html.contains(consequence), "{page}");
-        assert!(admin.open(page).await.headline().contains("are refused"));
+        assert!(admin.open(page).await.headline().ends_with("No rules"));
         admin.send(&rules, &[field, ("confirmed", "yes")]).await;
-        assert!(admin.open(page).await.headline().contains("are accepted by 1"));
+        assert!(admin.open(page).await.headline().ends_with("1 rule"));
     }
 }
 
@@ -109,12 +113,13 @@ async fn a_maintainer_sets_the_cleanup_policy_and_reads_which_role_the_rest_take
     assert_eq!(reader.send("/ui/settings/cleanup", &policy).await.status, 403);
     assert_eq!(maintainer.send("/ui/settings/cleanup", &policy).await.status, 303);
     let page = reader.open("/ui/settings/cleanup").await;
-    assert_eq!(page.headline(), "“default” deletes images that were not pulled for 14 days.");
-    assert!(!page.html.contains("Save the policy"));
+    assert_eq!(page.headline(), "Cleanup On");
+    assert!(page.html.replace('\u{a0}', " ").contains("have not been pulled for 14 days"), "{}", page.html);
+    assert!(!page.html.contains("Save policy"));
 
     for topic in ["providers", "gitlab", "maintenance"] {
         let page = maintainer.open(&format!("/ui/settings/{topic}")).await;
-        assert!(page.status == 403 && page.html.contains("take the role admin."), "{topic}");
+        assert!(page.status == 403 && page.html.contains("You need the admin role"), "{topic}");
     }
     assert_eq!(maintainer.send(TOKENS, &[("name", "more"), ("role", "admin")]).await.status, 403);
 }
@@ -127,10 +132,10 @@ async fn the_page_of_work_on_the_store_ends_with_its_result() {
     world.until_recorded(&roadstead).await;
     let admin = Visitor::admin(&world, &roadstead).await;
 
-    for (work, result) in [("scrub", "No stored object is damaged."), ("gc", "The store has no garbage to delete.")] {
+    for (work, result) in [("scrub", "No damaged objects were found."), ("gc", "No garbage was found.")] {
         let Page { html, .. } = admin.send(&format!("/ui/settings/maintenance/{work}"), &[]).await;
         let (_, last_report) = html.rsplit_once("<h1>").unwrap();
-        assert!(last_report.starts_with(result) && last_report.ends_with("</html>"), "{last_report}");
+        assert!(last_report.contains(result) && last_report.ends_with("</html>"), "{last_report}");
     }
 }
 
@@ -140,5 +145,64 @@ async fn a_backup_is_written_at_the_press_of_a_button() {
     let roadstead = world.start();
     let admin = Visitor::admin(&world, &roadstead).await;
     assert_eq!(admin.send("/ui/settings/maintenance/backup", &[]).await.status, 303);
-    assert!(admin.open("/ui/settings/maintenance").await.html.contains("The newest is of"));
+    assert!(admin.open("/ui/settings/maintenance").await.html.contains("Last backup: "));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rotated_secret_works_only_during_the_chosen_overlap() {
+    const ROTATE: &str = "/ui/settings/tokens/2/rotate";
+    let world = ServerFixture::new().await;
+    let roadstead = world.start();
+    let admin = Visitor::admin(&world, &roadstead).await;
+    let first = Visitor::with_role(&world, &roadstead, "reader").await;
+    assert!(admin.open(ROTATE).await.html.contains(r#"<option value="604800" selected>"#));
+
+    let rotated = admin.send(ROTATE, &[("overlap_seconds", "3600")]).await;
+    assert_eq!(rotated.headline(), "Token “reader” Rotated");
+    let second = Visitor::sign_in(&world, &roadstead, &shown_token(&rotated.html)).await;
+    assert_eq!(first.open(TOKENS).await.status, 200);
+    assert!(admin.open(TOKENS).await.html.contains("The previous secret works until"));
+
+    let rotated = admin.send(ROTATE, &[("overlap_seconds", "0")]).await;
+    assert!(rotated.html.contains("The previous secret no longer works."), "{}", rotated.html);
+    assert!(second.open(TOKENS).await.location.starts_with("/ui/sign-in"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_worker_token_comes_with_the_command_that_starts_its_worker() {
+    const WORKER: &str = "/ui/settings/tokens/worker";
+    let world = ServerFixture::new().await;
+    let roadstead = world.start();
+    let admin = Visitor::admin(&world, &roadstead).await;
+
+    let form = admin.open(&format!("{TOKENS}?check=scanned")).await;
+    assert_eq!(form.headline(), "New worker token");
+    assert!(form.html.contains(r#"value="scanned""#), "{}", form.html);
+    assert_eq!(admin.send(WORKER, &[("name", "no-check")]).await.status, 400);
+
+    let created = admin.send(WORKER, &[("check", "scanned")]).await;
+    assert_eq!(created.headline(), "Token “scanned-worker” Created");
+    assert!(created.html.contains("roadstead check run scanned --url"), "{}", created.html);
+    assert!(admin.open(TOKENS).await.html.contains("worker for “scanned”"));
+
+    let maintainer = Visitor::with_role(&world, &roadstead, "maintainer").await;
+    assert_eq!(maintainer.send(WORKER, &[("check", "signed")]).await.status, 403);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn groups_are_offered_only_once_there_are_several() {
+    let world = ServerFixture::new().await;
+    let roadstead = world.start();
+    let admin = Visitor::admin(&world, &roadstead).await;
+    admin.send("/ui/settings/gitlab", &[("url", "http://127.0.0.1:1")]).await;
+
+    for has_groups in [false, true] {
+        if has_groups {
+            admin.send("/ui/settings/groups", &[("path", "shop")]).await;
+        }
+        for topic in ["tokens", "tokens/worker", "teams", "webhooks", "gitlab"] {
+            let html = admin.open(&format!("/ui/settings/{topic}")).await.html;
+            assert_eq!([html.contains(">Groups<"), html.contains(">Group<")], [has_groups; 2], "{topic}");
+        }
+    }
 }

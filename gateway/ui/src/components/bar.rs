@@ -42,7 +42,7 @@ impl Bar {
 #[derive(Default, Template)]
 #[template(
     ext = "html",
-    source = r#"<svg class="strip" viewBox="0 0 144 16" preserveAspectRatio="none" role="img" aria-label="{{ faults.len() }} of 48 half hours with faults">
+    source = r#"<svg class="strip" viewBox="0 0 144 16" preserveAspectRatio="none" role="img" aria-label="{{ faults.len() }} of 48 half-hour periods had failures">
         {#- #}<path d="M0 8H144" class="ticks"/>
         {%- for (index, class) in faults %}<rect x="{{ index * 3 }}" width="2" height="16" class="{{ class }}"/>{% endfor -%}
         </svg>"#

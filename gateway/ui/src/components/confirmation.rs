@@ -14,8 +14,6 @@ pub struct Question {
     pub title: String,
     /// Explains what is deleted, what is kept, and how to get the deleted things back.
     pub consequence: String,
-    /// The label of the cancel button, such as "Keep them".
-    pub keep: &'static str,
     /// The URL that the cancel button leads to.
     pub back: String,
     /// A name that the visitor must type to confirm. It is set for actions after which pulls would fail.
@@ -30,15 +28,10 @@ pub struct QuestionPage<'a> {
 }
 
 impl Question {
-    /// Creates a confirmation question that needs only a click, and no typed name. Its cancel button says "Keep it".
+    /// Creates a confirmation question that needs only a click, and no typed name.
     pub fn new(title: impl ToString, consequence: impl ToString, back: impl ToString) -> Self {
         let (title, consequence, back) = (title.to_string(), consequence.to_string(), back.to_string());
-        Self { title, consequence, keep: "Keep it", back, typed: None }
-    }
-
-    #[must_use]
-    pub fn cancel_label(self, keep: &'static str) -> Self {
-        Self { keep, ..self }
+        Self { title, consequence, back, typed: None }
     }
 
     #[must_use]

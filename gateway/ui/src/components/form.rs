@@ -144,7 +144,7 @@ impl<'a> Field<'a> {
 #[template(
     ext = "html",
     source = r#"{% if let Some(error) = self.0 %}<p class="state bad" role="alert">{{ super::Sign::Bad }}<span>
-        {%- if error.status.is_server_error() %}This failed.{% else %}This was refused.{% endif %} {{ error.reason() }}</span></p>{% endif %}"#
+        {%- if error.status.is_server_error() %}The request failed. {% endif %}{{ error.reason() }}</span></p>{% endif %}"#
 )]
 pub struct Alert<'a>(Option<&'a PageError>);
 

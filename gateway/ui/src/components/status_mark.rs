@@ -69,7 +69,7 @@ impl Badge {
 #[derive(Template)]
 #[template(
     ext = "html",
-    source = r#"<div class="state-box stack"><p><span class="state warn">{{ Sign::Warn }}This part cannot be shown now.</span></p>
+    source = r#"<div class="state-box stack"><p><span class="state warn">{{ Sign::Warn }}This section could not be loaded.</span></p>
 <p class="dim">{{ self.0.sentence() }}</p><p><a class="button" href="">Try again</a></p></div>"#
 )]
 pub struct Unavailable<'a>(pub &'a PageError);

@@ -227,8 +227,7 @@ async fn delete(visit: Visit) -> Result {
         format!("Delete the rule “{}”?", short(rule)),
         "The rule stops applying immediately. Any other rules that match these images still apply.",
         &back,
-    )
-    .cancel_label("Cancel");
+    );
 
     let change = RuleChange { remove: vec![rule.to_owned()], ..RuleChange::default() };
     let request = v1::CHANGE_GROUP_RULES.id(scope.id()).fields(&change);

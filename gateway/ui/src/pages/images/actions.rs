@@ -121,13 +121,12 @@ fn purge_question(chosen: &[SelectedImage<'_>], back: &str) -> Question {
         format!("This removes all tags of {} from the cache and frees {}.", list(&names), bytes(own))
     };
 
-    let (them, keep) = if chosen.len() == 1 { ("it", "Keep it") } else { ("them", "Keep them") };
+    let them = if chosen.len() == 1 { "it" } else { "them" };
     Question::new(
         format!("Purge {}?", subject(chosen)),
         format!("{effect} Purging does not block pulls: the next pull downloads {them} again."),
         back,
     )
-    .cancel_label(keep)
 }
 
 async fn purge(visit: &Visit, chosen: &[SelectedImage<'_>], next: &str) -> Result {

@@ -78,25 +78,29 @@ pub async fn show(visit: Visit) -> Result {
     scope.tab(&visit, CHECKS, &tab)
 }
 
+/// An example of the command that starts a worker for `check`, with its token in the file `worker.token`.
+pub fn worker_command(visit: &Visit, check: &str) -> Command {
+    Command::new(format!(
+        "roadstead check run {} --url {} --token-file worker.token -- cosign verify --key vendor.pub {{image}}",
+        shell_word(check),
+        shell_word(&visit.base_url)
+    ))
+}
+
 impl QueueRow {
     fn new(visit: &Visit, scope: &Scope, queue: CheckQueue) -> Self {
         let check = shell_word(&queue.check);
-        let url = shell_word(&visit.base_url);
         let create_token = format!(
             "roadstead token create {check}-worker --check {check} --group {} --output json \
              | jq -r .token > worker.token",
             shell_word(&scope.group.path)
         );
-        let run_worker = format!(
-            "roadstead check run {check} --url {url} --token-file worker.token \
-             -- cosign verify --key vendor.pub {{image}}"
-        );
 
         Self {
             needs_worker: queue.worker_active_at.is_none(),
-            token_page: Fields::of("check", &queue.check).link("/ui/settings/tokens"),
+            token_page: scope.link_with("/ui/settings/tokens", Fields::of("check", &queue.check)),
             create_token: Command::new(create_token),
-            run_worker: Command::new(run_worker),
+            run_worker: worker_command(visit, &queue.check),
             queue,
         }
     }
@@ -141,7 +145,7 @@ pub async fn void(visit: Visit) -> Result {
          an older image, or fail if they have none. If the token is compromised, revoke it first.",
         scope.link(CHECKS),
     );
-    if let Some(page) = visit.ask(question.cancel_label("Cancel"))? {
+    if let Some(page) = visit.ask(question)? {
         return Ok(page);
     }
 

@@ -9,6 +9,8 @@ pub(super) mod scope;
 use axum::Router;
 use axum::routing::{get, post};
 
+pub(super) use self::checks::worker_command;
+
 pub fn routes() -> Router {
     Router::new()
         .route(scope::RULES, get(rules::show))

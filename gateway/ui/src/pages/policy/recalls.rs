@@ -84,7 +84,7 @@ pub async fn undo(visit: Visit) -> Result {
         ("recall", "Clients will be able to pull this digest again, and its tags may return to it.")
     };
     let subject = format!("the {action} of {}", short_id(digest));
-    let question = Question::new(format!("Undo {subject}?"), consequence, scope.link(RECALLS)).cancel_label("Cancel");
+    let question = Question::new(format!("Undo {subject}?"), consequence, scope.link(RECALLS));
     if let Some(page) = visit.ask(question)? {
         return Ok(page);
     }

@@ -23,7 +23,7 @@ const CHECK_LEAD_DAYS: u32 = 7;
 pub struct Scope {
     pub group: Group,
     /// The groups that the visitor can switch to. Empty unless the visitor is an admin and there are several.
-    choices: Vec<Group>,
+    pub choices: Vec<Group>,
     is_own: bool,
     pub may_change: bool,
 }

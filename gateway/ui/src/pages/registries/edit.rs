@@ -71,8 +71,7 @@ pub async fn purge(visit: Visit, Path(id): Path<u64>) -> Result {
         "This deletes the cached images of upstreams that no other registry uses. They are downloaded again on \
          their next pull.",
         address(id),
-    )
-    .cancel_label("Cancel");
+    );
     let notice = format!("Purged the cache of “{name}”. Shared upstreams have kept their images.");
     visit.ask_and_call(question, v4::PURGE_REGISTRY.id(id), &address(id), &notice).await
 }

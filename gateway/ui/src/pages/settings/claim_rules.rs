@@ -37,19 +37,19 @@ async fn render_form(visit: &Visit, provider_id: u64, id: Option<u64>, form: &Fo
         }
         IdentityProviderKind::GitHub => (
             "repository = octo-org/*",
-            "Any GitHub account can get such a token, so always require repository or repository_owner.",
+            "Anyone on GitHub can get an ID token, so always require repository or repository_owner.",
         ),
         IdentityProviderKind::Kubernetes => (
             "kubernetes.io.namespace = builds",
             "Useful claims: kubernetes.io.namespace, kubernetes.io.serviceaccount.name.",
         ),
-        IdentityProviderKind::Generic => ("groups = platform", "The documentation of the provider lists its claims."),
+        IdentityProviderKind::Generic => ("groups = platform", "See your provider’s documentation for its claims."),
     };
-    let headline = Headline::new(format!("Which tokens of “{}” does this rule accept?", provider.name), advice);
+    let headline = Headline::new(format!("Claim rule for “{}”", provider.name), advice);
 
     let groups = Groups::read(visit).await?;
     let page = ClaimRulePage { headline, id, back: providers::address(provider_id), example, groups, form };
-    PROVIDERS.form_page(visit, form, &page)
+    PROVIDERS.frame(visit).await.form_page(form, &page)
 }
 
 async fn read_rule(visit: &Visit, id: u64) -> Result<ClaimRuleSpec> {
@@ -65,12 +65,12 @@ fn parse_claims(lines: &[String]) -> Result<BTreeMap<String, String>> {
     for (number, line) in (1..).zip(lines) {
         // The line is split at ` = ` if possible, because a claim name that is a URL may itself contain `=`.
         let Some((name, pattern)) = line.split_once(" = ").or_else(|| line.split_once('=')) else {
-            return Err(PageError::field("claims", format!("line {number} must be a name, “=” and a pattern")));
+            return Err(PageError::field("claims", format!("line {number} must have the form “name = pattern”")));
         };
         if claims.insert(name.trim().to_owned(), pattern.trim().to_owned()).is_some() {
             return Err(PageError::field(
                 "claims",
-                format!("line {number} repeats a name; add one rule for each value"),
+                format!("line {number} repeats a claim; add a separate rule for each value"),
             ));
         }
     }
@@ -120,7 +120,7 @@ async fn ask_and_send(visit: &Visit, provider_id: u64, id: Option<u64>) -> Resul
         Some(id) => visit.api.call(v1::REPLACE_CLAIM_RULE.id(id).fields(&fields)).await?,
         None => visit.api.call(v1::CREATE_CLAIM_RULE.fields(&fields)).await?,
     };
-    visit.done(&back, "The claim rule is saved.")
+    visit.done(&back, "Saved the claim rule.")
 }
 
 /// Returns a confirmation page if the rule of the form admits more than its author may expect.
@@ -137,7 +137,7 @@ pub(super) fn ask_about_access(
         return Ok(None);
     }
 
-    visit.ask(Question::new("Save the rule?", consequences, back).cancel_label("Cancel"))
+    visit.ask(Question::new("Save the rule?", consequences, back))
 }
 
 pub async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
@@ -147,10 +147,10 @@ pub async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
     let claims = format::list(&write_claims(&rule.claims));
     let question = Question::new(
         "Delete the claim rule?",
-        format!("Tokens with {claims} are then refused, unless another rule accepts them."),
+        format!("Tokens with {claims} will be refused, unless another rule accepts them."),
         &back,
     );
-    let notice = format!("The rule for {claims} is deleted.");
+    let notice = format!("Deleted the rule for {claims}.");
     visit.ask_and_call(question, v1::DELETE_CLAIM_RULE.id(id), &back, &notice).await
 }
 
@@ -163,8 +163,8 @@ mod tests {
         for (text, expected) in [
             ("ref=main\nproject_path = a/**", Ok("project_path = a/**\nref = main")),
             ("https://a.example/?x=y = b=c", Ok("https://a.example/?x=y = b=c")),
-            ("ref = main\nref", Err("line 2 must be a name, “=” and a pattern")),
-            ("ref = a\nref = b", Err("line 2 repeats a name; add one rule for each value")),
+            ("ref = main\nref", Err("line 2 must have the form “name = pattern”")),
+            ("ref = a\nref = b", Err("line 2 repeats a claim; add a separate rule for each value")),
         ] {
             let parsed = parse_claims(&text.lines().map(str::to_owned).collect::<Vec<_>>());
             let found = parsed.map(|claims| write_claims(&claims).join("\n")).map_err(|error| error.message);

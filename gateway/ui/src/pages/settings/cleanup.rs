@@ -6,7 +6,8 @@ use roadstead_api::{CleanupPolicy, CleanupPolicySpec, Group, GroupName, v4};
 use roadstead_proto::configuration::cleanup_policy::CleanupSettings;
 
 use super::frame::{CLEANUP, Headline};
-use crate::components::{Form, Question};
+use super::grant::Groups;
+use crate::components::{Form, Question, Sign};
 use crate::error::{PageError, Result, optional};
 use crate::fields::Fields;
 use crate::format::{self, LocalClock, counted};
@@ -14,7 +15,7 @@ use crate::visit::Visit;
 
 const KEEP: &str = "keep_n_days_after_download";
 const CADENCES: &[(u16, &str)] =
-    &[(1, "every day"), (7, "every 7 days"), (14, "every 14 days"), (30, "every 30 days"), (90, "every 90 days")];
+    &[(1, "Every day"), (7, "Every 7 days"), (14, "Every 14 days"), (30, "Every 30 days"), (90, "Every 90 days")];
 
 #[derive(Template)]
 #[template(path = "settings/cleanup.html")]
@@ -22,6 +23,7 @@ struct CleanupPage<'a> {
     visit: &'a Visit,
     headline: Headline,
     group: &'a Group,
+    names_group: bool,
     may_change: bool,
     policy: Option<CleanupPolicy>,
     form: &'a Form,
@@ -56,30 +58,30 @@ pub async fn show(visit: Visit) -> Result {
         None => Fields::of("enabled", true).with(KEEP, defaults.keep.days()).with("cadence", defaults.cadence.days()),
     };
 
-    render_form(&visit, &group, policy, &Form::new(values))
+    render_form(&visit, &group, policy, &Form::new(values)).await
 }
 
-fn render_form(visit: &Visit, group: &Group, policy: Option<CleanupPolicy>, form: &Form) -> Result {
-    let headline = headline(&group.path, policy.as_ref(), &visit.clock);
-    let page = CleanupPage { visit, headline, group, may_change: visit.may_change(group.id), policy, form };
-    CLEANUP.form_page(visit, form, &page)
+async fn render_form(visit: &Visit, group: &Group, policy: Option<CleanupPolicy>, form: &Form) -> Result {
+    let headline = headline(policy.as_ref(), &visit.clock);
+    let names_group = Groups::read(visit).await?.are_several();
+    let page =
+        CleanupPage { visit, headline, group, names_group, may_change: visit.may_change(group.id), policy, form };
+    CLEANUP.frame(visit).await.form_page(form, &page)
 }
 
-fn headline(group: &str, policy: Option<&CleanupPolicy>, clock: &LocalClock) -> Headline {
-    let purpose =
-        "A cleanup deletes cached images that were not pulled for some time. The next pull downloads them again.";
-    let Some(policy) = policy else { return Headline::new(format!("“{group}” has no cleanup policy."), purpose) };
-
-    let next = match &policy.next_run_at {
-        Some(at) => format!("The next run is on {}.", clock.format(format::timestamp(at), "%-d %B at %H:%M")),
-        None => String::new(),
+fn headline(policy: Option<&CleanupPolicy>, clock: &LocalClock) -> Headline {
+    let Some(policy) = policy.filter(|policy| policy.enabled) else {
+        let purpose = "Cleanup frees storage by deleting cached images that nobody has pulled for a while. They are \
+                       downloaded again when they are needed.";
+        return Headline::new("Cleanup", purpose).with_badge(Sign::Dot, "Off");
     };
+
     let days = counted(u64::from(policy.keep_n_days_after_download), "day");
-    if policy.enabled {
-        Headline::new(format!("“{group}” deletes images that were not pulled for {days}."), next)
-    } else {
-        Headline::new(format!("The cleanup of “{group}” is turned off."), purpose)
+    let mut detail = format!("Images that have not been pulled for {days} are deleted from the cache.");
+    if let Some(at) = &policy.next_run_at {
+        detail += &format!(" The next run is on {}.", clock.format(format::timestamp(at), "%-d %B at %H:%M"));
     }
+    Headline::new("Cleanup", detail).with_badge(Sign::Well, "On")
 }
 
 pub async fn save(visit: Visit) -> Result {
@@ -98,8 +100,8 @@ pub async fn save(visit: Visit) -> Result {
 
     let endpoint = if policy.is_some() { v4::UPDATE_CLEANUP_POLICY } else { v4::CREATE_CLEANUP_POLICY };
     match visit.api.call(endpoint.id(GroupName::Id(group.id)).fields(&fields)).await {
-        Ok(_) => visit.done(&address(&group), "The cleanup policy is saved."),
-        Err(error) => render_form(&visit, &group, policy, &Form::refused(form, error)?),
+        Ok(_) => visit.done(&address(&group), "Saved the cleanup policy."),
+        Err(error) => render_form(&visit, &group, policy, &Form::refused(form, error)?).await,
     }
 }
 
@@ -107,12 +109,9 @@ pub async fn delete(visit: Visit) -> Result {
     let group = read_group(&visit).await?;
     let question = Question::new(
         "Delete the cleanup policy?",
-        format!(
-            "No further cleanup of “{}” runs, and the result of the last one is lost. No image is deleted.",
-            group.path
-        ),
+        "Cleanup will stop running, and the result of its last run will be discarded. No images are deleted.",
         address(&group),
     );
-    let notice = "The cleanup policy is deleted.";
+    let notice = "Deleted the cleanup policy.";
     visit.ask_and_call(question, v4::DELETE_CLEANUP_POLICY.id(GroupName::Id(group.id)), &address(&group), notice).await
 }

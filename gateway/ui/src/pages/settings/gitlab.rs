@@ -7,7 +7,7 @@ use roadstead_api::{GitLab, GitLabChange, GitLabSpec, IdentityProviderKind, Proj
 use super::claim_rules::ask_about_access;
 use super::frame::{GITLAB, Headline};
 use super::grant::{Groups, ROLES, group_and_role};
-use crate::components::{Command, Form, Pager, Question};
+use crate::components::{Command, Form, Pager, Question, Sign};
 use crate::error::{PageError, RULES_CONFLICT, Result, optional};
 use crate::format::counted;
 use crate::visit::Visit;
@@ -64,27 +64,28 @@ async fn render_form(visit: &Visit, mut form: Form) -> Result {
         login: Command::new(login),
         form: &form,
     };
-    GITLAB.form_page(visit, &form, &page)
+    GITLAB.frame(visit).await.form_page(&form, &page)
 }
 
 fn headline(url: Option<&str>, rules: u64) -> Headline {
-    let host = url.map(|url| url.split_once("://").map_or(url, |(_, rest)| rest).trim_end_matches('/'));
-    let text = match (host, rules) {
-        (None, _) => "Job tokens of GitLab are not accepted yet.".to_owned(),
-        (Some(host), 0) => format!("{host} has no rule, so its jobs are refused."),
-        (Some(host), _) => format!("Jobs of {host} are accepted by {}.", counted(rules, "rule")),
+    let Some(url) = url else {
+        let purpose = "Let GitLab CI jobs log in with their CI_JOB_TOKEN, so that you do not have to store a secret.";
+        return Headline::new("GitLab", purpose).with_badge(Sign::Dot, "Not connected");
     };
-    Headline::new(
-        text,
-        "A job signs in with its CI_JOB_TOKEN, and Roadstead asks GitLab for its project. No secret has to be stored.",
-    )
+
+    if rules == 0 {
+        let detail = format!("Jobs from {url} are refused until you add a project rule.");
+        return Headline::new("GitLab", detail).with_badge(Sign::Warn, "No rules");
+    }
+    let detail = format!("Jobs from {url} can log in with their CI_JOB_TOKEN if a rule matches their project.");
+    Headline::new("GitLab", detail).with_badge(Sign::Well, counted(rules, "rule"))
 }
 
 pub async fn set_url(visit: Visit) -> Result {
     let stored = optional(read_settings(&visit).await)?;
     let (rules, if_updated_at) = stored.map(|stored| (stored.settings.rules, stored.if_updated_at)).unwrap_or_default();
     let settings = GitLabSpec { url: visit.form.text("url").to_owned(), rules };
-    match save_settings(&visit, &GitLabChange { settings, if_updated_at }, "The address of GitLab is saved.").await {
+    match save_settings(&visit, &GitLabChange { settings, if_updated_at }, "Saved the GitLab URL.").await {
         Ok(response) => Ok(response),
         Err(error) => render_form(&visit, Form::refused(&visit.form, error)?).await,
     }
@@ -105,7 +106,7 @@ pub async fn set_rule(visit: Visit) -> Result {
         None => instance.settings.rules.push(rule),
     }
 
-    let mut error = match save_settings(&visit, &instance, &format!("The rule for {project} is saved.")).await {
+    let mut error = match save_settings(&visit, &instance, &format!("Saved the rule for {project}.")).await {
         Ok(response) => return Ok(response),
         Err(error) => error,
     };
@@ -126,7 +127,7 @@ pub async fn delete_rule(visit: Visit) -> Result {
 
     let question = Question::new(
         "Delete the rule?",
-        format!("Jobs of {project} are then refused, unless another rule matches their project."),
+        format!("Jobs in {project} will be refused, unless another rule matches their project."),
         GITLAB.path,
     );
     if let Some(page) = visit.ask(question)? {
@@ -134,22 +135,21 @@ pub async fn delete_rule(visit: Visit) -> Result {
     }
 
     rules.remove(index);
-    save_settings(&visit, &instance, &format!("The rule for {project} is deleted.")).await
+    save_settings(&visit, &instance, &format!("Deleted the rule for {project}.")).await
 }
 
 pub async fn delete(visit: Visit) -> Result {
     let GitLabSpec { url, rules } = read_settings(&visit).await?.settings;
     let consequence = match rules.len() as u64 {
-        0 => format!("{url} has no rule, so no pull depends on it."),
-        count => format!("Pulls with job tokens of {url} then fail. This also deletes its {}.", counted(count, "rule")),
+        0 => format!("{url} has no project rules, so no pulls are affected."),
+        count => format!("Pulls with job tokens from {url} will fail. This also deletes {}.", counted(count, "rule")),
     };
-    let mut question =
-        Question::new("Stop accepting job tokens?", consequence, GITLAB.path).cancel_label("Keep accepting them");
+    let mut question = Question::new("Stop accepting job tokens?", consequence, GITLAB.path);
     if !rules.is_empty() {
         question = question.must_type("GitLab");
     }
 
-    let notice = format!("Job tokens of {url} are no longer accepted.");
+    let notice = format!("Job tokens from {url} are no longer accepted.");
     visit.ask_and_call(question, v1::DELETE_GITLAB, GITLAB.path, &notice).await
 }
 
@@ -160,11 +160,11 @@ mod tests {
     #[test]
     fn the_headline_says_whether_jobs_are_accepted() {
         for (url, rules, expected) in [
-            (None, 0, "Job tokens of GitLab are not accepted yet."),
-            (Some("https://gitlab.example/"), 0, "gitlab.example has no rule, so its jobs are refused."),
-            (Some("https://gitlab.example"), 2, "Jobs of gitlab.example are accepted by 2 rules."),
+            (None, 0, "Not connected"),
+            (Some("https://gitlab.example/"), 0, "No rules"),
+            (Some("https://gitlab.example"), 2, "2 rules"),
         ] {
-            assert_eq!(headline(url, rules).text, expected);
+            assert_eq!(headline(url, rules).status(), Some(expected));
         }
     }
 }

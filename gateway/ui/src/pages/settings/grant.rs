@@ -7,9 +7,9 @@ use crate::visit::Visit;
 
 /// The options of the field `role`.
 pub const ROLES: &[(&str, &str)] = &[
-    ("reader", "reader – pulls and reads"),
-    ("maintainer", "maintainer – also changes its group"),
-    ("admin", "admin – does everything in all groups"),
+    ("reader", "Reader – can pull images and view reports"),
+    ("maintainer", "Maintainer – can also change registries and policy"),
+    ("admin", "Admin – has full access"),
 ];
 
 /// Reads the fields `group_id` and `role` of a form. They default to the visitor's group and the reader role.
@@ -26,6 +26,11 @@ pub struct Groups(pub Vec<Group>);
 impl Groups {
     pub async fn read(visit: &Visit) -> Result<Self> {
         visit.groups().await.map(Self)
+    }
+
+    /// Whether there is more than one group. Pages mention groups only if there is.
+    pub fn are_several(&self) -> bool {
+        self.0.len() > 1
     }
 
     /// Whether `id` is the group that was created with the cluster. That group holds the admin token and cannot be

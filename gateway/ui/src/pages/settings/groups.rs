@@ -58,23 +58,13 @@ async fn list(visit: &Visit, form: &Form) -> Result {
     });
     let groups = groups.collect();
 
-    let own = (!visit.is_admin()).then(|| all.path(&visit.caller.group_id));
-    let headline = headline(&all.0, list.total, own);
-    GROUPS.form_page(visit, form, &GroupsPage { visit, headline, groups, rows, form })
-}
-
-/// The headline of the list of groups. `own` is the path of the visitor's group, or `None` for an admin.
-fn headline(groups: &[Group], total: usize, own: Option<String>) -> Headline {
-    let purpose =
-        "A group has its own registries, upstreams and tokens. Of other groups, it sees only shared upstreams.";
-    match (own, groups) {
-        (Some(own), _) => Headline::new(
-            format!("You belong to the group “{own}”."),
-            "Creating and deleting groups takes the role admin.",
-        ),
-        (None, [only]) => Headline::new(format!("Everything belongs to one group, “{}”.", only.path), purpose),
-        (None, _) => Headline::new(format!("{} share this cache.", counted(total as u64, "group")), purpose),
-    }
+    let headline = Headline::new(
+        "Groups",
+        "A group is a tenant with its own registries, upstreams, policy and tokens. It can only see the upstreams that \
+         other groups share with it.",
+    );
+    let page = GroupsPage { visit, headline, groups, rows, form };
+    GROUPS.frame(visit).await.form_page(form, &page)
 }
 
 pub async fn create(visit: Visit) -> Result {
@@ -89,10 +79,11 @@ pub async fn create(visit: Visit) -> Result {
     match visit.api.call(v4::CREATE_REGISTRY.id(GroupName::Id(id)).fields(&fields)).await {
         Ok(registry) => visit.done(
             &format!("/ui/registries/{}", registry.id),
-            format!("The group “{path}” is created, with this registry. Its members need a token or a claim rule."),
+            format!("Created group “{path}” with this registry. Add a token or a claim rule to give people access."),
         ),
-        Err(error) => visit
-            .done(GROUPS.path, format!("The group “{path}” is created, but its registry is not. {}", error.reason())),
+        Err(error) => {
+            visit.done(GROUPS.path, format!("Created group “{path}”, but not its registry. {}", error.reason()))
+        }
     }
 }
 
@@ -102,7 +93,7 @@ pub async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
 
     let question = Question::new(
         format!("Delete the group “{}”?", group.path),
-        "Its cleanup policy is deleted with it. A new group can have the same path, but gets another ID.",
+        "This also deletes its cleanup policy. You can reuse the path for a new group, which will have a different ID.",
         GROUPS.path,
     );
     if let Some(page) = visit.ask(question)? {
@@ -110,29 +101,10 @@ pub async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
     }
 
     match visit.api.call(v1::DELETE_GROUP.id(GroupName::Id(id))).await {
-        Ok(_) => visit.done(GROUPS.path, format!("The group “{}” is deleted.", group.path)),
+        Ok(_) => visit.done(GROUPS.path, format!("Deleted group “{}”.", group.path)),
         Err(error) if error.field.as_deref() == Some("group") => {
             Err(PageError::new(error.status, format!("the group “{}” {}", group.path, error.message)))
         }
         Err(error) => Err(error),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use roadstead_api::Time;
-
-    use super::*;
-
-    #[test]
-    fn only_an_admin_reads_how_many_groups_there_are() {
-        let group = Group { id: 1, path: "default".to_owned(), created_at: Time::default() };
-        for (count, own, expected) in [
-            (1, None, "Everything belongs to one group, “default”."),
-            (3, None, "3 groups share this cache."),
-            (3, Some("shop"), "You belong to the group “shop”."),
-        ] {
-            assert_eq!(headline(&vec![group.clone(); count], count, own.map(str::to_owned)).text, expected);
-        }
     }
 }

@@ -30,8 +30,8 @@ pub async fn show(visit: Visit) -> Result {
     let rows = Pager::page(MAINTENANCE.path, &visit.query, "keys", keys.as_ref().map_or(0, Vec::len));
     let backups = visit.api.call(v1::SHOW_CLUSTER).await.map(|cluster| cluster.regions.into_iter().next()?.backups);
 
-    MAINTENANCE
-        .page(&visit, &MaintenancePage { visit: &visit, headline: headline(&secrets), backups, secrets, keys, rows })
+    let page = MaintenancePage { visit: &visit, headline: headline(&secrets), backups, secrets, keys, rows };
+    MAINTENANCE.frame(&visit).await.page(&page)
 }
 
 fn under_other_keys(secrets: &Secrets) -> u64 {
@@ -39,35 +39,31 @@ fn under_other_keys(secrets: &Secrets) -> u64 {
 }
 
 fn headline(secrets: &Secrets) -> Headline {
-    let advice = "Encrypt them again before you remove that key from the key files.";
+    let headline = Headline::new("Maintenance", "Back up the metadata, check the storage and rotate keys.");
     match under_other_keys(secrets) {
-        0 => Headline::new(
-            "Nothing is due: all secrets are encrypted with the current key.",
-            "The work on this page is for after an incident, or for replacing a key.",
-        ),
-        1 => Headline::new("1 secret is still encrypted with another key.", advice.replace("them", "it")),
-        count => Headline::new(format!("{} are still encrypted with another key.", counted(count, "secret")), advice),
+        0 => headline,
+        count => headline.with_badge(Sign::Warn, format!("{} to re-encrypt", counted(count, "secret"))),
     }
 }
 
 pub async fn back_up(visit: Visit) -> Result {
     let backup = visit.api.call(v1::CREATE_BACKUP).await?;
-    visit.done(MAINTENANCE.path, format!("The backup {} is written, {}.", backup.name, format::bytes(backup.bytes)))
+    visit.done(MAINTENANCE.path, format!("Created backup {} ({}).", backup.name, format::bytes(backup.bytes)))
 }
 
 pub async fn add_key(visit: Visit) -> Result {
     let key = visit.api.call(v1::CREATE_SIGNING_KEY).await?;
-    visit.done(MAINTENANCE.path, format!("Signing key {} is added, and signs from now on.", key.id))
+    visit.done(MAINTENANCE.path, format!("Added signing key {}. It now signs all new tokens.", key.id))
 }
 
 pub async fn retire_key(visit: Visit, Path(id): Path<u64>) -> Result {
     let question = Question::new(
         format!("Retire signing key {id}?"),
-        "The tokens that it signed remain valid for up to five minutes. Clients then sign in again. \
-                      If it is the last active key, a new one replaces it.",
+        "Tokens that this key has signed stay valid for up to five minutes, and then clients log in again. If this is \
+         the last active key, a new one is created.",
         MAINTENANCE.path,
     );
-    let notice = format!("Signing key {id} is retired.");
+    let notice = format!("Retired signing key {id}.");
     visit.ask_and_call(question, v1::RETIRE_SIGNING_KEY.id(id), MAINTENANCE.path, &notice).await
 }
 
@@ -75,14 +71,14 @@ pub async fn reseal(visit: Visit) -> Result {
     let Resealed { resealed, left } = visit.api.call(v1::RESEAL_SECRETS).await?;
 
     let next = match left {
-        0 => "Once every gateway has the new key first in its key file, the old key can be removed.".to_owned(),
+        0 => "You can remove the old key once the new key is first in every gateway’s key file.".to_owned(),
         _ => format!(
-            "{} could not be encrypted: the key is not in this gateway’s key file, or there was a change at the same time. \
-             Add the key, or try again.",
+            "{} could not be re-encrypted, because this gateway lacks the old key or another change was in progress. \
+             Add the key to its key file, or try again.",
             counted(left, "secret"),
         ),
     };
-    let done = if resealed > 0 { format!("Encrypted {} again. ", counted(resealed, "secret")) } else { String::new() };
+    let done = if resealed > 0 { format!("Re-encrypted {}. ", counted(resealed, "secret")) } else { String::new() };
     visit.done(MAINTENANCE.path, done + &next)
 }
 
@@ -95,12 +91,12 @@ mod tests {
     #[test]
     fn the_headline_counts_the_secrets_under_other_keys() {
         for (sealed, expected) in [
-            (&[("new", 3)][..], "Nothing is due: all secrets are encrypted with the current key."),
-            (&[("new", 3), ("old", 1)], "1 secret is still encrypted with another key."),
-            (&[("old", 3), ("older", 1)], "4 secrets are still encrypted with another key."),
+            (&[("new", 3)][..], None),
+            (&[("new", 3), ("old", 1)], Some("1 secret to re-encrypt")),
+            (&[("old", 3), ("older", 1)], Some("4 secrets to re-encrypt")),
         ] {
             let sealed_under = sealed.iter().map(|&(key, count)| SealedUnder { key: key.to_owned(), count }).collect();
-            assert_eq!(headline(&Secrets { current_key: "new".to_owned(), sealed_under }).text, expected);
+            assert_eq!(headline(&Secrets { current_key: "new".to_owned(), sealed_under }).status(), expected);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Access control, cleanup and maintenance: the pages below `/ui/settings`.
+//! Tokens, teams, webhooks, access control, cleanup and maintenance: the pages below `/ui/settings`.
 
 mod claim_rules;
 mod cleanup;
@@ -7,15 +7,19 @@ mod gitlab;
 mod grant;
 mod groups;
 mod maintenance;
+mod picker;
 mod providers;
 mod storage_jobs;
+mod teams;
 mod tokens;
+mod webhooks;
 
 use axum::Router;
 use axum::response::Redirect;
 use axum::routing::{get, post};
 
-use self::frame::{CLEANUP, GITLAB, GROUPS, MAINTENANCE, PROVIDERS, TOKENS};
+pub(super) use self::frame::topics;
+use self::frame::{CLEANUP, GITLAB, GROUPS, MAINTENANCE, PROVIDERS, TEAMS, TOKENS, WEBHOOKS};
 use crate::visit::Visit;
 
 pub fn routes() -> Router {
@@ -23,9 +27,17 @@ pub fn routes() -> Router {
         .route("/ui/settings", get(|_: Visit| async { Redirect::to(TOKENS.path) }))
         .route(TOKENS.path, get(tokens::show).post(tokens::create))
         .route("/ui/settings/tokens/{id}/revoke", post(tokens::revoke))
-        .route("/ui/settings/tokens/{id}/rotate", post(tokens::rotate))
+        .route("/ui/settings/tokens/{id}/rotate", get(tokens::show_rotation).post(tokens::rotate))
+        .route(tokens::WORKER, get(tokens::show_worker_form).post(tokens::create_worker))
         .route("/ui/settings/tokens/admin", post(tokens::replace_admin))
         .route("/ui/settings/tokens/login", post(tokens::create_login))
+        .route(TEAMS.path, get(teams::show))
+        .route(teams::FORM, get(teams::show_form).post(teams::save))
+        .route(teams::DELETE, post(teams::delete))
+        .route(WEBHOOKS.path, get(webhooks::show))
+        .route(webhooks::FORM, get(webhooks::show_form).post(webhooks::save))
+        .route(webhooks::TEST, post(webhooks::test))
+        .route(webhooks::DELETE, post(webhooks::delete))
         .route(GROUPS.path, get(groups::show).post(groups::create))
         .route("/ui/settings/groups/{id}/delete", post(groups::delete))
         .route(PROVIDERS.path, get(providers::show_all).post(providers::create))

@@ -17,7 +17,7 @@ const KINDS: &[(&str, &str)] = &[
     ("gitlab", "GitLab CI"),
     ("github", "GitHub Actions"),
     ("kubernetes", "Kubernetes service accounts"),
-    ("generic", "Another OpenID Connect provider"),
+    ("generic", "Other OpenID Connect provider"),
 ];
 
 pub fn address(id: u64) -> String {
@@ -80,24 +80,20 @@ async fn list(visit: &Visit, form: &Form) -> Result {
     let providers: Vec<ProviderRow> = providers.into_iter().map(row).collect();
 
     let rows = Pager::page(PROVIDERS.path, &visit.query, "providers", providers.len());
-    PROVIDERS.form_page(visit, form, &ProvidersPage { headline: headline(&providers), providers, rows, form })
+    let page = ProvidersPage { headline: headline(&providers), providers, rows, form };
+    PROVIDERS.frame(visit).await.form_page(form, &page)
 }
 
 fn headline(providers: &[ProviderRow]) -> Headline {
-    let text = match (providers.iter().find(|provider| provider.rules == 0), providers) {
-        (Some(unused), _) => without_rules(&unused.name),
-        (None, []) => "No ID tokens are accepted yet.".to_owned(),
-        (None, [only]) => format!("ID tokens of “{}” are accepted.", only.name),
-        (None, _) => format!("ID tokens of {} are accepted.", counted(providers.len() as u64, "provider")),
-    };
-    Headline::new(
-        text,
-        "With an ID token (OpenID Connect), a CI job or a pod signs in without a stored secret. People can too, once the gateways have the setting [oidc].",
-    )
-}
-
-fn without_rules(name: &str) -> String {
-    format!("“{name}” has no claim rule, so its tokens are refused.")
+    let headline = Headline::new(
+        "Identity providers",
+        "An OpenID Connect provider lets CI jobs and pods log in without a stored secret. People can use it for single \
+         sign-on once you add the [oidc] section to the server configuration.",
+    );
+    match providers.iter().filter(|provider| provider.rules == 0).count() {
+        0 => headline,
+        count => headline.with_badge(Sign::Warn, format!("{count} without rules")),
+    }
 }
 
 pub async fn show_one(visit: Visit, Path(id): Path<u64>) -> Result {
@@ -113,16 +109,20 @@ async fn provider_page(visit: &Visit, provider: &IdentityProvider, form: &Form) 
     let mut rules = read_rules(visit).await?;
     rules.retain(|rule| rule.settings.provider_id == *id);
 
-    let text = match rules.len() as u64 {
-        0 => without_rules(&settings.name),
-        count => format!("Tokens of “{}” are accepted by {}.", settings.name, counted(count, "claim rule")),
+    let detail = format!(
+        "Tokens must have the issuer {} and the audience {}, and match a claim rule.",
+        settings.issuer, settings.audience
+    );
+    let headline = Headline::new(&settings.name, detail);
+    let headline = match rules.len() as u64 {
+        0 => headline.with_badge(Sign::Warn, "No rules"),
+        count => headline.with_badge(Sign::Well, counted(count, "rule")),
     };
-    let detail = format!("A token must have the issuer {} and the audience {}.", settings.issuer, settings.audience);
 
     let groups = Groups::read(visit).await?;
     let rows = Pager::page(&address(*id), &visit.query, "rules", rules.len());
-    let page = ProviderPage { headline: Headline::new(text, detail), id: *id, rules, rows, groups, form };
-    PROVIDERS.form_page(visit, form, &page)
+    let page = ProviderPage { headline, id: *id, rules, rows, groups, form };
+    PROVIDERS.frame(visit).await.form_page(form, &page)
 }
 
 async fn save_provider(
@@ -142,14 +142,14 @@ async fn save_provider(
 
 pub async fn create(visit: Visit) -> Result {
     match save_provider(&visit, v1::CREATE_IDENTITY_PROVIDER).await {
-        Ok(provider) => visit.done(&address(provider.id), format!("“{}” is added.", provider.settings.name)),
+        Ok(provider) => visit.done(&address(provider.id), format!("Added “{}”.", provider.settings.name)),
         Err(error) => list(&visit, &Form::refused(&visit.form, error)?).await,
     }
 }
 
 pub async fn change(visit: Visit, Path(id): Path<u64>) -> Result {
     match save_provider(&visit, v1::REPLACE_IDENTITY_PROVIDER.id(id)).await {
-        Ok(provider) => visit.done(&address(id), format!("“{}” is saved.", provider.settings.name)),
+        Ok(provider) => visit.done(&address(id), format!("Saved “{}”.", provider.settings.name)),
         Err(error) => {
             let form = Form::refused(&visit.form, error)?;
             let provider = read(&visit, id).await?;
@@ -163,16 +163,16 @@ pub async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
     let rules = count_rules(&read_rules(&visit).await?, id);
 
     let question = if rules == 0 {
-        Question::new(format!("Delete “{name}”?"), "It has no claim rule, so no pull depends on it.", address(id))
+        Question::new(format!("Delete “{name}”?"), "It has no claim rules, so no pulls are affected.", address(id))
     } else {
         let consequence = format!(
-            "This also deletes its {}. Its tokens are then refused, and pulls with them fail.",
+            "This also deletes its {}. Pulls with tokens from this provider will fail.",
             counted(rules, "claim rule")
         );
         Question::new(format!("Delete “{name}”?"), consequence, address(id)).must_type(&name)
     };
 
-    let notice = format!("“{name}” is deleted.");
+    let notice = format!("Deleted “{name}”.");
     visit.ask_and_call(question, v1::DELETE_IDENTITY_PROVIDER.id(id), PROVIDERS.path, &notice).await
 }
 
@@ -183,15 +183,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_provider_without_rules_comes_first() {
+    fn the_badge_counts_the_providers_without_rules() {
         let row = |rules: &u64| ProviderRow { id: 1, name: "GitHub".to_owned(), issuer: String::new(), rules: *rules };
-        for (rules, expected) in [
-            (&[][..], "No ID tokens are accepted yet."),
-            (&[2], "ID tokens of “GitHub” are accepted."),
-            (&[2, 1], "ID tokens of 2 providers are accepted."),
-            (&[2, 0], "“GitHub” has no claim rule, so its tokens are refused."),
-        ] {
-            assert_eq!(headline(&rules.iter().map(row).collect::<Vec<_>>()).text, expected);
+        for (rules, expected) in [(&[][..], None), (&[2, 1], None), (&[2, 0], Some("1 without rules"))] {
+            assert_eq!(headline(&rules.iter().map(row).collect::<Vec<_>>()).status(), expected);
         }
     }
 

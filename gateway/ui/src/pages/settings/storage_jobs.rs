@@ -12,8 +12,8 @@ use roadstead_api::{DamagedObject, Garbage, GarbageFields, Scrub, v1};
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
-use super::frame::{Headline, MAINTENANCE};
-use crate::components::{Bar, ImageName, Sign, State};
+use super::frame::MAINTENANCE;
+use crate::components::{Badge, Bar, ImageName, Sign, State};
 use crate::error::Result;
 use crate::format::{self, bytes, counted};
 use crate::progress::{self, Lines};
@@ -34,7 +34,11 @@ struct ReportsPage {
 #[derive(Template)]
 #[template(path = "settings/report.html")]
 struct Report {
-    headline: Headline,
+    /// The name of the job. [`follow`] sets it.
+    title: &'static str,
+    badge: Badge,
+    summary: String,
+    detail: String,
     has_ended: bool,
     progress: Option<Bar>,
     damaged: Vec<DamagedObject>,
@@ -43,26 +47,33 @@ struct Report {
 html_safe!(Report);
 
 impl Report {
-    fn running(text: impl ToString) -> Self {
-        let headline =
-            Headline::new(text, "Leaving this page stops the work. That is harmless, and it can be started again.");
-        Self { headline, has_ended: false, progress: None, damaged: Vec::new() }
+    fn running(summary: impl ToString) -> Self {
+        let detail = "If you leave this page, the job stops. You can safely start it again later.";
+        Self { badge: Badge::new(Sign::Waiting, "Running"), has_ended: false, ..Self::ended(summary, detail) }
     }
 
-    fn ended(text: impl ToString, detail: impl ToString) -> Self {
-        Self { headline: Headline::new(text, detail), has_ended: true, progress: None, damaged: Vec::new() }
+    fn ended(summary: impl ToString, detail: impl ToString) -> Self {
+        Self {
+            title: "",
+            badge: Badge::new(Sign::Well, "Finished"),
+            summary: summary.to_string(),
+            detail: detail.to_string(),
+            has_ended: true,
+            progress: None,
+            damaged: Vec::new(),
+        }
     }
 
     fn interrupted(cause: &str) -> Self {
-        Self::ended("The work ended early.", format!("{} It can be started again.", format::sentence(cause)))
+        let detail = format!("{} You can start it again.", format::sentence(cause));
+        Self { badge: Badge::new(Sign::Warn, "Interrupted"), ..Self::ended("The job did not finish.", detail) }
     }
 }
 
 pub async fn collect_garbage(visit: Visit) -> Result {
     let is_dry_run = visit.form.has("dry_run");
     let lines = visit.api.lines(v1::COLLECT_GARBAGE.fields(&GarbageFields { dry_run: Some(is_dry_run) })).await?;
-    follow(&visit, "The garbage collection is running.", lines, move |line: Garbage| garbage_report(&line, is_dry_run))
-        .await
+    follow(&visit, "Garbage collection", lines, move |line: Garbage| garbage_report(&line, is_dry_run)).await
 }
 
 fn garbage_report(garbage: &Garbage, is_dry_run: bool) -> Report {
@@ -77,9 +88,9 @@ fn garbage_report(garbage: &Garbage, is_dry_run: bool) -> Report {
 
     let found = format!("{} in {}", bytes(garbage.unknown_bytes), counted(garbage.unknown_objects, "object"));
     let text = match garbage.unknown_objects {
-        0 => "The store has no garbage to delete.".to_owned(),
-        _ if is_dry_run => format!("{found} can be deleted. Nothing was deleted yet."),
-        _ => format!("Deleted {found} that nothing referred to."),
+        0 => "No garbage was found.".to_owned(),
+        _ if is_dry_run => format!("{found} can be deleted. Nothing has been deleted yet."),
+        _ => format!("Deleted {found}."),
     };
 
     let mut detail = Vec::new();
@@ -88,11 +99,13 @@ fn garbage_report(garbage: &Garbage, is_dry_run: bool) -> Report {
     }
     if garbage.young_bytes > 0 {
         let young = bytes(garbage.young_bytes);
-        detail
-            .push(format!("{young} stay for now: they are younger than an hour, and may belong to running downloads."));
+        detail.push(format!("Kept {young} from the last hour, which may belong to downloads in progress."));
     }
     if garbage.reclaimable_bytes > 0 {
-        detail.push(format!("{} are deleted as soon as no client reads them.", bytes(garbage.reclaimable_bytes)));
+        detail.push(format!(
+            "Another {} will be deleted once no client is reading it.",
+            bytes(garbage.reclaimable_bytes)
+        ));
     }
 
     Report::ended(text, detail.join(" "))
@@ -101,7 +114,7 @@ fn garbage_report(garbage: &Garbage, is_dry_run: bool) -> Report {
 pub async fn scrub(visit: Visit) -> Result {
     let lines = visit.api.lines(v1::SCRUB).await?;
     let mut damaged = Vec::new();
-    follow(&visit, "The verification is running.", lines, move |line: Scrub| {
+    follow(&visit, "Scrub", lines, move |line: Scrub| {
         if damaged.len() < DAMAGED_SHOWN_MAX {
             damaged.extend(line.damaged.clone());
         }
@@ -127,31 +140,33 @@ fn scrub_report(scrub: &Scrub) -> Report {
     }
 
     if left > 0 {
-        Report::ended(
+        let report = Report::ended(
             format!("Found {damaged}, and could not repair {}.", format::count(left)),
-            format!("{verified} The next pull downloads what was not repaired."),
-        )
+            format!("{verified} Objects that were not repaired are downloaded again when they are next pulled."),
+        );
+        Report { badge: Badge::new(Sign::Warn, "Damage found"), ..report }
     } else if scrub.damaged_objects > 0 {
         Report::ended(format!("Found and repaired {damaged}."), verified)
     } else if scrub.verified_objects == 0 {
         Report::ended("The store is empty.", "There is nothing to verify.")
     } else {
-        Report::ended("No stored object is damaged.", verified)
+        Report::ended("No damaged objects were found.", verified)
     }
 }
 
 /// Streams the page, and appends progress reports to it while the API sends `lines`.
 async fn follow<T: DeserializeOwned + Send + 'static>(
     visit: &Visit,
-    first: &str,
+    title: &'static str,
     lines: Lines<T>,
     describe: impl FnMut(T) -> Report + Send + 'static,
 ) -> Result {
-    let page = MAINTENANCE.page(visit, &ReportsPage { first: Report::running(first) })?;
+    let first = Report { title, ..Report::running("The job has started.") };
+    let page = MAINTENANCE.frame(visit).await.page(&ReportsPage { first })?;
     let work = Work { lines, started: Instant::now(), result: None };
-    let reports = stream::unfold(Some((work, describe)), |state| async move {
+    let reports = stream::unfold(Some((work, describe)), move |state| async move {
         let (mut work, mut describe) = state?;
-        let report = work.next_report(&mut describe).await;
+        let report = Report { title, ..work.next_report(&mut describe).await };
         Some((report.to_string(), (!report.has_ended).then_some((work, describe))))
     });
     progress::growing(page, reports).await
@@ -174,7 +189,7 @@ impl<T: DeserializeOwned> Work<T> {
             if report.has_ended {
                 self.result = Some(report);
                 if is_due {
-                    return Report::running("The work is still running.");
+                    return Report::running("The job is still running.");
                 }
             } else if is_due {
                 return report;
@@ -183,7 +198,7 @@ impl<T: DeserializeOwned> Work<T> {
 
         self.result
             .take()
-            .unwrap_or_else(|| Report::interrupted("the gateway is stopping, or you have lost the role admin"))
+            .unwrap_or_else(|| Report::interrupted("the gateway is stopping, or you no longer have the admin role"))
     }
 }
 
@@ -206,25 +221,25 @@ mod tests {
                 false,
                 "Compared 9 stored objects with the metadata so far.",
             ),
-            (Garbage { unknown_objects: 0, ..found.clone() }, false, "The store has no garbage to delete."),
-            (Garbage { error: Some("timeout".to_owned()), ..Garbage::default() }, false, "The work ended early."),
-            (found.clone(), true, "500 B in 2 objects can be deleted. Nothing was deleted yet."),
-            (found.clone(), false, "Deleted 500 B in 2 objects that nothing referred to."),
+            (Garbage { unknown_objects: 0, ..found.clone() }, false, "No garbage was found."),
+            (Garbage { error: Some("timeout".to_owned()), ..Garbage::default() }, false, "The job did not finish."),
+            (found.clone(), true, "500 B in 2 objects can be deleted. Nothing has been deleted yet."),
+            (found.clone(), false, "Deleted 500 B in 2 objects."),
         ] {
-            assert_eq!(garbage_report(&garbage, is_dry_run).headline.text.replace('\u{a0}', " "), expected);
+            assert_eq!(garbage_report(&garbage, is_dry_run).summary.replace('\u{a0}', " "), expected);
         }
     }
 
     #[test]
     fn a_scrub_says_what_is_still_damaged() {
         for (damaged_objects, repaired_objects, expected) in [
-            (0, 0, "No stored object is damaged."),
+            (0, 0, "No damaged objects were found."),
             (1, 1, "Found and repaired 1 missing or damaged object."),
             (3, 1, "Found 3 missing or damaged objects, and could not repair 2."),
         ] {
             let scrub =
                 Scrub { verified_objects: 9, damaged_objects, repaired_objects, is_complete: true, ..Scrub::default() };
-            assert_eq!(scrub_report(&scrub).headline.text, expected);
+            assert_eq!(scrub_report(&scrub).summary, expected);
         }
     }
 }

@@ -1,27 +1,42 @@
-//! The pages that list, create, rotate and revoke tokens. A token's secret value is shown only once, in the response
-//! to the form that creates it.
+//! The pages that list, create, rotate and revoke tokens. A token's secret is shown only once, in the response to the
+//! form that creates or rotates it.
 
 use askama::Template;
 use axum::extract::Path;
 use http::header::SET_COOKIE;
-use roadstead_api::{GroupName, GroupQuery, NewToken, RotateToken, Token, TokenSpec, v1};
+use roadstead_api::{GroupName, GroupQuery, NewToken, Role, RotateToken, Token, TokenSpec, v1};
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::token::ADMIN_TOKEN_NAME;
+use roadstead_proto::day::Day;
 use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::limits;
 use roadstead_proto::time::{DAY, Timestamp};
 
-use super::frame::{Headline, TOKENS};
+use super::frame::{Frame, Headline, TOKENS};
 use super::grant::{Groups, ROLES, group_and_role};
 use crate::api::List;
-use crate::components::{Command, Form, Pager, Question, Sign, State};
+use crate::components::{Badge, Command, Form, Pager, Question, Sign};
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
 use crate::format::{counted, timestamp};
+use crate::pages::policy::scope::{CHECKS, Scope};
+use crate::pages::policy::worker_command;
 use crate::sign_in::session_cookie;
 use crate::visit::Visit;
 
+/// The form that creates a worker token. The query parameter `check` preselects its check.
+pub const WORKER: &str = "/ui/settings/tokens/worker";
+
 const WARNING_DAYS: u32 = 14;
+const COPY_NOW: &str = "Copy the token now, because it will not be shown again.";
+/// How long the previous secret may stay valid after a rotation, in seconds.
+const OVERLAPS: &[(&str, &str)] = &[
+    ("0", "Immediately (if it has leaked)"),
+    ("3600", "In 1 hour"),
+    ("86400", "In 1 day"),
+    ("604800", "In 7 days"),
+    ("2592000", "In 30 days"),
+];
 
 #[derive(Template)]
 #[template(path = "settings/tokens.html")]
@@ -29,6 +44,8 @@ struct TokensPage<'a> {
     visit: &'a Visit,
     headline: Headline,
     tokens: Vec<Token>,
+    /// Whether the list was short enough to be sorted as a whole.
+    is_sorted: bool,
     rows: Pager,
     groups: Groups,
     /// Whether at least one registry allows anonymous pulls.
@@ -37,15 +54,27 @@ struct TokensPage<'a> {
 }
 
 impl TokensPage<'_> {
-    fn expiry(&self, token: &Token) -> State {
-        let Some(end) = &token.expires_at else { return State::new(Sign::Well, "never") };
-        let clock = &self.visit.clock;
-        if timestamp(end) <= clock.now {
-            return State::new(Sign::No, "expired");
-        }
+    fn expiry(&self, token: &Token) -> String {
+        token.expires_at.as_ref().map_or_else(|| "Never".to_owned(), |end| self.visit.clock.text(end))
+    }
 
-        let sign = if expires_soon(token, clock.now) { Sign::Warn } else { Sign::Well };
-        State::new(sign, clock.text(end))
+    fn status(&self, token: &Token) -> Option<Badge> {
+        let now = self.visit.clock.now;
+        if token.expires_at.as_ref().is_some_and(|end| timestamp(end) <= now) {
+            return Some(Badge::new(Sign::No, "Expired"));
+        }
+        expires_soon(token, now).then(|| Badge::new(Sign::Warn, "Expires soon"))
+    }
+
+    /// When the secret from before the last rotation stops working. `None` if no earlier secret works.
+    fn overlap_end(&self, token: &Token) -> Option<String> {
+        let clock = &self.visit.clock;
+        token.previous_expires_at.as_ref().filter(|end| clock.now < timestamp(end)).map(|end| clock.text(end))
+    }
+
+    fn access(&self, token: &Token) -> String {
+        let role = token.check.as_ref().map_or_else(|| token.role.to_string(), |check| format!("worker for “{check}”"));
+        if self.groups.are_several() { format!("{role} in {}", self.groups.path(&token.group_id)) } else { role }
     }
 
     fn is_own(&self, token: &Token) -> bool {
@@ -62,7 +91,23 @@ impl TokensPage<'_> {
 #[template(path = "settings/own_token.html")]
 struct OwnTokenPage<'a> {
     visit: &'a Visit,
-    group: String,
+}
+
+#[derive(Template)]
+#[template(path = "settings/worker_token.html")]
+struct WorkerPage<'a> {
+    scope: &'a Scope,
+    path: &'static str,
+    action: String,
+    back: String,
+    form: &'a Form,
+}
+
+#[derive(Template)]
+#[template(path = "settings/rotate_token.html")]
+struct RotatePage<'a> {
+    headline: Headline,
+    form: &'a Form,
 }
 
 #[derive(Template)]
@@ -76,14 +121,29 @@ struct TokenValuePage {
     pull: Option<Command>,
 }
 
+#[derive(Template)]
+#[template(path = "settings/worker_value.html")]
+struct WorkerValuePage {
+    headline: Headline,
+    value: Command,
+    run: Command,
+    checks: String,
+}
+
+/// The initial values of a form for a new token.
+fn defaults(visit: &Visit) -> Fields {
+    Fields::of("expires_at", Day(Day::of(visit.clock.now).0 + limits::TOKEN_DAYS_DEFAULT))
+}
+
 pub async fn show(visit: Visit) -> Result {
     if !visit.is_admin() {
-        let group = Groups::read(&visit).await?.path(&visit.caller.group_id);
-        return TOKENS.page(&visit, &OwnTokenPage { visit: &visit, group });
+        return TOKENS.frame(&visit).await.page(&OwnTokenPage { visit: &visit });
+    }
+    if visit.query.has("check") {
+        return show_worker_form(visit).await;
     }
 
-    let values = Fields::of("days", limits::TOKEN_DAYS_DEFAULT).with("group_id", visit.query.text("group"));
-    list(&visit, &Form::new(values)).await
+    list(&visit, &Form::new(defaults(&visit).with("group_id", visit.query.text("group")))).await
 }
 
 async fn list(visit: &Visit, form: &Form) -> Result {
@@ -91,20 +151,14 @@ async fn list(visit: &Visit, form: &Form) -> Result {
     let mut all = List::read(&visit.api, v1::LIST_TOKENS.fields(&query)).await?;
     let now = visit.clock.now;
     all.entries.sort_by_cached_key(|token| (!expires_soon(token, now), token.name.clone()));
-
-    let headline = if all.is_complete() {
-        headline(&all.entries, now)
-    } else {
-        let order =
-            format!("The first {} are sorted, and the others follow.", counted(all.entries.len() as u64, "token"));
-        Headline::new(format!("There are {}.", counted(all.total as u64, "token")), order)
-    };
+    let (headline, is_sorted) = (headline(&all.entries, now), all.is_complete());
 
     let groups = Groups::read(visit).await?;
     let rows = Pager::page(TOKENS.path, &visit.query, "tokens", all.total);
     let tokens = all.rows(&visit.api, rows.range()).await?;
     let has_open_registry = visit.registries().await?.iter().any(|registry| !registry.needs_token);
-    TOKENS.form_page(visit, form, &TokensPage { visit, headline, tokens, rows, groups, has_open_registry, form })
+    let page = TokensPage { visit, headline, tokens, is_sorted, rows, groups, has_open_registry, form };
+    TOKENS.frame(visit).await.form_page(form, &page)
 }
 
 fn expires_soon(token: &Token, now: Timestamp) -> bool {
@@ -112,68 +166,103 @@ fn expires_soon(token: &Token, now: Timestamp) -> bool {
 }
 
 fn headline(tokens: &[Token], now: Timestamp) -> Headline {
-    let valid = tokens.iter().filter(|token| token.expires_at.as_ref().is_none_or(|end| now < timestamp(end)));
-    let expiring: Vec<&Token> = tokens.iter().filter(|token| expires_soon(token, now)).collect();
-    let text = match (&expiring[..], valid.count() as u64) {
-        ([token], _) => format!("The token “{}” expires within {WARNING_DAYS} days.", token.name),
-        ([_, ..], _) => format!("{} expire within {WARNING_DAYS} days.", counted(expiring.len() as u64, "token")),
-        ([], 0) => "No token is valid.".to_owned(),
-        ([], 1) if tokens.iter().all(|token| token.name == ADMIN_TOKEN_NAME) => {
-            "Only the admin token exists. Create others for pulls and colleagues.".to_owned()
-        }
-        ([], _) => format!("No token expires in the next {WARNING_DAYS} days."),
-    };
-    Headline::new(text, "A token is the password for docker login, for the API and for these pages.")
+    let headline = Headline::new("Tokens", "A token is a password for docker login, the API and this web interface.");
+    match tokens.iter().filter(|token| expires_soon(token, now)).count() as u64 {
+        0 => headline,
+        count => headline.with_badge(Sign::Warn, format!("{} expiring soon", counted(count, "token"))),
+    }
 }
 
-fn value_page(visit: &Visit, headline: Headline, value: &str) -> Result {
+fn value_page(visit: &Visit, frame: Frame<'_>, headline: Headline, value: &str) -> Result {
     let login =
         Command::new(format!("echo {value} | docker login {} --username ci --password-stdin", visit.quoted_host()));
     let pull = visit
         .form
         .parsed::<RepositoryName>("first_pull_from")
         .map(|prefix| Command::new(format!("docker pull {}/{prefix}/library/alpine:3.20", visit.quoted_host())));
-    TOKENS.page(visit, &TokenValuePage { headline, value: Command::new(value), login, pull })
+    frame.page(&TokenValuePage { headline, value: Command::new(value), login, pull })
+}
+
+/// Shows a new secret, with the command that uses it: `docker login`, or the one that starts a worker.
+fn secret_page(visit: &Visit, frame: Frame<'_>, new: &NewToken, status: &str, detail: &str) -> Result {
+    let token = &new.common;
+    let headline = Headline::new(format!("Token “{}”", token.name), format!("{COPY_NOW} {detail}"));
+    let headline = headline.with_badge(Sign::Well, status);
+    let Some(check) = &token.check else { return value_page(visit, frame, headline, &new.token) };
+
+    frame.page(&WorkerValuePage {
+        headline,
+        value: Command::new(&new.token),
+        run: worker_command(visit, check),
+        checks: Fields::of("group", token.group_id).link(CHECKS),
+    })
 }
 
 pub async fn create(visit: Visit) -> Result {
-    let NewToken { common: token, token: value } = match create_token(&visit).await {
-        Ok(created) => created,
-        Err(error) => return list(&visit, &Form::refused(&visit.form, error)?).await,
-    };
-
-    let end = match &token.expires_at {
-        Some(end) => format!("expires on {}", visit.clock.format(timestamp(end), "%-d %B %Y")),
-        None => "never expires".to_owned(),
-    };
-    let detail = format!("It has the role {}, and {end}. Its value is not shown again.", token.role);
-    value_page(&visit, Headline::new(format!("The token “{}” is ready. Copy it now.", token.name), detail), &value)
+    let (group_id, role) = group_and_role(&visit)?;
+    match create_token(&visit, group_id, role, None).await {
+        Ok(response) => Ok(response),
+        Err(error) => list(&visit, &Form::refused(&visit.form, error)?).await,
+    }
 }
 
-async fn create_token(visit: &Visit) -> Result<NewToken> {
-    let (group_id, role) = group_and_role(visit)?;
-    let days = visit.form.parsed::<u16>("days").filter(|days| *days > 0);
-    if days.is_none() && visit.form.has("days") {
-        return Err(PageError::field("days", "must be 1 to 65,535, or empty"));
-    }
-
+async fn create_token(visit: &Visit, group_id: GroupName, role: Role, check: Option<String>) -> Result {
+    let form = &visit.form;
+    let never_expires = form.has("never_expires");
+    let name = form.optional("name").or_else(|| check.as_ref().map(|check| format!("{check}-worker")));
     let fields = TokenSpec {
-        check: None,
-        name: visit.form.text("name").to_owned(),
+        check,
+        name: name.unwrap_or_default(),
         group_id,
         role,
-        expires_at: None,
-        expires_in_seconds: days.map(|days| i64::from(days) * 86_400),
-        never_expires: Some(days.is_none()),
+        expires_at: if never_expires { None } else { form.optional("expires_at") },
+        expires_in_seconds: None,
+        never_expires: Some(never_expires),
         token: None,
     };
-    visit.api.call(v1::CREATE_TOKEN.fields(&fields)).await
+    let new = visit.api.call(v1::CREATE_TOKEN.fields(&fields)).await?;
+
+    let detail = match &new.common.expires_at {
+        Some(end) => format!("It expires on {}.", visit.clock.format(timestamp(end), "%-d %B %Y at %H:%M")),
+        None => "It never expires.".to_owned(),
+    };
+    let frame = TOKENS.frame(visit).await;
+    secret_page(visit, frame, &new, "Created", &detail)
+}
+
+pub async fn show_worker_form(visit: Visit) -> Result {
+    visit.check_admin()?;
+    let scope = Scope::of(&visit).await?;
+    let form = Form::new(defaults(&visit).with("check", visit.query.text("check")));
+    worker_form(&visit, &scope, &form).await
+}
+
+async fn worker_form(visit: &Visit, scope: &Scope, form: &Form) -> Result {
+    let page = WorkerPage { scope, path: WORKER, action: scope.link(WORKER), back: TOKENS.path.to_owned(), form };
+    TOKENS.frame(visit).await.form_page(form, &page)
+}
+
+pub async fn create_worker(visit: Visit) -> Result {
+    visit.check_admin()?;
+    let scope = Scope::of(&visit).await?;
+
+    // Without a check, the API would create an ordinary token that can pull everything.
+    let created = match visit.form.optional("check") {
+        Some(check) => create_token(&visit, scope.id(), Role::Reader, Some(check)).await,
+        None => Err(PageError::field("check", "is required")),
+    };
+    match created {
+        Ok(response) => Ok(response),
+        Err(error) => worker_form(&visit, &scope, &Form::refused(&visit.form, error)?).await,
+    }
 }
 
 pub async fn create_login(visit: Visit) -> Result {
     let login = visit.api.call(v1::CREATE_LOGIN_TOKEN).await?;
-    let text = format!("This password is valid until {}.", visit.clock.format(timestamp(&login.expires_at), "%H:%M"));
-    value_page(&visit, Headline::new(text, "It pulls what you may pull, and changes nothing."), &login.token)
+    let end = visit.clock.format(timestamp(&login.expires_at), "%H:%M");
+    let detail = format!("This token can pull the same images as you until {end}. It cannot make changes.");
+    let frame = TOKENS.frame(&visit).await;
+    value_page(&visit, frame, Headline::new("Login token", detail).with_badge(Sign::Well, "Created"), &login.token)
 }
 
 pub async fn revoke(visit: Visit, Path(id): Path<u64>) -> Result {
@@ -181,51 +270,57 @@ pub async fn revoke(visit: Visit, Path(id): Path<u64>) -> Result {
 
     let is_own = visit.caller.token_id == Some(id);
     let last_use = match &token.last_used_at {
-        _ if is_own => "You are signed in with it, and need another token to sign in again.".to_owned(),
-        Some(at) => format!("It was last used on {}.", visit.clock.format(timestamp(at), "%-d %B %Y at %H:%M")),
-        None => "It was never used.".to_owned(),
+        _ if is_own => "You are signed in with this token, so you will need another one to sign in again.".to_owned(),
+        Some(at) => format!("This token was last used on {}.", visit.clock.format(timestamp(at), "%-d %B %Y at %H:%M")),
+        None => "This token has never been used.".to_owned(),
     };
     let question = Question::new(
         format!("Revoke “{}”?", token.name),
-        format!("{last_use} Pulls and API calls with it fail from now on. It cannot be restored."),
+        format!("{last_use} Pulls and API requests that use it will fail. You cannot undo this."),
         TOKENS.path,
     )
     .must_type(&token.name);
 
-    let notice = format!("The token “{}” is revoked.", token.name);
+    let notice = format!("Revoked token “{}”.", token.name);
     visit.ask_and_call(question, v1::REVOKE_TOKEN.id(id), TOKENS.path, &notice).await
 }
 
-pub async fn rotate(visit: Visit, Path(id): Path<u64>) -> Result {
+pub async fn show_rotation(visit: Visit, Path(id): Path<u64>) -> Result {
     let token = visit.api.call(v1::SHOW_TOKEN.id(id)).await?;
-    let question = Question::new(
-        format!("Rotate “{}”?", token.name),
-        "The token gets a new secret, and keeps its name, rules and team. The current secret works for up to 7 more \
-         days. If it has leaked, revoke the token instead.",
-        TOKENS.path,
+    let headline = Headline::new(
+        format!("Token “{}”", token.name),
+        "Rotating gives the token a new secret, and keeps its name, role and team. Both secrets can work for a while, \
+         so that you have time to update your clients.",
     );
-    if let Some(page) = visit.ask(question)? {
-        return Ok(page);
-    }
+    let form = Form::new(Fields::of("overlap_seconds", limits::TOKEN_OVERLAP_DEFAULT.as_secs()));
+    TOKENS.frame(&visit).await.page(&RotatePage { headline, form: &form })
+}
 
-    let rotated = visit.api.call(v1::ROTATE_TOKEN.id(id).fields(&RotateToken::default())).await?;
-    let detail = match &rotated.common.previous_expires_at {
-        Some(end) => format!(
-            "It is not shown again. The previous secret works until {}.",
-            visit.clock.format(timestamp(end), "%-d %B %Y at %H:%M")
-        ),
-        None => "It is not shown again. The previous secret has expired.".to_owned(),
+pub async fn rotate(visit: Visit, Path(id): Path<u64>) -> Result {
+    // The rotation may invalidate the visitor's own secret, so the API is not called after it.
+    let frame = TOKENS.frame(&visit).await;
+    let fields = RotateToken { overlap_seconds: visit.form.parsed("overlap_seconds"), ..RotateToken::default() };
+    let new = visit.api.call(v1::ROTATE_TOKEN.id(id).fields(&fields)).await?;
+
+    let overlap_end = new.common.previous_expires_at.as_ref().map(timestamp);
+    let detail = match overlap_end.filter(|end| fields.overlap_seconds != Some(0) && visit.clock.now < *end) {
+        Some(end) => format!("The previous secret works until {}.", visit.clock.format(end, "%-d %B %Y at %H:%M")),
+        None => "The previous secret no longer works.".to_owned(),
     };
-    let headline = Headline::new(format!("The token “{}” has a new secret. Copy it now.", token.name), detail);
-    value_page(&visit, headline, &rotated.token)
+    let mut page = secret_page(&visit, frame, &new, "Rotated", &detail)?;
+
+    if visit.caller.token_id == Some(id) {
+        page.headers_mut().append(SET_COOKIE, session_cookie(&visit, Some(id), &Secret::new(new.token))?);
+    }
+    Ok(page)
 }
 
 pub async fn replace_admin(visit: Visit) -> Result {
     visit.check_admin()?;
     let question = Question::new(
         "Replace the admin token?",
-        "The present one is never accepted again, so scripts and clients that use it need the new one. \
-                      The next page shows it once. You stay signed in.",
+        "The current admin token stops working immediately, so you must update every script and client that uses it. \
+         The new token is shown once, and you stay signed in.",
         TOKENS.path,
     )
     .must_type(ADMIN_TOKEN_NAME);
@@ -233,10 +328,11 @@ pub async fn replace_admin(visit: Visit) -> Result {
         return Ok(page);
     }
 
+    // The visitor may be signed in with the token that is replaced, so the API is not called after that.
+    let frame = TOKENS.frame(&visit).await;
     let new = visit.api.call(v1::ROTATE_ADMIN_TOKEN).await?;
-    // The visitor may be signed in with the token that was just replaced, so the API is not called again from here on.
-    let detail = "Its value is not shown again. Write it to the file or the secret that holds the previous one: Roadstead does not change those.";
-    let mut page = value_page(&visit, Headline::new("The admin token is replaced. Copy it now.", detail), &new.token)?;
+    let detail = "Roadstead does not update the file or secret that holds the previous token, so save it there too.";
+    let mut page = secret_page(&visit, frame, &new, "Replaced", detail)?;
 
     let caller = &visit.caller;
     if caller.token_id.is_some() && caller.name == new.common.name && caller.group_id == new.common.group_id {
@@ -247,12 +343,12 @@ pub async fn replace_admin(visit: Visit) -> Result {
 
 #[cfg(test)]
 mod tests {
-    use roadstead_api::{Role, Time};
+    use roadstead_api::Time;
 
     use super::*;
 
     #[test]
-    fn the_headline_names_what_expires_soon() {
+    fn the_badge_counts_the_tokens_that_expire_soon() {
         let day = |number: u32| Timestamp(0).after(DAY * number);
         let token = |end: &Option<u32>| Token {
             check: None,
@@ -266,13 +362,19 @@ mod tests {
             previous_expires_at: None,
         };
         for (ends, expected) in [
-            (&[Some(100)][..], "No token is valid."),
-            (&[None, Some(99)], "No token expires in the next 14 days."),
-            (&[None, Some(115)], "No token expires in the next 14 days."),
-            (&[None, Some(114)], "The token “ci” expires within 14 days."),
-            (&[Some(101), Some(114)], "2 tokens expire within 14 days."),
+            (&[Some(100)][..], None),
+            (&[None, Some(115)], None),
+            (&[None, Some(114)], Some("1 token expiring soon")),
+            (&[Some(101), Some(114)], Some("2 tokens expiring soon")),
         ] {
-            assert_eq!(headline(&ends.iter().map(token).collect::<Vec<_>>(), day(100)).text, expected);
+            assert_eq!(headline(&ends.iter().map(token).collect::<Vec<_>>(), day(100)).status(), expected);
         }
+    }
+
+    #[test]
+    fn the_rotation_form_offers_the_default_overlap() {
+        assert!(
+            OVERLAPS.iter().any(|(seconds, _)| seconds.parse::<u64>() == Ok(limits::TOKEN_OVERLAP_DEFAULT.as_secs()))
+        );
     }
 }

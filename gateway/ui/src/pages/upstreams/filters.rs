@@ -57,7 +57,7 @@ pub async fn add(visit: Visit, Path(id): Path<u64>) -> Result {
     };
 
     let consequence = consequence(&visit, &upstream, &rule).await;
-    let question = Question::new(format!("Add the filter “{rule}”?"), consequence, address(id)).cancel_label("Cancel");
+    let question = Question::new(format!("Add the filter “{rule}”?"), consequence, address(id));
     if let Some(page) = visit.ask(question)? {
         return Ok(page);
     }

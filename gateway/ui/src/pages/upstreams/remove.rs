@@ -62,8 +62,7 @@ pub async fn purge(visit: Visit, Path(id): Path<u64>) -> Result {
         format!("Purge the cache of “{}”?", upstream.name),
         format!("{}The images are downloaded again on their next pull.{others}", freed.unwrap_or_default()),
         address(id),
-    )
-    .cancel_label("Cancel");
+    );
     let notice = format!("Purged the cache of “{}”.", upstream.name);
     visit.ask_and_call(question, v4::PURGE_UPSTREAM.id(id), &address(id), &notice).await
 }
