@@ -51,12 +51,12 @@ async function story({ newPage, inspect, step }) {
     await goToDay(0);
     await reloadUntil("by 2 of 2 teams");
     await click("shop (token)");
-    await headline("The token “shop” has 1 image to replace.");
+    await headline(/^shop \(token\) 1.image to replace$/);
   });
   const teamPage = page.url();
 
   await step("a rule warns it", async () => {
-    await click(/^Make a rule for/);
+    await click(/^Add a rule for/);
     await text(/It would have warned in \d+.pulls? by 1.account in 1.team/); await addRule();
     const headers = (team) => run(`curl -sfI -u ci:${tokens[team]} http://${HOST}/v2/library/python/manifests/3.13`);
     assert.match(headers("shop"), /^warning: 299 - ".*use dhi.io\/python:3.13 instead"/im);
@@ -69,7 +69,7 @@ async function story({ newPage, inspect, step }) {
 
   await step("a refusal would not reach its mirror, so a rule replaces the image from a date", async () => {
     await page.goto(teamPage);
-    await click(/^Make a rule for/);
+    await click(/^Add a rule for/);
     await page.getByLabel(/^Deny/).check();
     await click("Preview impact");
     await text("pulls a refused image from its origin");
@@ -90,7 +90,7 @@ async function story({ newPage, inspect, step }) {
     await inspect(page, "policy-rules");
     assert.equal(pulled("shop"), original);
     await page.goto(teamPage);
-    await headline(/The token “shop” has 1.image to replace by \d+ \w+/);
+    await text(/The next deadline is \d+ \w+/);
     await inspect(page, "team-with-date");
   });
 
@@ -100,13 +100,13 @@ async function story({ newPage, inspect, step }) {
     const hardened = run(`podman pull -q --tls-verify=false --authfile data/config.json ${HOST}/all/dhi.io/python:3.13`);
     assert.deepEqual([pulled("shop"), pulled("data")], [hardened, original]);
     await page.goto(teamPage);
-    await headline("The token “shop” has no image to replace.");
+    await headline("shop (token) Nothing to replace");
     await inspect(page, "team-replaced");
     await click("Adoption");
     await inspect(page, "adoption-rules");
     await click("shop (token)");
     await click("7 days");
-    await reloadUntil(/100.% of its pulls in the last 7 days used hardened images/);
+    await reloadUntil(/100.% of this team’s pulls in the last 7 days used hardened images/);
     await inspect(page, "team-done");
   });
 

@@ -13,7 +13,7 @@ async fn a_pulled_image_with_a_counterpart_is_shown_and_a_rule_is_tried_on_it() 
     let world = ServerFixture::new().await;
     let roadstead = world.start();
     let admin = Visitor::admin(&world, &roadstead).await;
-    assert_eq!(admin.open("/ui/adoption").await.headline(), "No upstream of your registries is marked as hardened.");
+    assert_eq!(admin.open("/ui/adoption").await.headline(), "Adoption Not set up");
 
     let hardened = Upstream::start(Config::default()).await.unwrap();
     hardened.push("demo", "1-debian13", &world.image);
@@ -30,13 +30,13 @@ async fn a_pulled_image_with_a_counterpart_is_shown_and_a_rule_is_tried_on_it() 
         .unwrap();
     world.pull(&roadstead, TAG).await;
     let counted =
-        async { while admin.open("/ui/adoption").await.headline() != "No pull uses a hardened image. 100 % could." {} };
+        async { while !admin.open("/ui/adoption").await.html.contains("100\u{a0}% of pulls in the last 4 weeks") {} };
     tokio::time::timeout(TIMEOUT, counted).await.expect("the pull is counted");
 
     let html = admin.open("/ui/adoption?weeks=1").await.html;
     assert!(html.contains("in the last 7 days") && html.contains("/ui/adoption/team?name=anonymous"), "{html}");
     let team = admin.open("/ui/adoption/team?name=anonymous").await;
-    assert_eq!(team.headline(), "“anonymous” has 1 image to replace.");
+    assert_eq!(team.headline(), "anonymous 1 image to replace");
     for name in [world.full_name("library/demo:1"), format!("{}/demo:1-debian13", &hardened.url()["http://".len()..])] {
         assert!(team.html.contains(&format!("/ui/images/{name}?registry=1")), "{}", team.html);
     }

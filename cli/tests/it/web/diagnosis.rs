@@ -16,9 +16,12 @@ async fn the_headline_and_the_csv_of_the_audit_log_follow_the_filter() {
     eventually("both pulls are recorded", async || csv("image=demo").await.lines().count() == 3).await;
 
     let page = visitor.open("/ui/audit?image=demo").await;
-    assert_eq!(page.headline(), "1 pull and 1 failed pull of “demo” in the last 7 days.");
+    assert_eq!(page.headline(), "Audit log");
+    let html = page.html.replace('\u{a0}', " ");
+    assert!(html.contains("1 pull and 1 failed pull for “demo” in the last 7 days."), "{html}");
     assert!(page.html.contains("/ui/audit/csv?image=demo"));
-    assert_eq!(visitor.open("/ui/audit?failed=true&days=1").await.headline(), "1 failed pull in the last 24 hours.");
+    let failed = visitor.open("/ui/audit?failed=true&days=1").await.html.replace('\u{a0}', " ");
+    assert!(failed.contains("<p>1 failed pull in the last 24 hours."), "{failed}");
     let changes = csv("kind=change").await;
     assert!(changes.contains(",'@formula,signed in,") && !changes.contains("pulled"), "{changes}");
 }

@@ -149,13 +149,13 @@ async fn a_failed_sign_in_says_why() {
     let (world, issuer, roadstead) = with_provider().await;
     let mut visitor = stranger(&world, &roadstead);
     for (claims, headline) in [
-        (json!({"groups": ["sales"]}), "No claim rule gives you access."),
-        (json!({"groups": ["platform"], "nonce": "other"}), "The ID token of the identity provider is refused."),
-        (json!({"groups": ["platform"], "aud": "other"}), "The ID token of the identity provider is refused."),
+        (json!({"groups": ["sales"]}), "Access denied"),
+        (json!({"groups": ["platform"], "nonce": "other"}), "Invalid ID token"),
+        (json!({"groups": ["platform"], "aud": "other"}), "Invalid ID token"),
     ] {
         let callback = issuer.authorize(&begin(&mut visitor).await, claims);
         assert_eq!(visitor.open(&callback).await.headline(), headline);
-        assert_eq!(visitor.open(&callback).await.headline(), "The identity provider refuses this sign-in.");
+        assert_eq!(visitor.open(&callback).await.headline(), "Sign-in rejected");
     }
 
     let callback = issuer.authorize(&begin(&mut visitor).await, ada());
@@ -163,9 +163,9 @@ async fn a_failed_sign_in_says_why() {
     assert!(visitor.open(&denied).await.html.contains("“access_denied”"));
 
     let mut victim = stranger(&world, &roadstead);
-    assert_eq!(victim.open(&callback).await.headline(), "This sign-in has expired.");
+    assert_eq!(victim.open(&callback).await.headline(), "Expired sign-in");
     begin(&mut victim).await;
-    assert_eq!(victim.open(&callback).await.headline(), "This sign-in has expired.");
+    assert_eq!(victim.open(&callback).await.headline(), "Expired sign-in");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -216,7 +216,7 @@ async fn the_link_of_the_first_start_signs_in_once() {
     assert_eq!(Page::of(opened(&visitor, "cross-site")).await.status, 200, "another site only gets the form");
     assert_eq!(follow(opened(&visitor, "none"), &mut visitor).await, "/ui/");
     assert_eq!(visitor.open(PAGE).await.status, 200);
-    assert_eq!(stranger(&world, &roadstead).send(link, &[]).await.headline(), "This link no longer signs in.");
+    assert_eq!(stranger(&world, &roadstead).send(link, &[]).await.headline(), "Expired sign-in link");
 
     assert!(!roadstead.stop().logged.contains(link.split_once('=').unwrap().1));
     assert!(!world.start().stop().printed.contains("code="));
@@ -259,7 +259,7 @@ async fn the_link_of_the_command_line_signs_in_once_also_at_another_process() {
     let visitor = stranger(&world, &roadstead);
     assert!(visitor.open(link).await.html.contains("Sign in as admin"), "a preview does not use the link up");
     assert_eq!(visitor.send(link, &[]).await.location, "/ui/");
-    assert_eq!(visitor.send(link, &[]).await.headline(), "This link no longer signs in.");
+    assert_eq!(visitor.send(link, &[]).await.headline(), "Expired sign-in link");
 }
 
 #[tokio::test(flavor = "multi_thread")]

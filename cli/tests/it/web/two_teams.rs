@@ -130,7 +130,7 @@ async fn the_second_team_sees_its_own_pulls_from_the_shared_upstream_and_no_othe
     assert!(shop.open("/ui/cluster/space").await.html.contains("uses no storage of its own"));
     assert!(shop.open("/ui/upstreams/1").await.html.contains("ask a maintainer of that group"));
     let adoption = site.admin.open("/ui/adoption/team?name=token:checkout&group=2").await;
-    assert_eq!(adoption.headline(), "The token “checkout” has no hardened upstream in its group.");
+    assert_eq!(adoption.headline(), "checkout (token) No hardened upstream");
 }
 
 #[tokio::test(flavor = "multi_thread")]

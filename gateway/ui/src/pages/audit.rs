@@ -32,7 +32,7 @@ pub fn routes() -> Router {
 #[template(path = "audit.html")]
 struct AuditPage<'a> {
     visit: &'a Visit,
-    headline: String,
+    summary: String,
     form: Form,
     /// For each filter link: its label, its URL, and whether it is the active filter.
     filters: [(&'static str, String, bool); 3],
@@ -43,7 +43,8 @@ struct AuditPage<'a> {
 
 async fn show(visit: Visit) -> Result {
     if !visit.is_maintainer() {
-        let message = "The audit log takes the role maintainer. “Why did my pull fail?” at the end of this page shows your own failed pulls.";
+        let message = "You need the maintainer role to read the audit log. To see your own failed pulls, select “Why \
+                       did my pull fail?” at the bottom of this page.";
         return Err(PageError::new(StatusCode::FORBIDDEN, message));
     }
 
@@ -64,17 +65,17 @@ async fn show(visit: Visit) -> Result {
     };
 
     let filters = [
-        ("Everything", kept.link("/ui/audit"), !query.has("kind") && !query.has("failed")),
+        ("All events", kept.link("/ui/audit"), !query.has("kind") && !query.has("failed")),
         ("Changes", kept.clone().with("kind", "change").link("/ui/audit"), query.text("kind") == "change"),
         ("Failed pulls", kept.clone().with("failed", true).link("/ui/audit"), query.has("failed")),
     ];
     let is_filtered = ["image", "principal", "days", "kind", "failed", "to"].iter().any(|name| query.has(name));
-    let headline = match &rows {
+    let summary = match &rows {
         Ok(rows) if is_filtered => summary(query, rows, older.is_none() && !query.has("to")),
-        _ => headline_for_today(&visit).await,
+        _ => summary_for_today(&visit).await,
     };
 
-    visit.page("Audit log", &AuditPage { visit: &visit, headline, form, filters, rows, older, csv })
+    visit.page("Audit log", &AuditPage { visit: &visit, summary, form, filters, rows, older, csv })
 }
 
 /// Converts a team name to a value for the audit log's `principal` filter, by adding the prefix `team:`. A name that
@@ -126,7 +127,7 @@ async fn download(visit: Visit) -> Result {
     Ok((headers, text).into_response())
 }
 
-/// The headline above the filtered audit log, which says how many rows match. `is_all` is true if `rows` covers the
+/// The sentence above the filtered audit log, which says how many rows match. `is_all` is true if `rows` covers the
 /// whole searched time span, and not just one page of it.
 fn summary(query: &Fields, rows: &[AuditRow], is_all: bool) -> String {
     let noun = |row: &AuditRow| match &row.first().body {
@@ -148,9 +149,9 @@ fn summary(query: &Fields, rows: &[AuditRow], is_all: bool) -> String {
     }
 
     let found = match (&counts[..], query.text("kind")) {
-        ([], _) if query.has("failed") => "No failed pull".to_owned(),
-        ([], kind @ ("change" | "pull")) => format!("No {kind}"),
-        ([], _) => "No record".to_owned(),
+        ([], _) if query.has("failed") => "No failed pulls".to_owned(),
+        ([], kind @ ("change" | "pull")) => format!("No {kind}s"),
+        ([], _) => "No records".to_owned(),
         _ => format::list(&counts),
     };
 
@@ -158,7 +159,7 @@ fn summary(query: &Fields, rows: &[AuditRow], is_all: bool) -> String {
         Some(text) => format!(" {word} “{}”", format::account(text.trim_start_matches("team:"))),
         None => String::new(),
     };
-    let image = filter_phrase("of", "image");
+    let image = filter_phrase("for", "image");
     let who = filter_phrase("by", "principal");
 
     let scope = if is_all {
@@ -169,16 +170,16 @@ fn summary(query: &Fields, rows: &[AuditRow], is_all: bool) -> String {
     format!("{found}{image}{who} {scope}.")
 }
 
-async fn headline_for_today(visit: &Visit) -> String {
+async fn summary_for_today(visit: &Visit) -> String {
     let since_midnight = TrafficFilter::since(visit.clock.midnight(visit.clock.now).into());
     let today = visit.api.call(v1::SHOW_TRAFFIC.fields(&TrafficQuery::new(since_midnight, TrafficStep::Total))).await;
     let total = today.ok().and_then(|mut traffic| traffic.periods.pop());
 
     match total.map(|sum| (sum.pulls, sum.failed_pulls + sum.refused_pulls)) {
         None | Some((0, 0)) => "Every pull and every change is recorded.".to_owned(),
-        Some((pulls, 0)) => format!("Today: {}, and none failed.", counted(pulls, "pull")),
+        Some((pulls, 0)) => format!("Today: {} and no failures.", counted(pulls, "pull")),
         Some((pulls, failed)) => {
-            format!("Today: {}, and {} that failed.", counted(pulls, "pull"), counted(failed, "request"))
+            format!("Today: {} and {}.", counted(pulls, "pull"), counted(failed, "failed request"))
         }
     }
 }

@@ -30,7 +30,7 @@ use crate::layout;
 use crate::visit::Visit;
 
 const PATH: &str = "/ui/sign-in/once";
-const NO_WRITES: &str = "The link cannot be used while the metadata takes no writes. Sign in with a token.";
+const NO_WRITES: &str = "Links do not work while the metadata store is read-only. Sign in with a token instead.";
 
 /// A one-time sign-in link: a random code, and the API token that it signs in with. It exists only in the memory of
 /// this process.

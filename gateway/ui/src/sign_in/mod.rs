@@ -35,11 +35,11 @@ use crate::visit::Visit;
 pub const PATH: &str = "/ui/sign-in";
 pub const SIGN_OUT: &str = "/ui/sign-out";
 
-const UNKNOWN: &str =
-    "This token is unknown, revoked or expired. Login tokens, which are for pulls only, do not sign in here.";
-const OF_A_JOB: &str = "This is the token of a CI job. It does not sign in here.";
-const NOT_SIGNED_OUT: &str = "This browser is signed out, but copies of its cookie stay valid, because the metadata takes no writes. \
-                              If a copy may exist, ask an admin to end your sessions.";
+const UNKNOWN: &str = "This token is unknown, revoked or expired, or it is a login token, which can only pull images.";
+const OF_A_JOB: &str = "CI job tokens cannot be used to sign in to the web interface.";
+const NOT_SIGNED_OUT: &str = "You are signed out in this browser, but the metadata store could not record that, so \
+                              any copy of your session cookie is still valid. If a copy may exist, ask an admin to \
+                              end your sessions.";
 
 /// The routes for signing in and out. They work without a session cookie.
 pub fn routes(link: Option<SignInLink>, backend: &Backend) -> Router {

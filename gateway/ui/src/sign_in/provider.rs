@@ -57,50 +57,59 @@ fn explain(failure: &Failure) -> (StatusCode, String, String) {
     let (status, headline, advice) = match failure {
         Failure::NoAttempt => (
             StatusCode::BAD_REQUEST,
-            "This sign-in has expired.",
-            "It took more than 10 minutes, or it began in another tab, in another browser or at another address."
+            "Expired sign-in",
+            "The sign-in took more than 10 minutes, or was started in another tab, in another browser or at another \
+             address."
                 .to_owned(),
         ),
         Failure::Denied(words) => (
             StatusCode::FORBIDDEN,
-            "The identity provider did not sign you in.",
-            format!("It says “{words}”. If you did not cancel the sign-in, send these words to an admin."),
+            "Sign-in denied",
+            format!("The identity provider responded with “{words}”. Unless you cancelled, send this to an admin."),
         ),
         Failure::SignIn(SignInError::NoProvider { issuer, client_id }) => (
             StatusCode::SERVICE_UNAVAILABLE,
-            "Single sign-on is not set up yet.",
+            "Single sign-on not configured",
             format!(
-                "An admin signs in with a token, and adds under Settings an identity provider with the issuer {issuer} and the \
-                 audience {client_id}, and a claim rule for it."
+                "Ask an admin to sign in with a token and add an identity provider in Settings. It needs the issuer \
+                 {issuer}, the audience {client_id} and a claim rule."
             ),
         ),
         Failure::SignIn(SignInError::Unavailable(_)) => (
             StatusCode::BAD_GATEWAY,
-            "The identity provider cannot be used now.",
-            "Nothing is wrong with your account. The gateway’s log has the cause. Tokens still sign in.".to_owned(),
+            "Identity provider unavailable",
+            "This is not a problem with your account, and you can still sign in with a token. The gateway’s log has \
+             the details."
+                .to_owned(),
         ),
         Failure::SignIn(SignInError::Refused(code)) if code == "invalid_grant" => (
             StatusCode::FORBIDDEN,
-            "The identity provider refuses this sign-in.",
-            "It says “invalid_grant”: the sign-in has expired, or was used before.".to_owned(),
+            "Sign-in rejected",
+            "The identity provider responded with “invalid_grant”: the sign-in has expired or was used before."
+                .to_owned(),
         ),
         Failure::SignIn(SignInError::Refused(code)) => (
             StatusCode::BAD_GATEWAY,
-            "The identity provider refuses this gateway.",
+            "Single sign-on error",
             format!(
-                "It says “{code}”. Nothing is wrong with your account. An operator checks the client id and the client secret."
+                "The identity provider responded with “{code}”. This is not a problem with your account. Ask an admin \
+                 to check the client ID and the client secret."
             ),
         ),
         Failure::SignIn(SignInError::IdToken(reason)) => (
             StatusCode::BAD_GATEWAY,
-            "The ID token of the identity provider is refused.",
-            format!("The reason: {reason}. An operator checks the provider’s settings and the clock of the gateway."),
+            "Invalid ID token",
+            format!(
+                "Roadstead rejected the provider’s ID token: {reason}. Ask an admin to check the provider’s settings \
+                 and the gateway’s clock."
+            ),
         ),
         Failure::SignIn(SignInError::NoRule { name, .. }) => (
             StatusCode::FORBIDDEN,
-            "No claim rule gives you access.",
+            "Access denied",
             format!(
-                "You signed in as {name}. Ask an admin to add a claim rule under Settings, and send the claims below."
+                "No claim rule gives you access as {name}. Ask an admin to add one in Settings, and send them the \
+                 claims below."
             ),
         ),
     };
@@ -169,7 +178,7 @@ mod tests {
     fn a_failure_says_who_can_correct_it_and_names_no_internal_address() {
         for (error, status, part) in [
             (SignInError::Unavailable("10.0.0.7 is unreachable".into()), 502, "The gateway’s log"),
-            (SignInError::Refused("invalid_client".into()), 502, "An operator checks the client id"),
+            (SignInError::Refused("invalid_client".into()), 502, "check the client ID"),
             (SignInError::Refused("invalid_grant".into()), 403, "was used before"),
             (SignInError::NoRule { name: "ada".into(), claims: Vec::new() }, 403, "as ada. Ask an admin"),
         ] {

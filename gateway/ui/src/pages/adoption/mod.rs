@@ -14,7 +14,7 @@ use roadstead_api::{
 };
 
 use super::rule_form;
-use crate::components::{Bar, Chart, ImageName, Pager, Sign, State, Unavailable};
+use crate::components::{Badge, Bar, Chart, ImageName, Pager, Sign, State, Unavailable};
 use crate::error::Result;
 use crate::fields::Fields;
 use crate::format::{self, counted, percent};
@@ -36,7 +36,7 @@ pub fn routes() -> Router {
 struct AdoptionPage<'a> {
     visit: &'a Visit,
     weeks: u64,
-    headline: String,
+    badge: Badge,
     detail: String,
     gaps: Vec<State>,
     adoption: &'a Adoption,
@@ -90,11 +90,11 @@ async fn show(visit: Visit) -> Result {
     let has_registries = adoption.images.windows(2).any(|pair| pair[0].registry_id != pair[1].registry_id);
     let registries = if has_registries { visit.registries().await? } else { Vec::new() };
 
-    let (headline, detail) = headline(&adoption, weeks);
+    let (badge, detail) = summarise(&adoption, weeks);
     let page = AdoptionPage {
         visit: &visit,
         weeks,
-        headline,
+        badge,
         detail,
         gaps: gaps(&adoption),
         adoption: &adoption,
@@ -121,7 +121,7 @@ impl AdoptionPage<'_> {
         Fields::of("name", &team.name).with("group", team.group_id).with("weeks", self.weeks).link(TEAM_PATH)
     }
 
-    /// Describes the rules that apply to an image, such as "refused for 2 teams". `None` if no rule applies.
+    /// Describes the rules that apply to an image, such as "denied for 2 teams". `None` if no rule applies.
     fn rules_of(&self, image: &ReplaceableImage) -> Option<String> {
         let mut teams = BTreeMap::<String, BTreeSet<&str>>::new();
         for pulls in &image.principals {
@@ -135,7 +135,7 @@ impl AdoptionPage<'_> {
     }
 
     fn rule_action(&self, image: &ReplaceableImage) -> &'static str {
-        if self.visit.may_change(image.group_id) { "Make a rule" } else { "Try a rule" }
+        if self.visit.may_change(image.group_id) { "Add a rule" } else { "Preview a rule" }
     }
 
     fn own_hardened_upstream(&self) -> Option<&FullUpstream> {
@@ -176,9 +176,9 @@ fn new_rule(image: &ReplaceableImage, team: &str) -> String {
 /// Describes the effect of a rule on an image and when it begins, such as "replaced from 15 January".
 fn rule_text(visit: &Visit, rule: &AppliedRule) -> String {
     let what = match rule.effect {
-        Effect::Deny => "refused",
+        Effect::Deny => "denied",
         Effect::Replace => "replaced",
-        _ => "warned of",
+        _ => "warning",
     };
     match &rule.from {
         Some(from) => format!("{what} from {}", visit.clock.text(from)),
@@ -186,41 +186,36 @@ fn rule_text(visit: &Visit, rule: &AppliedRule) -> String {
     }
 }
 
-fn headline(adoption: &Adoption, weeks: u64) -> (String, String) {
+/// The badge and the sentence at the top of the page.
+fn summarise(adoption: &Adoption, weeks: u64) -> (Badge, String) {
     let period = period(weeks);
     let AdoptionCounts { pulls, hardened_pulls, replaceable_pulls } = adoption.total;
     if adoption.hardened_upstreams.is_empty() {
-        let detail =
-            "With one, this page shows how many pulls use hardened images, and which teams could change to them.";
-        return ("No upstream of your registries is marked as hardened.".to_owned(), detail.to_owned());
+        let detail = "See how many pulls use hardened images, and which teams could switch to them.";
+        return (Badge::new(Sign::Dot, "Not set up"), detail.to_owned());
     }
-
     if pulls == 0 {
-        let detail = "The shares appear with the first pull.";
-        return (format!("Nothing was pulled in the last {period}."), detail.to_owned());
+        return (Badge::new(Sign::Dot, "No pulls"), format!("No pulls were recorded in the last {period}."));
     }
 
-    let could = percent(replaceable_pulls, pulls);
-    let headline = match (hardened_pulls, replaceable_pulls) {
-        (0, 0) => "No pull uses a hardened image.".to_owned(),
-        (0, _) => format!("No pull uses a hardened image. {could} could."),
-        (_, 0) => format!("{} of pulls use hardened images.", percent(hardened_pulls, pulls)),
-        _ => format!("{} of pulls use hardened images. Another {could} could.", percent(hardened_pulls, pulls)),
+    let badge = match hardened_pulls {
+        0 => Badge::new(Sign::Dot, "No hardened pulls"),
+        _ => Badge::new(Sign::Well, format!("{} hardened", percent(hardened_pulls, pulls))),
     };
+    if replaceable_pulls == 0 {
+        return (badge, format!("Based on {} in the last {period}.", counted(pulls, "pull")));
+    }
 
     let teams = adoption.teams.iter().filter(|team| team.total.replaceable_pulls > 0).count() as u64;
-    let by = format!(
-        "in the last {period}, by {} of {}",
+    let detail = format!(
+        "{} of pulls in the last {period} could have used a hardened image instead. They were for {}, requested by {} \
+         of {}.",
+        percent(replaceable_pulls, pulls),
+        counted(adoption.image_count(), "image"),
         format::count(teams),
         counted(adoption.teams.len() as u64, "team")
     );
-    let detail = match adoption.image_count() {
-        0 => format!("Of {} in the last {period}.", counted(pulls, "pull")),
-        1 => format!("1 image has a hardened counterpart and was still requested {by}."),
-        images => format!("{} have a hardened counterpart and were still requested {by}.", counted(images, "image")),
-    };
-
-    (headline, detail)
+    (badge, detail)
 }
 
 /// Warnings that explain why the numbers of the report may be too low.
@@ -230,16 +225,15 @@ fn gaps(adoption: &Adoption) -> Vec<State> {
         let images = counted(adoption.failed_images, "image");
         gaps.push(State::new(
             Sign::Warn,
-            format!("{images} could not be checked: a hardened upstream did not list its tags."),
+            format!("{images} could not be checked, because a hardened upstream did not list its tags."),
         ));
     }
     if !adoption.is_complete {
-        gaps.push(State::new(Sign::Warn, "A limit has cut the usage data, so the numbers are too low."));
+        gaps.push(State::new(Sign::Warn, "The usage data is incomplete, so the actual numbers are higher."));
     }
     if adoption.unchecked_images > 0 {
         let images = counted(adoption.unchecked_images, "image");
-        let text =
-            format!("The search for counterparts of {images} is still running. Load the page again in a minute.");
+        let text = format!("Still looking for hardened counterparts of {images}. Reload the page in a minute.");
         gaps.push(State::new(Sign::Waiting, text));
     }
 
@@ -253,22 +247,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_headline_has_both_shares_and_no_zero() {
+    fn the_badge_shows_the_share_of_hardened_pulls() {
         let hardened = HardenedUpstream { id: 1, name: "dhi".to_owned() };
         for (upstreams, pulls, hardened_pulls, replaceable_pulls, expected) in [
-            (0, 100, 0, 0, "No upstream of your registries is marked as hardened."),
-            (1, 0, 0, 0, "Nothing was pulled in the last 4 weeks."),
-            (1, 100, 0, 0, "No pull uses a hardened image."),
-            (1, 100, 0, 13, "No pull uses a hardened image. 13 % could."),
-            (1, 100, 58, 0, "58 % of pulls use hardened images."),
-            (1, 100, 58, 13, "58 % of pulls use hardened images. Another 13 % could."),
+            (0, 100, 0, 0, "Not set up"),
+            (1, 0, 0, 0, "No pulls"),
+            (1, 100, 0, 13, "No hardened pulls"),
+            (1, 100, 58, 13, "58 % hardened"),
         ] {
             let adoption = Adoption {
                 hardened_upstreams: vec![hardened.clone(); upstreams],
                 total: AdoptionCounts { pulls, hardened_pulls, replaceable_pulls },
                 ..Adoption::default()
             };
-            assert_eq!(headline(&adoption, 4).0.replace('\u{a0}', " "), expected);
+            assert_eq!(summarise(&adoption, 4).0.text.replace('\u{a0}', " "), expected);
         }
     }
 }

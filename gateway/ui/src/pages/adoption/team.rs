@@ -4,7 +4,7 @@ use askama::Template;
 use roadstead_api::{AppliedRule, Effect, FullRegistry, PrincipalPulls, ReplaceableImage, Time, UsageFormat};
 
 use super::{TEAM_PATH, chosen_weeks, gaps, new_rule, period, periods, report, requested, rule_text};
-use crate::components::{ImageName, Pager, State};
+use crate::components::{Badge, ImageName, Pager, Sign, State};
 use crate::error::Result;
 use crate::fields::Fields;
 use crate::format::{self, counted, percent, timestamp};
@@ -20,7 +20,8 @@ struct TeamPage<'a> {
     visit: &'a Visit,
     name: &'a str,
     weeks: u64,
-    headline: String,
+    title: String,
+    badge: Badge,
     detail: String,
     gaps: Vec<State>,
     replacements: Vec<Replacement<'a>>,
@@ -91,14 +92,9 @@ pub async fn show(visit: Visit) -> Result {
 
     let dates =
         replacements.iter().filter_map(|row| row.rule.filter(|rule| rule.effect != Effect::Warn)?.from.as_ref());
-    let dated = dates.clone().count() as u64;
     let first_date = dates.min_by_key(|at| timestamp(at)).map(|at| visit.clock.text(at));
 
     let team = adoption.teams.iter().find(|team| team.group_id == group && team.name == name);
-    let subject = match name.strip_prefix("token:") {
-        Some(token) => format!("The token “{token}”"),
-        None => format!("“{}”", format::account(name)),
-    };
 
     let registries = visit.registries().await?;
     let mut links = registries
@@ -109,29 +105,30 @@ pub async fn show(visit: Visit) -> Result {
         links.any(|link| adoption.hardened_upstreams.iter().any(|upstream| upstream.id == link.upstream_id));
 
     let to_replace = replacements.iter().filter(|row| !row.is_done()).count() as u64;
-    let headline = match (team, to_replace) {
-        (None, _) => format!("No pull of this team was counted in the last {}.", period(weeks)),
-        (_, 0) if !has_hardened => format!("{subject} has no hardened upstream in its group."),
-        (_, 0) => format!("{subject} has no image to replace."),
-        (_, images) if let Some(date) = first_date => {
-            let which = if images == 1 && dated == 1 { "" } else { ", the first" };
-            format!("{subject} has {} to replace{which} by {date}.", counted(images, "image"))
-        }
-        (_, images) => format!("{subject} has {} to replace.", counted(images, "image")),
+    let badge = match (team, to_replace) {
+        (None, _) => Badge::new(Sign::Dot, "No pulls"),
+        (_, 0) if !has_hardened => Badge::new(Sign::Dot, "No hardened upstream"),
+        (_, 0) => Badge::new(Sign::Well, "Nothing to replace"),
+        (_, images) => Badge::new(Sign::Warn, format!("{} to replace", counted(images, "image"))),
     };
-    let detail = match team {
+
+    let mut detail = match team {
         Some(team) => {
             let share = percent(team.total.hardened_pulls, team.total.pulls);
-            format!("{share} of its pulls in the last {} used hardened images.", period(weeks))
+            format!("{share} of this team’s pulls in the last {} used hardened images.", period(weeks))
         }
-        None => "A new pull is counted within a minute.".to_owned(),
+        None => format!("No pulls were recorded in the last {}. New pulls appear within a minute.", period(weeks)),
     };
+    if let Some(date) = first_date {
+        detail += &format!(" The next deadline is {date}.");
+    }
 
     let page = TeamPage {
         visit: &visit,
         name,
         weeks,
-        headline,
+        title: format::account(name),
+        badge,
         detail,
         gaps: gaps(&adoption),
         rows: Pager::first(Pager::ROWS, TEAM_PATH, &visit.query, "images", replacements.len()),

@@ -16,7 +16,7 @@ pub fn chart(adoption: &Adoption) -> Option<Chart> {
     let [first, .., last] = weeks[..] else { return None };
 
     let axis = if weeks.len() > DATED_WEEKS_MAX { "%B" } else { "%-d %b" };
-    let times = weeks.iter().map(|week| (day(&week.to, axis), format!("Week until {}", day(&week.to, "%-d %B"))));
+    let times = weeks.iter().map(|week| (day(&week.to, axis), format!("Week ending {}", day(&week.to, "%-d %B"))));
     let series = |name, fill, line, part: fn(&AdoptionCounts) -> u64| {
         let values = weeks.iter().map(|week| 100.0 * share(part(&week.counts), week.counts.pulls));
         Series { name, fill, line, values: values.collect() }
@@ -27,17 +27,18 @@ pub fn chart(adoption: &Adoption) -> Option<Chart> {
     Some(Chart {
         title: "Share of pulls by week".to_owned(),
         summary: format!(
-            "Hardened images had {before} of the pulls in the week until {}, and {now} in the last week. Another {could} could be hardened.",
+            "Hardened images made up {before} of pulls in the week ending {}, and {now} in the latest week. Another \
+             {could} could switch to a hardened image.",
             day(&first.to, "%-d %B"),
         ),
         height: 232.0,
         times: times.collect(),
         series: vec![
-            series("all pulls", "f-line", "", |counts| counts.pulls),
-            series("a hardened one exists", "f-warn-soft", "l-warn", |counts| {
+            series("All pulls", "f-line", "", |counts| counts.pulls),
+            series("Hardened or could switch", "f-warn-soft", "l-warn", |counts| {
                 counts.hardened_pulls + counts.replaceable_pulls
             }),
-            series("hardened", "f-accent", "", |counts| counts.hardened_pulls),
+            series("Hardened", "f-accent", "", |counts| counts.hardened_pulls),
         ],
         unit: |value| format!("{value:.0}\u{a0}%"),
     })
@@ -68,7 +69,7 @@ mod tests {
 
         adoption.weeks.push(week("2026-12-14", 8, 4, 4));
         let chart = chart(&adoption).unwrap();
-        assert_eq!(chart.times[0], ("7 Dec".to_owned(), "Week until 7 December".to_owned()));
+        assert_eq!(chart.times[0], ("7 Dec".to_owned(), "Week ending 7 December".to_owned()));
         let values: Vec<_> = chart.series.into_iter().map(|series| series.values).collect();
         assert_eq!(values, [[100.0, 100.0], [75.0, 100.0], [25.0, 50.0]]);
     }
