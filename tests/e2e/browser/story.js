@@ -161,7 +161,7 @@ async function story({ newPage, inspect, step }) {
 
   await step("all other pages", async () => {
     const settings = await page.goto("/ui/settings").then(() => page.locator(".filters a").evaluateAll((links) => links.map((link) => link.pathname)));
-    const others = ["adoption", "adoption/team?name=anonymous", "policy", "policy/held", "policy/checks", "policy/recalls", "policy/rule", "policy/rule?effect=pin", "cluster", "audit", "upstreams", "registries/2/add", "registries/2/add?kind=ecr", "registries/2/edit", "registries/2/warm-up", "images?q=none", "help", "gone"];
+    const others = ["adoption", "adoption/team?name=anonymous", "policy", "policy/held", "policy/checks", "policy/recalls", "policy/rule", "policy/rule?effect=pin", "cluster", "audit", "upstreams", "registries/2/add", "registries/2/add?kind=ecr", "registries/2/edit", "registries/2/warm-up", "images?q=none", "settings/teams/form", "settings/webhooks/form", "settings/tokens/worker", "settings/tokens/2/rotate", "settings/groups", "docs/search?q=rotate+token", "help", "gone"];
     for (const path of [...others.map((path) => `/ui/${path}`), ...settings]) {
       assert.equal((await page.goto(path)).status(), path === "/ui/gone" ? 404 : 200, path);
       await inspect(page, path.slice("/ui/".length).replace(/\W+/g, "-"));
@@ -210,7 +210,7 @@ async function story({ newPage, inspect, step }) {
     assert.equal(await page.locator("main form[method=post]").count(), 0);
     assert.equal(await page.getByRole("link", { name: "Audit log" }).count(), 0);
     await page.goto("/ui/audit");
-    await headline("You may not do this.");
+    await headline("Access denied");
     await inspect(page, "denied");
   });
 }

@@ -40,3 +40,23 @@ async fn without_a_token_every_link_leads_to_a_page_and_its_heading() {
     assert!(pages.contains_key("/ui/docs/images/why.png"));
     assert_eq!(stranger.open("/ui/docs/book.toml").await.status, 404);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_search_needs_no_token_and_every_result_leads_to_its_section() {
+    let world = ServerFixture::new().await;
+    let roadstead = world.start();
+    let stranger = Visitor { client: world.client.clone(), url: roadstead.url.clone(), cookie: String::new() };
+
+    let results = stranger.open("/ui/docs/search?q=webhooks").await.html;
+    assert!(results.contains("/ui/docs/guides/notices.md#") && results.contains("<mark>"), "{results}");
+    for (path, anchor) in values(&results, " href=\"").into_iter().filter_map(|link| link.split_once('#')) {
+        assert!(values(&stranger.open(path).await.html, " id=\"").contains(&anchor), "{path}#{anchor}");
+    }
+
+    let nothing = stranger.open("/ui/docs/search?q=%22%3E%3Cxyzzy%3E").await.html;
+    assert!(nothing.contains("No section matches") && !nothing.contains("<xyzzy"), "{nothing}");
+
+    let admin = Visitor::admin(&world, &roadstead).await;
+    let offered = admin.open("/ui/search?q=xyzzy").await.html;
+    assert!(offered.contains("/ui/docs/search?q=xyzzy"), "{offered}");
+}

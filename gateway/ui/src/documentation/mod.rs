@@ -1,6 +1,8 @@
 //! Serves the pages of `docs/`, which are part of the program. They need no sign-in, because people who only pull may
 //! have no token. An address is the path of the Markdown file, so the links between the pages work as they are written.
 
+mod search;
+
 use std::collections::HashMap;
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
@@ -15,17 +17,18 @@ use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd, html};
 
 use crate::browser::Browser;
 use crate::error::{PageError, Result};
+use crate::fields::Fields;
+use crate::format::counted;
 use crate::layout;
 use crate::visit::Visit;
 
 const PREFIX: &str = "/ui/docs/";
+const SEARCH: &str = "/ui/docs/search";
 
 static FILES: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../../docs");
 
-static PAGES: LazyLock<HashMap<&Path, Page>> = LazyLock::new(|| {
-    let files = FILES.dirs().flat_map(Dir::files).chain(FILES.files()).filter(|file| is_page(file.path()));
-    files.filter_map(|file| Some((file.path(), Page::new(file.path(), file.contents_utf8()?)))).collect()
-});
+static PAGES: LazyLock<HashMap<&Path, Page>> =
+    LazyLock::new(|| markdown_files().map(|(path, markdown)| (path, Page::new(path, markdown))).collect());
 
 #[derive(Template)]
 #[template(path = "documentation.html")]
@@ -34,9 +37,21 @@ struct Page {
     html: String,
 }
 
+#[derive(Template)]
+#[template(path = "documentation_search.html")]
+struct ResultsPage {
+    query: String,
+    summary: String,
+    hits: Vec<search::Hit>,
+}
+
 pub fn routes() -> Router {
     let start = get(|| async { Redirect::to("/ui/docs/README.md") });
-    Router::new().route("/ui/docs", start.clone()).route(PREFIX, start).route("/ui/docs/{*path}", get(show))
+    Router::new()
+        .route("/ui/docs", start.clone())
+        .route(PREFIX, start)
+        .route(SEARCH, get(show_results))
+        .route("/ui/docs/{*path}", get(show))
 }
 
 async fn show(Extension(browser): Extension<Arc<Browser>>, visit: Result<Visit>) -> Result {
@@ -49,6 +64,34 @@ async fn show(Extension(browser): Extension<Arc<Browser>>, visit: Result<Visit>)
 
     let page = PAGES.get(path).ok_or_else(PageError::not_found)?;
     layout::render(&browser, visit.as_ref().ok().map(|visit| &visit.caller), &page.title, page)
+}
+
+/// The URL that searches the manual for `text`. `None` if the text is empty or too long to be a query.
+pub fn search_address(text: &str) -> Option<String> {
+    (1..=search::QUERY_MAX).contains(&text.len()).then(|| Fields::of("q", text).link(SEARCH))
+}
+
+async fn show_results(Extension(browser): Extension<Arc<Browser>>, visit: Result<Visit>) -> Result {
+    let query: String = browser.query.text("q").chars().take(search::QUERY_MAX).collect();
+    let text = query.clone();
+    let results = tokio::task::spawn_blocking(move || search::search(&text)).await.map_err(PageError::internal)?;
+
+    let found = format!("Found {} for “{query}”.", counted(results.total as u64, "section"));
+    let summary = match results.hits.len() {
+        0 if query.is_empty() => "Search the guides and the reference for this version of Roadstead.".to_owned(),
+        0 => format!("No section matches “{query}”. Try fewer or different words."),
+        shown if shown < results.total => format!("{found} Showing the best {shown}."),
+        _ => found,
+    };
+
+    let page = ResultsPage { query, summary, hits: results.hits };
+    layout::render(&browser, visit.as_ref().ok().map(|visit| &visit.caller), "Documentation search", &page)
+}
+
+/// The path and the Markdown of every page.
+fn markdown_files() -> impl Iterator<Item = (&'static Path, &'static str)> {
+    let files = FILES.dirs().flat_map(Dir::files).chain(FILES.files()).filter(|file| is_page(file.path()));
+    files.filter_map(|file| Some((file.path(), file.contents_utf8()?)))
 }
 
 fn is_page(path: &Path) -> bool {

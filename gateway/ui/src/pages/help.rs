@@ -4,14 +4,22 @@ use askama::Template;
 use axum::Router;
 use axum::routing::get;
 
+use crate::error::Result;
 use crate::visit::Visit;
 
 pub fn routes() -> Router {
-    let page = get(|visit: Visit| async move { visit.page("Help", &Help) });
+    let page = get(show);
     // `/ui/keys` is the former URL of the page with the keyboard shortcuts.
     Router::new().route("/ui/help", page.clone()).route("/ui/keys", page)
 }
 
 #[derive(Template)]
 #[template(path = "help.html")]
-struct Help;
+struct Help {
+    has_groups: bool,
+}
+
+async fn show(visit: Visit) -> Result {
+    let has_groups = visit.groups().await.is_ok_and(|groups| groups.len() > 1);
+    visit.page("Help", &Help { has_groups })
+}

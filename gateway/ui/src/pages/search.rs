@@ -12,8 +12,9 @@ use roadstead_proto::records::story::search_terms::is_request_id;
 use serde_json::json;
 
 use super::images::{self, SharedImages};
-use super::why;
+use super::{settings, why};
 use crate::components::ImageName;
+use crate::documentation;
 use crate::error::Result;
 use crate::fields::Fields;
 use crate::format::count;
@@ -61,6 +62,12 @@ impl Hit {
 
     fn pullers(subject: &str, label: impl ToString) -> Self {
         Self::new(images::search_address(subject), label, "pull history")
+    }
+
+    /// The offer to search the manual. `None` if the text is not suitable as a query.
+    fn manual(text: &str) -> Option<Self> {
+        let link = documentation::search_address(text)?;
+        Some(Self::new(link, format!("Search the documentation for “{text}”"), "documentation"))
     }
 
     fn why(text: &str, label: &str) -> Self {
@@ -128,7 +135,7 @@ async fn search(visit: &Visit, text: &str) -> Result<Hits> {
         found.push(Hit::why(text, label));
     }
 
-    Ok(Hits { found, ..Hits::default() })
+    Ok(Hits { found, offers: Vec::from_iter(Hit::manual(text)), caveat: None })
 }
 
 /// Leads a maintainer to who pulled a digest, whether or not it is cached. A reader gets the cached images.
@@ -212,6 +219,7 @@ async fn by_word(visit: &Visit, word: &str) -> Result<Hits> {
     if found.is_empty() && is_request_id(word.as_bytes()) {
         offers.push(Hit::why(word, "Search for a request with this ID"));
     }
+    offers.extend(Hit::manual(word));
 
     Ok(Hits { found, offers, caveat: None })
 }
@@ -239,6 +247,8 @@ async fn by_name(visit: &Visit, text: &str) -> Result<Vec<Hit>> {
     };
 
     let mut hits = pages(visit, &lower);
+    let topics = settings::topics(visit).into_iter();
+    hits.extend(topics.map(|topic| Hit::new(topic.path, topic.title, "settings")).filter(matches));
     hits.extend(registries.iter().map(registry_hit).filter(matches).take(HITS_MAX));
     hits.extend(upstreams.iter().map(upstream_hit).filter(matches).take(HITS_MAX));
     Ok(hits)
