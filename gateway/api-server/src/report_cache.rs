@@ -26,6 +26,11 @@ const CHEAP_ROWS_MAX: usize = 500;
 const SHORT_COUNT: Duration = Duration::from_millis(200);
 /// A result older than this is never returned, because it would mislead. The request waits for a new one.
 const EXPIRED_AGE_MAX: Duration = Duration::from_mins(15);
+/// Polled reports are computed for at most one part in this many of the time, all keys together.
+const POLL_COST_RATIO: u32 = 100;
+/// A polled report is computed again at this age, whatever that costs. It is less than [`EXPIRED_AGE_MAX`], so that a
+/// caller who keeps polling never has to wait.
+const POLLED_AGE_MAX: Duration = Duration::from_mins(10);
 
 /// A computed report, with the number of rows that were read for it.
 pub(super) struct ComputedReport<T> {
@@ -74,6 +79,29 @@ impl<T> KeptCount<T> {
     }
 }
 
+impl<T: Send + Sync + 'static> KeptCount<T> {
+    /// Returns this result, and runs `recount` in the background until `end`, unless a recount is already running.
+    fn stand_in(
+        self: Arc<Self>,
+        recount: impl Future<Output = Result<Arc<T>, ApiError>> + Send + 'static,
+        end: impl Future<Output = ()> + Send + 'static,
+    ) -> Arc<T> {
+        let result = Arc::clone(&self.count.result);
+        if !self.is_recounted.swap(true, Ordering::Relaxed) {
+            tokio::spawn(async move {
+                tokio::select! {
+                    () = end => {}
+                    counted = recount => if let Err(error) = counted {
+                        debug!(?error, "a background report failed; the next request retries it");
+                    }
+                }
+                self.is_recounted.store(false, Ordering::Relaxed);
+            });
+        }
+        result
+    }
+}
+
 /// Caches the last computed report for each key. Clones share the cache.
 pub struct ReportCache<K, T> {
     kept: Cache<K, Arc<KeptCount<T>>>,
@@ -114,23 +142,39 @@ impl<K: Hash + Eq + Send + Sync + 'static, T: Send + Sync + 'static> ReportCache
         match self.kept_for(&key, &source) {
             Some(kept) if self.is_current(&kept, &source) => Ok(Arc::clone(&kept.count.result)),
             Some(kept) if kept.may_stand_in(&source) => {
-                let result = Arc::clone(&kept.count.result);
-                if !kept.is_recounted.swap(true, Ordering::Relaxed) {
-                    let recount = self.clone().count(key, source, group, count());
-                    tokio::spawn(async move {
-                        tokio::select! {
-                            () = end => {}
-                            counted = recount => if let Err(error) = counted {
-                                debug!(?error, "a background report failed; the next request retries it");
-                            }
-                        }
-                        kept.is_recounted.store(false, Ordering::Relaxed);
-                    });
-                }
-                Ok(result)
+                Ok(kept.stand_in(self.clone().count(key, source, group, count()), end))
             }
             _ => self.clone().count(key, source, group, count()).await,
         }
+    }
+
+    /// Like [`Self::get`], for callers that repeat their request for as long as a page is open. `key_count` is how many
+    /// keys may be polled; they share the time that [`POLL_COST_RATIO`] allows.
+    ///
+    /// The result may predate a configuration change. Otherwise frequent changes, such as new tokens, would make every
+    /// poll compute the report.
+    pub(super) async fn poll<F>(
+        &self,
+        key: K,
+        key_count: usize,
+        source: CountSource,
+        group: GroupId,
+        count: impl FnOnce() -> F,
+        end: impl Future<Output = ()> + Send + 'static,
+    ) -> Result<Arc<T>, ApiError>
+    where
+        F: Future<Output = Result<ComputedReport<T>, ApiError>> + Send + 'static,
+    {
+        if let Some(kept) = self.kept.get(&key) {
+            let age = kept.counted_at.elapsed();
+            if age < polled_lifetime(kept.took, key_count) {
+                return Ok(Arc::clone(&kept.count.result));
+            }
+            if kept.took >= SHORT_COUNT && age < EXPIRED_AGE_MAX {
+                return Ok(kept.stand_in(self.clone().count(key, source, group, count()), end));
+            }
+        }
+        self.get(key, source, group, count, end).await
     }
 
     async fn count(
@@ -183,6 +227,12 @@ fn lifetime(took: Duration, has_same_entries: bool) -> Duration {
     } else {
         (took * 10).min(Duration::from_secs(5))
     }
+}
+
+/// How long a polled result is returned without computing a new one.
+fn polled_lifetime(took: Duration, keys: usize) -> Duration {
+    let keys = u32::try_from(keys).unwrap_or(u32::MAX);
+    took.saturating_mul(POLL_COST_RATIO.saturating_mul(keys)).min(POLLED_AGE_MAX)
 }
 
 #[cfg(test)]
@@ -265,6 +315,36 @@ mod tests {
         let count = ComputedReport { result: Arc::new("provisional"), rows_read: MANY, rows: 1, is_provisional: true };
         counts.get((), source, GroupId(1), || std::future::ready(Ok(count)), std::future::pending()).await.unwrap();
         assert_eq!(get(&counts, 0, MANY, "new").await, "new");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn polling_a_slow_report_rarely_computes_it_and_waits_only_once() {
+        const TOOK: Duration = Duration::from_secs(3);
+        let cache = ReportCache::<(), u64>::new(ConcurrencyLimits::new(4, 2), Duration::ZERO);
+
+        // One poll every 30 seconds for an hour, each after a configuration change.
+        let mut results = Vec::new();
+        for changes in 0..120 {
+            let source = CountSource { changes, entries: Vec::new() };
+            let count = move || async move {
+                tokio::time::sleep(TOOK).await;
+                Ok(ComputedReport { result: Arc::new(changes), rows_read: MANY, rows: 1, is_provisional: false })
+            };
+            let start = Instant::now();
+            results.push(*cache.poll((), 1, source, GroupId(1), count, std::future::pending()).await.unwrap());
+            assert_eq!(start.elapsed() >= TOOK, changes == 0, "{changes}");
+            tokio::time::sleep(MINUTE / 2).await;
+        }
+
+        results.dedup();
+        assert!((10..=12).contains(&results.len()), "{results:?}");
+    }
+
+    #[test]
+    fn polled_keys_share_one_budget() {
+        for (took, keys, expected) in [(2, 1, 200), (50, 40, 200_000), (3000, 1, 300_000), (3000, 40, 600_000)] {
+            assert_eq!(polled_lifetime(Duration::from_millis(took), keys), Duration::from_millis(expected));
+        }
     }
 
     #[test]

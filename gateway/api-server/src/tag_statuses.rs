@@ -65,6 +65,15 @@ pub(crate) struct RepositoryStatus {
     pub(crate) tags: u64,
 }
 
+/// How recent the statuses must be.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Recency {
+    /// They reflect the current configuration.
+    Current,
+    /// They may be some minutes old if they are expensive to compute. This is for requests that an open page repeats.
+    Polled,
+}
+
 impl TagStatuses {
     /// Returns the statuses of a group from `cache`, or computes them. The caller must have authorised the group.
     ///
@@ -73,6 +82,7 @@ impl TagStatuses {
         cache: &ReportCache<GroupId, Self>,
         common: &Arc<CommonServices>,
         group: GroupId,
+        recency: Recency,
     ) -> Result<Arc<Self>, ApiError> {
         let cache = cache.clone();
         let common = Arc::clone(common);
@@ -81,7 +91,12 @@ impl TagStatuses {
             // The revision also changes when a rule or recall is added through another gateway.
             let source = CountSource { changes: snapshot.revision.0, entries: Vec::new() };
             let end = common.draining.clone().cancelled_owned();
-            cache.get(group, source, group, move || Self::compute(common, snapshot, group), end).await
+            let groups = snapshot.groups.len();
+            let compute = move || Self::compute(common, snapshot, group);
+            match recency {
+                Recency::Current => cache.get(group, source, group, compute, end).await,
+                Recency::Polled => cache.poll(group, groups, source, group, compute, end).await,
+            }
         });
         task.await.map_err(ApiError::internal)?
     }

@@ -15,7 +15,7 @@ use super::item::{Scope, item, subject};
 use crate::call::Call;
 use crate::error::ApiError;
 use crate::report_cache::ReportCache;
-use crate::tag_statuses::{TagRow, TagStatuses};
+use crate::tag_statuses::{Recency, TagRow, TagStatuses};
 
 /// A tag that has waited for a check for this long is stuck.
 const WAIT_MAX: Duration = Duration::from_hours(1);
@@ -27,7 +27,7 @@ pub(super) async fn read(
 ) -> Result<Findings, ApiError> {
     let mut reads = Vec::new();
     for group in &scope.groups {
-        reads.push(TagStatuses::of_group(cache, &call.common, group.id));
+        reads.push(TagStatuses::of_group(cache, &call.common, group.id, Recency::Polled));
     }
     let all = try_join_all(reads).await?;
 

@@ -6,7 +6,7 @@ use crate::call::ReportCall;
 use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::Route;
-use crate::tag_statuses::{TagRow, TagStatuses};
+use crate::tag_statuses::{Recency, TagRow, TagStatuses};
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![Route::with(v1::LIST_HELD_TAGS, list)]
@@ -14,7 +14,7 @@ pub(crate) fn routes() -> Vec<Route> {
 
 async fn list(call: ReportCall, query: HeldQuery) -> Result<Reply, ApiError> {
     let group = call.group(&call.configuration().await?)?.id;
-    let statuses = TagStatuses::of_group(&call.services.tag_statuses, &call.common, group).await?;
+    let statuses = TagStatuses::of_group(&call.services.tag_statuses, &call.common, group, Recency::Current).await?;
 
     let search = query.search.unwrap_or_default().to_ascii_lowercase();
     let matches = |row: &&TagRow| {

@@ -33,7 +33,7 @@ use crate::image_listing::{ImageKey, ImageListing, ListedImage};
 use crate::reply::Reply;
 use crate::report_cache::{ComputedReport, CountSource};
 use crate::router::Route;
-use crate::tag_statuses::TagStatuses;
+use crate::tag_statuses::{Recency, TagStatuses};
 
 /// Time limit of the search for failed pulls. Without a raft quorum the search takes longer, and the images are then
 /// listed without their failures.
@@ -127,7 +127,7 @@ impl ImageStates {
         let owners: BTreeSet<GroupId> = owned_upstreams(configuration, group).map(|upstream| upstream.group).collect();
         let mut reads = Vec::new();
         for owner in &owners {
-            let read = TagStatuses::of_group(&call.services.tag_statuses, &call.common, *owner);
+            let read = TagStatuses::of_group(&call.services.tag_statuses, &call.common, *owner, Recency::Current);
             reads.push(tokio::time::timeout(STATES_TIMEOUT, read));
         }
         let results = join_all(reads).await;
