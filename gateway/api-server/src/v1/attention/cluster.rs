@@ -37,11 +37,9 @@ pub(super) fn findings(cluster: &Cluster, now: Timestamp) -> Findings {
 
     // A gateway knows the storage and backups of its own region only, which is listed first.
     let others: Vec<_> = cluster.regions.iter().skip(1).map(|region| format!("`{}`", region.name)).collect();
-    let mut unchecked = Vec::new();
-    if !others.is_empty() {
-        unchecked.push(format!("the storage of other regions ({})", list(&others)));
-    }
-    Findings { items, unchecked }
+    let out_of_scope =
+        (!others.is_empty()).then(|| format!("the storage and backups of other regions ({})", list(&others)));
+    Findings { items, unchecked: Vec::new(), out_of_scope }
 }
 
 fn unhealthy_node(cluster: &Cluster, node: &ClusterNode) -> Option<AttentionItem> {
@@ -133,6 +131,7 @@ mod tests {
     use roadstead_api::{Backups, ClusterGateway};
 
     use super::*;
+    use crate::v1::attention::attention;
 
     fn summaries(cluster: &Cluster) -> Vec<String> {
         findings(cluster, Timestamp(0)).items.into_iter().map(|item| item.summary).collect()
@@ -152,10 +151,13 @@ mod tests {
     }
 
     #[test]
-    fn other_regions_are_reported_as_unchecked() {
+    fn other_regions_are_named_but_do_not_make_the_status_incomplete() {
         let regions = ["eu", "us"].map(|name| Region { name: name.to_owned(), ..Region::default() }).to_vec();
-        let unchecked = findings(&Cluster { regions, ..Cluster::default() }, Timestamp(0)).unchecked;
-        assert_eq!(unchecked, ["the storage of other regions (`us`)"]);
+        let found = findings(&Cluster { regions, ..Cluster::default() }, Timestamp(0));
+        assert_eq!(
+            attention(Vec::new(), [found], Timestamp(0)).summary(),
+            "Nothing needs attention. Could not check the storage and backups of other regions (`us`)."
+        );
     }
 
     #[test]

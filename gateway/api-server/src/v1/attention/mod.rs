@@ -20,6 +20,7 @@ use std::time::Duration;
 use roadstead_api::{Attention, AttentionItem, AttentionQuery, v1};
 use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::configuration::token::Role;
+use roadstead_proto::time::Timestamp;
 use tracing::debug;
 
 use self::item::Scope;
@@ -46,6 +47,9 @@ struct Findings {
     items: Vec<AttentionItem>,
     /// What could not be checked, in words that can follow "Could not check".
     unchecked: Vec<String>,
+    /// What this gateway can never check. It is named too, but does not make the status incomplete, because the status
+    /// could then never be healthy.
+    out_of_scope: Option<String>,
 }
 
 async fn show(call: Call, services: Arc<Services>, query: AttentionQuery) -> Result<Reply, ApiError> {
@@ -81,14 +85,21 @@ async fn show(call: Call, services: Arc<Services>, query: AttentionQuery) -> Res
     items.extend(recalls::items(&scope));
     items.extend(expiries::items(&scope, visible_expiries(&AccessCall::from_call(call.clone(), &services))));
 
+    Reply::json(&attention(items, [servers, checks, tags, webhooks, limits], scope.now))
+}
+
+/// Combines `items` with the findings of the other sources.
+fn attention(mut items: Vec<AttentionItem>, sources: impl IntoIterator<Item = Findings>, now: Timestamp) -> Attention {
     let mut unchecked = Vec::new();
-    for findings in [servers, checks, tags, webhooks, limits] {
+    let mut is_complete = true;
+    for findings in sources {
+        is_complete &= findings.unchecked.is_empty();
         items.extend(findings.items);
         unchecked.extend(findings.unchecked);
+        unchecked.extend(findings.out_of_scope);
     }
 
-    let items = item::sorted_and_collapsed(items);
-    Reply::json(&Attention { items, is_complete: unchecked.is_empty(), unchecked, checked_at: scope.now.into() })
+    Attention { items: item::sorted_and_collapsed(items), is_complete, unchecked, checked_at: now.into() }
 }
 
 /// Reads a source if the caller has `role`. If it fails or takes too long, `name` is reported as unchecked.
@@ -107,11 +118,11 @@ async fn read(
         Ok(Err(error)) => debug!(source = name, ?error, "could not check whether anything needs attention"),
         Err(_) => debug!(source = name, "timed out while checking whether anything needs attention"),
     }
-    Findings { items: Vec::new(), unchecked: vec![name.to_owned()] }
+    Findings { unchecked: vec![name.to_owned()], ..Findings::default() }
 }
 
 impl From<Vec<AttentionItem>> for Findings {
     fn from(items: Vec<AttentionItem>) -> Self {
-        Self { items, unchecked: Vec::new() }
+        Self { items, ..Self::default() }
     }
 }
