@@ -18,6 +18,11 @@ pub fn sign_of(state: TagState) -> Sign {
     }
 }
 
+/// The sign for a tag that does not serve its newest digest. While pulls get an older one, it is at most a warning.
+pub fn withheld_sign(state: TagState, is_served: bool) -> Sign {
+    if is_served { sign_of(state).max(Sign::Warn) } else { Sign::Bad }
+}
+
 pub fn state_badge(state: TagState) -> Badge {
     Badge::new(sign_of(state), state.label())
 }
@@ -45,8 +50,7 @@ pub fn badge(explained: &Explanation) -> Badge {
         return state_badge(TagState::Pinned);
     }
     if let Some(state) = explained.by_rules.history.first().and_then(|newest| obstacle(explained, newest)) {
-        // Pulls still get an older digest, so this is at most a warning.
-        return Badge::new(sign_of(state).max(Sign::Warn), in_state("Newest image", state));
+        return Badge::new(withheld_sign(state, true), in_state("Newest image", state));
     }
 
     let has_copy = explained.answered_by.is_some() && explained.freshness != Freshness::Expired;
@@ -110,4 +114,21 @@ pub fn summary(explained: &Explanation, clock: &LocalClock) -> String {
     }
     sentences.extend(causes);
     sentences.join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_withheld_tag_is_an_error_only_if_its_pulls_fail() {
+        for (state, is_served, expected) in [
+            (TagState::Recalled, true, Sign::Warn),
+            (TagState::WaitingForCheck, true, Sign::Warn),
+            (TagState::Held, true, Sign::Dot),
+            (TagState::Held, false, Sign::Bad),
+        ] {
+            assert_eq!(withheld_sign(state, is_served), expected, "{state:?}");
+        }
+    }
 }

@@ -9,6 +9,7 @@ use crate::components::{Badge, Form, ImageName, Pager, Sign, State};
 use crate::error::Result;
 use crate::fields::Fields;
 use crate::format::{self, short_id};
+use crate::pages::images::withheld_sign;
 use crate::visit::Visit;
 
 pub const RELEASE: &str = "/ui/policy/held/release";
@@ -74,11 +75,7 @@ pub async fn show(visit: Visit) -> Result {
 
 impl<'a> HeldRow<'a> {
     fn new(scope: &Scope, held: &'a HeldTag) -> Self {
-        let sign = match held.state {
-            _ if held.served.is_none() => Sign::Bad,
-            TagState::Recalled | TagState::FailedCheck => Sign::Warn,
-            _ => Sign::Waiting,
-        };
+        let sign = withheld_sign(held.state, held.served.is_some());
         let digests = match &held.served {
             Some(served) => format!("Serving {} instead of {}", short_id(served), short_id(&held.newest)),
             None => format!("Pulls fail. The newest digest is {}", short_id(&held.newest)),
