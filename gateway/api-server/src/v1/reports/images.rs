@@ -34,6 +34,7 @@ use crate::reply::Reply;
 use crate::report_cache::{ComputedReport, CountSource};
 use crate::router::Route;
 use crate::tag_statuses::{Recency, TagStatuses};
+use crate::v1::settings::upstreams::used_by;
 
 /// Time limit of the search for failed pulls. Without a raft quorum the search takes longer, and the images are then
 /// listed without their failures.
@@ -286,9 +287,12 @@ pub(super) async fn listing_of_image(
     group: Option<GroupId>,
     name: &str,
 ) -> Result<ImageListing, ApiError> {
+    // Recognising the host of another group's upstream would reveal that the upstream exists.
+    let used = group.map(|group| used_by(configuration, group)).unwrap_or_default();
     let hosts = configuration
         .upstreams
         .iter()
+        .filter(|upstream| group.is_none_or(|group| upstream.group == group) || used.contains(&upstream.id))
         .flat_map(|upstream| [upstream.full_name(upstream.group, ""), format!("{}/", upstream.settings.host())]);
     let paths = hosts.filter_map(|host| name.strip_prefix(&host)).chain([name]);
     let repositories: BTreeSet<RepositoryName> = paths.filter_map(|path| path.parse().ok()).collect();

@@ -133,3 +133,16 @@ async fn a_group_learns_nothing_of_the_images_of_another() {
     let details = office.other_maintainer().get("/api/v1/registries/2/image?image=app").await.body;
     assert_eq!((&details["tags"], &details["teams"]), (&json!([]), &json!([])));
 }
+
+#[tokio::test]
+async fn a_request_for_one_image_does_not_reveal_the_hosts_of_another_group() {
+    let office = with_images().await;
+    let upstream = json!({ "name": "secret", "url": "http://127.0.0.1:1", "stands_for": "secret.example" });
+    assert_eq!(office.admin().post("/api/v1/registries/2/upstreams", upstream).await.status, 201);
+
+    let unknown = list(&office, "image=unknown.example/app").await;
+    assert_eq!(unknown["total_images"], 0);
+    for host in ["secret.example", "127.0.0.1:1"] {
+        assert_eq!(list(&office, &format!("image={host}/app")).await, unknown, "{host}");
+    }
+}
