@@ -7,7 +7,7 @@ use roadstead_cli_common::api::Api;
 use super::Check;
 use super::Outcome::Info;
 use crate::find::Named as _;
-use crate::output::{image, joined};
+use crate::output::{cell, image, joined};
 use crate::runtimes::{Machine, Runtime};
 
 fn warning(what: &str, text: String) -> Check {
@@ -39,6 +39,18 @@ pub(super) async fn published_accounts(api: &Api, upstreams: &[FullUpstream]) ->
         checks.push(warning("access", text));
     }
     checks
+}
+
+/// Names the failing upstreams that are in no registry. They affect no pulls, so the server's list of what needs
+/// attention leaves them out.
+pub(super) fn failing_unused_upstreams(upstreams: &[FullUpstream]) -> Vec<Check> {
+    let check = |upstream: &FullUpstream| {
+        let cause = cell(&upstream.failure.as_ref()?.cause);
+        let (name, id) = (cell(upstream.name()), upstream.id());
+        let text = format!("upstream `{name}` (ID {id}) is in none of your registries, and is failing: {cause}");
+        Some(warning("upstream", text))
+    };
+    upstreams.iter().filter(|upstream| upstream.registry_upstreams.is_empty()).filter_map(check).collect()
 }
 
 pub(super) async fn endless_pins(api: &Api, group: u64) -> Option<Check> {

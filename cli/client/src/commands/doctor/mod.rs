@@ -135,6 +135,9 @@ pub async fn run(
                 let linked = all.iter().filter(|upstream| registry.link_to(upstream.id()).is_some());
                 let upstreams: Vec<_> = linked.filter_map(FullUpstream::naming).collect();
                 checks.extend(order_warnings(&all, registry));
+                if flags.registry.is_none() {
+                    checks.extend(hazards::failing_unused_upstreams(&all));
+                }
                 checks.extend(hazards::published_accounts(api, &all).await);
                 checks.extend(hazards::endless_pins(api, registry.group()).await);
                 checks.extend(mirror_hosts::patterns(&upstreams));
