@@ -10,7 +10,7 @@ use roadstead_proto::configuration::token::ADMIN_TOKEN_NAME;
 use roadstead_proto::day::Day;
 use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::limits;
-use roadstead_proto::time::{DAY, Timestamp};
+use roadstead_proto::time::Timestamp;
 
 use super::frame::{Frame, Headline, TOKENS};
 use super::grant::{Groups, ROLES, group_and_role};
@@ -27,7 +27,6 @@ use crate::visit::Visit;
 /// The form that creates a worker token. The query parameter `check` preselects its check.
 pub const WORKER: &str = "/ui/settings/tokens/worker";
 
-const WARNING_DAYS: u32 = 14;
 const COPY_NOW: &str = "Copy the token now, because it will not be shown again.";
 /// How long the previous secret may stay valid after a rotation, in seconds.
 const OVERLAPS: &[(&str, &str)] = &[
@@ -162,7 +161,11 @@ async fn list(visit: &Visit, form: &Form) -> Result {
 }
 
 fn expires_soon(token: &Token, now: Timestamp) -> bool {
-    token.expires_at.as_ref().map(timestamp).is_some_and(|end| now < end && end <= now.after(DAY * WARNING_DAYS))
+    token
+        .expires_at
+        .as_ref()
+        .map(timestamp)
+        .is_some_and(|end| now < end && now.days_until(end) < limits::EXPIRY_WARNING_DAYS)
 }
 
 fn headline(tokens: &[Token], now: Timestamp) -> Headline {
@@ -344,6 +347,7 @@ pub async fn replace_admin(visit: Visit) -> Result {
 #[cfg(test)]
 mod tests {
     use roadstead_api::Time;
+    use roadstead_proto::time::DAY;
 
     use super::*;
 
@@ -363,8 +367,8 @@ mod tests {
         };
         for (ends, expected) in [
             (&[Some(100)][..], None),
-            (&[None, Some(115)], None),
-            (&[None, Some(114)], Some("1 token expiring soon")),
+            (&[None, Some(130)], None),
+            (&[None, Some(129)], Some("1 token expiring soon")),
             (&[Some(101), Some(114)], Some("2 tokens expiring soon")),
         ] {
             assert_eq!(headline(&ends.iter().map(token).collect::<Vec<_>>(), day(100)).status(), expected);
