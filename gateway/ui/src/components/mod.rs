@@ -14,6 +14,7 @@ mod confirmation;
 mod form;
 mod names;
 mod pagination;
+mod picker;
 mod status_mark;
 
 pub use bar::{Bar, FailureTimeline};
@@ -22,4 +23,5 @@ pub use confirmation::{HazardPage, Question, accepted_hazards, also_accepting};
 pub use form::Form;
 pub use names::{Command, ImageName, Prose};
 pub use pagination::Pager;
+pub use picker::{Picker, picked_values};
 pub use status_mark::{Badge, Sign, State, Unavailable};

@@ -11,7 +11,7 @@ use roadstead_proto::configuration::rule::{self as domain, RuleFields};
 use roadstead_proto::image::name::split_tag;
 
 use super::policy::scope::{CHECKS, RULE_FORM, RULES, Scope, Tab};
-use crate::components::{Form, ImageName, Question, Sign, State, accepted_hazards};
+use crate::components::{Form, ImageName, Picker, Question, Sign, State, accepted_hazards};
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
 use crate::format;
@@ -71,15 +71,9 @@ struct RulePage<'a> {
     form: Form,
     /// The options of the field `registry`: each value with its label.
     registries: Vec<(String, String)>,
-    teams: Vec<TeamChoice>,
+    teams: Picker,
     trial: Option<RuleTrial>,
     notes: Vec<State>,
-}
-
-/// The checkbox for one of the group's named teams.
-struct TeamChoice {
-    name: String,
-    is_chosen: bool,
 }
 
 /// The teams of a form: the ticked checkboxes `team`, and the patterns in the text field `teams`.
@@ -171,13 +165,8 @@ async fn render_form(
     }
 
     let named = visit.api.call(v1::LIST_TEAMS.id(scope.id())).await?.teams;
-    let mut chosen = chosen_teams(values);
-    let teams: Vec<_> = named
-        .keys()
-        .map(|name| TeamChoice { name: name.clone(), is_chosen: chosen.contains(&name.as_str()) })
-        .collect();
-    // The text field keeps only the teams that have no checkbox.
-    chosen.retain(|team| !named.contains_key(*team));
+    let mut chosen: Vec<String> = chosen_teams(values).into_iter().map(str::to_owned).collect();
+    let teams = Picker::new("team", "Teams", named.into_keys().collect(), &mut chosen);
     form.values = values.clone().with("teams", chosen.join(", "));
 
     let all = visit.registries().await?.into_iter().filter(|other| other.common.group_id == scope.group.id);

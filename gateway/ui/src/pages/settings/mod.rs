@@ -7,7 +7,6 @@ mod gitlab;
 mod grant;
 mod groups;
 mod maintenance;
-mod picker;
 mod providers;
 mod storage_jobs;
 mod teams;

@@ -7,8 +7,7 @@ use roadstead_api::{GroupQuery, Request, Teams, v1};
 use roadstead_proto::configuration::team::TeamPattern;
 
 use super::frame::{Headline, TEAMS};
-use super::picker::{Picker, combine};
-use crate::components::{Form, Pager, Question};
+use crate::components::{Form, Pager, Picker, Question, picked_values};
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
 use crate::format::{self, abbreviated};
@@ -136,7 +135,7 @@ pub async fn save(visit: Visit) -> Result {
     let scope = Scope::of(&visit).await?;
     visit.check_may_change(scope.group.id)?;
 
-    let members = combine(visit.form.all("token").chain(visit.form.text("members").split(['\n', ','])));
+    let members = picked_values(visit.form.all("token").chain(visit.form.text("members").split(['\n', ','])));
     match store(&visit, &scope, &members).await {
         Ok(name) => visit.done(&scope.link(TEAMS.path), format!("Saved team “{name}”.")),
         Err(error) => render_form(&visit, &scope, Form::refused(&visit.form, error)?, members).await,

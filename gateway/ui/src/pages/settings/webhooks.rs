@@ -8,8 +8,7 @@ use roadstead_api::{Webhook, WebhookChange, WebhookName, WebhookSpec, v1};
 use roadstead_proto::configuration::secret::Secret;
 
 use super::frame::{Headline, WEBHOOKS};
-use super::picker::{Picker, combine};
-use crate::components::{Badge, Command, Form, Pager, Question, Sign};
+use crate::components::{Badge, Command, Form, Pager, Picker, Question, Sign, picked_values};
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
 use crate::format::{self, counted};
@@ -165,7 +164,7 @@ async fn render_form(visit: &Visit, scope: &Scope, mut form: Form, mut chosen: V
 
 pub async fn save(visit: Visit) -> Result {
     let scope = changeable_scope(&visit).await?;
-    let teams = combine(visit.form.all("team").chain(visit.form.text("teams").split(',')));
+    let teams = picked_values(visit.form.all("team").chain(visit.form.text("teams").split(',')));
 
     let saved = match visit.query.optional("name") {
         Some(name) => update(&visit, &scope, &name, &teams).await,

@@ -7,7 +7,7 @@ const CHOICES_MAX: usize = 200;
 
 /// A group of checkboxes. It renders as nothing if there is nothing to choose from.
 #[derive(Template)]
-#[template(path = "settings/picker.html")]
+#[template(path = "components/picker.html")]
 pub struct Picker {
     name: &'static str,
     legend: &'static str,
@@ -33,10 +33,14 @@ impl Picker {
         }
         Self { name, legend, choices }
     }
+
+    pub fn is_empty(&self) -> bool {
+        self.choices.is_empty()
+    }
 }
 
 /// Combines the ticked and the typed values of a form, without blanks and duplicates.
-pub fn combine<'a>(values: impl Iterator<Item = &'a str>) -> Vec<String> {
+pub fn picked_values<'a>(values: impl Iterator<Item = &'a str>) -> Vec<String> {
     let mut all: Vec<String> = values.map(str::trim).filter(|value| !value.is_empty()).map(str::to_owned).collect();
     all.sort();
     all.dedup();
