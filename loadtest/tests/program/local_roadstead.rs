@@ -33,7 +33,7 @@ const TOUR: [(&str, &str); 14] = [
     ("/ui/images/docker.io/library/node:22", "Pinned"),
     ("/ui/why?q=library/node:16", "gets no security updates"),
     ("/ui/adoption", "Share of pulls by week"),
-    ("/ui/settings/tokens", "payments-lead"),
+    ("/ui/settings/teams", "acme/analytics"),
     ("/ui/audit", "payments"),
     ("/ui/registries/2", "docker-hub"),
 ];
