@@ -17,7 +17,7 @@ pub enum TagState {
     /// A rule or an upstream's filter denies the tag.
     Denied,
     Recalled,
-    /// A required check has failed, and a quick retry is unlikely to change that.
+    /// The latest run of a required check has failed.
     FailedCheck,
     WaitingForCheck,
     /// A cooldown holds the digest.
@@ -42,6 +42,8 @@ pub struct TagStatus {
     pub rule: Option<Rule>,
     /// The check that has failed or is awaited.
     pub check: Option<CheckName>,
+    /// Whether the check has failed in a way that a quick retry is unlikely to change.
+    pub has_failed_persistently: bool,
     /// The reason given for the recall or the rule, or why the check failed.
     pub reason: Option<String>,
 }
@@ -58,7 +60,17 @@ impl TagStatus {
     }
 
     fn new(state: TagState, served: Option<Digest>, newest: Digest) -> Self {
-        Self { state, served, newest, since: None, until: None, rule: None, check: None, reason: None }
+        Self {
+            state,
+            served,
+            newest,
+            since: None,
+            until: None,
+            rule: None,
+            check: None,
+            has_failed_persistently: false,
+            reason: None,
+        }
     }
 
     fn by_rule(self, rule: &Rule) -> Self {
@@ -105,10 +117,15 @@ impl ImageRules {
                 TagStatus { state: TagState::Recalled, since: Some(recall.at), reason, ..held }
             }
             Obstacle::Unchecked { check, .. } => {
-                let failed =
-                    newest_runs.iter().find(|run| run.check == check.as_str() && run.has_failed_persistently());
-                let state = if failed.is_some() { TagState::FailedCheck } else { TagState::WaitingForCheck };
-                TagStatus { state, check: Some(check.clone()), reason: failed.and_then(CheckRun::failure), ..held }
+                let run = newest_runs.iter().find(|run| run.check == check.as_str());
+                let reason = run.and_then(CheckRun::failure);
+                TagStatus {
+                    state: if reason.is_some() { TagState::FailedCheck } else { TagState::WaitingForCheck },
+                    check: Some(check.clone()),
+                    has_failed_persistently: run.is_some_and(CheckRun::has_failed_persistently),
+                    reason,
+                    ..held
+                }
             }
             Obstacle::Held { until, .. } => TagStatus { until: Some(until), ..held },
             Obstacle::Unconfirmed(_) | Obstacle::Unavailable => held,
@@ -179,15 +196,16 @@ mod tests {
     }
 
     #[test]
-    fn a_check_counts_as_failed_after_a_repeated_failure() {
+    fn a_check_is_failed_after_one_failure_and_persistently_after_two() {
         let rules = rules(&[SIGNED], Vec::new());
         let after = |failures| {
             let run = CheckRun { check: "signed".into(), failures, output: "unsigned".into(), ..CheckRun::default() };
             status(&rules, &[run]).unwrap()
         };
 
-        assert_eq!(after(1).state, TagState::WaitingForCheck);
-        assert_eq!((after(2).state, after(2).reason.as_deref()), (TagState::FailedCheck, Some("unsigned")));
+        assert_eq!(after(0).state, TagState::WaitingForCheck);
+        assert_eq!((after(1).state, after(1).reason.as_deref()), (TagState::FailedCheck, Some("unsigned")));
+        assert!(!after(1).has_failed_persistently && after(2).has_failed_persistently);
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use super::checks::{fail_a_new_image, with_a_passed_image};
 use super::cooldowns::with_held_image;
 use super::{image, with_one_upstream};
 use crate::management_api::ManagementWorld;
@@ -31,6 +32,15 @@ async fn a_tag_in_a_cooldown_is_listed_until_its_newest_digest_is_released() {
 
     office.release(&image(2)).await;
     assert_eq!(office.reader().get(HELD).await.body["tags"], json!([]));
+}
+
+#[tokio::test]
+async fn a_tag_is_listed_as_failed_after_the_first_failure_of_its_check() {
+    let office = with_one_upstream().await;
+    fail_a_new_image(&office, &with_a_passed_image(&office).await).await;
+
+    let held = held_tag(&office, "failed_check").await;
+    assert_eq!((&held["newest"], &held["reason"]), (&json!(image(2).digest()), &json!("no signatures found")));
 }
 
 #[tokio::test]

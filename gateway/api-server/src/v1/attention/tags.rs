@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use roadstead_api::{AttentionItem, AttentionKind, AttentionSeverity};
 use roadstead_proto::configuration::registry::GroupId;
-use roadstead_proto::policy::{TagState, TagStatus};
+use roadstead_proto::policy::TagState;
 use roadstead_proto::text::{count, shell_word};
 use roadstead_proto::time::Timestamp;
 
@@ -42,19 +42,19 @@ pub(super) async fn read(
 }
 
 /// Why a tag is stuck, or `None` if it is not. Denials, cooldowns and pins are intended, so they need no attention.
-fn cause(status: &TagStatus, now: Timestamp) -> Option<&'static str> {
-    match status.state {
+fn cause(row: &TagRow, now: Timestamp) -> Option<&'static str> {
+    let is_overdue = row.status.since.is_some_and(|since| now.since(since) >= WAIT_MAX);
+    match row.status.state {
         TagState::Recalled => Some("was recalled"),
-        TagState::FailedCheck => Some("has failed a check"),
-        TagState::WaitingForCheck if status.since.is_some_and(|since| now.since(since) >= WAIT_MAX) => {
-            Some("has been waiting for a check for over an hour")
-        }
+        // A single failure is often a signature that arrives some seconds after its image.
+        TagState::FailedCheck if row.status.has_failed_persistently || is_overdue => Some("has failed a check"),
+        TagState::WaitingForCheck if is_overdue => Some("has been waiting for a check for over an hour"),
         _ => None,
     }
 }
 
 fn describe(scope: &Scope<'_>, group: GroupId, rows: &[TagRow]) -> Option<AttentionItem> {
-    let stuck: Vec<_> = rows.iter().filter_map(|row| Some((row, cause(&row.status, scope.now)?))).collect();
+    let stuck: Vec<_> = rows.iter().filter_map(|row| Some((row, cause(row, scope.now)?))).collect();
     let (worst, why) = *stuck.iter().min_by_key(|(row, _)| row.status.served.is_some())?;
     // A tag has several rows if its status differs between upstreams or registries.
     let tags: HashSet<_> = stuck.iter().map(|(row, _)| (&row.name, &row.tag)).collect();
