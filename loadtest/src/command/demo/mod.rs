@@ -72,6 +72,8 @@ async fn serve() -> anyhow::Result<()> {
     publish_updates(&roadstead, &upstreams, &mut fleet).await?;
     roll_back(&roadstead, &first_digests[&NODE.name()]).await?;
     fleet.run_failing_jobs().await;
+    // This report looks up the hardened alternatives. The list of images only shows those that are already known.
+    roadstead.run("adoption").await?;
 
     print_instructions(&roadstead).await?;
     tokio::select! {
