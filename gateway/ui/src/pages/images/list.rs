@@ -179,6 +179,8 @@ fn badge(image: &Image) -> Badge {
     match image.state {
         _ if image.denied => Badge::new(Sign::Bad, "All tags denied"),
         None => Badge::new(Sign::Dot, "Unknown"),
+        // The status covers only tags in use. If nobody has pulled the image, a rule may still refuse its first pull.
+        Some(TagState::Serving) if image.pulls == 0 => Badge::new(Sign::Dot, "Cached"),
         Some(TagState::Serving) => state_badge(TagState::Serving),
         Some(state) => Badge::new(sign_of(state), in_state(&counted(image.tags_in_state, "tag"), state)),
     }
