@@ -227,7 +227,7 @@ fn stories(day: Day, teams: &[Team], dependencies: &[Dependency]) -> Vec<Story> 
                 StepKind::Routing,
                 "5 upstreams can serve this name: first `hub`, then `hardened`, then `quay`, then `mcr`, then `ghcr`.",
             ),
-            (StepKind::CacheMiss, "It is not in the cache."),
+            (StepKind::CacheMiss, "The content is not in the cache."),
         ];
         story.steps.splice(..0, steps.map(|(kind, text)| Step::new(kind, text)));
         story.steps.push(Step::new(StepKind::Response, "The client gets 502 Bad Gateway."));

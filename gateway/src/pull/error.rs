@@ -155,7 +155,7 @@ impl PullError {
     pub(super) fn step(&self) -> Step {
         let cause = match self {
             Self::Denied { denial, .. } if denial.is_pending() => {
-                return Step::failure(Cause::CheckPending, format!("It is not served yet: {denial}."));
+                return Step::failure(Cause::CheckPending, format!("The image is held: {denial}."));
             }
             Self::Denied { denial, .. } => return steps::denied(denial).with_upstream(denial.upstream_name()),
             Self::Fetch { error: FetchError::NotFound, hint: Some(hint), .. } => {

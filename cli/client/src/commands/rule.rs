@@ -347,7 +347,7 @@ mod tests {
             (
                 &harmless,
                 "warn a",
-                "It would have warned in no pulls in the last 7 days, out of 100,000 pulls in total.\n",
+                "It would have added a warning to no pulls in the last 7 days, out of 100,000 pulls in total.\n",
             ),
             (
                 &harmful,

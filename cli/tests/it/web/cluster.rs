@@ -33,5 +33,5 @@ async fn the_cluster_page_names_the_leader_and_a_node_that_does_not_answer() {
     assert_eq!(page.headline(), "Cluster Needs attention");
     assert!(page.html.contains("Node <code>127.0.0.1:1</code> is not responding."), "{}", page.html);
     assert!(page.html.contains("<b>leader</b>") && page.html.contains("Cluster CA"), "{}", page.html);
-    assert!(page.html.contains("Changes require the only voter"), "{}", page.html);
+    assert!(page.html.contains("Changes depend on a single node"), "{}", page.html);
 }

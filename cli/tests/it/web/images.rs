@@ -169,8 +169,19 @@ async fn each_required_check_has_a_column() {
 
     let page = admin.open(PAGE).await;
     assert_eq!(page.headline(), format!("{}:1 Waiting for check", world.full_name("library/demo")));
-    assert!(page.html.contains("<th scope=\"col\">signed</th>"), "{}", page.html);
+    assert!(page.html.contains("<th scope=\"col\" class=\"p2\">signed</th>"), "{}", page.html);
     assert!(page.html.contains("Pulls are refused.") && !page.html.contains("Serving"), "{}", page.html);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_image_that_nobody_has_pulled_is_not_listed_as_serving() {
+    let world = ServerFixture::new().await;
+    let roadstead = world.start();
+    let admin = Visitor::admin(&world, &roadstead).await;
+    admin.send(PAGE, &[]).await;
+
+    let is_listed = async || admin.open("/ui/images").await.html.contains(">Cached</span>");
+    eventually("the list shows the download", is_listed).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -60,7 +60,7 @@ async fn a_tag_that_waits_for_a_check_is_listed_and_released() {
     require_check(&admin).await;
     assert!(admin.open(CHECKS).await.html.contains("roadstead check run signed"));
 
-    until_it_shows(&admin, HELD, "Check signed.").await;
+    until_it_shows(&admin, HELD, "Must pass “signed”.").await;
     assert!(admin.open(&format!("{HELD}?state=recalled")).await.html.contains("No held images match"));
     let reader = Visitor::with_role(&world, &roadstead, "reader").await;
     assert!(!reader.open(HELD).await.html.contains("/ui/policy/held/release"));

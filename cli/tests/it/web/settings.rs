@@ -115,7 +115,7 @@ async fn a_maintainer_sets_the_cleanup_policy_and_reads_which_role_the_rest_take
     let page = reader.open("/ui/settings/cleanup").await;
     assert_eq!(page.headline(), "Cleanup On");
     assert!(page.html.replace('\u{a0}', " ").contains("have not been pulled for 14 days"), "{}", page.html);
-    assert!(!page.html.contains("Save policy"));
+    assert!(!page.html.contains("Save policy") && !page.html.contains("Turn on cleanup"));
 
     for topic in ["providers", "gitlab", "maintenance"] {
         let page = maintainer.open(&format!("/ui/settings/{topic}")).await;

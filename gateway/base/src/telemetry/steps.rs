@@ -63,7 +63,7 @@ pub fn excluded(denial: impl Display) -> Step {
 }
 
 pub fn denied(denial: impl Display) -> Step {
-    Step::failure(Cause::Rule, format!("It is denied: {denial}."))
+    Step::failure(Cause::Rule, format!("The pull is denied: {denial}."))
 }
 
 pub fn cached() -> Step {
@@ -75,7 +75,7 @@ pub fn unconfirmed() -> Step {
 }
 
 pub fn not_cached() -> Step {
-    Step::new(StepKind::CacheMiss, "It is not in the cache.")
+    Step::new(StepKind::CacheMiss, "The content is not in the cache.")
 }
 
 pub fn joined() -> Step {

@@ -10,7 +10,7 @@ use crate::format::{sentence, short_id};
 #[template(
     ext = "html",
     source = r#"{% if let Some(link) = link %}<a class="ref" href="{{ link }}">{% else %}<span class="ref">{% endif -%}
-        <i>{{ path }}</i><b>{{ name }}</b>{{ reference }}
+        <i>{{ path }}</i><wbr><b>{{ name }}</b>{{ reference }}
         {%- if link.is_some() %}</a>{% else %}</span>{% endif %}"#
 )]
 pub struct ImageName {

@@ -281,5 +281,5 @@ async fn by_reference(visit: &Visit, image: &ImageReference) -> Result<Hit> {
         Some(reference) => with_reference(&name, &reference),
         None => name,
     };
-    Ok(Hit::image(&name, image.registry.map(|id| id.0).or(mirror), "image"))
+    Ok(Hit::image(&name, image.registry.map(|id| id.0).or(mirror), "look up image"))
 }

@@ -110,7 +110,7 @@ fn mean_latency(periods: &[&TrafficPeriod]) -> String {
 #[derive(Template)]
 #[template(
     ext = "html",
-    source = r#"{% if let Some(bar) = bar %}{{ bar }}{% endif %}<span{% if is_low %} class="warn"{% endif %}>{{ numbers }} until {{ until }}</span>"#
+    source = r#"{% if let Some(bar) = bar %}{{ bar }}{% endif %}<span{% if is_low %} class="warn"{% endif %}>{{ numbers }}, resets at {{ until }}</span>"#
 )]
 pub struct PullsLeft {
     bar: Option<Bar>,

@@ -270,7 +270,7 @@ impl RuleTrial {
         let verb = match effect {
             Effect::Deny | Effect::Require => "refused",
             Effect::Replace => "replaced the image in",
-            Effect::Warn => "warned in",
+            Effect::Warn => "added a warning to",
             Effect::Allow | Effect::Pin | Effect::Cooldown => "applied to",
         };
 

@@ -62,7 +62,7 @@ async fn a_story_continues_the_steps_that_were_explained() {
     let story = office.maintainer().story(id(&answer)).await;
     let expected = [
         "2 upstreams can serve this name: first `first`, then `second`.",
-        "It is not in the cache.",
+        "The content is not in the cache.",
         "A request is sent to upstream `first`.",
         "Upstream `first` does not have it.",
         "A request is sent to upstream `second`.",
@@ -77,7 +77,10 @@ async fn a_story_continues_the_steps_that_were_explained() {
     let outline = json!([
         ["The client may use the registry", ["No token is required."]],
         ["2 upstreams can serve this name", ["First `first`, then `second`."]],
-        ["It is not in the cache", ["It has not been pulled before, or has since been deleted from the cache."]],
+        [
+            "The content is not in the cache",
+            ["It has not been pulled before, or has since been deleted from the cache."]
+        ],
         ["Upstream `second` fails", ["Responded with 500 Internal Server Error.", expected[3]]],
         ["The client gets 502 Bad Gateway", ["This is not a 404, because the image may exist."]],
     ]);

@@ -208,7 +208,7 @@ fn summarise(adoption: &Adoption, weeks: u64) -> (Badge, String) {
 
     let teams = adoption.teams.iter().filter(|team| team.total.replaceable_pulls > 0).count() as u64;
     let detail = format!(
-        "{} of pulls in the last {period} could have used a hardened image instead. They were for {}, requested by {} \
+        "{} of pulls in the last {period} could have used a hardened image instead. Switching would affect {} and {} \
          of {}.",
         percent(replaceable_pulls, pulls),
         counted(adoption.image_count(), "image"),

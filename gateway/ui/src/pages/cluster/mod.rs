@@ -75,7 +75,7 @@ fn region_without_spare(cluster: &Cluster) -> Option<&Region> {
 fn voting(cluster: &Cluster) -> String {
     match cluster.nodes.iter().filter(|node| node.is_voter == Some(true)).count() {
         0 => "Changes require a majority of the voters".to_owned(),
-        1 => "Changes require the only voter".to_owned(),
+        1 => "Changes depend on a single node".to_owned(),
         voters => format!("Changes require {} of the {voters} voters", voters / 2 + 1),
     }
 }
@@ -93,7 +93,7 @@ fn redundancy(cluster: &Cluster) -> String {
     };
     match cluster.spare_voters() {
         None => gateways,
-        Some(0) => format!("{gateways} If a voter fails, configuration changes will be refused."),
+        Some(0) => format!("{gateways} If a voting node fails, configuration changes will be refused."),
         Some(spare) => format!("{gateways} The metadata can tolerate the loss of {}.", counted(spare as u64, "voter")),
     }
 }
@@ -165,8 +165,8 @@ mod tests {
         let silent = ClusterNode { error: Some(String::new()), ..voter.clone() };
         for (nodes, expected) in [
             ([&voter, &voter, &voter], "The metadata can tolerate the loss of 1 voter."),
-            ([&voter, &voter, &learner], "If a voter fails, configuration changes will be refused."),
-            ([&voter, &voter, &silent], "If a voter fails, configuration changes will be refused."),
+            ([&voter, &voter, &learner], "If a voting node fails, configuration changes will be refused."),
+            ([&voter, &voter, &silent], "If a voting node fails, configuration changes will be refused."),
         ] {
             let cluster =
                 Cluster { has_leader: true, nodes: nodes.into_iter().cloned().collect(), ..Cluster::default() };

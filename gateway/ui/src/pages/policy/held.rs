@@ -94,10 +94,22 @@ impl<'a> HeldRow<'a> {
             image: ImageName::new(format!("{}:{}", held.name, held.tag)).linked(held.registry_ids.first().copied()),
             badge: Badge::new(sign, held.state.label()),
             digests,
-            cause: format::sentence(&held.cause()),
+            cause: cause(held),
             cause_link,
             release: (scope.may_change && can_be_released).then(|| scope.link_with(RELEASE, release)),
         }
+    }
+}
+
+/// Why a tag is held, as a sentence. The badge above it already says that a digest was recalled.
+fn cause(held: &HeldTag) -> String {
+    match (&held.check, &held.reason) {
+        (Some(check), Some(reason)) if held.state == TagState::FailedCheck => {
+            format::sentence(&format!("Failed “{check}”: {reason}"))
+        }
+        (Some(check), _) => format!("Must pass “{check}”."),
+        (None, Some(reason)) if held.state == TagState::Recalled => format::sentence(reason),
+        _ => format::sentence(&held.cause()),
     }
 }
 

@@ -55,7 +55,7 @@ pub async fn show(visit: Visit) -> Result {
             .with(KEEP, policy.keep_n_days_after_download)
             .with("cadence", policy.cadence)
             .with("notify_on_success", policy.notify_on_success),
-        None => Fields::of("enabled", true).with(KEEP, defaults.keep.days()).with("cadence", defaults.cadence.days()),
+        None => Fields::of(KEEP, defaults.keep.days()).with("cadence", defaults.cadence.days()),
     };
 
     render_form(&visit, &group, policy, &Form::new(values)).await
