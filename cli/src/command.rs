@@ -9,7 +9,7 @@ use roadstead_client::{self, credential_helper};
 
 use crate::settings::{Overrides, PullOptions, without_empty_variables};
 use crate::startup::restore::BackupSelector;
-use crate::{cluster, gateway, healthcheck, help, kubernetes, node, serve, tls, verbs};
+use crate::{cluster, corrections, gateway, healthcheck, help, kubernetes, node, serve, tls, verbs};
 
 const AFTER_HELP: &str = "\
 Without a command, `roadstead [OPTIONS]` runs `roadstead serve [OPTIONS]`. By default, it listens on 127.0.0.1:8080,
@@ -97,9 +97,13 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Com
         arguments.insert(arguments.len().min(1), "serve".into());
     }
 
-    let matches = without_empty_variables(help::grouped(verbs::with_synonyms(CommandLine::command())))
-        .try_get_matches_from(arguments)
-        .map_err(in_plain_words)?;
+    let definition = verbs::with_synonyms(CommandLine::command());
+    verbs::translate_gh_spellings(&definition, &mut arguments);
+
+    let matches =
+        without_empty_variables(help::grouped(definition)).try_get_matches_from(&arguments).map_err(|error| {
+            corrections::corrected(in_plain_words(error), &verbs::with_synonyms(CommandLine::command()), &arguments)
+        })?;
     Ok(CommandLine::from_arg_matches(&matches)?.command)
 }
 
@@ -176,12 +180,21 @@ mod tests {
             ("roadstead webhook remove chat", "roadstead webhook delete chat"),
             ("roadstead token rm ci --yes", "roadstead token revoke ci"),
             ("roadstead team add shop acme/shop -y", "roadstead team create shop acme/shop --yes"),
+            ("roadstead auth status --json", "roadstead whoami --output json"),
+            ("roadstead auth logout", "roadstead logout"),
+            ("roadstead check queue", "roadstead check status"),
             ("roadstead registry view ci", "roadstead registry show ci"),
             ("roadstead upstream edit hub --name a", "roadstead upstream update hub --name a"),
             ("roadstead upstream filter ls hub", "roadstead upstream filter list hub"),
         ] {
             assert_eq!(parsed(guessed), parsed(documented));
         }
+    }
+
+    #[test]
+    fn json_is_passed_on_to_the_program_of_a_check() {
+        let command = parse("roadstead check run signed -- scan --json".split(' ').map(OsString::from)).unwrap();
+        assert!(format!("{command:?}").contains("\"--json\""), "{command:?}");
     }
 
     #[test]

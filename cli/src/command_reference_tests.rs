@@ -11,7 +11,8 @@ This page lists every `roadstead` command and its options. For longer explanatio
 
 Most commands consist of a noun and a verb, as in `roadstead upstream list`. The common verbs have synonyms: `list`
 (`ls`), `show` (`view`, `get`, `describe`), `create` (`add`), `update` (`edit`, `set`) and `delete` (`remove`, `rm`).
-Every command that changes something accepts `--yes`, which skips its confirmation prompt.
+Every command that changes something accepts `--yes`, which skips its confirmation prompt. `--json` is
+short for `--output json`.
 
 The exit code is 0 on success, 1 on failure, and 64 if the command line or the configuration is invalid.
 

@@ -8,7 +8,7 @@ use clap::Command;
 /// Every visible command, with the everyday ones first.
 pub(crate) const GROUPS: [(&str, &[&str]); 6] = [
     ("Everyday commands", &["serve", "status", "ui", "image", "why", "doctor"]),
-    ("Set up clients", &["login", "logout", "client-config"]),
+    ("Set up clients", &["login", "logout", "whoami", "client-config"]),
     (
         "Configure",
         &[

@@ -7,6 +7,7 @@
 
 mod cluster;
 mod command;
+mod corrections;
 mod directory;
 mod gateway;
 mod healthcheck;

@@ -2,6 +2,8 @@
 //!
 //! Commands declare only their own verb. Deriving the rest from the command tree keeps the nouns consistent.
 
+use std::ffi::OsString;
+
 use clap::{Arg, ArgAction, Command};
 
 /// Each verb with the words that are accepted in its place.
@@ -23,6 +25,31 @@ const SERVERS: [&str; 3] = ["serve", "gateway", "node"];
 /// knowing which commands may ask for a confirmation.
 pub(crate) fn with_synonyms(program: Command) -> Command {
     program.mut_subcommands(|command| if SERVERS.contains(&command.get_name()) { command } else { extend(command) })
+}
+
+/// Translates the spellings of `gh` that cannot be declared as aliases: `auth status|login|logout` and `--json`.
+pub(crate) fn translate_gh_spellings(program: &Command, arguments: &mut Vec<OsString>) {
+    let word = |index: usize| arguments.get(index).and_then(|word| word.to_str());
+    let command = match (word(1), word(2)) {
+        (Some("auth"), Some("status")) => Some("whoami"),
+        (Some("auth"), Some("login")) => Some("login"),
+        (Some("auth"), Some("logout")) => Some("logout"),
+        _ => None,
+    };
+    if let Some(command) = command {
+        arguments.remove(1);
+        arguments[1] = command.into();
+    }
+
+    let noun = arguments.get(1).and_then(|name| program.find_subcommand(name));
+    if !noun.is_some_and(|noun| noun.get_arguments().any(|argument| argument.get_long() == Some("output"))) {
+        return;
+    }
+    // The words after `--` belong to another program.
+    let end = arguments.iter().position(|word| word == "--").unwrap_or(arguments.len());
+    if let Some(index) = arguments[..end].iter().position(|word| word == "--json") {
+        arguments[index] = "--output=json".into();
+    }
 }
 
 fn extend(command: Command) -> Command {

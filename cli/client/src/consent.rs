@@ -33,7 +33,7 @@ impl Consent {
         if self.yes || consequences.is_empty() {
             return Ok(());
         }
-        if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
+        if !can_ask() {
             bail!("nothing was changed. {} To confirm, run the command again with {flags}", consequences.join(" "));
         }
         let lines: Vec<_> = consequences.iter().flat_map(|sentence| wrapped(sentence, LINE_WIDTH)).collect();
@@ -43,6 +43,11 @@ impl Consent {
         ensure!(["y", "yes"].contains(&&*answer.trim().to_lowercase()), "nothing was changed");
         Ok(())
     }
+}
+
+/// Whether a person at a terminal can answer a prompt.
+pub(crate) fn can_ask() -> bool {
+    io::stdin().is_terminal() && io::stderr().is_terminal()
 }
 
 // The flags of a command whose change can have hazards.

@@ -21,7 +21,7 @@ use std::ffi::OsString;
 pub use commands::login::credential_helper;
 use commands::{
     adoption, apply, audit, backup, cache, check, cleanup_policy, client_config, doctor, export, group, image, key,
-    login, registry, rule, sign_in, status, tag, team, token, upstream, usage, verdict, warm_up, webhook, why,
+    login, registry, rule, sign_in, status, tag, team, token, upstream, usage, verdict, warm_up, webhook, whoami, why,
 };
 pub use error::exit_code;
 use output::CommandOutput;
@@ -110,6 +110,8 @@ pub enum Command {
     Login(WithFlags<NoFlags>),
     /// Remove the saved login for the server
     Logout(WithFlags<NoFlags>),
+    /// Show who you are signed in as, with your group and role
+    Whoami(WithFlags<NoFlags>),
     /// Check a server, and whether this machine's docker, containerd and podman pull through it
     #[command(long_about = doctor::LONG_ABOUT)]
     Doctor(WithFlags<doctor::Flags>),
@@ -169,6 +171,7 @@ impl Command {
             | Self::ClientConfig(WithFlags { access, .. })
             | Self::Login(WithFlags { access, .. })
             | Self::Logout(WithFlags { access, .. })
+            | Self::Whoami(WithFlags { access, .. })
             | Self::Doctor(WithFlags { access, .. }) => access,
         }
     }
@@ -205,9 +208,7 @@ pub async fn run(command: Command, variable: impl Fn(&str) -> Option<OsString>) 
             say(check::run(&api()?, command, authorities.as_deref()).await?);
         }
         Command::Webhook(WithSubcommand { command, .. }) => {
-            if let webhook::Command::Create { .. } | webhook::Command::Update { .. } = command {
-                url_flag::reject_foreign_url(&access, &variable, "pass the webhook's address on standard input")?;
-            }
+            webhook::check_url_flag(&command, &access, &variable)?;
             say(webhook::run(&api()?, command).await?);
         }
         Command::Tag(WithSubcommand { command, .. }) => say(tag::run(&api()?, command).await?),
@@ -229,6 +230,7 @@ pub async fn run(command: Command, variable: impl Fn(&str) -> Option<OsString>) 
         }
         Command::Login(_) => say(login::run(&access, &variable).await?),
         Command::Logout(_) => say(login::logout(&access, &variable)?),
+        Command::Whoami(_) => say(whoami::run(&api()?).await?),
         Command::Doctor(WithFlags { flags, .. }) => doctor::run(&api()?, flags, &variable, say).await?,
     }
 

@@ -7,11 +7,17 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use roadstead_api::Time;
 use roadstead_cli_common::api::Received;
 use roadstead_cli_common::arguments::Format;
-use roadstead_cli_common::text_forms::{LINE_WIDTH, UNKNOWN, aligned, shown};
+use roadstead_cli_common::text_forms::{LINE_WIDTH, UNKNOWN, aligned, aligned_rows, shown, wrapped};
 pub(super) use roadstead_proto::text::size;
 use serde_json::Value;
 
 pub(super) const INCOMPLETE: &str = "The usage data was truncated at a limit, so these numbers are too low.\n";
+
+/// The warning after a change that makes Roadstead refuse pulls.
+pub(super) const MIRROR_FALLBACK: &str = "\
+A client that uses Roadstead as a mirror can bypass this: if refused, it may fall back to the origin registry.
+To prevent that, configure the client with `roadstead client-config install --mode enforce`.
+";
 
 /// The result of a command, both as text and as JSON. `--output` selects which one is printed.
 #[derive(Debug)]
@@ -58,6 +64,23 @@ impl CommandOutput {
 pub(super) fn rows<T>(columns: &[(&str, impl Fn(&T) -> String)], items: &[T]) -> String {
     let head: Vec<&str> = columns.iter().map(|(head, _)| *head).collect();
     aligned(&head, items.iter().map(|item| columns.iter().map(|(_, cell)| cell(item)).collect()))
+}
+
+/// Renders items as a table, with each item's reason below its row. A column would be too narrow for a sentence.
+pub(super) fn rows_with_reasons<T>(columns: &[Column<T>], items: &[T], reason: fn(&T) -> Option<String>) -> String {
+    let head: Vec<&str> = columns.iter().map(|(head, _)| *head).collect();
+    let cells = items.iter().map(|item| columns.iter().map(|(_, cell)| cell(item)).collect());
+    let reasons = std::iter::once(None).chain(items.iter().map(reason));
+
+    let mut text = String::new();
+    for (row, reason) in aligned_rows(&head, cells).iter().zip(reasons) {
+        text.push_str(row);
+        if let Some(reason) = reason {
+            let lines = wrapped(&format!("Reason: {}", shown(&reason)), line_width() - 2);
+            text.extend(lines.iter().map(|line| format!("  {line}\n")));
+        }
+    }
+    text
 }
 
 /// Renders a blank line and a table of at most `limit` rows. If rows are left out, adds a hint about `--limit`. Returns
@@ -164,6 +187,12 @@ mod tests {
     #[test]
     fn items_are_rows() {
         assert_eq!(rows(&COLUMNS, &[(1, Some("docker-hub")), (12, None)]), "ID  NAME\n1   docker-hub\n12  -\n");
+    }
+
+    #[test]
+    fn a_reason_has_a_line_of_its_own() {
+        let text = rows_with_reasons(&COLUMNS[..1], &[(1, Some("a b c")), (2, None)], |item| item.1.map(str::to_owned));
+        assert_eq!(text, "ID\n1\n  Reason: a b c\n2\n");
     }
 
     #[test]

@@ -44,8 +44,9 @@ async fn create(api: &Api) -> Result {
     let backup = api.call("write a backup", v1::CREATE_BACKUP).await?;
     let text = format!(
         "Wrote the backup {} ({}) to the object store, which keeps the six newest manual backups for up to a week.\n\n\
-         To restore it, you need the object store and the secret key. Keep a copy of the key on another machine. If \
-         you do not use a bucket, copy blobs/ as well.\n",
+         To restore it, you need the object store and the secret key. Keep a copy of the key on another machine.\n\
+         If the object store is the local disk, the backup is on that disk too, so also copy the data directory's \
+         blobs/ folder to another machine.\n",
         cell(&backup.name),
         size(backup.bytes)
     );

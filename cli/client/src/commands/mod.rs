@@ -27,4 +27,5 @@ pub(crate) mod usage;
 pub(crate) mod verdict;
 pub(crate) mod warm_up;
 pub(crate) mod webhook;
+pub(crate) mod whoami;
 pub(crate) mod why;

@@ -18,8 +18,8 @@ use crate::names::{self, NamedColumn, Names};
 use crate::output::{CommandOutput, cell, optional, time};
 
 const WHY_ANOTHER_PREFIX: &str = "
-The prefix differs from the name so that it cannot be mistaken for a Docker Hub account or another group's registry.
-An admin can change it with `roadstead registry update --prefix`.
+Pull with the prefix above, not with the registry's name. The name alone could be confused with a Docker Hub account
+or another group's registry. An admin can choose another prefix with `roadstead registry update --prefix`.
 ";
 
 #[derive(Debug, clap::Subcommand)]
@@ -131,6 +131,7 @@ pub async fn run(api: &Api, command: Command) -> Result {
         } => bail!(InputError::NoChange("registry update")),
         Command::Update { registry, name, settings, acceptance } => {
             let registry = identify::<FullRegistry>(api, &registry).await?;
+            let before = api.call(format!("show registry {registry}"), v1::SHOW_REGISTRY.id(registry.id)).await?;
             let fields = RegistryFields { name, description: settings.description.clone() };
             // The name and the description are sent first, in a request of their own. If the server refuses the new
             // name, the command fails before any other setting, such as anonymous pulls, has changed.
@@ -145,7 +146,8 @@ pub async fn run(api: &Api, command: Command) -> Result {
                     progress(format_args!("The name and description were saved, but the other settings were not."));
                 }
             })?;
-            properties_of(api, changed).await?
+            let note = prefix_change(&before, &changed);
+            properties_of(api, changed).await?.and(&note)
         }
         Command::Delete { registry, consent } => {
             let registry = identify::<FullRegistry>(api, &registry).await?;
@@ -223,6 +225,19 @@ async fn create(
     Ok(properties_of(api, created).await?.and(&next))
 }
 
+/// Tells the user if an update has changed the pull prefix, which by default follows the name.
+fn prefix_change(before: &FullRegistry, after: &FullRegistry) -> String {
+    if before.pull_prefix == after.pull_prefix {
+        return String::new();
+    }
+    format!(
+        "\nThe pull prefix changed from {old}/ to {}/. Pulls with the old prefix still work.\n\
+         Once no client uses it, an admin can free it with `roadstead registry release-prefix {old}`.\n",
+        cell(&after.pull_prefix),
+        old = cell(&before.pull_prefix)
+    )
+}
+
 async fn properties_of(api: &Api, registry: Received<FullRegistry>) -> Result {
     let names = Names::of_groups(api).await?;
     Ok(CommandOutput::one(&names.columns(&COLUMNS), registry))
@@ -267,7 +282,7 @@ const COLUMNS: [NamedColumn<FullRegistry>; 8] = [
     ("GROUP", |registry, names| names.group(registry.common.group_id)),
     ("NAME", |registry, _| cell(&registry.common.name)),
     ("UPSTREAMS", |registry, _| cell(registry.registry_upstreams.len())),
-    ("TOKEN", |registry, _| cell(if registry.needs_token { "needed" } else { "not needed" })),
+    ("ACCESS", |registry, _| cell(if registry.needs_token { "token required" } else { "anonymous" })),
     ("PREFIX", |registry, names| names.pull_prefix(registry)),
     ("DESCRIPTION", |registry, _| optional(registry.common.description.as_ref())),
     ("UPDATED", |registry, _| time(&registry.common.updated_at)),

@@ -2,23 +2,22 @@
 //! replace it, refuse it or delay it.
 
 use std::collections::BTreeSet;
-use std::fmt::Write as _;
 
 use anyhow::{Context as _, anyhow, bail};
-use roadstead_api::{
-    Effect, GroupName, MIRROR_FALLBACK_WARNING, Request, Rule, RuleChange, RuleTrial, RuleTrialQuery, v1,
-};
+use roadstead_api::{Effect, GroupName, Request, Rule, RuleChange, RuleTrial, RuleTrialQuery, v1};
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_proto::configuration::rule as domain;
 use roadstead_proto::text::Note;
-use roadstead_proto::text::count;
+use roadstead_proto::text::{count, shell_word};
 use serde_json::json;
 
 use super::usage::days_since;
-use crate::consent::Acceptance;
+use crate::consent::{Acceptance, can_ask};
 use crate::error::{InputError, Result};
 use crate::find::{self, Named as _};
-use crate::output::{Column, CommandOutput, INCOMPLETE, cell, image, joined, optional, properties, table, time};
+use crate::output::{
+    Column, CommandOutput, INCOMPLETE, MIRROR_FALLBACK, cell, image, joined, optional, properties, table, time,
+};
 use crate::shared_upstreams::own_upstream;
 use roadstead_cli_common::text_forms::aligned;
 
@@ -253,11 +252,17 @@ pub async fn run(api: &Api, command: Command) -> Result {
             group.add(rule, Some(&old), &acceptance).await?
         }
         Command::Delete { rule, scope, acceptance } => {
+            let is_default_group = scope.group.is_none() && scope.registry.is_none();
             let group = Group::load(api, scope).await?;
-            let text = group.find(&rule).await?.to_string();
-            let removed = format!("Removed: {}\n", cell(&text));
-            let request = change(group.name, &RuleChange { remove: vec![text], ..RuleChange::default() });
-            let rules = acceptance.call(api, "change the rules", request).await?;
+            let found = group.find(&rule).await?;
+            let restore = create_command(&found, (!is_default_group).then_some(&group.name));
+            let removed = format!("Removed: {}\nTo restore it, run: {restore}\n", cell(&found));
+
+            // Numbers shift when rules change, so the user may have another rule in mind. Scripts are not asked.
+            let is_doubtful = rule.parse::<usize>().is_ok() && can_ask();
+            let question = Vec::from_iter(is_doubtful.then(|| format!("This deletes rule {rule}: `{found}`.")));
+            let request = change(group.name, &RuleChange { remove: vec![found.to_string()], ..RuleChange::default() });
+            let rules = acceptance.ask_and_call(api, question, "change the rules", request).await?;
             CommandOutput::new(removed, rules.into_json())
         }
         Command::Try { rule, trial: TrialFlags { days, limit }, scope } => {
@@ -268,6 +273,19 @@ pub async fn run(api: &Api, command: Command) -> Result {
             CommandOutput::new(text + &end, trial.into_json())
         }
     })
+}
+
+/// The command that creates `rule` with its messages.
+fn create_command(rule: &domain::Rule, group: Option<&GroupName>) -> String {
+    // The text of a replacement already names the other image.
+    let instead = rule.instead.as_ref().filter(|_| rule.effect != domain::Effect::Replace);
+    let words = [
+        Some(format!("roadstead rule create {}", shell_word(rule))),
+        rule.reason.as_ref().map(|reason| format!("--reason {}", shell_word(reason))),
+        instead.map(|image| format!("--instead {}", shell_word(image))),
+        group.map(|group| format!("--group {}", shell_word(group))),
+    ];
+    words.into_iter().flatten().collect::<Vec<_>>().join(" ")
 }
 
 /// Shows which past pulls an additional filter of an upstream would have refused.
@@ -313,7 +331,7 @@ fn list(rules: &[Rule], registry: Option<&str>) -> String {
 fn summary(trial: &RuleTrial, rule: &domain::Rule) -> String {
     let mut text = format!("{}.\n", trial.summary(rule.effect.into()));
     if rule.may_refuse() {
-        let _ = writeln!(text, "{}", MIRROR_FALLBACK_WARNING.replace(". ", ".\n"));
+        text.push_str(MIRROR_FALLBACK);
     }
     if trial.has_other_groups {
         text.push_str(

@@ -10,7 +10,7 @@ use roadstead_cli_common::text_forms::aligned;
 use roadstead_proto::configuration::rule::{self as domain, RuleFields};
 use roadstead_proto::image::namespace::HUB;
 use roadstead_proto::image_reference::with_reference;
-use roadstead_proto::text::Note;
+use roadstead_proto::text::{Note, shell_word, short_id};
 
 use super::rule;
 use crate::consent::Consent;
@@ -207,7 +207,7 @@ fn skipped_checks(explained: &Explanation, digest: &str) -> Option<String> {
 
 /// The pin that a subcommand adds, if any.
 fn pin_change(command: &Command, explained: &Explanation) -> Result<Option<RuleChange>> {
-    let Command::Pin { digest, reason, until, .. } = command else { return Ok(None) };
+    let Command::Pin { image, digest, reason, until } = command else { return Ok(None) };
     let (reason, until) = (reason.as_str(), until.as_deref().unwrap_or_default());
 
     let history = &explained.by_rules.history;
@@ -221,11 +221,7 @@ fn pin_change(command: &Command, explained: &Explanation) -> Result<Option<RuleC
         // The pinned digest is kept, so that repeating the command does not roll the tag back further.
         (None, Some(pinned)) => pinned,
         (None, None) if let Some(before) = before => &before.digest,
-        (None, None) => bail!(
-            "{} has no earlier digest, or a cooldown holds it; choose one from `roadstead tag history`, or pin any \
-             digest with `roadstead rule create`",
-            name(explained)
-        ),
+        (None, None) => bail!(cannot_roll_back(explained, served, &pin_options(image, reason, until), &image.image)),
     };
 
     if history.iter().any(|seen| seen.digest == *digest && seen.is_recalled()) {
@@ -242,6 +238,41 @@ fn pin_change(command: &Command, explained: &Explanation) -> Result<Option<RuleC
     };
     let rule = domain::Rule::parse(domain::Effect::Pin, &fields).map_err(anyhow::Error::msg)?;
     Ok(Some(RuleChange { add: vec![Rule::from(&rule)], ..RuleChange::default() }))
+}
+
+/// Explains why `tag pin` found no digest to roll back to. `served` is the served digest's position in the history.
+fn cannot_roll_back(explained: &Explanation, served: usize, options: &str, image: &str) -> String {
+    let history = &explained.by_rules.history;
+    let problem = format!("without a digest, `tag pin` rolls back to an earlier one, but {}", name(explained));
+    let Some(present) = history.get(served) else {
+        return format!(
+            "{problem} has not been pulled yet; pull it first, or pin any digest with `roadstead rule create`"
+        );
+    };
+
+    let cause = match history.get(served + 1) {
+        None => "has no earlier digest",
+        Some(earlier) if earlier.is_recalled() => "has no usable one: its previous digest is recalled",
+        Some(earlier) if earlier.held_until.is_some() => "has no usable one: a cooldown holds its previous digest",
+        Some(_) => "has no usable one: its previous digest has not passed a required check",
+    };
+    format!(
+        "{problem} {cause}. To pin the present digest, run:\n\n  roadstead tag pin {} {} {options}",
+        shell_word(image),
+        cell(short_id(&present.digest))
+    )
+}
+
+/// The options that were given to `tag pin`, for repeating the command.
+fn pin_options(image: &Image, reason: &str, until: &str) -> String {
+    let options = [
+        ("--reason", Some(reason)),
+        ("--until", (!until.is_empty()).then_some(until)),
+        ("--registry", image.registry.as_deref()),
+        ("--team", image.team.as_deref()),
+    ];
+    let given = options.into_iter().filter_map(|(option, value)| Some(format!("{option} {}", shell_word(value?))));
+    given.collect::<Vec<_>>().join(" ")
 }
 
 fn output(explained: Received<Explanation>, done: &str) -> CommandOutput {

@@ -37,6 +37,10 @@ pub enum Command {
     Create(Definition),
     /// Replace the members of a team
     Update(Definition),
+    /// Add members to a team, and keep the others
+    AddMember(MemberChange),
+    /// Remove members from a team, and keep the others
+    RemoveMember(MemberChange),
     /// Delete a team
     Delete {
         #[command(flatten)]
@@ -46,7 +50,7 @@ pub enum Command {
     },
 }
 
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Clone, clap::Args)]
 pub struct Target {
     /// The name, which must be unique within the group
     name: String,
@@ -60,6 +64,17 @@ pub struct Definition {
     #[command(flatten)]
     target: Target,
     /// Patterns for all of the team's GitLab groups and projects, GitHub repositories, Kubernetes namespaces and tokens
+    #[arg(value_name = "PATTERN", required = true)]
+    members: Vec<String>,
+    #[command(flatten)]
+    acceptance: Acceptance,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct MemberChange {
+    #[command(flatten)]
+    target: Target,
+    /// Patterns for GitLab groups and projects, GitHub repositories, Kubernetes namespaces or tokens
     #[arg(value_name = "PATTERN", required = true)]
     members: Vec<String>,
     #[command(flatten)]
@@ -87,12 +102,68 @@ pub async fn run(api: &Api, command: Command) -> Result {
             let (group, _) = existing(api, target).await?;
             store(api, group, name, members, &acceptance).await.map(output)
         }
+        Command::AddMember(MemberChange { target, members, acceptance }) => {
+            edit(api, target, &acceptance, |current| Ok(with_members(current, &members))).await
+        }
+        Command::RemoveMember(MemberChange { target, members, acceptance }) => {
+            edit(api, target, &acceptance, |current| without_members(current, &members)).await
+        }
         Command::Delete { target, acceptance } => {
             let name = target.name.clone();
             let (group, _) = existing(api, target).await?;
             delete(api, group, name, &acceptance).await
         }
     }
+}
+
+/// Changes the members of one team, based on its current ones.
+///
+/// The API has no conditional update, so a change to the same team between the read and the write is lost. To keep that
+/// window short, the team is read again after the user has answered a prompt.
+async fn edit(
+    api: &Api,
+    target: Target,
+    acceptance: &Acceptance,
+    change: impl Fn(Vec<String>) -> Result<Vec<String>>,
+) -> Result {
+    let mut confirmed = None;
+    loop {
+        let (group, team) = existing(api, target.clone()).await?;
+        let members = change(team.into_values().flatten().collect())?;
+        let fields = Teams { teams: [(target.name.clone(), members)].into() };
+
+        let may_ask = confirmed.is_none();
+        let accepting = api.accepting(confirmed.take().unwrap_or_else(|| acceptance.accepted()));
+        match accepting.call("change the team", v1::CHANGE_TEAMS.id(group).fields(&fields)).await {
+            Err(error) if may_ask && !error.hazards().is_empty() => {
+                confirmed = Some(acceptance.confirm(Vec::new(), error.hazards())?);
+            }
+            result => {
+                let mut teams = result?.into_value().teams;
+                teams.retain(|name, _| *name == target.name);
+                return Ok(output(teams));
+            }
+        }
+    }
+}
+
+fn with_members(mut members: Vec<String>, added: &[String]) -> Vec<String> {
+    for member in added {
+        if !members.contains(member) {
+            members.push(member.clone());
+        }
+    }
+    members
+}
+
+fn without_members(mut members: Vec<String>, removed: &[String]) -> Result<Vec<String>> {
+    for member in removed {
+        ensure!(members.contains(member), "the team has no member `{}`; it has {}", cell(member), joined(&members));
+    }
+    members.retain(|member| !removed.contains(member));
+    // The API would delete a team without members.
+    ensure!(!members.is_empty(), "a team needs at least one member; to delete the team, use `roadstead team delete`");
+    Ok(members)
 }
 
 /// Deletes a team, and lists the webhooks and rules that still refer to it.

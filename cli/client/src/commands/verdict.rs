@@ -9,7 +9,7 @@ use roadstead_proto::text::{counted, short_id};
 use super::image::digests::{DigestArguments, ResolvedDigests};
 use crate::error::Result;
 use crate::find;
-use crate::output::{Column, CommandOutput, cell, joined, optional, time};
+use crate::output::{Column, CommandOutput, cell, joined, rows_with_reasons, time};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
@@ -23,7 +23,13 @@ pub enum Command {
     Delete(DigestArguments),
 }
 
-const COLUMNS: [Column<DigestVerdict>; 5] = [
+const AFTER_UNDO: &str = "\
+A digest that was recalled can be pulled again, also by its tags, unless a rule or another recall still blocks it.
+A digest that was released is subject to cooldowns and checks again.
+To see which digest a tag serves now, run `roadstead tag history IMAGE`.
+";
+
+const COLUMNS: [Column<DigestVerdict>; 4] = [
     ("DIGEST", |verdict| cell(&verdict.digest)),
     ("VERDICT", |verdict| {
         let mut words = vec![verdict.kind.to_string()];
@@ -42,7 +48,6 @@ const COLUMNS: [Column<DigestVerdict>; 5] = [
     }),
     ("AT", |verdict| time(&verdict.at)),
     ("BY", |verdict| cell(&verdict.author)),
-    ("REASON", |verdict| optional(verdict.reason.as_ref())),
 ];
 
 pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Result<()> {
@@ -50,7 +55,12 @@ pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Re
         Command::List { group } => {
             let group = find::group(api, group).await?;
             let verdicts = api.list("list the verdicts", v1::LIST_VERDICTS.id(group)).await?;
-            say(CommandOutput::list(&COLUMNS, verdicts, "No digests are recalled or released."));
+            let text = if verdicts.is_empty() {
+                "No digests are recalled or released.\n".to_owned()
+            } else {
+                rows_with_reasons(&COLUMNS, &verdicts, |verdict| verdict.reason.clone())
+            };
+            say(CommandOutput::new(text, verdicts.into_json()));
             Ok(())
         }
         Command::Delete(arguments) => {
@@ -62,7 +72,7 @@ pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Re
                     api.call("delete the verdicts", v1::UNDO_VERDICTS.id(group.clone()).fields(&undo)).await?;
                 unconfirmed.clone_from(&effects.unconfirmed_gateways);
 
-                let text = format!("Deleted the verdicts on {}.\n", counted(batch.len() as u64, "digest"));
+                let text = format!("Deleted the verdicts on {}.\n{AFTER_UNDO}", counted(batch.len() as u64, "digest"));
                 say(CommandOutput::new(text, effects.into_json()));
             }
             ensure_confirmed(&unconfirmed)

@@ -1,11 +1,13 @@
 //! `roadstead webhook`: creates, lists, changes, tests and deletes the receivers of a group's notices.
 
 use std::collections::BTreeSet;
+use std::ffi::OsString;
 use std::io::{self, IsTerminal as _};
 
 use anyhow::bail;
 use roadstead_api::{GroupName, PullersQuery, Webhook, WebhookChange, WebhookName, WebhookSpec, v1};
 use roadstead_cli_common::api::Api;
+use roadstead_cli_common::connection::ServerAccess;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::team::TeamPattern;
 use roadstead_proto::text::{count, shell_word};
@@ -15,6 +17,7 @@ use crate::consent::Consent;
 use crate::error::{ClientError, InputError, Result};
 use crate::find;
 use crate::output::{Column, CommandOutput, cell, joined, optional, time_or, yes_or_no};
+use crate::url_flag::{self, OwnAddress};
 
 #[derive(Debug, clap::Args)]
 pub struct Target {
@@ -80,12 +83,26 @@ const COLUMNS: [Column<Webhook>; 8] = [
     ("NAME", |webhook| cell(&webhook.name)),
     ("HOST", |webhook| cell(&webhook.host)),
     ("TEAMS", |webhook| if webhook.teams.is_empty() { "all".to_owned() } else { joined(&webhook.teams) }),
-    ("MOVES", |webhook| yes_or_no(webhook.reports_moves)),
+    ("REPORTS TAG MOVES", |webhook| yes_or_no(webhook.reports_moves)),
     ("WAITING", |webhook| count(webhook.pending)),
     ("DROPPED", |webhook| count(webhook.dropped)),
     ("DELIVERED", |webhook| time_or(webhook.delivered_at.as_ref(), "never")),
     ("ERROR", |webhook| optional(webhook.error.as_ref())),
 ];
+
+/// Rejects `--url` if the user probably meant it as the address of the webhook.
+pub fn check_url_flag(
+    command: &Command,
+    access: &ServerAccess,
+    variable: &impl Fn(&str) -> Option<OsString>,
+) -> Result<()> {
+    let address = match command {
+        Command::Create { .. } => OwnAddress::NewWebhook,
+        Command::Update { .. } => OwnAddress::Webhook,
+        _ => return Ok(()),
+    };
+    url_flag::reject_foreign_url(access, variable, address)
+}
 
 fn read_address() -> Result<Secret> {
     let line = if io::stdin().is_terminal() {

@@ -31,6 +31,6 @@ pub use host_port::{HostPort, listen_address};
 pub use network::Network;
 pub use protected_images::ProtectedImages;
 pub use size::{STORE_SIZE_MIN, SizeText};
-pub use table::{UNKNOWN, aligned, shown};
+pub use table::{UNKNOWN, aligned, aligned_rows, shown};
 pub use toml_error::toml_error;
 pub use wrap::{LINE_WIDTH, wrapped, wrapped_help};

@@ -18,12 +18,18 @@ const NAME_SEPARATORS: [char; 2] = ['/', '-'];
 /// Aligns columns to their widest cell. If the table is wider than [`LINE_WIDTH`], its widest cells continue on further
 /// lines.
 pub fn aligned(head: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
+    aligned_rows(head, rows).concat()
+}
+
+/// Like [`aligned`], but returns the text of the heading and of each row separately.
+pub fn aligned_rows(head: &[&str], rows: impl Iterator<Item = Vec<String>>) -> Vec<String> {
     let head = head.iter().map(|cell| (*cell).to_owned()).collect();
     let rows: Vec<Vec<String>> = std::iter::once(head).chain(rows).collect();
     let widths = column_widths(&rows);
 
-    let mut text = String::new();
+    let mut texts = Vec::new();
     for row in &rows {
+        let mut text = String::new();
         let cells: Vec<Vec<String>> = row.iter().zip(&widths).map(|(cell, width)| wrap_cell(cell, *width)).collect();
         for number in 0..cells.iter().map(Vec::len).max().unwrap_or(0) {
             let mut line = String::new();
@@ -32,8 +38,9 @@ pub fn aligned(head: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String
             }
             let _ = writeln!(text, "{}", line.trim_end());
         }
+        texts.push(text);
     }
-    text
+    texts
 }
 
 fn wrap_cell(cell: &str, width: usize) -> Vec<String> {

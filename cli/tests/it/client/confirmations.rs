@@ -197,6 +197,6 @@ async fn likely_mistakes_are_named() {
     console.world.write("twice.toml", "[[registry]]\nname = 'a'\nname = 'b'");
     let refusal = console.fails(64, &words("apply -f twice.toml"));
     assert!(refusal.contains("line 3: the key `name` is already set"), "{refusal}");
-    assert!(console.does(&words("registry create prod")).contains("The prefix differs from the name"));
-    assert!(!console.does(&words("registry create k8s")).contains("The prefix differs"));
+    assert!(console.does(&words("registry create prod")).contains("Pull with the prefix above"));
+    assert!(!console.does(&words("registry create k8s")).contains("Pull with the prefix above"));
 }

@@ -5,7 +5,7 @@ use roadstead_api::NO_FALLBACK_HEADER;
 use super::console::Console;
 use crate::world::{REPOSITORY, TAG};
 
-const WARNING: &str = "pulls a refused image from its origin";
+const WARNING: &str = "may fall back to the origin registry";
 
 impl Console {
     /// Sends a request for the image that must be refused, with a new token of this name.

@@ -96,7 +96,7 @@ async fn a_short_name_is_completed_unless_it_can_mean_several_images() {
     console.does(&["rule", "add", "deny demo:1", "--registry", "default"]);
     assert_eq!(console.world.get(&console.roadstead, "manifests/1").await.status(), 403);
     let removed = console.does(&["rule", "remove", "deny demo:1 in default"]);
-    assert_eq!(removed, "Removed: deny docker.io/library/demo:1 in default\n");
+    assert!(removed.starts_with("Removed: deny docker.io/library/demo:1 in default\n"), "{removed}");
 
     console.does(&["upstream", "add", "own.example", "http://127.0.0.1:1", "--yes"]);
     let refused = console.fails(1, &["rule", "add", "deny team/app", "--yes"]);
@@ -158,7 +158,7 @@ async fn a_cooldown_is_added_explained_released_and_removed() {
 
     console.does(&["tag", "release", IMAGE]);
     assert_eq!(served(&console).await, newer);
-    assert_eq!(console.does(&["rule", "remove", "1"]), "Removed: cooldown ** 3d\n");
+    assert!(console.does(&["rule", "remove", "1"]).starts_with("Removed: cooldown ** 3d\n"));
     assert!(console.fails(1, &["rule", "remove", "cooldown ** 3d"]).contains("has no rule"));
     assert!(console.fails(64, &["rule", "add", "replace a b"]).contains("replace IMAGE[:TAG] with IMAGE[:TAG]"));
 }
@@ -230,7 +230,7 @@ async fn a_roll_back_selects_no_held_image() {
     let (console, _) = with_moved_tag().await;
     console.does(&["rule", "add", "cooldown ** 3d", "--yes"]);
     console.does(&["tag", "release", IMAGE]);
-    assert!(console.fails(1, &["tag", "pin", IMAGE, "--reason", "it crashes"]).contains("a cooldown holds it"));
+    assert!(console.fails(1, &["tag", "pin", IMAGE, "--reason", "it crashes"]).contains("a cooldown holds its"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

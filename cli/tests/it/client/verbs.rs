@@ -102,3 +102,77 @@ async fn who_accepts_the_short_digests_that_it_prints() {
     let short = &digest["sha256:".len()..][..12];
     assert_eq!(console.json(&["image", "who", short])["pullers"][0]["digest"], digest);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn members_are_added_and_removed_without_touching_the_others() {
+    let console = Console::new().await;
+    console.does(&["team", "create", "shop", "a"]);
+
+    assert_eq!(console.json(&["team", "add-member", "shop", "a", "b"])["teams"], json!({ "shop": ["a", "b"] }));
+    assert_eq!(console.json(&["team", "remove-member", "shop", "a"])["teams"], json!({ "shop": ["b"] }));
+    assert!(console.fails(1, &["team", "remove-member", "shop", "a"]).contains("has no member `a`"));
+    assert!(console.fails(1, &["team", "remove-member", "shop", "b"]).contains("at least one member"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn whoami_shows_the_caller() {
+    let console = Console::new().await;
+    assert_eq!(console.json(&["whoami"])["role"], "admin");
+    assert!(console.does(&["auth", "status"]).contains("GROUP    default\n"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn create_never_connects_to_a_url_that_was_meant_for_the_new_object() {
+    let console = Console::new().await;
+    let stranger = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    stranger.set_nonblocking(true).unwrap();
+    let url = format!("http://{}", stranger.local_addr().unwrap());
+    let token_file = console.world.data("admin-token");
+
+    for (noun, corrected) in [
+        ("upstream", format!("roadstead upstream create quay {url}")),
+        ("webhook", format!("echo {url} | roadstead webhook create quay")),
+    ] {
+        for options in [&[][..], &["--token-file", token_file.to_str().unwrap()]] {
+            let refusal = console.fails(64, &[&[noun, "create", "quay", "--url", url.as_str()], options].concat());
+            assert!(refusal.contains(&corrected) && !refusal.contains("ROADSTEAD_URL"), "{refusal}");
+        }
+    }
+    assert_eq!(stranger.accept().unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deleting_a_rule_prints_the_command_that_restores_it() {
+    let console = Console::new().await;
+    console.does(&["rule", "create", "warn **", "--reason", "a test", "--yes"]);
+
+    let printed = console.does(&["rule", "delete", "1"]);
+
+    assert_eq!(printed, "Removed: warn **\nTo restore it, run: roadstead rule create 'warn **' --reason 'a test'\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn implied_changes_are_reported() {
+    let console = Console::new().await;
+    let created = console.does(&["upstream", "create", "second", "http://127.0.0.1:1", "--yes"]);
+    assert!(created.contains("in the default registry, `default`. Use --registry"), "{created}");
+
+    console.does(&["registry", "create", "k8s"]);
+    let renamed = console.does(&["registry", "update", "k8s", "--name", "k9s"]);
+    assert!(renamed.contains("The pull prefix changed from k8s/ to k9s/."), "{renamed}");
+    assert!(!console.does(&["registry", "update", "k9s", "--description", "a"]).contains("prefix changed"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_missing_tag_or_digest_is_answered_with_a_command_that_works() {
+    let console = Console::new().await;
+    console.use_the_image().await;
+
+    let shown = console.does(&["image", "show", "library/demo"]);
+    assert!(shown.contains("run `roadstead image show library/demo:1`"), "{shown}");
+
+    let refusal = console.fails(1, &["tag", "pin", "library/demo:1", "--reason", "stable"]);
+    let (problem, command) = refusal.split_once("\n  roadstead ").unwrap();
+    assert!(problem.contains("has no earlier digest"), "{refusal}");
+    console.does(&command.split_whitespace().collect::<Vec<_>>());
+}

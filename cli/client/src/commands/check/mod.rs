@@ -58,6 +58,7 @@ pub enum Command {
     #[command(long_about = RUN_ABOUT)]
     Run(Worker),
     /// Show each check's queue, and when its workers were last active
+    #[command(alias = "queue")]
     Status {
         /// The group, by ID or path [default: the default registry's group]
         #[arg(long)]

@@ -3,25 +3,30 @@
 use std::fmt::Write as _;
 
 use roadstead_api::{
-    CheckState, ExplainedUpstream, Explanation, ExplanationQuery, Freshness, PermittedPuller, StoredImage, Verdict,
-    forecast, v1,
+    CheckState, ExplainedUpstream, Explanation, ExplanationQuery, Freshness, ImageDetailsQuery, PermittedPuller,
+    StoredImage, Verdict, forecast, v1,
 };
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::text_forms::{UNKNOWN, shown};
+use roadstead_proto::image_reference::ImageReference;
+use roadstead_proto::text::shell_word;
 
 use crate::commands::why;
 use crate::error::Result;
 use crate::find::{ImageNames, Named as _};
 use crate::names::{NamedColumn, Names};
-use crate::output::{Column, CommandOutput, cell, optional, rows, size, time, yes_or_no};
+use crate::output::{Column, CommandOutput, cell, joined, optional, rows, size, time, yes_or_no};
 use crate::upstream_failure;
+
+/// How many cached tags are named when the user has given none.
+const TAGS_SHOWN_MAX: usize = 10;
 
 const UPSTREAMS: [NamedColumn<ExplainedUpstream>; 5] = [
     ("ORDER", |upstream, _| cell(upstream.position)),
     ("UPSTREAM", name),
     ("RULES", |upstream, _| verdict(upstream)),
     ("CACHED", |upstream, _| if upstream.hidden { UNKNOWN.to_owned() } else { yes_or_no(upstream.cached) }),
-    ("MISSING THERE", |upstream, _| if upstream.hidden { UNKNOWN.to_owned() } else { yes_or_no(upstream.not_here) }),
+    ("RETURNED 404", |upstream, _| if upstream.hidden { UNKNOWN.to_owned() } else { yes_or_no(upstream.not_here) }),
 ];
 
 const PULLERS: [Column<PermittedPuller>; 3] = [
@@ -35,7 +40,38 @@ pub(super) async fn run(api: &Api, image: String, registry: Option<String>, team
     let query = ExplanationQuery { registry_id: registry.id(), image: images[0].clone(), team };
     let explained = api.call(format!("explain {}", query.image), v1::EXPLAIN.fields(&query)).await?;
     let names = Names::load(api).await?;
-    Ok(CommandOutput::new(explanation_text(&explained, &names), explained.into_json()))
+    let tags = cached_tags_hint(api, &query, &explained).await.unwrap_or_default();
+    Ok(CommandOutput::new(tags + &explanation_text(&explained, &names), explained.into_json()))
+}
+
+/// Names the cached tags if the user has given no tag and `latest` is not cached. This is only a hint, so it is left
+/// out if the tags cannot be read.
+async fn cached_tags_hint(api: &Api, query: &ExplanationQuery, explained: &Explanation) -> Option<String> {
+    let image = query.image.parse::<ImageReference>().ok()?;
+    if image.reference.is_some() || explained.freshness != Freshness::Absent {
+        return None;
+    }
+
+    // The full name is a guess while `latest` is not cached, so a name without a host is also tried at all upstreams.
+    let without_host = image.namespace.is_none().then_some(&explained.repository);
+    let mut tags: Vec<String> = Vec::new();
+    for name in std::iter::once(&explained.name).chain(without_host) {
+        let request = v1::SHOW_IMAGE.id(query.registry_id).fields(&ImageDetailsQuery { image: name.clone() });
+        for cached in api.call("list the cached tags", request).await.ok()?.into_value().tags {
+            if cached.tag != explained.reference && tags.len() <= TAGS_SHOWN_MAX && !tags.contains(&cached.tag) {
+                tags.push(cached.tag);
+            }
+        }
+    }
+
+    let example = shell_word(format!("{image}:{}", tags.first()?));
+    let registry = if query.registry_id == 1 { String::new() } else { format!(" --registry {}", query.registry_id) };
+    let more = if tags.len() > TAGS_SHOWN_MAX { " and more" } else { "" };
+    Some(format!(
+        "No tag was given, so `latest` is shown below. Other tags are cached: {}{more}.\n\
+         To show one, run `roadstead image show {example}{registry}`.\n\n",
+        joined(tags.iter().take(TAGS_SHOWN_MAX))
+    ))
 }
 
 fn explanation_text(explained: &Explanation, names: &Names) -> String {

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::error::Result;
 use crate::find;
-use crate::output::{Column, CommandOutput, cell, image, rows, time_or};
+use crate::output::{Column, CommandOutput, cell, image, rows_with_reasons, time_or};
 
 #[derive(Debug, clap::Args)]
 pub struct HeldFlags {
@@ -27,14 +27,13 @@ pub struct HeldFlags {
     limit: u16,
 }
 
-const COLUMNS: [Column<HeldTag>; 7] = [
+const COLUMNS: [Column<HeldTag>; 6] = [
     ("IMAGE", |held| image(&held.name, Some(held.tag.as_str()))),
     ("STATE", |held| held.state.label().to_lowercase()),
     ("NEWEST", |held| cell(short_id(&held.newest))),
     ("SERVING", |held| cell(held.served.as_deref().map_or_else(|| "nothing".to_owned(), short_id))),
     ("SINCE", |held| time_or(held.since.as_ref(), UNKNOWN)),
     ("UNTIL", |held| time_or(held.until.as_ref(), UNKNOWN)),
-    ("REASON", |held| cell(held.cause())),
 ];
 
 pub(super) async fn list(api: &Api, HeldFlags { text, group, state, limit }: HeldFlags) -> Result {
@@ -64,7 +63,7 @@ pub(super) async fn list(api: &Api, HeldFlags { text, group, state, limit }: Hel
     tags.truncate(limit);
 
     let text = if !tags.is_empty() {
-        rows(&COLUMNS, &tags)
+        rows_with_reasons(&COLUMNS, &tags, |held| Some(cell(held.cause())))
     } else if is_filtered {
         "No held tags match.\n".to_owned()
     } else {

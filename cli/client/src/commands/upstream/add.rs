@@ -88,7 +88,16 @@ pub(super) async fn run(
     no_test: bool,
     acceptance: &Acceptance,
 ) -> Result<(Received<FullUpstream>, String)> {
+    let is_default = registry.is_none();
     let registry = crate::find::registry(api, registry).await?;
+    let joined = if is_default {
+        format!(
+            "\nThe upstream is in the default registry, `{}`. Use --registry to choose another one.\n",
+            cell(registry.name())
+        )
+    } else {
+        String::new()
+    };
     let group = registry.common.group_id;
     let all = api.list("list upstreams", v1::LIST_UPSTREAMS.unfiltered()).await?;
 
@@ -118,7 +127,7 @@ pub(super) async fn run(
             created => {
                 let created = created?;
                 let tested = test_password(api, &created, no_test).await?;
-                return Ok((created, by_host.unwrap_or_default() + &tested));
+                return Ok((created, format!("{joined}{}{tested}", by_host.unwrap_or_default())));
             }
         }
     };
@@ -142,7 +151,7 @@ pub(super) async fn run(
     let reused = find(api, &id).await?;
     let note = format!(
         "\nThe group already has this upstream as `{name}`. The registry now shares that upstream and its \
-         cache.\n"
+         cache.\n{joined}"
     );
     Ok((reused, note))
 }

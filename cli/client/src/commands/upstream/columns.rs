@@ -50,7 +50,7 @@ fn notes(upstream: &FullUpstream, _: &Names) -> String {
     let notes = [
         upstream.failure.as_ref().map(|_| "FAILS".to_owned()),
         upstream.hardened.then(|| "hardened".to_owned()),
-        upstream.account().map(|_| format!("as {}", flags::account(upstream))),
+        upstream.account().map(|_| format!("logs in as {}", flags::account(upstream))),
         upstream.stands_for.as_ref().map(|host| format!("stands for {host}")),
         upstream.host_only.then(|| "host only".to_owned()),
         (!upstream.owns.is_empty()).then(|| format!("owns {}", upstream.owns.join(" "))),

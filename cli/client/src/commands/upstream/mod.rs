@@ -26,7 +26,8 @@ use crate::find::{Named as _, find, number};
 use crate::names::Names;
 use crate::output::{CommandOutput, cell, rows, table};
 use crate::shared_upstreams::own_upstream;
-use crate::{upstream_failure, url_flag};
+use crate::upstream_failure;
+use crate::url_flag::{self, OwnAddress};
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_cli_common::connection::ServerAccess;
 
@@ -162,12 +163,12 @@ pub fn check_url_flag(
     access: &ServerAccess,
     variable: &impl Fn(&str) -> Option<OsString>,
 ) -> Result<()> {
-    let remedy = match command {
-        Command::Create { upstream_url: None, .. } => "after its name",
-        Command::Update { upstream_url: None, .. } | Command::Test { upstream_url: None, .. } => "with --upstream-url",
+    let address = match command {
+        Command::Create { name, upstream_url: None, .. } => OwnAddress::NewUpstream(name),
+        Command::Update { upstream_url: None, .. } | Command::Test { upstream_url: None, .. } => OwnAddress::Upstream,
         _ => return Ok(()),
     };
-    url_flag::reject_foreign_url(access, variable, &format!("pass the upstream's URL {remedy}"))
+    url_flag::reject_foreign_url(access, variable, address)
 }
 
 pub async fn run(
