@@ -13,12 +13,6 @@ use serde_json::Value;
 
 pub(super) const INCOMPLETE: &str = "The usage data was truncated at a limit, so these numbers are too low.\n";
 
-/// The warning after a change that makes Roadstead refuse pulls.
-pub(super) const MIRROR_FALLBACK: &str = "\
-A client that uses Roadstead as a mirror can bypass this: if refused, it may fall back to the origin registry.
-To prevent that, configure the client with `roadstead client-config install --mode enforce`.
-";
-
 /// The result of a command, both as text and as JSON. `--output` selects which one is printed.
 #[derive(Debug)]
 pub(crate) struct CommandOutput {

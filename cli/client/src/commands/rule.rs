@@ -4,7 +4,9 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context as _, anyhow, bail};
-use roadstead_api::{Effect, GroupName, Request, Rule, RuleChange, RuleTrial, RuleTrialQuery, v1};
+use roadstead_api::{
+    Effect, GroupName, MIRROR_FALLBACK_WARNING, Request, Rule, RuleChange, RuleTrial, RuleTrialQuery, v1,
+};
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_proto::configuration::rule as domain;
 use roadstead_proto::text::Note;
@@ -15,9 +17,7 @@ use super::usage::days_since;
 use crate::consent::{Acceptance, can_ask};
 use crate::error::{InputError, Result};
 use crate::find::{self, Named as _};
-use crate::output::{
-    Column, CommandOutput, INCOMPLETE, MIRROR_FALLBACK, cell, image, joined, optional, properties, table, time,
-};
+use crate::output::{Column, CommandOutput, INCOMPLETE, cell, image, joined, optional, properties, table, time};
 use crate::shared_upstreams::own_upstream;
 use roadstead_cli_common::text_forms::aligned;
 
@@ -331,7 +331,8 @@ fn list(rules: &[Rule], registry: Option<&str>) -> String {
 fn summary(trial: &RuleTrial, rule: &domain::Rule) -> String {
     let mut text = format!("{}.\n", trial.summary(rule.effect.into()));
     if rule.may_refuse() {
-        text.push_str(MIRROR_FALLBACK);
+        text.push_str(MIRROR_FALLBACK_WARNING);
+        text.push('\n');
     }
     if trial.has_other_groups {
         text.push_str(

@@ -293,5 +293,6 @@ impl RuleTrial {
 }
 
 /// The warning that is shown with every change that makes Roadstead refuse pulls.
-pub const MIRROR_FALLBACK_WARNING: &str = "A client that uses Roadstead as a mirror with a fallback pulls a refused image from its origin. \
-     To prevent that, configure it with `roadstead client-config install --mode enforce`.";
+pub const MIRROR_FALLBACK_WARNING: &str = "\
+    A client that uses Roadstead as a mirror can bypass this: if refused, it may fall back to the origin registry.\n\
+    To prevent that, configure the client with `roadstead client-config install --mode enforce`.";

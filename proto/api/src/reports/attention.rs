@@ -16,7 +16,8 @@ pub struct AttentionQuery {
 pub struct Attention {
     /// The items, the most severe first. If a kind has more than six, the sixth stands for all the remaining ones.
     pub items: Vec<AttentionItem>,
-    /// Whether everything could be checked. If not, an empty list does not mean that all is well.
+    /// Whether the gateway could check everything that it is able to. If not, an empty list does not mean that all is
+    /// well. The storage of other regions is never checked, and does not make the list incomplete.
     pub is_complete: bool,
     /// What could not be checked, such as `webhooks`.
     pub unchecked: Vec<String>,

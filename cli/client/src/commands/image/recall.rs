@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use anyhow::ensure;
-use roadstead_api::{GroupName, Recall, TagFallback, VerdictEffects, v1};
+use roadstead_api::{GroupName, MIRROR_FALLBACK_WARNING, Recall, TagFallback, VerdictEffects, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_proto::limits;
 use roadstead_proto::text::{Note, counted};
@@ -12,7 +12,7 @@ use super::digests::{DigestArguments, ResolvedDigests};
 use super::who;
 use crate::commands::verdict::ensure_confirmed;
 use crate::error::Result;
-use crate::output::{CommandOutput, MIRROR_FALLBACK, cell, joined};
+use crate::output::{CommandOutput, cell, joined};
 
 pub(super) const LONG_ABOUT: &str = "\
 Block digests, and show who has pulled them
@@ -107,7 +107,7 @@ fn report(effects: &VerdictEffects) -> String {
         let _ = writeln!(text, "  {} {}", cell(&tag.image), cell(now));
     }
     text += &pin_advice(&effects.tags);
-    format!("{text}\n{}\n{MIRROR_FALLBACK}", who::text(&effects.pulled))
+    format!("{text}\n{}\n{MIRROR_FALLBACK_WARNING}\n", who::text(&effects.pulled))
 }
 
 /// Offers the pins that keep the publisher from moving the affected tags again.
