@@ -244,7 +244,7 @@ mod tests {
             (&["gateway"], "A gateway's data directory holds nothing irreplaceable"),
             (&["node"], "A node with an empty data directory waits"),
             (&["cluster"], "Each command connects to one node"),
-            (&["tls"], "A certificate identifies a"),
+            (&["tls"], "identifies a role rather than a host"),
             (&["registry"], "ROADSTEAD_TOKEN"),
             (&["upstream", "filter"], "the most specific one wins"),
             (&["upstream", "add"], "--password-stdin"),

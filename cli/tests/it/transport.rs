@@ -178,7 +178,7 @@ async fn an_invalid_proxy_is_refused_and_a_valid_one_shown() {
     bad.env("HTTPS_PROXY", "socks5://me:hunter2@proxy.internal:1080");
     let (code, said) = refused(bad);
     assert_eq!(code, Some(64), "{said}");
-    assert!(said.contains("HTTPS_PROXY does not name a proxy") && !said.contains("hunter2"), "{said}");
+    assert!(said.contains("HTTPS_PROXY is not a valid proxy URL") && !said.contains("hunter2"), "{said}");
 
     let mut good = world.serve(&["--check-config"]);
     good.env("HTTPS_PROXY", "http://me:hunter2@proxy.internal:3128").env("NO_PROXY", ".internal");

@@ -69,7 +69,7 @@ async fn a_recall_overrules_a_pin_and_its_digest_is_left_out_of_the_pulled_image
     assert!(recalled.contains(&format!("went back to {older}")), "{recalled}");
     assert_eq!(console.does(&["image", "pulled"]), pulled(older));
     assert!(console.does(&["image", "who", &newer["sha256:".len()..]]).contains("(recalled)"));
-    assert!(console.fails(1, &["image", "who", &newer[7..19]]).contains("64 hexadecimal digits"));
+    assert!(console.does(&["image", "who", &newer[7..19]]).contains("(recalled)"));
 
     console.does(&["tag", "unpin", IMAGE]);
     assert!(console.fails(1, &["tag", "pin", IMAGE, &newer, "--reason", "x"]).contains("is recalled"));

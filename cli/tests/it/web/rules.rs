@@ -26,7 +26,15 @@ async fn edit(visitor: &Visitor, label: &str, changes: &[(&str, &str)]) -> Page 
     let filled: Vec<_> = url::form_urlencoded::parse(link.split_once('?').unwrap().1.as_bytes()).collect();
     let mut fields: Vec<(&str, &str)> = filled.iter().map(|(name, value)| (&**name, &**value)).collect();
     fields.retain(|(name, _)| changes.iter().all(|(changed, _)| changed != name));
-    visitor.send(FORM, &[&fields[..], changes, &[("add", "new")]].concat()).await
+    save(visitor, &[&fields[..], changes].concat()).await
+}
+
+/// Saves a rule, and confirms it if the form warns, for example that its teams have pulled nothing.
+async fn save(visitor: &Visitor, fields: &[(&str, &str)]) -> Page {
+    let page = visitor.send(FORM, &[fields, &[("add", "new")]].concat()).await;
+    let Some((before, _)) = page.html.split_once("\">Save anyway") else { return page };
+    let rule = before.rsplit_once('"').unwrap().1;
+    visitor.send(FORM, &[fields, &[("add", rule)]].concat()).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -103,9 +111,8 @@ async fn named_teams_and_dates_are_picked_and_survive_an_edit() {
     assert!(form.contains("type=\"date\" id=\"field-from\""), "{form}");
     assert!(form.contains("type=\"text\" id=\"field-until\""), "a date picker would drop the time: {form}");
 
-    let picked =
-        [("effect", "warn"), ("image", "library/demo"), ("team", "shop"), ("teams", "anonymous"), ("add", "new")];
-    assert_eq!(admin.send(FORM, &picked).await.location, LIST);
+    let picked = [("effect", "warn"), ("image", "library/demo"), ("team", "shop"), ("teams", "anonymous")];
+    assert_eq!(save(&admin, &picked).await.location, LIST);
     assert_eq!(edit(&admin, "Edit", &[]).await.location, LIST);
     let rules = listed(&admin).await;
     assert!(rules.len() == 1 && rules[0].contains("shop") && rules[0].contains("anonymous"), "{rules:?}");

@@ -344,7 +344,7 @@ mod tests {
             ("1 a.example", "1 a.example, 2 docker.io", Some("and no longer from `a.example`")),
             ("1 a.example, 2 docker.io", "2 docker.io, 1 a.example", Some("`docker.io` would be tried before")),
             ("1 a.example team/**, 2 docker.io", "2 docker.io, 1 a.example team/**", None),
-            ("1 a.example team/**, 2 docker.io", "2 docker.io", Some("the names team/**, which `a.example` owns")),
+            ("1 a.example team/**, 2 docker.io", "2 docker.io", Some("the names team/**, which `a.example`")),
             ("1 a.example team/a* b/**", "1 a.example team/**", Some("the names b/**, which")),
             ("1 a.example team/a/**", "1 a.example team/**", None),
         ] {

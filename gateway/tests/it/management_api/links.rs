@@ -83,8 +83,8 @@ async fn an_admin_shares_an_upstream_with_another_group() {
     assert_eq!(single_upstream["registry_upstreams"].as_array().unwrap().len(), 1, "those of its own group");
     assert_eq!(other.get("/api/v1/groups").await.each("path"), [json!("default"), json!("other")]);
     let open = other.patch("/api/v1/registries/2", json!({ "anonymous_pull": true })).await;
-    let opens = "lets clients without a token pull every image of upstream `default/first`, which belongs to another group, with the password \
-                 that is stored for it; an admin can allow that with open_shared_upstreams";
+    let opens = "would let clients without a token pull any image from upstream `default/first`, which belongs to \
+                 another group, using its stored password; an admin can allow that with open_shared_upstreams";
     open.refused("anonymous_pull", opens);
     let confirmed = json!({ "anonymous_pull": true, "open_shared_upstreams": true });
     other.patch("/api/v1/registries/2", confirmed.clone()).await.refused("anonymous_pull", opens);
