@@ -92,7 +92,8 @@ pub async fn run(api: &Api, command: Command) -> Result {
             let (group, teams) = load(api, group).await?;
             ensure!(
                 !teams.contains_key(&name),
-                "the team `{}` already exists; use `roadstead team update` to replace its members",
+                "the team `{}` already exists; use `roadstead team add-member` to add members, or `roadstead team \
+                 update` to replace them",
                 cell(&name)
             );
             store(api, group, name, members, &acceptance).await.map(output)

@@ -67,7 +67,7 @@ pub enum Command {
         #[arg(long, value_name = "NAME", conflicts_with = "role")]
         check: Option<String>,
         /// How long the token is valid, or `never` for no expiry [default: 90d]
-        #[arg(long, visible_alias = "ttl", value_name = "DURATION", value_parser = lifetime)]
+        #[arg(long, visible_alias = "ttl", alias = "expires", value_name = "DURATION", value_parser = lifetime)]
         expires_in: Option<Lifetime>,
         #[command(flatten)]
         consent: Consent,
@@ -98,7 +98,7 @@ pub struct RotateFlags {
     #[arg(long, value_name = "DURATION")]
     overlap: Option<DurationText>,
     /// How long the new secret is valid, or `never` for no expiry [default: the lifetime of the current secret]
-    #[arg(long, visible_alias = "ttl", value_name = "DURATION", value_parser = lifetime)]
+    #[arg(long, visible_alias = "ttl", alias = "expires", value_name = "DURATION", value_parser = lifetime)]
     expires_in: Option<Lifetime>,
     /// Write the new secret to this file instead of showing it
     #[arg(long, value_name = "FILE")]

@@ -20,6 +20,7 @@ pub enum Command {
         group: Option<GroupName>,
     },
     /// Undo the recall or release of digests
+    #[command(alias = "undo")]
     Delete(DigestArguments),
 }
 

@@ -347,7 +347,7 @@ async fn a_recall_resolves_tags_and_short_digests() {
     assert!(console.does(&["verdict", "list"]).contains("poisoned"));
 
     let short = &newer[7..19];
-    console.does(&["verdict", "delete", short]);
+    console.does(&["verdict", "undo", short]);
     assert_eq!(served(&console).await, newer);
 
     console.does(&["tag", "pin", IMAGE, "--reason", "it crashes"]);

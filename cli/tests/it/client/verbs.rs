@@ -73,6 +73,7 @@ async fn deleting_a_team_lists_the_webhooks_and_rules_that_name_it() {
 async fn tokens_rules_and_groups_can_be_shown() {
     let console = Console::new().await;
     console.does(&["token", "create", "ci", "--ttl", "never"]);
+    console.does(&["token", "create", "short-lived", "--expires", "30d"]);
     console.does(&["rule", "create", "warn **", "--reason", "a test", "--yes"]);
 
     let token = console.json(&["token", "show", "ci"]);

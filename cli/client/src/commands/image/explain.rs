@@ -24,7 +24,7 @@ const TAGS_SHOWN_MAX: usize = 10;
 const UPSTREAMS: [NamedColumn<ExplainedUpstream>; 5] = [
     ("ORDER", |upstream, _| cell(upstream.position)),
     ("UPSTREAM", name),
-    ("RULES", |upstream, _| verdict(upstream)),
+    ("FILTERS", |upstream, _| verdict(upstream)),
     ("CACHED", |upstream, _| if upstream.hidden { UNKNOWN.to_owned() } else { yes_or_no(upstream.cached) }),
     ("RETURNED 404", |upstream, _| if upstream.hidden { UNKNOWN.to_owned() } else { yes_or_no(upstream.not_here) }),
 ];
