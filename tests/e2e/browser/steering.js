@@ -49,7 +49,7 @@ async function story({ newPage, inspect, step }) {
   await step("the report finds the team that pulls library/python", async () => {
     assert.equal(pulled("data"), original);
     await goToDay(0);
-    await reloadUntil("by 2 of 2 teams");
+    await reloadUntil(/Switching would affect .* 2 of 2.teams/);
     await click("shop (token)");
     await headline(/^shop \(token\) 1.image to replace$/);
   });
@@ -72,7 +72,7 @@ async function story({ newPage, inspect, step }) {
     await click(/^Add a rule for/);
     await page.getByLabel(/^Deny/).check();
     await click("Preview impact");
-    await text("pulls a refused image from its origin");
+    await text("it may fall back to the origin registry");
     await inspect(page, "rule-refuse");
     await page.getByLabel(/^Replace/).check();
     await page.getByLabel("Start date").fill(new Date(Date.now() + 3 * 86_400_000).toISOString().slice(0, 10));

@@ -206,7 +206,9 @@ async fn the_image_names_of_other_caches_keep_working() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_missing_tag_is_explained() {
-    assert!(Installation::start().await.follow("fixing/my-pull-fails").contains("No upstream"));
+    let installation = Installation::start().await;
+    installation.sandbox.run("docker pull images.example.com/all/library/alpine:3.20");
+    assert!(installation.follow("fixing/my-pull-fails").contains("No upstream"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
