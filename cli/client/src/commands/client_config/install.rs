@@ -172,7 +172,8 @@ fn served_hosts(registry: &FullRegistry, excluded: &[Namespace]) -> Result<Vec<N
     hosts.retain(|host| !excluded.iter().any(|other| other.is_same_registry(host)));
     ensure!(
         !hosts.is_empty(),
-        "registry `{}` serves no host that could be configured; add an upstream with `roadstead upstream create`",
+        "registry `{}` serves no host that could be configured; add an upstream with `roadstead upstream create`, \
+         or name the host that an existing one mirrors with `roadstead upstream update UPSTREAM --stands-for HOST`",
         cell(registry.name())
     );
     Ok(hosts)
