@@ -249,7 +249,7 @@ mod tests {
             (&["upstream", "filter"], "the most specific one wins"),
             (&["upstream", "add"], "--password-stdin"),
             (&["apply"], "Prints a line for each difference"),
-            (&["doctor"], "whether it falls back to the origin"),
+            (&["doctor"], "For each installed client"),
             (&["healthcheck"], "Requests /readyz"),
         ] {
             let words = [&["roadstead", "help"], words].concat();

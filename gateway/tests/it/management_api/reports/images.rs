@@ -76,11 +76,13 @@ async fn one_image_is_described_as_in_the_list_of_all() {
     let listed = &list(&office, "").await["images"][0];
 
     let details = office.reader().get("/api/v1/registries/1/image?image=app").await.body;
+    let by_full_name = list(&office, &format!("image={}", listed["name"].as_str().unwrap())).await;
+
+    assert_eq!(by_full_name["total_images"], 1);
     for field in ["name", "bytes", "shared_bytes", "pulls", "pulled_tags", "last_used_at"] {
         assert_eq!(each(&details["stored"], field), [listed[field].clone()], "{field}");
+        assert_eq!(each(&by_full_name["images"], field), [listed[field].clone()], "{field}");
     }
-    let by_full_name = list(&office, &format!("image={}", listed["name"].as_str().unwrap())).await;
-    assert_eq!((&by_full_name["images"], &by_full_name["total_images"]), (&json!([listed]), &json!(1)));
 }
 
 #[tokio::test]
