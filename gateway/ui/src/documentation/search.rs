@@ -177,7 +177,7 @@ fn split_sections(path: &'static str, markdown: &str) -> Vec<Section> {
                 is_heading = false;
                 continue;
             }
-            Event::Text(text) | Event::Code(text) => &**text,
+            Event::Text(text) | Event::Code(text) => text,
             Event::SoftBreak | Event::HardBreak | Event::Start(Tag::Paragraph | Tag::Item | Tag::CodeBlock(_)) => " ",
             Event::End(TagEnd::TableCell | TagEnd::Paragraph) => " ",
             _ => continue,
