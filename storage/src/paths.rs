@@ -114,6 +114,8 @@ pub enum BackupKind {
     Manual,
     /// A digest was recalled, or a recall was undone.
     Recall,
+    /// A token was revoked or rotated, or another kind of access was removed.
+    Revocation,
 }
 
 /// One object of a backup.
@@ -126,13 +128,14 @@ pub struct BackupPart {
 }
 
 impl BackupKind {
-    const ALL: [Self; 3] = [Self::Scheduled, Self::Manual, Self::Recall];
+    const ALL: [Self; 4] = [Self::Scheduled, Self::Manual, Self::Recall, Self::Revocation];
 
     fn suffix(self) -> &'static str {
         match self {
             Self::Scheduled => "",
             Self::Manual => "-manual",
             Self::Recall => "-recall",
+            Self::Revocation => "-revocation",
         }
     }
 }

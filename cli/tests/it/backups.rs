@@ -44,7 +44,12 @@ async fn fill(world: &ServerFixture, server: &Roadstead, admin: &str) -> String 
         let before = backups_written(server);
         until("a backup is written", || backups_written(server) > before).await;
     }
-    created.split_whitespace().find(|word| word.starts_with("rst_")).unwrap().to_owned()
+    secret_in(&created)
+}
+
+/// The secret that a `token` command has printed.
+fn secret_in(output: &str) -> String {
+    output.split_whitespace().find(|word| word.starts_with("rst_")).unwrap().to_owned()
 }
 
 /// The data directory of a server that has lost `node/`. Returns a token of it.
@@ -257,6 +262,34 @@ async fn every_recall_of_an_incident_survives_a_restore() {
         let (_, output) = run(&world, &server, &world.admin_token(), &["image", "who", digest]);
         assert!(output.contains("was recalled"), "{output}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_does_not_revive_a_rotated_or_revoked_secret() {
+    let world = ServerFixture::new().await;
+    let server = Roadstead::start(world.serve(&[]));
+    let as_admin = |args: &[&str]| {
+        let (has_succeeded, output) = run(&world, &server, &world.admin_token(), args);
+        assert!(has_succeeded, "{output}");
+        output
+    };
+    let revocation_backups = || server.logged_so_far().matches("Z-revocation").count();
+
+    let leaked = secret_in(&as_admin(&["token", "create", "runner"]));
+    let revoked = secret_in(&as_admin(&["token", "create", "laptop"]));
+    as_admin(&["backup"]);
+
+    let replacement = secret_in(&as_admin(&["token", "rotate", "runner", "--overlap", "0s"]));
+    until("the rotation is backed up", || revocation_backups() >= 1).await;
+    as_admin(&["token", "revoke", "laptop"]);
+    until("the revocation is backed up", || revocation_backups() >= 2).await;
+    server.kill();
+    std::fs::remove_dir_all(world.data("node")).unwrap();
+
+    let restored = Roadstead::start(world.serve(&["--restore"]));
+    let is_accepted =
+        [leaked, revoked, replacement].map(|secret| run(&world, &restored, &secret, &["registry", "list"]).0);
+    assert_eq!(is_accepted, [false, false, true]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

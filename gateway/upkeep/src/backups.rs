@@ -29,10 +29,12 @@ use roadstead_proto::time::Timestamp;
 use roadstead_storage::error::StorageError;
 pub use roadstead_storage::object::BackupKind;
 use roadstead_storage::object::{Backup, BackupName, BackupPart, ClusterObjects};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use super::store_space::{BucketOwner, OwnerError};
+use crate::backup_triggers::{Throttle, has_changed_recalls, has_revoked_access};
 use crate::metrics::UpkeepMetrics;
 use roadstead_cache::cluster::session::Session;
 
@@ -43,9 +45,12 @@ const PART_BYTES: usize = 8 << 20;
 const OBJECT_MAX_BYTES: u64 = 4 * PART_BYTES as u64;
 /// Pause before a failed backup is tried again. It is long, because each attempt may read the whole metadata.
 const FAILED_BACKUP_PAUSE: Duration = Duration::from_mins(10);
-/// How long after a recall its backup begins. A series of recalls then shares one backup, and the gateways have time to
-/// report who pulled the digests.
-const RECALL_BACKUP_DELAY: Duration = Duration::from_secs(5);
+/// How long after a recall or a revocation its backup begins. A series of changes then shares one backup, and the
+/// gateways have time to report who pulled the recalled digests.
+const TRIGGERED_BACKUP_DELAY: Duration = Duration::from_secs(5);
+/// The time between two backups while revocations keep coming. Unlike recalls, revocations can be routine: a script may
+/// create and revoke a token for every CI job.
+const REVOCATION_BACKUP_SPACING: Duration = Duration::from_mins(10);
 /// This many of the newest backups of each kind are always kept.
 const KEPT_NEWEST: usize = 6;
 /// For this many days, the last scheduled backup of each day is kept in addition to the newest ones. A mistake may be
@@ -71,7 +76,7 @@ pub enum BackupError {
     Io(#[from] io::Error),
 }
 
-/// Writes backups of the metadata to the object store on a schedule and after recalls, and deletes old ones.
+/// Writes backups of the metadata on a schedule and after recalls and revocations, and deletes old ones.
 pub struct Backups {
     owner: BucketOwner,
     session: Arc<Session>,
@@ -145,7 +150,14 @@ impl Backups {
     /// Writes backups whenever they are due. Returns only if backups are turned off.
     pub async fn run(self: Arc<Self>) {
         let Some(interval) = self.interval else { return };
-        tokio::join!(self.run_schedule(interval), self.follow_recalls());
+        let recalls = watch::Sender::new(());
+        let revocations = watch::Sender::new(());
+        tokio::join!(
+            self.run_schedule(interval),
+            self.run_triggered(BackupKind::Recall, recalls.subscribe(), Duration::ZERO),
+            self.run_triggered(BackupKind::Revocation, revocations.subscribe(), REVOCATION_BACKUP_SPACING),
+            self.watch_configuration(&recalls, &revocations),
+        );
     }
 
     async fn run_schedule(&self, interval: Duration) {
@@ -178,27 +190,52 @@ impl Backups {
         }
     }
 
-    /// Writes a backup whenever the recalls change, so that a restore does not bring a compromised image back. This
-    /// follows the configuration instead of the API request, so it covers every region, and requests that broke off.
-    async fn follow_recalls(&self) {
-        let mut backed_up = self.snapshots.current().recalls_fingerprint;
-        let mut delay = RECALL_BACKUP_DELAY;
+    /// Signals each change of the configuration that a restore should not undo.
+    ///
+    /// Each version is compared with the one before it, even while a backup is being written. A comparison with the
+    /// version of the last triggered backup would miss a token that was created, backed up and revoked since then.
+    async fn watch_configuration(&self, recalls: &watch::Sender<()>, revocations: &watch::Sender<()>) {
+        let mut before = self.snapshots.current();
 
         loop {
-            self.snapshots.wait_until(|snapshot| snapshot.recalls_fingerprint != backed_up).await;
-            sleep(delay).await;
+            self.snapshots.wait_until(|snapshot| snapshot.revision != before.revision).await;
+            let after = self.snapshots.current();
+
+            if has_changed_recalls(&before, &after) {
+                recalls.send_replace(());
+            }
+            if has_revoked_access(&before, &after, self.clock.now()) {
+                revocations.send_replace(());
+            }
+            before = after;
+        }
+    }
+
+    /// Writes a backup after each signal from `trigger`. Signals that arrive before the backup begins share it.
+    async fn run_triggered(&self, kind: BackupKind, mut trigger: watch::Receiver<()>, spacing: Duration) {
+        let mut throttle = Throttle::new(spacing, Instant::now());
+        let mut delay = TRIGGERED_BACKUP_DELAY;
+
+        while trigger.changed().await.is_ok() {
+            sleep(delay.max(throttle.delay(Instant::now()))).await;
             if !self.session.is_oldest_in_region() || self.owner.objects.has_other_owner() {
+                // The backup stays due, in case this gateway takes over from one that did not get to write it.
+                trigger.mark_changed();
                 continue;
             }
 
-            let current = self.snapshots.current().recalls_fingerprint;
-            match self.create(BackupKind::Recall).await {
+            trigger.mark_unchanged();
+            match self.create(kind).await {
                 Ok(_) => {
-                    backed_up = current;
-                    delay = RECALL_BACKUP_DELAY;
+                    throttle.record_backup(Instant::now());
+                    delay = TRIGGERED_BACKUP_DELAY;
                 }
                 Err(error) => {
-                    warn!(error = &error as &dyn Error, "the backup after a recall failed and will be retried");
+                    warn!(
+                        error = &error as &dyn Error,
+                        "the backup after a recall or revocation failed and will be retried"
+                    );
+                    trigger.mark_changed();
                     delay = limits::CHECK_EVERY.min(2 * delay);
                 }
             }
@@ -449,6 +486,19 @@ mod tests {
         let ages: Vec<u64> = backups.iter().map(|backup| 30 * 24 - backup.name.time().0 / HOUR).collect();
         assert_eq!(ages, [0, 4, 8, 12, 16, 20, 28, 52, 76, 100, 124]);
         assert_eq!(unneeded_at(&backups, 400 * 24), [] as [&Backup; 0]);
+    }
+
+    #[test]
+    fn backups_after_revocations_displace_only_each_other() {
+        let kinds = [BackupKind::Scheduled, BackupKind::Manual, BackupKind::Recall];
+        let mut backups = Vec::new();
+        for (hour, kind) in (0..).zip(kinds.into_iter().chain([BackupKind::Revocation; 20])) {
+            let name = BackupName::new(Timestamp(hour * HOUR), kind);
+            backups.insert(0, Backup { name, parts: vec![BackupPart { backup: name, number: 0, is_last: true }] });
+        }
+
+        let older_revocations: Vec<&Backup> = backups[KEPT_NEWEST..20].iter().collect();
+        assert_eq!(unneeded_at(&backups, 24), older_revocations);
     }
 
     #[test]

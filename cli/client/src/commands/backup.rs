@@ -10,8 +10,9 @@ pub(crate) const LONG_ABOUT: &str = "\
 Create and list backups of the metadata (admins only)
 
 Without a subcommand, this creates a backup. The server also creates one every four hours by default, and after each
-recall. A backup contains the configuration, the tokens and the cache index. It is encrypted with the secret key and
-stored alongside the images. To restore one, use `roadstead serve --restore` or `roadstead cluster restore`.";
+recall or token revocation. A backup contains the configuration, the tokens and the cache index. It is encrypted with
+the secret key and stored alongside the images. To restore one, use `roadstead serve --restore` or
+`roadstead cluster restore`.";
 
 #[derive(Debug, clap::Args)]
 pub struct Flags {

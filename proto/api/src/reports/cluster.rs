@@ -77,7 +77,8 @@ pub struct Backup {
 /// A complete backup in the object store that the cluster's secret key can decrypt.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct StoredBackup {
-    /// The name to pass to `--restore`. It ends with `-manual` or `-recall` unless the backup was scheduled.
+    /// The name to pass to `--restore`. Unless the backup was scheduled, it ends with `-manual`, `-recall` or
+    /// `-revocation`.
     pub name: String,
     /// When the backup began.
     pub created_at: Time,
