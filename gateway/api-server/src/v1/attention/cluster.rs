@@ -138,6 +138,33 @@ mod tests {
     }
 
     #[test]
+    fn each_wrong_clock_is_an_error() {
+        let wrong_clocks = vec![
+            "the clock of gateway a is 3 hours ahead of that of node 1".to_owned(),
+            "the clock of gateway b is 2 hours ahead of that of node 1".to_owned(),
+        ];
+        let items = findings(&Cluster { wrong_clocks, ..Cluster::default() }, Timestamp(0)).items;
+
+        let [first, second] = &items[..] else { panic!("{items:?}") };
+        assert_eq!((first.kind, first.severity), (ClockSkew, Error));
+        assert_eq!(first.summary, "The clock of gateway a is 3 hours ahead of that of node 1.");
+        assert!(first.advice.contains("NTP"), "{first:?}");
+        assert!(second.summary.contains("gateway b"), "{second:?}");
+    }
+
+    #[test]
+    fn a_full_store_is_a_warning_that_says_how_to_make_room() {
+        let full = Region { name: "eu".to_owned(), is_full: true, ..Region::default() };
+        let items = findings(&Cluster { regions: vec![full], ..Cluster::default() }, Timestamp(0)).items;
+
+        let [found] = &items[..] else { panic!("{items:?}") };
+        assert_eq!((found.kind, found.severity), (StorageUnavailable, Warning));
+        assert_eq!(found.summary, "The object store of region `eu` is full.");
+        assert_eq!(found.subject.name.as_deref(), Some("eu"));
+        assert!(found.advice.contains("raise the storage budget"), "{found:?}");
+    }
+
+    #[test]
     fn a_store_of_another_cluster_is_not_also_reported_for_its_backups() {
         let backups = Some(Backups { newest_at: None, is_overdue: true });
         let overdue = Region { name: "eu".to_owned(), backups, ..Region::default() };
