@@ -237,7 +237,9 @@ async fn a_limit_that_is_nearly_reached_is_shown_to_the_maintainers_of_its_group
     office.world.restart().await;
 
     let near = until_listed(office.maintainer(), "limit_near").await;
-    assert_eq!(near["summary"], "The `registries` limit is 100% used.");
+    assert_eq!(near["summary"], "The limit on virtual registries is 100% used.");
+    assert_eq!(near["advice"], "Usage is 2 of 2. Delete unused registries, or raise `registries_per_group`.");
+    assert_eq!(near["subject"]["name"], "registries");
     assert_eq!(find(office.reader(), "limit_near").await, None);
     assert_other_group_sees_nothing(&office).await;
 }

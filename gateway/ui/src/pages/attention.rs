@@ -98,7 +98,9 @@ fn action(visit: &Visit, item: &AttentionItem) -> Option<Action> {
         AttentionKind::CertificateExpiring => ("View certificates", "/ui/cluster#certificates".to_owned()),
         AttentionKind::TokenExpiring if !visit.is_admin() => return None,
         AttentionKind::TokenExpiring => ("View tokens", "/ui/settings/tokens".to_owned()),
-        AttentionKind::LimitNear => ("Read about limits", "/ui/docs/reference/limits.md".to_owned()),
+        AttentionKind::LimitNear => {
+            ("Read about limits", "/ui/docs/reference/limits.md#limits-that-growth-can-reach".to_owned())
+        }
     };
     Some(Action { label, address })
 }

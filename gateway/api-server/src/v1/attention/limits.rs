@@ -5,8 +5,8 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use roadstead_api::{AttentionItem, AttentionKind, AttentionSeverity};
-use roadstead_proto::text::count;
-use roadstead_upkeep::limit_watch::{self, Reading};
+use roadstead_proto::text::{count, size};
+use roadstead_upkeep::limit_watch::{self, Limit, Reading};
 
 use super::Findings;
 use super::item::{Scope, item, subject};
@@ -31,14 +31,71 @@ pub(super) async fn read(call: &Call, scope: &Scope<'_>, stored: &LimitReadings)
 }
 
 fn describe(scope: &Scope<'_>, reading: &Reading) -> AttentionItem {
-    let label = reading.limit.label();
-    let place = reading.group.map(|group| scope.in_group(group)).unwrap_or_default();
-    let summary = format!("The `{label}` limit{place} is {}% used.", reading.allowance.percent());
-    let advice = format!(
-        "Usage is {} of {}. See docs/reference/limits.md for what happens at the limit and how to make room.",
-        count(reading.allowance.used),
-        count(reading.allowance.max)
-    );
-    let subject = subject(reading.group, None, label);
+    let Reading { limit, group, allowance } = *reading;
+    let place = group.map(|group| scope.in_group(group)).unwrap_or_default();
+    let summary = format!("The limit on {}{place} is {}% used.", name(limit), allowance.percent());
+    let advice =
+        format!("Usage is {} of {}. {}", amount(limit, allowance.used), amount(limit, allowance.max), remedy(limit));
+
+    let subject = subject(group, None, limit.label());
     AttentionItem { subject, ..item(AttentionKind::LimitNear, AttentionSeverity::Warning, summary, advice) }
+}
+
+/// What is limited, in words that can follow "The limit on".
+fn name(limit: Limit) -> &'static str {
+    match limit {
+        Limit::AuditLog => "the size of the audit log",
+        Limit::CacheEntries => "cache entries",
+        Limit::Configuration => "the total size of the configuration",
+        Limit::Digests => "tracked digests",
+        Limit::GroupConfiguration => "the size of the configuration",
+        Limit::IdentityProviders => "identity providers",
+        Limit::ImageStatistics => "daily image statistics",
+        Limit::OtherStatistics => "daily request statistics",
+        Limit::Pullers => "pull records",
+        Limit::Registries => "virtual registries",
+        Limit::Rules => "rules",
+        Limit::TeamPatterns => "team patterns",
+        Limit::Upstreams => "upstreams per registry",
+        Limit::Webhooks => "webhooks",
+    }
+}
+
+/// What to do about a limit. `docs/reference/limits.md` has the details.
+fn remedy(limit: Limit) -> &'static str {
+    match limit {
+        Limit::AuditLog => "Raise the storage budget, or copy the oldest records elsewhere before they are deleted.",
+        Limit::CacheEntries => "Delete unused images, or raise `entries_per_group`.",
+        Limit::Configuration => "Remove obsolete pins, recalls and releases, and revoke unused tokens.",
+        Limit::Digests => "Raise `entries_per_group`. Deleting images does not help.",
+        Limit::GroupConfiguration => "Remove obsolete pins, recalls and releases, or raise `configuration_per_group`.",
+        Limit::IdentityProviders => "Remove the identity providers that you no longer use.",
+        Limit::ImageStatistics => "At the limit, reports omit some images, but the audit log still has their pulls.",
+        Limit::OtherStatistics => "Use `roadstead why` to find clients that request many refused names.",
+        Limit::Pullers => "Give short-lived runners a token, because each anonymous address is recorded separately.",
+        Limit::Registries => "Delete unused registries, or raise `registries_per_group`.",
+        Limit::Rules => "Combine rules with wildcards, or remove expired rules.",
+        Limit::TeamPatterns => "Replace lists of projects with patterns such as `shop/**`.",
+        Limit::Upstreams => "Remove unused upstreams from the registry, or raise `upstreams_per_registry`.",
+        Limit::Webhooks => "Let one webhook serve several teams.",
+    }
+}
+
+/// Formats a value in the unit of its limit.
+fn amount(limit: Limit, value: u64) -> String {
+    match limit {
+        Limit::AuditLog | Limit::Configuration | Limit::GroupConfiguration => size(value),
+        _ => count(value),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_limit_in_bytes_is_shown_as_a_size() {
+        assert_eq!(amount(Limit::AuditLog, 45_000_000_000), "45.0 GB");
+        assert_eq!(amount(Limit::ImageStatistics, 9_000), "9,000");
+    }
 }
