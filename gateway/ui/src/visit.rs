@@ -12,7 +12,9 @@ use http::StatusCode;
 use http::header::{CONTENT_DISPOSITION, SET_COOKIE};
 use http::request::Parts;
 use roadstead_api::hazard::PreviewFields;
-use roadstead_api::{Caller, FullRegistry, FullUpstream, Group, LinkFields, Request, Role, SharedLinkFields, v1};
+use roadstead_api::{
+    Caller, FullRegistry, FullUpstream, Group, INCOMPLETE_HEADER, LinkFields, Request, Role, SharedLinkFields, v1,
+};
 use roadstead_proto::time::Timestamp;
 use serde::de::DeserializeOwned;
 
@@ -140,10 +142,13 @@ impl Visit {
         Ok(([(SET_COOKIE, cookie)], Redirect::to(next)).into_response())
     }
 
-    /// Sends an API request, and returns its response to the browser as a file download, such as CSV.
-    pub async fn download<T>(&self, request: Request<T>, file_name: &'static str) -> Result {
+    /// Sends an API request for CSV, and returns its response to the browser as the file `<name>.csv`.
+    ///
+    /// An incomplete report is named `<name>-incomplete.csv`, because a warning inside the file would break parsers.
+    pub async fn download<T>(&self, request: Request<T>, name: &'static str) -> Result {
         let answer = self.api.send(request.read_as()).await?;
-        Ok(([(CONTENT_DISPOSITION, format!("attachment; filename=\"{file_name}\""))], answer).into_response())
+        let suffix = if answer.headers().contains_key(INCOMPLETE_HEADER) { "-incomplete" } else { "" };
+        Ok(([(CONTENT_DISPOSITION, format!("attachment; filename=\"{name}{suffix}.csv\""))], answer).into_response())
     }
 
     /// Returns the confirmation page for `question`, or `None` if the submitted form is already confirmed. The

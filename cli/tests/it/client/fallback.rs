@@ -45,6 +45,17 @@ async fn who_and_recall_list_the_refused_clients_that_may_have_a_fallback() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn who_warns_about_incomplete_csv_on_standard_error() {
+    let console = Console::new().await;
+
+    let output = console.types(&["image", "who", REPOSITORY, "--from", "100d", "--csv"]);
+
+    assert_eq!(output.code, Some(0), "{output:?}");
+    assert!(output.err.contains("may be incomplete") && output.err.contains("90 days"), "{output:?}");
+    assert!(output.out.starts_with("group_id,team,") && output.out.lines().count() == 1, "{output:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn who_lists_the_mirror_clients_of_a_denied_tag() {
     let console = Console::new().await;
     console.does(&["image", "warm", &format!("{REPOSITORY}:{TAG}")]);

@@ -1,5 +1,7 @@
 //! The list of images, the page of one, and the search.
 
+use reqwest::Method;
+use reqwest::header::CONTENT_DISPOSITION;
 use roadstead_synthetic::image::Image;
 use roadstead_testkit::{Roadstead, eventually};
 
@@ -202,6 +204,22 @@ async fn a_short_digest_that_has_left_the_cache_leads_to_its_clients_and_their_c
 
     let csv = admin.open(&format!("{address}&csv=yes")).await.html;
     assert!(csv.lines().count() == 2 && csv.contains(digest), "{csv}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_name_of_an_incomplete_csv_file_says_so() {
+    let world = ServerFixture::new().await;
+    let roadstead = world.start();
+    let admin = Visitor::admin(&world, &roadstead).await;
+    world.pull(&roadstead, TAG).await;
+    world.until_recorded(&roadstead).await;
+
+    // The image has never been scanned, so the search for a finding is incomplete.
+    for (subject, name) in [(world.image.digest(), "pulls.csv"), ("CVE-2027-1234", "pulls-incomplete.csv")] {
+        let csv = admin.request(Method::GET, &format!("/ui/who?image={subject}&csv=yes")).send().await.unwrap();
+        assert_eq!(csv.headers()[CONTENT_DISPOSITION], format!("attachment; filename=\"{name}\""));
+        assert!(csv.text().await.unwrap().starts_with("group_id,team,"));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

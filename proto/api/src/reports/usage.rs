@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::{GroupName, Time};
 
+/// The response header that marks a report as incomplete, for formats such as CSV that have no field to say so.
+pub const INCOMPLETE_HEADER: &str = "x-incomplete";
+
 /// Longest text of a date or time parameter, in characters.
 pub(super) const TIME_MAX: usize = 40;
 

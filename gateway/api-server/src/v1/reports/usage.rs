@@ -2,7 +2,7 @@
 
 use http::HeaderValue;
 use http::header::HeaderName;
-use roadstead_api::{Usage, UsageFormat, UsageGrouping, UsageQuery, csv, v1};
+use roadstead_api::{INCOMPLETE_HEADER, Usage, UsageFormat, UsageGrouping, UsageQuery, csv, v1};
 use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
 use roadstead_proto::limits;
 use roadstead_proto::records::statistics::{Resolution, Series, StatisticsPage, StatisticsQuery};
@@ -15,7 +15,7 @@ use crate::reply::Reply;
 use crate::router::Route;
 
 /// The response header that is set if the usage report is incomplete because some data was not read.
-pub(super) const INCOMPLETE: HeaderName = HeaderName::from_static("x-incomplete");
+pub(super) const INCOMPLETE: HeaderName = HeaderName::from_static(INCOMPLETE_HEADER);
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![Route::with(v1::LIST_USAGE, usage)]

@@ -71,7 +71,7 @@ fn periods(visit: &Visit) -> [(String, String, bool); 4] {
 }
 
 async fn download(visit: Visit) -> Result {
-    visit.download(report(chosen_weeks(&visit), UsageFormat::Csv), "adoption.csv").await
+    visit.download(report(chosen_weeks(&visit), UsageFormat::Csv), "adoption").await
 }
 
 async fn show(visit: Visit) -> Result {

@@ -93,7 +93,7 @@ pub(super) async fn page(visit: &Visit, form: Form, effects: Option<VerdictEffec
     };
     if visit.query.has("csv") {
         let query = PullersQuery { format: Some(UsageFormat::Csv), ..query };
-        return visit.download(v1::SHOW_PULLERS.fields(&query), "pulls.csv").await;
+        return visit.download(v1::SHOW_PULLERS.fields(&query), "pulls").await;
     }
 
     let answer = match visit.api.call(v1::SHOW_PULLERS.fields(&query)).await {
