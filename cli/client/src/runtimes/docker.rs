@@ -121,6 +121,7 @@ pub(super) fn mirror_route(
         path,
         mode: Mode::Fallback,
         token: None,
+        login: None,
         setting: MIRRORS_SETTING,
         sends_host: engine.is_none_or(DockerEngine::has_containerd_store),
     }))

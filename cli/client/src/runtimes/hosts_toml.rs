@@ -183,6 +183,7 @@ impl HostsFile {
             path,
             mode: if has_fallback { Mode::Fallback } else { Mode::Enforce },
             token: endpoint.token(),
+            login: None,
             setting: FILE_NAME,
             sends_host: true,
         })

@@ -5,6 +5,7 @@ pub(crate) mod containerd;
 pub(crate) mod docker;
 pub(crate) mod hosts_toml;
 pub(crate) mod podman;
+pub(crate) mod podman_login;
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -17,10 +18,12 @@ use roadstead_proto::configuration::prefix::{BY_NUMBER, FIRST};
 use roadstead_proto::configuration::secret::Secret;
 pub(crate) use roadstead_proto::image::namespace::HUB;
 use roadstead_proto::image::namespace::Namespace;
+use rustix::process::geteuid;
 use serde::de::DeserializeOwned;
 use url::Url;
 
 use self::docker::DockerEngine;
+use self::podman_login::PodmanLogin;
 
 /// Tests set this environment variable to make `doctor` read another directory instead of `/etc`.
 const ETC_VARIABLE: &str = "ROADSTEAD_DOCTOR_ETC";
@@ -74,6 +77,8 @@ pub(crate) struct HostRoute {
     pub(crate) mode: Mode,
     /// The token in the client's configuration.
     pub(crate) token: Option<Secret>,
+    /// For podman, the login that it uses. The other clients keep the token with the route.
+    pub(crate) login: Option<PodmanLogin>,
     /// The name of the file or setting, for messages.
     pub(crate) setting: &'static str,
     /// Whether the client's requests name the host, as in `?ns=docker.io`.
@@ -115,17 +120,20 @@ pub(crate) struct Machine {
     pub(crate) home: Option<PathBuf>,
     /// The value of `CONTAINERS_REGISTRIES_CONF`.
     pub(crate) registries_conf: Option<PathBuf>,
+    /// The files in which podman looks for a login, in order.
+    pub(crate) auth_files: Vec<PathBuf>,
     /// Directories to search for programs.
     pub(crate) search: Vec<PathBuf>,
 }
 
 impl Machine {
     pub(crate) fn from_environment(variable: &impl Fn(&str) -> Option<OsString>) -> Self {
-        let path = |name| variable(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+        let path = |name: &str| variable(name).filter(|value| !value.is_empty()).map(PathBuf::from);
         Self {
             etc: path(ETC_VARIABLE).unwrap_or_else(|| PathBuf::from("/etc")),
             home: path("HOME"),
             registries_conf: path("CONTAINERS_REGISTRIES_CONF"),
+            auth_files: podman_login::auth_files(path, geteuid().as_raw()),
             search: variable("PATH").map(|paths| std::env::split_paths(&paths).collect()).unwrap_or_default(),
         }
     }

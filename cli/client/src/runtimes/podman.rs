@@ -2,15 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::image::namespace::{HUB, Namespace};
 use serde::Deserialize;
-use serde_json::Value;
 
-use super::hosts_toml::decode_login;
-use super::{Address, HostRoute, Machine, Mode, entries, read_json, read_toml};
+use super::podman_login::{PodmanLogin, unused_token_warning};
+use super::{Address, HostRoute, Machine, Mode, entries, read_toml};
 
 pub(crate) const FILE_NAME: &str = "registries.conf";
 /// The folder with a user's own configuration, relative to the home directory.
@@ -69,10 +67,6 @@ pub(super) fn routes(machine: &Machine, address: &Address) -> io::Result<Vec<Hos
         }
     }
 
-    let token = match &machine.home {
-        Some(home) => stored_token(&home.join(USER_DIR).join(AUTH_FILE), address)?,
-        None => None,
-    };
     let path_in = |location: &str| address.path_in(&format!("{}://{location}", address.scheme()));
 
     let mut routes = Vec::new();
@@ -82,11 +76,13 @@ pub(super) fn routes(machine: &Machine, address: &Address) -> io::Result<Vec<Hos
         let is_roadstead_itself = path_in(&host).is_some();
         if !is_roadstead_itself && let Some(path) = paths.iter().flatten().next() {
             let mode = if paths.contains(&None) { Mode::Fallback } else { Mode::Enforce };
+            let login = PodmanLogin::find(&machine.auth_files, &format!("{}/{path}", address.host))?;
             routes.push(HostRoute {
                 host,
                 path: path.clone(),
                 mode,
-                token: token.clone(),
+                token: login.as_ref().and_then(PodmanLogin::token).cloned(),
+                login,
                 setting: FILE_NAME,
                 sends_host: true,
             });
@@ -95,9 +91,12 @@ pub(super) fn routes(machine: &Machine, address: &Address) -> io::Result<Vec<Hos
     Ok(routes)
 }
 
-fn stored_token(auth_file: &Path, address: &Address) -> io::Result<Option<Secret>> {
-    let logins: Value = read_json(auth_file)?.unwrap_or_default();
-    Ok(logins["auths"][&address.host]["auth"].as_str().and_then(decode_login))
+/// Explains why podman would not use the token that `client-config install` has stored for the current user. `None` if
+/// it would, or if there is no such token.
+pub(crate) fn installed_token_warning(machine: &Machine, address: &Address) -> Option<String> {
+    let own_file = machine.home.as_ref()?.join(USER_DIR).join(AUTH_FILE);
+    let installed = PodmanLogin::read(&own_file, &address.host).ok()??;
+    unused_token_warning(&machine.auth_files, &own_file, &address.prefix(), installed.token()?)
 }
 
 /// Generates a `registries.conf` that sends the pulls from `hosts` to the virtual registry at `address`.

@@ -23,6 +23,7 @@ fn machine(files: &[(&str, &str)]) -> (tempfile::TempDir, Machine) {
         etc: folder.path().join("etc"),
         home: Some(folder.path().join("home")),
         registries_conf: None,
+        auth_files: Vec::new(),
         search: vec![folder.path().join("bin")],
     };
     (folder, machine)

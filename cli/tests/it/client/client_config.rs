@@ -199,3 +199,35 @@ async fn doctor_fails_until_the_runner_has_the_rotated_secret() {
     assert!(runner.install("").contains(&format!("Updated {HUB_FILE}")));
     assert_eq!(runner.console.doctor(&[]).code, Some(0));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_podman_login_that_hides_the_pools_token_is_reported() {
+    const INSTALL: &str = "install podman --mode enforce --token-file pool.token";
+    let runner = RunnerFixture::new().await;
+    let console = &runner.console;
+    console.install("podman", "exit 1");
+
+    // Installing another token writes a file of the kind that `podman login` leaves in the runtime directory.
+    console.world.write("laptop.token", &console.secret(&["create", "laptop"]));
+    let first = runner.client_config("install podman --mode enforce --token-file laptop.token");
+    assert!(first.code == Some(0) && !first.out.contains("precedence"), "{first:?}");
+    let login = console.world.path("run/containers/auth.json");
+    std::fs::create_dir_all(login.parent().unwrap()).unwrap();
+    std::fs::rename(console.world.path("home/.config/containers/auth.json"), &login).unwrap();
+
+    let installed = runner.client_config(INSTALL).out.replace('\n', " ");
+    let report = console.doctor(&[]).out;
+    for output in [&installed, &report] {
+        assert!(output.contains(&format!("the login in {} takes precedence", login.display())), "{output}");
+    }
+    assert!(report.contains("uses the token `laptop`") && !report.contains("uses the token `pool`"), "{report}");
+
+    let mut doctor = console.with_test_environment(console.command(&["doctor"]));
+    doctor.env("REGISTRY_AUTH_FILE", &login).env("XDG_RUNTIME_DIR", console.world.path("absent"));
+    let report = said(doctor).out;
+    assert!(report.contains("uses the token `laptop`") && report.contains("REGISTRY_AUTH_FILE"), "{report}");
+
+    std::fs::remove_file(&login).unwrap();
+    let report = console.doctor(&[]).out;
+    assert!(report.contains("uses the token `pool`") && !report.contains("precedence"), "{report}");
+}

@@ -25,7 +25,8 @@ impl Console {
 
     pub(super) fn with_test_environment(&self, mut command: Command) -> Command {
         command.env("PATH", self.world.path("bin")).env("HOME", self.world.path("home"));
-        command.env("ROADSTEAD_DOCTOR_ETC", "etc");
+        command.env("ROADSTEAD_DOCTOR_ETC", "etc").env("XDG_RUNTIME_DIR", self.world.path("run"));
+        command.env_remove("REGISTRY_AUTH_FILE").env_remove("DOCKER_CONFIG").env_remove("XDG_CONFIG_HOME");
         command
     }
 

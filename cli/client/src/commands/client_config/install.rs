@@ -19,6 +19,7 @@ use crate::error::{InputError, Result};
 use crate::find::{self, Named as _};
 use crate::output::{CommandOutput, cell, time};
 use crate::runtimes::hosts_toml::{self, HostsToml, OriginTls};
+use crate::runtimes::podman_login::unused_token_warning;
 use crate::runtimes::{
     Address, FileSupport, InstalledClient, Machine, Mode, Runtime, containerd, docker, entries, podman, remote_hosts,
 };
@@ -120,6 +121,14 @@ pub(super) async fn install(
     }
 
     warnings.extend(setup.warnings(target.client));
+    // The logins and the environment of this machine do not apply to a machine image.
+    if let Layout::Podman { auth_file, .. } = &layout
+        && let Some(token) = &setup.token
+        && target.root.is_none()
+    {
+        warnings.extend(unused_token_warning(&machine.auth_files, auth_file, &setup.address.prefix(), token));
+    }
+
     let mut text = format!("{}\n{}", plan.describe(target.dry_run), setup.summary(&registry, pool.as_ref()));
     for warning in &warnings {
         text += &format!("\n{}\n", wrapped(&format!("Warning: {warning}"), LINE_WIDTH).join("\n"));

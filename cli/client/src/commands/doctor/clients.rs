@@ -17,8 +17,9 @@ use crate::find::Named as _;
 use crate::names::Names;
 use crate::output::cell;
 use crate::runtimes::hosts_toml::ANY_HOST;
+use crate::runtimes::podman_login::{Credential, PodmanLogin};
 use crate::runtimes::{
-    Address, FileSupport, HUB, HostRoute, InstalledClient, Machine, Mode, Runtime, docker, remote_hosts,
+    Address, FileSupport, HUB, HostRoute, InstalledClient, Machine, Mode, Runtime, docker, podman, remote_hosts,
 };
 
 /// An installed client, and where it sends its pulls.
@@ -30,6 +31,8 @@ pub(super) struct ClientState {
     /// Whether the client has files that point to Roadstead, but does not read them.
     has_ignored_files: bool,
     routes: io::Result<Vec<HostRoute>>,
+    /// Why podman does not use the token that `client-config install` has stored.
+    token_warning: Option<String>,
 }
 
 impl ClientState {
@@ -48,7 +51,10 @@ impl ClientState {
             }
             Ok(routes)
         });
-        Self { client, address, support, has_ignored_files, routes }
+
+        let is_podman = client.runtime == Runtime::Podman;
+        let token_warning = if is_podman { podman::installed_token_warning(machine, &address) } else { None };
+        Self { client, address, support, has_ignored_files, routes, token_warning }
     }
 
     /// The route that the pulls from `host` take.
@@ -105,6 +111,7 @@ impl ClientState {
         }
 
         checks.extend(self.refusal_check(routes));
+        checks.extend(self.login_checks(routes));
         let mut tokens: Vec<&Secret> = Vec::new();
         for token in routes.iter().filter_map(|route| route.token.as_ref()) {
             if !tokens.contains(&token) {
@@ -162,7 +169,7 @@ impl ClientState {
 
         // containerd and podman can also get a token from the kubelet or from a login, which Docker cannot.
         let (without_token, working): (Vec<&HostRoute>, Vec<&HostRoute>) =
-            served.iter().partition(|route| registry.needs_token && route.token.is_none());
+            served.iter().partition(|route| registry.needs_token && route.token.is_none() && route.login.is_none());
         if let Some(route) = without_token.first() {
             let outcome = if self.client.runtime == Runtime::Docker { Failed } else { Info };
             let remedy = if route.setting == docker::MIRRORS_SETTING {
@@ -218,6 +225,29 @@ impl ClientState {
             hosts(&with_fallback)
         );
         Some(self.check(Info, says))
+    }
+
+    /// Says where podman finds its login, because it looks in several files.
+    fn login_checks(&self, routes: &[HostRoute]) -> Vec<Check> {
+        let mut lines = Vec::new();
+        for PodmanLogin { file, credential, .. } in routes.iter().filter_map(|route| route.login.as_ref()) {
+            let line = match credential {
+                Credential::Token(_) => format!("reads its token from {}", file.display()),
+                Credential::Helper(name) => format!(
+                    "gets its password from docker-credential-{name}, as configured in {}; add `--pull IMAGE` to \
+                     test it",
+                    file.display()
+                ),
+            };
+            if !lines.contains(&line) {
+                lines.push(line);
+            }
+        }
+
+        if !routes.is_empty() {
+            lines.extend(self.token_warning.as_ref().map(|warning| format!("warning: {warning}")));
+        }
+        lines.into_iter().map(|line| self.check(Info, line)).collect()
     }
 
     /// Asks the server about the token in the client's files.
