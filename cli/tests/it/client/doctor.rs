@@ -7,7 +7,7 @@ use roadstead_synthetic::registry::{Auth, Credentials};
 
 use super::console::{CommandOutput, Console, said};
 use crate::world::{REPOSITORY, TAG};
-use roadstead_testkit::command;
+use roadstead_testkit::{Roadstead, command};
 
 impl Console {
     /// Installs a script as a client program.
@@ -139,6 +139,33 @@ async fn doctor_reports_why_a_pull_failed() {
     assert!(told.err.contains("failed checks: 1"), "{told:?}");
     let told = console.doctor(&["--pull", "library/absent:1", "--with", "docker"]);
     assert!(told.out.contains("the selected client is not installed"), "{told:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn doctor_says_that_a_pull_failed_on_a_runner_that_is_not_configured() {
+    let world = crate::world::ServerFixture::new().await;
+    let roadstead = Roadstead::start(world.serve(&["--upstream", &world.upstream_arg(), "--anonymous-pull", "false"]));
+    let console = Console { world, roadstead };
+    console.world.write("pool.token", &console.secret(&["create", "pool"]));
+    console.install("podman", "echo unauthorized >&2; exit 125");
+
+    let told = console.doctor(&["--pull", "alpine", "--token-file", "pool.token"]);
+
+    assert_eq!(told.code, Some(1), "{told:?}");
+    for part in [
+        "podman is not configured to pull from docker.io through Roadstead",
+        "doctor does not pass its own token to podman",
+        "roadstead client-config install podman --mode enforce --url",
+        "failed: unauthorized",
+    ] {
+        assert!(told.out.contains(part), "{part}: {told:?}");
+    }
+
+    // A rejected token is reported once, and is not mistaken for a registry that does not serve the host.
+    console.world.write("pool.token", "rst_unknown");
+    let told = console.doctor(&["--pull", "ghcr.io/acme/app", "--token-file", "pool.token"]);
+    assert!(told.out.contains("NO  token") && told.out.contains("not tested; fix the failed check"), "{told:?}");
+    assert!(told.err.contains("failed checks: 1"), "{told:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

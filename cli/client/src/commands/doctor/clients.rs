@@ -57,6 +57,11 @@ impl ClientState {
         Self { client, address, support, has_ignored_files, routes, token_warning }
     }
 
+    /// Whether the client sends the pulls from any host to Roadstead.
+    pub(super) fn is_configured(&self) -> bool {
+        self.routes.as_ref().is_ok_and(|routes| !routes.is_empty())
+    }
+
     /// The route that the pulls from `host` take.
     pub(super) fn route(&self, host: &str) -> Option<&HostRoute> {
         let routes = self.routes.as_ref().ok()?;

@@ -57,7 +57,7 @@ pub struct Flags {
     /// Try to pull an image that a rule refuses, and verify that the client cannot get it elsewhere
     #[arg(long, value_name = "IMAGE", group = "test")]
     refused: Option<String>,
-    /// The client to pull with [default: the first one that is installed]
+    /// The client to pull with [default: the first one that uses Roadstead, or the first one that is installed]
     #[arg(long, value_enum, value_name = "CLIENT", requires = "test")]
     with: Option<Runtime>,
 }
@@ -156,11 +156,18 @@ pub async fn run(
         checks.push(Check::new("clients", Info, "docker, podman and ctr are not installed"));
     }
 
-    let chosen = installed.iter().find(|state| flags.with.is_none_or(|with| with == state.client.runtime));
+    let candidates = installed.iter().filter(|state| flags.with.is_none_or(|with| with == state.client.runtime));
+    let chosen = candidates.min_by_key(|state| !state.is_configured());
     let test_pull = |name: &str, client| TestPull::new(api.without_own_host(name), client, &machine, &registries);
     match chosen {
         None if flags.pull.is_none() && flags.refused.is_none() => {}
+        None if flags.with.is_none() => {
+            checks.push(Check::new("pull", Failed, "there is no client to pull with; install docker, podman or ctr"));
+        }
         None => checks.push(Check::new("pull", Failed, "the selected client is not installed")),
+        Some(_) if registry.is_none() => {
+            checks.push(Check::new("pull", Info, "not tested; fix the failed check above first"));
+        }
         Some(client) => {
             checks.push(match &flags.pull {
                 Some(name) => test_pull(name, client)?.expect_success(api).await,

@@ -14,7 +14,7 @@ use roadstead_proto::image_reference::{ImageReference, without_registry};
 use roadstead_proto::text::shell_word;
 
 use super::Check;
-use super::Outcome::{Failed, Info, Passed};
+use super::Outcome::{Failed, Passed};
 use super::clients::{ClientState, serves};
 use crate::error::{ClientError, Result};
 use crate::find::Named as _;
@@ -36,6 +36,33 @@ pub(super) struct TestPull<'a> {
     /// Whether the image is pulled by its usual name, which tests the client's configuration. Otherwise the name begins
     /// with the server's host and the prefix.
     uses_mirror: bool,
+    missing_route: Option<MissingRoute>,
+}
+
+/// The client has no configuration that sends the image's host to Roadstead.
+struct MissingRoute {
+    client: &'static str,
+    host: String,
+    /// Whether the virtual registry requires a token.
+    needs_token: bool,
+}
+
+impl MissingRoute {
+    /// Adds the likely cause and its remedy to the `failure` of a pull through the virtual registry with this ID.
+    fn explain(&self, api: &Api, registry: u64, failure: &str) -> String {
+        let Self { client, host, needs_token } = self;
+        let token_hint = if *needs_token {
+            format!(" The registry requires a token, and doctor does not pass its own token to {client}.")
+        } else {
+            String::new()
+        };
+        format!(
+            "{client} is not configured to pull from {host} through Roadstead.{token_hint} To configure it, run \
+             `roadstead client-config install {client} --mode enforce --url {} --registry {registry} --token-file \
+             FILE` with the pool's token. The registry's prefix was tried instead, and {failure}",
+            shell_word(api.url())
+        )
+    }
 }
 
 impl<'a> TestPull<'a> {
@@ -67,8 +94,15 @@ impl<'a> TestPull<'a> {
                 registry: registry.id(),
                 image: path,
                 uses_mirror: true,
+                missing_route: None,
             });
         }
+
+        let missing_route = state.route(host).is_none().then(|| MissingRoute {
+            client: client.runtime.name(),
+            host: host.to_owned(),
+            needs_token: selected.is_some_and(|registry| registry.needs_token),
+        });
 
         let mut in_name = path.clone();
         if let Some(host) = image.namespace.as_ref().filter(|host| !host.is_docker_hub()) {
@@ -81,7 +115,14 @@ impl<'a> TestPull<'a> {
             }
         }
         let arguments = client.runtime.pull_by_prefix(address, &in_name);
-        Ok(Self { program: &client.program, arguments, registry: address.registry, image: in_name, uses_mirror: false })
+        Ok(Self {
+            program: &client.program,
+            arguments,
+            registry: address.registry,
+            image: in_name,
+            uses_mirror: false,
+            missing_route,
+        })
     }
 
     fn command_line(&self) -> String {
@@ -107,19 +148,18 @@ impl<'a> TestPull<'a> {
     pub(super) async fn expect_success(&self, api: &Api) -> Check {
         let command = self.command_line();
         let before = match pulled(api, self.registry, &self.image, None).await {
-            Ok(before) => Some(before),
-            // The registry does not exist. Another check reports that.
-            Err(error) if error.is_not_found() => None,
+            Ok(before) => before,
             Err(error) => return Check::failed("pull", &error),
         };
 
         if let Err(message) = self.run() {
-            return Check::new("pull", Failed, format!("`{command}` failed: {message}"));
+            let failure = format!("`{command}` failed: {message}");
+            let says = match &self.missing_route {
+                Some(missing) => missing.explain(api, self.registry, &failure),
+                None => failure,
+            };
+            return Check::new("pull", Failed, says);
         }
-        let Some(before) = before else {
-            let says = format!("`{command}` works, but the server cannot confirm that it served the image");
-            return Check::new("pull", Info, says);
-        };
 
         let (outcome, result) = match is_served(api, self.registry, &self.image, &before).await {
             Ok(true) if self.uses_mirror => (Passed, "was served by Roadstead: it is in the audit log"),
