@@ -3,9 +3,8 @@
 use std::ffi::OsString;
 
 use anyhow::bail;
-use roadstead_cli_common::connection::{
-    Connection, ServerAccess, TOKEN_VARIABLE, TokenSource, URL_VARIABLE, server_url,
-};
+use roadstead_cli_common::connection::{ServerAccess, TOKEN_VARIABLE, URL_VARIABLE, server_url};
+use roadstead_cli_common::saved_logins::{Logins, host_of};
 use roadstead_proto::text::shell_word;
 
 use crate::error::{InputError, Result};
@@ -32,17 +31,7 @@ pub(crate) fn reject_foreign_url(
     let Some(url) = access.url.as_deref() else { return Ok(()) };
     let is_usual_server =
         server_url(Some(url), variable).is_ok_and(|given| server_url(None, variable).is_ok_and(|usual| usual == given));
-    let has_login = Connection::find(access.clone(), variable).is_ok_and(|found| found.origin == TokenSource::Login);
-    if is_usual_server || has_login {
-        return Ok(());
-    }
-
-    // `create` needs an address, so `--url` is suspect wherever the token comes from. The other commands do not, and
-    // are refused only if the token belongs to the server in the environment.
-    let is_create = matches!(address, OwnAddress::NewUpstream(_) | OwnAddress::NewWebhook);
-    let has_token =
-        [URL_VARIABLE, TOKEN_VARIABLE].iter().any(|name| variable(name).is_some_and(|value| !value.is_empty()));
-    if !is_create && (!has_token || access.token_file.is_some()) {
+    if is_usual_server || uses_saved_login(access, variable) {
         return Ok(());
     }
 
@@ -51,11 +40,29 @@ pub(crate) fn reject_foreign_url(
         OwnAddress::Upstream => "the upstream's URL with --upstream-url",
         OwnAddress::NewWebhook | OwnAddress::Webhook => "the webhook's address on standard input",
     };
+    // These commands also work without an address of their own, so `--url` may have been meant for Roadstead.
+    let alternative = match address {
+        OwnAddress::NewUpstream(_) | OwnAddress::NewWebhook => String::new(),
+        OwnAddress::Upstream | OwnAddress::Webhook => {
+            format!("\n\nIf you did mean your Roadstead server, set {URL_VARIABLE} instead of passing --url.")
+        }
+    };
     let words = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
     bail!(InputError::Invalid(format!(
-        "--url is the address of Roadstead itself, so nothing was sent. Pass {remedy}:\n\n  {}",
+        "--url is the address of Roadstead itself, so nothing was sent. Pass {remedy}:\n\n  {}{alternative}",
         corrected_command(words, url, address)
     )))
+}
+
+/// Whether the token is the one that `roadstead login` saved for the server at `--url`.
+fn uses_saved_login(access: &ServerAccess, variable: &impl Fn(&str) -> Option<OsString>) -> bool {
+    if access.token_file.is_some() || variable(TOKEN_VARIABLE).is_some_and(|token| !token.is_empty()) {
+        return false;
+    }
+
+    let Ok(url) = server_url(access.url.as_deref(), variable) else { return false };
+    let login = Logins::of_user(variable).and_then(|logins| logins.get(&host_of(&url)).ok().flatten());
+    login.is_some_and(|login| login.url.origin() == url.origin())
 }
 
 /// The command line `words`, with `url` moved from `--url` to where the command expects it.

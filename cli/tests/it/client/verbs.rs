@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::console::{Console, run_with_input};
+use super::console::{Console, run_with_input, said};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_team_is_created_updated_and_deleted() {
@@ -137,6 +137,25 @@ async fn create_never_connects_to_a_url_that_was_meant_for_the_new_object() {
         for options in [&[][..], &["--token-file", token_file.to_str().unwrap()]] {
             let refusal = console.fails(64, &[&[noun, "create", "quay", "--url", url.as_str()], options].concat());
             assert!(refusal.contains(&corrected) && !refusal.contains("ROADSTEAD_URL"), "{refusal}");
+        }
+    }
+    assert_eq!(stranger.accept().unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_token_from_a_file_is_not_sent_to_a_url_that_was_meant_for_an_existing_object() {
+    let console = Console::new().await;
+    let stranger = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    stranger.set_nonblocking(true).unwrap();
+    let url = format!("http://{}", stranger.local_addr().unwrap());
+
+    for [noun, verb] in [["upstream", "update"], ["upstream", "test"], ["webhook", "update"]] {
+        // Without the option, the token would come from the default data directory.
+        for options in [&[][..], &["--token-file", "data/admin-token"]] {
+            let mut command = console.command(&[&[noun, verb, "local", "--url", url.as_str()], options].concat());
+            command.env_remove("ROADSTEAD_URL").env_remove("ROADSTEAD_TOKEN");
+            let refusal = said(command);
+            assert!(refusal.code == Some(64) && refusal.err.contains("set ROADSTEAD_URL instead"), "{refusal:?}");
         }
     }
     assert_eq!(stranger.accept().unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
