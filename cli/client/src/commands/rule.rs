@@ -67,7 +67,7 @@ pub enum Command {
     },
     /// Change a rule, or turn a warning into a replacement
     Update {
-        /// The rule's text, or its number in `rule list`
+        /// The rule's text, or its number in `rule list`; use the text in scripts, because numbers can change
         rule: String,
         /// The rule's new text [default: unchanged]
         new: Option<domain::Rule>,
@@ -79,7 +79,7 @@ pub enum Command {
     },
     /// Delete a rule
     Delete {
-        /// The rule's text, or its number in `rule list`
+        /// The rule's text, or its number in `rule list`; use the text in scripts, because numbers can change
         rule: String,
         #[command(flatten)]
         scope: Scope,
@@ -145,6 +145,8 @@ const PROPERTIES: [Column<Rule>; 7] = [
 struct Group<'a> {
     api: &'a Api,
     name: GroupName,
+    /// Whether commands act on this group without `--group` or `--registry`.
+    is_default: bool,
     /// The registry that `--registry` narrows a rule to.
     registry: Option<String>,
     rules: Received<Vec<Rule>>,
@@ -152,6 +154,7 @@ struct Group<'a> {
 
 impl<'a> Group<'a> {
     async fn load(api: &'a Api, scope: Scope) -> Result<Self> {
+        let is_default = scope.group.is_none() && scope.registry.is_none();
         let (name, registry) = match scope.group {
             Some(group) => (group, None),
             None => {
@@ -160,7 +163,7 @@ impl<'a> Group<'a> {
             }
         };
         let rules = api.call("list the rules", v1::LIST_GROUP_RULES.id(name.clone())).await?;
-        Ok(Self { api, name, registry, rules })
+        Ok(Self { api, name, is_default, registry, rules })
     }
 
     /// Tries a rule, and returns it with full names.
@@ -197,23 +200,67 @@ impl<'a> Group<'a> {
         found.ok_or_else(|| anyhow!("the group has no rule `{}`; see `roadstead rule list`", cell(text)))
     }
 
-    /// Adds a rule, in place of `edited` if that is given.
-    async fn add(&self, rule: domain::Rule, edited: Option<&domain::Rule>, acceptance: &Acceptance) -> Result {
+    /// Adds a rule, in place of `edited` if that is given. `question` is confirmed together with any other doubts.
+    async fn add(
+        &self,
+        rule: domain::Rule,
+        edited: Option<&domain::Rule>,
+        question: Option<String>,
+        acceptance: &Acceptance,
+    ) -> Result {
         let (rule, trial) = self.try_rule(rule, TRIAL_DAYS).await?;
 
         let remove = Vec::from_iter(edited.map(ToString::to_string));
-        let displaced = Rule::displaced(&self.rules, &rule).map(ToString::to_string);
-        let former: BTreeSet<_> = remove.iter().chain(&displaced).map(cell).collect();
+        let displaced = Rule::displaced(&self.rules, &rule).and_then(|displaced| displaced.to_domain().ok());
+        let mut replaced: Vec<domain::Rule> = edited.cloned().into_iter().chain(displaced).collect();
+        replaced.dedup();
+        let undo = self.undo_advice(&rule, &replaced);
+
+        let former: BTreeSet<_> = replaced.iter().map(cell).collect();
         let former = Vec::from_iter(former).join("` and `");
         let former = if former.is_empty() { former } else { format!(" in place of `{former}`") };
 
         let add = vec![Rule::from(&rule)];
         let request = change(self.name.clone(), &RuleChange { add, remove, ..RuleChange::default() });
-        let rules = acceptance.ask_and_call(self.api, trial.doubts.clone(), "change the rules", request).await?;
+        let doubts = question.into_iter().chain(trial.doubts.iter().cloned()).collect();
+        let rules = acceptance.ask_and_call(self.api, doubts, "change the rules", request).await?;
 
         let scope = if rule.registry.is_none() { " It applies to all registries in the group." } else { "" };
-        let text = format!("{}\nThe rule was added{former}.{scope}\n{}", list(&rules, None), summary(&trial, &rule));
+        let text =
+            format!("{}\nThe rule was added{former}.{scope}\n{undo}{}", list(&rules, None), summary(&trial, &rule));
         Ok(CommandOutput::new(text, rules.into_json()))
+    }
+
+    /// The line that says how to get the `replaced` rules back instead of `added`. Empty if no rule is lost.
+    fn undo_advice(&self, added: &domain::Rule, replaced: &[domain::Rule]) -> String {
+        if replaced.iter().all(|rule| rule == added) {
+            return String::new();
+        }
+
+        // Creating a rule displaces the one with the same subject. Otherwise the added rule is deleted last, so that
+        // one of the two always applies.
+        let mut commands: Vec<_> = replaced.iter().map(|rule| self.create_command(rule)).collect();
+        if !replaced.iter().any(|rule| rule.has_subject_of(added)) {
+            commands.push(self.command("delete", added));
+        }
+        format!("To undo this, run: {}\n", commands.join(" && "))
+    }
+
+    /// The command that creates `rule` with its messages.
+    fn create_command(&self, rule: &domain::Rule) -> String {
+        // The text of a replacement already names the other image.
+        let instead = rule.instead.as_ref().filter(|_| rule.effect != domain::Effect::Replace);
+        let words = [
+            Some(self.command("create", rule)),
+            rule.reason.as_ref().map(|reason| format!("--reason {}", shell_word(reason))),
+            instead.map(|image| format!("--instead {}", shell_word(image))),
+        ];
+        words.into_iter().flatten().collect::<Vec<_>>().join(" ")
+    }
+
+    fn command(&self, verb: &str, rule: &domain::Rule) -> String {
+        let group = if self.is_default { String::new() } else { format!(" --group {}", shell_word(&self.name)) };
+        format!("roadstead rule {verb} {}{group}", shell_word(rule))
     }
 }
 
@@ -229,11 +276,12 @@ pub async fn run(api: &Api, command: Command) -> Result {
         }
         Command::Create { rule, fields: Fields { reason, instead, acceptance, scope } } => {
             let rule = domain::Rule { reason, instead: rule.instead.or(instead), ..rule };
-            Group::load(api, scope).await?.add(rule, None, &acceptance).await?
+            Group::load(api, scope).await?.add(rule, None, None, &acceptance).await?
         }
         Command::Update { rule, new, replace, fields: Fields { reason, instead, acceptance, scope } } => {
             let group = Group::load(api, scope).await?;
             let old = group.find(&rule).await?;
+            let question = number_question("changes", &rule, &old);
             let mut rule = new.clone().unwrap_or_else(|| old.clone());
             rule.instead = new.and_then(|new| new.instead).or(instead);
             rule.reason = reason;
@@ -249,18 +297,18 @@ pub async fn run(api: &Api, command: Command) -> Result {
                     .context("the rule does not recommend an image; specify the replacement with --instead")?;
                 rule.effect = domain::Effect::Replace;
             }
-            group.add(rule, Some(&old), &acceptance).await?
+            group.add(rule, Some(&old), question, &acceptance).await?
         }
         Command::Delete { rule, scope, acceptance } => {
-            let is_default_group = scope.group.is_none() && scope.registry.is_none();
             let group = Group::load(api, scope).await?;
             let found = group.find(&rule).await?;
-            let restore = create_command(&found, (!is_default_group).then_some(&group.name));
-            let removed = format!("Removed: {}\nTo restore it, run: {restore}\n", cell(&found));
+            let restore = group.create_command(&found);
+            let mut removed = format!("Removed: {}\nTo restore it, run: {restore}\n", cell(&found));
+            if group.rules.last().is_some_and(|last| last.to_domain().is_ok_and(|last| last != found)) {
+                removed.push_str("The rules after it have been renumbered; see `roadstead rule list`.\n");
+            }
 
-            // Numbers shift when rules change, so the user may have another rule in mind. Scripts are not asked.
-            let is_doubtful = rule.parse::<usize>().is_ok() && can_ask();
-            let question = Vec::from_iter(is_doubtful.then(|| format!("This deletes rule {rule}: `{found}`.")));
+            let question = Vec::from_iter(number_question("deletes", &rule, &found));
             let request = change(group.name, &RuleChange { remove: vec![found.to_string()], ..RuleChange::default() });
             let rules = acceptance.ask_and_call(api, question, "change the rules", request).await?;
             CommandOutput::new(removed, rules.into_json())
@@ -275,17 +323,11 @@ pub async fn run(api: &Api, command: Command) -> Result {
     })
 }
 
-/// The command that creates `rule` with its messages.
-fn create_command(rule: &domain::Rule, group: Option<&GroupName>) -> String {
-    // The text of a replacement already names the other image.
-    let instead = rule.instead.as_ref().filter(|_| rule.effect != domain::Effect::Replace);
-    let words = [
-        Some(format!("roadstead rule create {}", shell_word(rule))),
-        rule.reason.as_ref().map(|reason| format!("--reason {}", shell_word(reason))),
-        instead.map(|image| format!("--instead {}", shell_word(image))),
-        group.map(|group| format!("--group {}", shell_word(group))),
-    ];
-    words.into_iter().flatten().collect::<Vec<_>>().join(" ")
+/// Asks whether `found` is the intended rule, if `argument` selected it by its number. Numbers shift when a rule is
+/// deleted, so the user may have another rule in mind. Scripts are not asked.
+fn number_question(verb: &str, argument: &str, found: &domain::Rule) -> Option<String> {
+    let is_doubtful = argument.parse::<usize>().is_ok() && can_ask();
+    is_doubtful.then(|| format!("This {verb} rule {argument}: `{found}`."))
 }
 
 /// Shows which past pulls an additional filter of an upstream would have refused.

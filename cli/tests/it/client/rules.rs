@@ -355,3 +355,26 @@ async fn a_recall_resolves_tags_and_short_digests() {
     console.until(|| console.does(&["image", "who", IMAGE]).contains(short)).await;
     assert!(console.types(&["image", "recall", short, "--reason", "poisoned"]).err.contains(&newer));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_of_the_wrong_rule_can_be_undone_with_the_printed_command() {
+    let console = Console::new().await;
+    for rule in ["warn library/first", "warn library/second"] {
+        console.does(&["rule", "create", rule, "--reason", "old", "--yes"]);
+    }
+    assert!(console.does(&["rule", "delete", "1"]).contains("The rules after it have been renumbered"));
+    let before = console.json(&["rule", "list"]);
+
+    for new in ["deny library/second", "deny library/third"] {
+        let printed = console.does(&["rule", "update", "1", new, "--reason", "new", "--yes"]);
+        assert_ne!(console.json(&["rule", "list"]), before);
+
+        let undo = printed.lines().find_map(|line| line.strip_prefix("To undo this, run: ")).unwrap();
+        for command in undo.split(" && ") {
+            let [start, rule, options] = command.split('\'').collect::<Vec<_>>()[..] else { panic!("{command}") };
+            let words = start.split_whitespace().skip(1).chain([rule]).chain(options.split_whitespace());
+            console.does(&words.collect::<Vec<_>>());
+        }
+        assert_eq!(console.json(&["rule", "list"]), before, "{undo}");
+    }
+}
