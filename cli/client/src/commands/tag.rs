@@ -6,6 +6,7 @@ use roadstead_api::{
     Effect, Explanation, ExplanationQuery, Freshness, GroupName, Release, Rule, RuleChange, TagDigest, v1,
 };
 use roadstead_cli_common::api::{Api, Received};
+use roadstead_cli_common::exit::progress;
 use roadstead_cli_common::text_forms::aligned;
 use roadstead_proto::configuration::rule::{self as domain, RuleFields};
 use roadstead_proto::image::namespace::HUB;
@@ -13,7 +14,7 @@ use roadstead_proto::image_reference::with_reference;
 use roadstead_proto::text::{Note, shell_word, short_id};
 
 use super::rule;
-use crate::consent::Consent;
+use crate::consent::{Consent, can_ask};
 use crate::error::Result;
 use crate::find::{ImageNames, Named as _};
 use crate::output::{CommandOutput, cell, time};
@@ -23,12 +24,16 @@ pub enum Command {
     /// List the digests that a tag has pointed to, and show which one is served
     #[command(aliases = ["show", "view", "list"])]
     History(Image),
-    /// Roll a tag back to an earlier digest, in all of the group's registries
+    /// Roll a tag back to its previous digest, or pin it to the digest that you name
+    ///
+    /// Without a digest, this command rolls the tag back: clients get the image before the one that is served now. To
+    /// keep the current image instead, pass its digest from `roadstead tag history`. A pin applies to all of the
+    /// group's registries.
     Pin {
         #[command(flatten)]
         image: Image,
-        /// A digest from the tag history, or its first digits [default: the pinned digest, or the one before the digest
-        /// that is served]
+        /// A digest from the tag history, or its first digits [default: roll back to the previous digest; a tag that is
+        /// already pinned keeps its digest]
         digest: Option<String>,
         /// The reason, which is shown to clients and recorded in the audit log
         #[arg(long, value_name = "TEXT")]
@@ -36,6 +41,8 @@ pub enum Command {
         /// When the pin expires: a date such as 2027-01-15, or a time in UTC [default: never]
         #[arg(long, value_name = "DATE")]
         until: Option<String>,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Remove a tag's pin
     Unpin(Image),
@@ -92,6 +99,7 @@ pub async fn run(api: &Api, command: Command) -> Result {
     } else {
         let Some(change) = pin_change(&command, &explained)? else { return Ok(output(explained, "")) };
         digest = change.add.first().and_then(|rule| rule.digest.clone());
+        confirm_rollback(&command, &explained, digest.as_deref())?;
         api.call("change the rules", rule::change(group, &change)).await?;
     }
 
@@ -207,7 +215,7 @@ fn skipped_checks(explained: &Explanation, digest: &str) -> Option<String> {
 
 /// The pin that a subcommand adds, if any.
 fn pin_change(command: &Command, explained: &Explanation) -> Result<Option<RuleChange>> {
-    let Command::Pin { image, digest, reason, until } = command else { return Ok(None) };
+    let Command::Pin { image, digest, reason, until, .. } = command else { return Ok(None) };
     let (reason, until) = (reason.as_str(), until.as_deref().unwrap_or_default());
 
     let history = &explained.by_rules.history;
@@ -238,6 +246,32 @@ fn pin_change(command: &Command, explained: &Explanation) -> Result<Option<RuleC
     };
     let rule = domain::Rule::parse(domain::Effect::Pin, &fields).map_err(anyhow::Error::msg)?;
     Ok(Some(RuleChange { add: vec![Rule::from(&rule)], ..RuleChange::default() }))
+}
+
+/// Announces that `tag pin` without a digest is about to roll the tag back to `target`, because users may expect it to
+/// keep the current image. A person at a terminal has to confirm. Scripts are not asked.
+fn confirm_rollback(command: &Command, explained: &Explanation, target: Option<&str>) -> Result<()> {
+    let Command::Pin { image, digest: None, reason, until, consent } = command else { return Ok(()) };
+    let newest = explained.by_rules.history.first().map(|seen| seen.digest.as_str());
+    let (Some(current), Some(target)) = (explained.digest.as_deref().or(newest), target) else { return Ok(()) };
+    if explained.pin().is_some() {
+        return Ok(());
+    }
+
+    let current = cell(short_id(current));
+    let notice = format!(
+        "No digest was given, so this rolls {} back from {current} to {}. To pin the current image instead, run \
+         `roadstead tag pin {} {current} {}`.",
+        name(explained),
+        cell(short_id(target)),
+        shell_word(&image.image),
+        pin_options(image, reason.as_str(), until.as_deref().unwrap_or_default())
+    );
+    if can_ask() && !consent.yes {
+        return consent.ask([notice]);
+    }
+    progress(format_args!("{notice}"));
+    Ok(())
 }
 
 /// Explains why `tag pin` found no digest to roll back to. `served` is the served digest's position in the history.

@@ -378,3 +378,17 @@ async fn a_change_of_the_wrong_rule_can_be_undone_with_the_printed_command() {
         assert_eq!(console.json(&["rule", "list"]), before, "{undo}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pin_without_a_digest_announces_the_rollback() {
+    let (console, newer) = with_moved_tag().await;
+    let (current, previous) = (&newer[7..19], &console.world.image.digest()[7..19]);
+
+    let notice = console.types(&["tag", "pin", IMAGE, "--reason", "stable"]).err;
+    assert!(notice.contains(&format!("back from {current} to {previous}")), "{notice}");
+    assert_eq!(console.types(&["tag", "pin", IMAGE, "--reason", "stable"]).err, "", "the tag is already pinned");
+
+    let (_, command) = notice.split_once("`roadstead ").unwrap();
+    console.does(&command.trim_end().trim_end_matches("`.").split(' ').collect::<Vec<_>>());
+    assert_eq!(served(&console).await, newer);
+}
