@@ -69,6 +69,9 @@ pub enum Command {
         /// How long the token is valid, or `never` for no expiry [default: 90d]
         #[arg(long, visible_alias = "ttl", alias = "expires", value_name = "DURATION", value_parser = lifetime)]
         expires_in: Option<Lifetime>,
+        /// Write the secret to this file instead of showing it; a new file is readable only by you
+        #[arg(long, value_name = "FILE")]
+        out: Option<PathBuf>,
         #[command(flatten)]
         consent: Consent,
     },
@@ -147,7 +150,7 @@ pub async fn run(api: &Api, command: Command) -> Result {
              DURATION`. To change its name, role or group, create a new token and revoke the old one"
                 .to_owned()
         )),
-        Command::Create { name, group, role, check, expires_in, consent } => {
+        Command::Create { name, group, role, check, expires_in, out, consent } => {
             let is_default = ["default", "1"].contains(&&*group.to_string());
             consent.ask((role == Role::Admin && !is_default).then(|| admin_of_all(&group)))?;
 
@@ -162,10 +165,16 @@ pub async fn run(api: &Api, command: Command) -> Result {
                 never_expires: Some(matches!(expires_in, Some(Lifetime::Unlimited))),
             };
 
-            // The group names are fetched before the token is created. The server returns the token only once, so no
-            // request may fail between its creation and its output.
+            // The server returns the secret only once, so everything that can fail is done first.
+            let file = out.map(SecretFile::open).transpose().context("no token was created")?;
             let names = Names::of_groups(api).await?;
             let created = api.call("create the token", v1::CREATE_TOKEN.fields(&fields)).await?;
+
+            if let Some(path) = file.and_then(|file| file.save(&created.token)) {
+                let details = properties(&names.columns(&COLUMNS), &created.common);
+                let text = format!("{details}\nThe secret is in {path}.\n");
+                return Ok(CommandOutput::new(text, json!({"id": created.common.id, "file": path})));
+            }
 
             let usage = match &created.common.check {
                 Some(check) => format!(
@@ -208,11 +217,7 @@ async fn rotate(api: &Api, RotateFlags { token, overlap, expires_in, out }: Rota
     };
 
     // The server returns the secret only once, so everything that can fail is done first.
-    let open = |path: &Path| {
-        open_token_file(path)
-            .with_context(|| format!("cannot open {} for the new secret; the token is unchanged", path.display()))
-    };
-    let file = out.as_deref().map(open).transpose()?;
+    let file = out.map(SecretFile::open).transpose().context("the token is unchanged")?;
     let names = Names::of_groups(api).await?;
     let rotated = api.call("rotate the token", request).await?;
 
@@ -222,22 +227,38 @@ async fn rotate(api: &Api, RotateFlags { token, overlap, expires_in, out }: Rota
     };
     let summary = format!("Rotated token `{}`. {previous}\n", cell(&rotated.common.name));
 
-    if let Some(path) = out
-        && let Some(file) = file
-    {
-        match overwrite(file, &rotated.token) {
-            Ok(()) => {
-                let text = format!("{summary}The new secret is in {}.\n", path.display());
-                let json = json!({"id": rotated.common.id, "file": path.display().to_string()});
-                return Ok(CommandOutput::new(text, json));
-            }
-            Err(error) => progress(format_args!("cannot write {}: {error}; store the secret yourself", path.display())),
-        }
+    if let Some(path) = file.and_then(|file| file.save(&rotated.token)) {
+        let text = format!("{summary}The new secret is in {path}.\n");
+        return Ok(CommandOutput::new(text, json!({"id": rotated.common.id, "file": path})));
     }
 
     let text =
         format!("\n{summary}\nCopy the new secret now, because it is not shown again:\n\n{}\n", cell(&rotated.token));
     Ok(CommandOutput::new(properties(&names.columns(&COLUMNS), &rotated.common), rotated.into_json()).and(&text))
+}
+
+/// The file that `--out` names. Its content is unchanged until the secret is saved.
+struct SecretFile {
+    path: PathBuf,
+    file: File,
+}
+
+impl SecretFile {
+    fn open(path: PathBuf) -> Result<Self> {
+        let file =
+            open_token_file(&path).with_context(|| format!("cannot open {} for the new secret", path.display()))?;
+        Ok(Self { path, file })
+    }
+
+    /// Writes the secret, and returns the file's path. After a failure, the caller must show the secret instead.
+    fn save(self, secret: &str) -> Option<String> {
+        let path = self.path.display().to_string();
+        if let Err(error) = overwrite(self.file, secret) {
+            progress(format_args!("cannot write {path}: {error}; store the secret yourself"));
+            return None;
+        }
+        Some(path)
+    }
 }
 
 /// Opens the file to overwrite it in place, so that its owner does not change.

@@ -17,8 +17,6 @@ fn run_page(console: &Console, private_registry: &str) -> String {
     let commands =
         PAGE.lines().filter_map(|line| line.strip_prefix("$ ")).filter(|line| line.starts_with("roadstead "));
     let script = commands.collect::<Vec<_>>().join("\n").replace("https://registry.team-b.example", private_registry);
-    // `cargo test` needs no program beyond the base system.
-    let script = script.replace("jq -r .token", r#"sed -n 's/.*"token": *"\([^"]*\)".*/\1/p'"#);
     let roadstead = console.command(&[]);
     let mut shell = Command::new("/bin/sh");
     shell.args(["-ec", &script]).current_dir(console.world.path("")).env_clear();

@@ -1,4 +1,6 @@
-//! `roadstead token rotate`.
+//! `roadstead token create` and `rotate`.
+
+use std::os::unix::fs::PermissionsExt as _;
 
 use super::console::{Console, said};
 
@@ -60,4 +62,21 @@ async fn the_admin_token_has_no_overlap() {
     let console = Console::new().await;
     assert!(console.fails(64, &["token", "rotate", "admin", "--overlap", "1h"]).contains("no overlap"));
     assert!(console.fails(1, &["token", "rotate", "1"]).contains("roadstead token rotate admin"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_token_is_written_to_a_private_file() {
+    let console = Console::new().await;
+    let path = console.world.path("shop.token");
+    assert!(console.fails(1, &["token", "create", "shop", "--out", "absent/shop.token"]).contains("no token was"));
+
+    let printed = console.does(&["token", "create", "shop", "--out", "shop.token"]);
+
+    let secret = std::fs::read_to_string(&path).unwrap();
+    assert!(console.accepts(secret.trim()) && !printed.contains(secret.trim()), "{printed}");
+    assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+
+    // Repeating the command fails because the name is taken, and must not destroy the only copy of the secret.
+    console.fails(1, &["token", "create", "shop", "--out", "shop.token"]);
+    assert_eq!(std::fs::read_to_string(&path).unwrap(), secret);
 }

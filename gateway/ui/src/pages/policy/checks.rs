@@ -91,8 +91,7 @@ impl QueueRow {
     fn new(visit: &Visit, scope: &Scope, queue: CheckQueue) -> Self {
         let check = shell_word(&queue.check);
         let create_token = format!(
-            "roadstead token create {check}-worker --check {check} --group {} --output json \
-             | jq -r .token > worker.token",
+            "roadstead token create {check}-worker --check {check} --group {} --out worker.token",
             shell_word(&scope.group.path)
         );
 
