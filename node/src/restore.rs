@@ -176,8 +176,8 @@ fn restored_value(key: &[u8], value: Vec<u8>, now: Timestamp) -> io::Result<Opti
 }
 
 /// Advances the id counters past the ids that the old group may have assigned since the snapshot. Such ids are still in
-/// use outside the metadata: issued JWTs name tokens, claim rules and signing keys by id, image names contain the id of
-/// a registry, and settings contain those of groups and upstreams.
+/// use outside the metadata: issued JWTs name tokens, sign-in rules and signing keys by id, image names contain the id
+/// of a registry, and settings contain those of groups and upstreams.
 fn skip_ids(mut counters: Counters, now: Timestamp) -> Counters {
     // A backup of a cluster that was never configured keeps its counters at zero. The first gateway creates the initial
     // configuration only if `last_registry` is zero.

@@ -27,7 +27,7 @@ pub(crate) fn has_revoked_access(before: &Snapshot, after: &Snapshot, now: Times
     let token = before.tokens.all().any(|old| !has_expired(old, now) && after.tokens.of(old.id) != Some(old));
     let signing_key = before.signing.active().any(|old| after.signing.active().all(|new| new != old));
 
-    // Deleting an identity provider deletes its claim rules, and changing what it trusts changes their `admission`.
+    // Deleting an identity provider deletes its sign-in rules, and changing what it trusts changes their `admission`.
     let claim_rule = before.claim_rules.values().any(|old| {
         after.claim_rules.get(&old.id).is_none_or(|new| new.settings != old.settings || new.admission != old.admission)
     });

@@ -1,4 +1,4 @@
-//! Tokens, signing keys, identity providers and claim rules.
+//! Tokens, signing keys, identity providers and sign-in rules.
 
 use std::time::Duration;
 

@@ -146,7 +146,7 @@ impl Claims {
     }
 }
 
-/// The configurable settings of a claim rule.
+/// The configurable settings of a sign-in rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClaimRuleSettings {
     /// The provider whose tokens the rule applies to.
@@ -167,9 +167,9 @@ pub struct ClaimRule {
     /// The revision (raft log index) at which the rule's claims, or the provider's issuer, audience or keys, last
     /// changed. Sign-ins from before this revision are no longer accepted.
     pub admission: Revision,
-    /// When the claim rule was created.
+    /// When the sign-in rule was created.
     pub created_at: Timestamp,
-    /// When the claim rule's settings last changed.
+    /// When the sign-in rule's settings last changed.
     pub updated_at: Timestamp,
 }
 

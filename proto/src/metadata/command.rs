@@ -255,12 +255,12 @@ pub enum Command {
     },
     /// Removes an identity provider, and the rules that map its tokens to groups and roles.
     DeleteIdentityProvider(IdentityProviderId),
-    /// Creates or replaces a claim rule, which maps JWTs with certain claims to a group and a role.
+    /// Creates or replaces a sign-in rule, which maps JWTs with certain claims to a group and a role.
     PutClaimRule {
-        /// The claim rule to replace; `None` creates one.
+        /// The sign-in rule to replace; `None` creates one.
         id: Option<ClaimRuleId>,
         settings: ClaimRuleSettings,
-        /// The limit on the number of claim rules of one provider.
+        /// The limit on the number of sign-in rules of one provider.
         at_most: usize,
     },
     DeleteClaimRule(ClaimRuleId),

@@ -38,8 +38,8 @@ pub enum Refusal {
     /// The identity provider does not exist.
     #[error("identity provider {0} does not exist")]
     NoIdentityProvider(IdentityProviderId),
-    /// The claim rule does not exist.
-    #[error("claim rule {0} does not exist")]
+    /// The sign-in rule does not exist.
+    #[error("sign-in rule {0} does not exist")]
     NoClaimRule(ClaimRuleId),
     #[error("this worker has not claimed the check for this digest")]
     NoCheckRun,
@@ -88,7 +88,7 @@ pub enum Refusal {
     #[error("still has tokens; revoke them first")]
     HasTokens,
     /// A group cannot be deleted while CI jobs are assigned to it.
-    #[error("is still used by a claim rule or a GitLab project rule; delete those first")]
+    #[error("is still used by a sign-in rule for ID tokens or GitLab jobs; delete those rules first")]
     HasJobRules,
     /// A token with this hash exists.
     #[error("has already been taken")]
@@ -117,8 +117,8 @@ pub enum Refusal {
     /// The configured limit on identity providers is reached.
     #[error("the limit of {0} identity providers has been reached")]
     TooManyIdentityProviders(usize),
-    /// The provider has reached the configured limit on claim rules.
-    #[error("has reached the limit of {0} claim rules")]
+    /// The provider has reached the configured limit on sign-in rules.
+    #[error("has reached the limit of {0} sign-in rules")]
     TooManyClaimRules(usize),
     /// The group's configuration has reached its configured size limit, in bytes.
     #[error(

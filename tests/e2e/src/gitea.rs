@@ -86,7 +86,7 @@ fn only_members_of_a_team_get_its_role_by_single_sign_on() {
     assert!(admitted.contains("member@example.com (maintainer)"), "{admitted}");
 
     let refused = sign_in(&sandbox, "owner");
-    assert!(refused.contains("No claim rule gives you access") && refused.contains("finance:owners"), "{refused}");
+    assert!(refused.contains("No sign-in rule gives you access") && refused.contains("finance:owners"), "{refused}");
 }
 
 /// Starts Gitea with the private organizations `platform` and `finance`, which belong to the user `owner`. The user

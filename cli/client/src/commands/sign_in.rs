@@ -1,7 +1,7 @@
 //! `roadstead sign-in`: lists, adds and removes the rules that admit the tokens of CI systems and identity providers.
 //!
-//! The API keeps identity providers, their claim rules, and the project rules for GitLab's job tokens apart. This command
-//! shows them as one list, and creates a provider with its first rule.
+//! The API keeps identity providers, their sign-in rules, and the project rules for GitLab's job tokens apart. This
+//! command shows them as one list, and creates a provider with its first rule.
 
 use std::collections::BTreeMap;
 
@@ -147,7 +147,7 @@ async fn show(api: &Api, rule: &str) -> Result {
 
 async fn load(api: &Api) -> Result<Listing> {
     let providers = api.call("list the identity providers", v1::LIST_IDENTITY_PROVIDERS).await?;
-    let rules = api.call("list the claim rules", v1::LIST_CLAIM_RULES).await?;
+    let rules = api.call("list the sign-in rules", v1::LIST_CLAIM_RULES).await?;
     let gitlab = gitlab(api).await?;
     let names = Names::of_groups(api).await?;
 

@@ -15,7 +15,7 @@ pub(super) const RESOURCE: AdminCollection<ClaimRuleSpec, ClaimRule> = AdminColl
 };
 
 fn schema() -> Schema {
-    let mut attributes = Attribute::all_of(&spec::CLAIM_RULE, "The ID of the claim rule.");
+    let mut attributes = Attribute::all_of(&spec::CLAIM_RULE, "The ID of the sign-in rule.");
     for attribute in &mut attributes {
         // If the rule is pointed at another identity provider or group, Terraform replaces the rule instead of updating
         // it. The same apply may delete the old provider or group. Terraform would do that before an in-place update,

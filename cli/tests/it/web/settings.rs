@@ -78,7 +78,7 @@ async fn jobs_are_accepted_once_their_provider_or_instance_has_a_rule() {
 
     admin.send("/ui/registries/2/delete", &[("confirmed", "shop")]).await;
     let refused = admin.send("/ui/settings/groups/2/delete", &[("confirmed", "yes")]).await;
-    assert!(refused.html.contains("The group “shop” is still used by a claim rule"), "{}", refused.html);
+    assert!(refused.html.contains("The group “shop” is still used by a sign-in rule"), "{}", refused.html);
 }
 
 #[tokio::test(flavor = "multi_thread")]

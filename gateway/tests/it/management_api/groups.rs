@@ -49,7 +49,7 @@ async fn only_an_empty_group_is_deleted() {
         ("registries", v4(&format!("registries/{registry}"))),
         ("upstreams", v4(&format!("upstreams/{upstream}"))),
         ("tokens", format!("/api/v1/tokens/{token}")),
-        ("claim rule", format!("/api/v1/claim_rules/{rule}")),
+        ("sign-in rule", format!("/api/v1/claim_rules/{rule}")),
         ("GitLab", "/api/v1/gitlab".to_owned()),
     ] {
         let refusal = refusal("team").await;

@@ -1,4 +1,4 @@
-//! The endpoints for identity providers and claim rules. Signing in with their tokens is tested in `jobs`.
+//! The endpoints for identity providers and sign-in rules. Signing in with their tokens is tested in `jobs`.
 
 use serde_json::json;
 

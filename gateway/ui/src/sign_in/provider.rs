@@ -72,7 +72,7 @@ fn explain(failure: &Failure) -> (StatusCode, String, String) {
             "Single sign-on not configured",
             format!(
                 "Ask an admin to sign in with a token and add an identity provider in Settings. It needs the issuer \
-                 {issuer}, the audience {client_id} and a claim rule."
+                 {issuer}, the audience {client_id} and a sign-in rule."
             ),
         ),
         Failure::SignIn(SignInError::Unavailable(_)) => (
@@ -108,7 +108,7 @@ fn explain(failure: &Failure) -> (StatusCode, String, String) {
             StatusCode::FORBIDDEN,
             "Access denied",
             format!(
-                "No claim rule gives you access as {name}. Ask an admin to add one in Settings, and send them the \
+                "No sign-in rule gives you access as {name}. Ask an admin to add one in Settings, and send them the \
                  claims below."
             ),
         ),

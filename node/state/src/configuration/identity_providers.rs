@@ -1,4 +1,4 @@
-//! Identity providers, claim rules and the GitLab instance.
+//! Identity providers, sign-in rules and the GitLab instance.
 
 use roadstead_proto::configuration::gitlab_project_rules::ProjectRules;
 use roadstead_proto::configuration::identity_provider::{

@@ -241,19 +241,21 @@ pub const REPLACE_IDENTITY_PROVIDER: Endpoint<u64, IdentityProviderSpec, Identit
 pub const DELETE_IDENTITY_PROVIDER: Endpoint<u64, (), ()> = Endpoint::delete(
     "deleteIdentityProvider",
     "/api/v1/identity_providers/{id}",
-    "Delete an identity provider and its claim rules",
+    "Delete an identity provider and its sign-in rules",
 )
 .role(Role::Admin);
 pub const LIST_CLAIM_RULES: Endpoint<(), (), Vec<ClaimRule>> =
-    Endpoint::get("listClaimRules", "/api/v1/claim_rules", "List claim rules").role(Role::Admin);
+    Endpoint::get("listClaimRules", "/api/v1/claim_rules", "List sign-in rules").role(Role::Admin);
 pub const CREATE_CLAIM_RULE: Endpoint<(), ClaimRuleSpec, ClaimRule> =
-    Endpoint::post("createClaimRule", "/api/v1/claim_rules", "Create a claim rule").role(Role::Admin).may_be_missing();
+    Endpoint::post("createClaimRule", "/api/v1/claim_rules", "Create a sign-in rule")
+        .role(Role::Admin)
+        .may_be_missing();
 pub const SHOW_CLAIM_RULE: Endpoint<u64, (), ClaimRule> =
-    Endpoint::get("showClaimRule", "/api/v1/claim_rules/{id}", "Show a claim rule").role(Role::Admin);
+    Endpoint::get("showClaimRule", "/api/v1/claim_rules/{id}", "Show a sign-in rule").role(Role::Admin);
 pub const REPLACE_CLAIM_RULE: Endpoint<u64, ClaimRuleSpec, ClaimRule> =
-    Endpoint::put("replaceClaimRule", "/api/v1/claim_rules/{id}", "Replace a claim rule").role(Role::Admin);
+    Endpoint::put("replaceClaimRule", "/api/v1/claim_rules/{id}", "Replace a sign-in rule").role(Role::Admin);
 pub const DELETE_CLAIM_RULE: Endpoint<u64, (), ()> =
-    Endpoint::delete("deleteClaimRule", "/api/v1/claim_rules/{id}", "Delete a claim rule").role(Role::Admin);
+    Endpoint::delete("deleteClaimRule", "/api/v1/claim_rules/{id}", "Delete a sign-in rule").role(Role::Admin);
 pub const SHOW_GITLAB: Endpoint<(), (), GitLab> =
     Endpoint::get("showGitlab", "/api/v1/gitlab", "Show the GitLab instance whose job tokens are accepted")
         .role(Role::Admin)

@@ -39,17 +39,17 @@ pub fn check_owner<'a>(issuer: &str, claims: impl IntoIterator<Item = (&'a str, 
 /// A rule that gives a group and a role to OpenID Connect ID tokens that have certain claims.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClaimRule {
-    /// The ID of the claim rule.
+    /// The ID of the sign-in rule.
     pub id: u64,
     #[serde(flatten)]
     pub settings: ClaimRuleSpec,
-    /// When the claim rule was created.
+    /// When the sign-in rule was created.
     pub created_at: Time,
-    /// When the claim rule last changed.
+    /// When the sign-in rule last changed.
     pub updated_at: Time,
 }
 
-/// The settings of a claim rule.
+/// The settings of a sign-in rule.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClaimRuleSpec {
     /// The identity provider whose ID tokens the rule applies to.

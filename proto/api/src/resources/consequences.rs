@@ -23,7 +23,7 @@ pub fn deleted_rules(stored: &[Rule], new: &[Rule]) -> Vec<String> {
     deleted.map(|rule| format!("The rule `{rule}` is deleted.")).collect()
 }
 
-/// The sentence for a token or a claim rule that gives the role admin in `group`.
+/// The sentence for a token or a sign-in rule that gives the role admin in `group`.
 pub fn admin_of_all(group: &GroupName) -> String {
     format!(
         "The admin role gives full control of all groups, not only of `{group}`; a team needs at most the \
@@ -31,7 +31,7 @@ pub fn admin_of_all(group: &GroupName) -> String {
     )
 }
 
-/// What a claim rule allows that its author may not expect. `claims` has a pattern for each name.
+/// What a sign-in rule allows that its author may not expect. `claims` has a pattern for each name.
 pub fn unexpected_access(
     kind: IdentityProviderKind,
     claims: &BTreeMap<String, String>,

@@ -44,7 +44,7 @@ pub(super) struct SignIn {
 impl SignIn {
     async fn fetch(api: &Api) -> Result<Self> {
         let providers = api.call("list identity providers", v1::LIST_IDENTITY_PROVIDERS).await?.into_value();
-        let claim_rules = api.call("list claim rules", v1::LIST_CLAIM_RULES).await?.into_value();
+        let claim_rules = api.call("list sign-in rules", v1::LIST_CLAIM_RULES).await?.into_value();
         let gitlab = if_found(api.call("show the GitLab instance", v1::SHOW_GITLAB).await)?;
         Ok(Self { providers, claim_rules, gitlab: gitlab.map(|instance| instance.settings) })
     }

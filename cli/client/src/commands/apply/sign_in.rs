@@ -1,4 +1,4 @@
-//! Plans the steps that make the server's identity providers, claim rules and GitLab instance match the file.
+//! Plans the steps that make the server's identity providers, sign-in rules and GitLab instance match the file.
 
 use anyhow::{Result, bail};
 use roadstead_api::{ClaimRule, ClaimRuleSpec, GitLabSpec, GroupName, IdentityProviderSpec, ProjectRule, Role};

@@ -1,4 +1,4 @@
-//! Matches the claims of an OIDC ID token against the configured claim rules, which assign a group and a role.
+//! Matches the claims of an OIDC ID token against the configured sign-in rules, which assign a group and a role.
 //!
 //! A rule matches a token that has all claims of the rule. If several rules match, the most specific one decides: the
 //! one with the most claims, then the one with the narrower patterns, then the oldest.

@@ -3,7 +3,7 @@
 //! to a group and a role.
 //!
 //! ```text
-//!   browser ──► provider ──► code ──► token endpoint ──► ID token ──► claim rule ──► group, role
+//!   browser ──► provider ──► code ──► token endpoint ──► ID token ──► sign-in rule ──► group, role
 //! ```
 //!
 //! The browser keeps the [`SignInAttempt`], so any gateway can finish what another one began.
@@ -76,7 +76,7 @@ pub enum SignInError {
     IdToken(String),
     /// The ID token is valid, but no rule grants the person access. `claims` lists the token's claims, to help with
     /// writing such a rule.
-    #[error("no claim rule matches {name}")]
+    #[error("no sign-in rule matches {name}")]
     NoRule { name: String, claims: Vec<(String, String)> },
 }
 

@@ -5,7 +5,7 @@
 //! clock.
 //!
 //! A client cannot use an ID token of the web interface's provider as a password. A CI job can choose the audience of
-//! its ID token, so it could otherwise match the claim rules that are meant for people.
+//! its ID token, so it could otherwise match the sign-in rules that are meant for people.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The handlers for claim rules. Such a rule accepts a provider's ID tokens if they have certain claims, and assigns
+//! The handlers for sign-in rules. Such a rule accepts a provider's ID tokens if they have certain claims, and assigns
 //! them a group and a role.
 
 use roadstead_api::check_owner;
@@ -13,8 +13,8 @@ use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::Route;
 
-/// The maximum number of claim rules per identity provider. When a CI job signs in, each rule is matched against its ID
-/// token.
+/// The maximum number of sign-in rules per identity provider. When a CI job signs in, each rule is matched against its
+/// ID token.
 const CLAIM_RULES_PER_PROVIDER: usize = 200;
 
 pub(super) fn routes() -> Vec<Route> {

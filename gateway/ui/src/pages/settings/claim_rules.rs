@@ -1,5 +1,5 @@
-//! The forms that create, change and delete a claim rule. Such a rule maps the claims of an OIDC token to a group and a
-//! role.
+//! The forms that create, change and delete a sign-in rule. Such a rule maps the claims of an OIDC token to a group and
+//! a role.
 
 use std::collections::BTreeMap;
 
@@ -45,7 +45,7 @@ async fn render_form(visit: &Visit, provider_id: u64, id: Option<u64>, form: &Fo
         ),
         IdentityProviderKind::Generic => ("groups = platform", "See your provider’s documentation for its claims."),
     };
-    let headline = Headline::new(format!("Claim rule for “{}”", provider.name), advice);
+    let headline = Headline::new(format!("Sign-in rule for “{}”", provider.name), advice);
 
     let groups = Groups::read(visit).await?;
     let page = ClaimRulePage { headline, id, back: providers::address(provider_id), example, groups, form };
@@ -120,7 +120,7 @@ async fn ask_and_send(visit: &Visit, provider_id: u64, id: Option<u64>) -> Resul
         Some(id) => visit.api.call(v1::REPLACE_CLAIM_RULE.id(id).fields(&fields)).await?,
         None => visit.api.call(v1::CREATE_CLAIM_RULE.fields(&fields)).await?,
     };
-    visit.done(&back, "Saved the claim rule.")
+    visit.done(&back, "Saved the sign-in rule.")
 }
 
 /// Returns a confirmation page if the rule of the form admits more than its author may expect.
@@ -146,7 +146,7 @@ pub async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
 
     let claims = format::list(&write_claims(&rule.claims));
     let question = Question::new(
-        "Delete the claim rule?",
+        "Delete the sign-in rule?",
         format!("Tokens with {claims} will be refused, unless another rule accepts them."),
         &back,
     );

@@ -79,7 +79,7 @@ pub async fn create(visit: Visit) -> Result {
     match visit.api.call(v4::CREATE_REGISTRY.id(GroupName::Id(id)).fields(&fields)).await {
         Ok(registry) => visit.done(
             &format!("/ui/registries/{}", registry.id),
-            format!("Created group “{path}” with this registry. Add a token or a claim rule to give people access."),
+            format!("Created group “{path}” with this registry. Add a token or a sign-in rule to give people access."),
         ),
         Err(error) => {
             visit.done(GROUPS.path, format!("Created group “{path}”, but not its registry. {}", error.reason()))

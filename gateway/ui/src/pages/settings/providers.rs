@@ -110,7 +110,7 @@ async fn provider_page(visit: &Visit, provider: &IdentityProvider, form: &Form) 
     rules.retain(|rule| rule.settings.provider_id == *id);
 
     let detail = format!(
-        "Tokens must have the issuer {} and the audience {}, and match a claim rule.",
+        "Tokens must have the issuer {} and the audience {}, and match a sign-in rule.",
         settings.issuer, settings.audience
     );
     let headline = Headline::new(&settings.name, detail);
@@ -163,11 +163,11 @@ pub async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
     let rules = count_rules(&read_rules(&visit).await?, id);
 
     let question = if rules == 0 {
-        Question::new(format!("Delete “{name}”?"), "It has no claim rules, so no pulls are affected.", address(id))
+        Question::new(format!("Delete “{name}”?"), "It has no sign-in rules, so no pulls are affected.", address(id))
     } else {
         let consequence = format!(
             "This also deletes its {}. Pulls with tokens from this provider will fail.",
-            counted(rules, "claim rule")
+            counted(rules, "sign-in rule")
         );
         Question::new(format!("Delete “{name}”?"), consequence, address(id)).must_type(&name)
     };
