@@ -104,7 +104,10 @@ impl Health {
             Ok(Ok(())) => None,
             Ok(Err(error)) => {
                 warn!(error = &error as &dyn std::error::Error, "the object store is not usable");
-                Some("the object store is not usable (the log has the reason): new content is served, but not cached")
+                Some(
+                    "the object store is not usable (see the log for the cause): \
+                     new content is served, but not cached",
+                )
             }
             Err(_) => Some("the object store is not responding: new content is served, but not cached"),
         };

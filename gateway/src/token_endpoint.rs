@@ -159,7 +159,8 @@ impl TokenEndpoint {
                 "The client's password is not a valid token: it is unknown, revoked or expired.",
             ),
             (TokenRefusal::Credentials(AuthError::NoRule(job)), _) => {
-                Step::failure(Cause::SignIn, "The CI system confirms the job, but no rule allows it.").with_detail(job)
+                Step::failure(Cause::SignIn, "The CI job's token is valid, but matches no sign-in rule.")
+                    .with_detail(job)
             }
             _ => {
                 let (_, _, message) = describe(reason);

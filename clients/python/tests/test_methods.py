@@ -137,7 +137,8 @@ class Methods(unittest.TestCase):
 
     def test_long_work_returns_its_lines(self) -> None:
         line = {"image": "a", "digest": None, "bytes": 0, "stored_bytes": 0, "is_complete": False, "error": None}
-        results = [{**line, "is_complete": True}, {**line, "image": "b", "error": "no upstream of the registry has it"}]
+        failed = {**line, "image": "b", "error": "no upstream has the requested image or layer"}
+        results = [{**line, "is_complete": True}, failed]
         body = b"".join(json.dumps(one).encode() + b"\n" for one in [line, *results])
         with FakeServer(Reply(200, body)) as server:
             self.assertEqual(server.client().v1("registries", 7, "warm_up").run(images=["a", "b"]), [line, *results])

@@ -159,7 +159,7 @@ impl PullError {
             }
             Self::Denied { denial, .. } => return steps::denied(denial).with_upstream(denial.upstream_name()),
             Self::Fetch { error: FetchError::NotFound, hint: Some(hint), .. } => {
-                return Step::failure(Cause::NotFound, format!("No upstream of the registry has it; {hint}"));
+                return Step::failure(Cause::NotFound, format!("No upstream has the requested image or layer; {hint}"));
             }
             Self::Fetch { error, .. } | Self::UnprovenNotFound { error, .. } => return error.step(),
             Self::SignIn { reason, .. } => {
@@ -178,8 +178,8 @@ impl PullError {
             Self::Fetch { error, .. } | Self::UnprovenNotFound { error, .. } => Some(error.cause()),
             Self::Denied { denial, .. } => Some(denial.to_string()),
             Self::UnknownNamespace { namespace, has_path, .. } => {
-                let suffix = if *has_path { "" } else { ", and the path names no registry" };
-                Some(format!("no upstream of the registry stands for {namespace}{suffix}"))
+                let suffix = if *has_path { "" } else { ", and the request path has no registry prefix" };
+                Some(format!("the registry has no upstream for {namespace}{suffix}"))
             }
             _ => None,
         }
@@ -259,7 +259,7 @@ fn describe(error: &PullError) -> ErrorResponse {
         ),
         PullError::UnknownHost(host, registry) => name_unknown(&unknown_host(host, registry.0)),
         PullError::UnknownNamespace { namespace, .. } => name_unknown(&format!(
-            "no upstream of the registry stands for {namespace} (parameter ns): add an upstream with its address, \
+            "the registry has no upstream for {namespace} (parameter ns): add an upstream with its address, \
              or mark a mirror of it with `--stands-for {}`",
             shell_word(namespace)
         )),
@@ -267,8 +267,8 @@ fn describe(error: &PullError) -> ErrorResponse {
             StatusCode::RANGE_NOT_SATISFIABLE,
             OciCode::RangeInvalid,
             format!(
-                "the Range header is malformed, has more than {PARTS_MAX} or overlapping ranges, or lies outside the \
-                 content's {size} bytes"
+                "the Range header is malformed, has overlapping ranges or more than {PARTS_MAX} ranges, or lies \
+                 outside the content's {size} bytes"
             ),
         )
         .with_header(CONTENT_RANGE, format!("bytes */{size}")),
@@ -368,7 +368,7 @@ fn describe_not_found(content: RequestedContent, name: &str, hint: Option<&str>,
         ),
         _ => {
             let hint = hint.map(|hint| format!("; {hint}")).unwrap_or_default();
-            format!("no upstream of this registry has {label} {name}{hint}")
+            format!("no upstream in this registry has {label} {name}{hint}")
         }
     };
     ErrorResponse::plain(StatusCode::NOT_FOUND, content.not_found_code(), message)

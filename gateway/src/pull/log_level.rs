@@ -30,8 +30,8 @@ pub(super) fn failed(id: &HeaderValue, error: &PullError) {
         }
         PullError::UnknownNamespace { registry, namespace, .. } => warn!(
             request = ?id, %registry, %namespace,
-            "refused a mirror request, so the client bypasses the cache: no upstream of the registry stands for its \
-             `ns`"
+            "refused a mirror request, so the client bypasses the cache: the registry has no upstream for the \
+             requested host"
         ),
         _ => {}
     }

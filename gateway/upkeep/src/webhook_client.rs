@@ -158,7 +158,7 @@ impl WebhookClient {
             Err(ExchangeError::Forbidden(forbidden)) => forbidden.to_string(),
             Err(error) => {
                 warn!(webhook = webhook.name, host, %error, "a webhook cannot be reached");
-                format!("{host} did not respond; the gateway's log has the cause")
+                format!("{host} did not respond; see the gateway's log for the cause")
             }
         };
         Err(SendError::Failed(cause))

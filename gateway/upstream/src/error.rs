@@ -132,7 +132,7 @@ pub enum UpstreamFault {
 /// The result of work that an upstream can make fail.
 pub type Result<T, E = UpstreamFault> = std::result::Result<T, E>;
 
-const SEE_LOG: &str = "the gateway's log has the cause";
+const SEE_LOG: &str = "see the gateway's log for the cause";
 const FOREIGN_REALM: &str = "is on another domain or lacks HTTPS, so the credentials were not sent; to allow a host \
                              on another domain, set the upstream's `token_host` (--token-host)";
 

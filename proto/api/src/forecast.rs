@@ -168,7 +168,7 @@ fn without_copy(explained: &Explanation, time: &dyn Fn(&Time) -> String) -> (Str
     let pair = |answer: &str, detail: &str| (answer.to_owned(), detail.to_owned());
 
     if allowed().next().is_none() {
-        return pair("cannot be pulled.", "No upstream of this registry serves this name.");
+        return pair("cannot be pulled.", "No upstream in this registry serves this name.");
     }
 
     if allowed().all(|upstream| upstream.not_here) {

@@ -270,7 +270,7 @@ async fn all_commands_say_that_an_upstream_refuses_its_password() {
 #[tokio::test(flavor = "multi_thread")]
 async fn doctor_takes_no_command_from_the_name_of_an_upstream() {
     let console = Console::new().await;
-    let name = "no upstream of the registry stands for $(id)";
+    let name = "the registry has no upstream for $(id)";
     console.does(&["upstream", "add", name, "http://127.0.0.1:1", "--registry", "1"]);
     assert_eq!(console.world.status(&format!("{}-absent", console.manifest())).await, 502);
     assert_eq!(console.world.status(&format!("{}?ns=[::1]:1", console.manifest())).await, 404);

@@ -155,7 +155,7 @@ async fn the_host_of_another_registry_is_not_taken_for_that_of_the_server() {
         let name = format!("{host}/ci/library/nginx:1.27");
         console.fails(1, &["image", "delete", &name]);
         let told = console.types(&["image", "warm", &name, "--registry", "ci"]);
-        assert!(format!("{told:?}").contains(&format!("stands for {host}")), "{told:?}");
+        assert!(format!("{told:?}").contains(&format!("has no upstream for {host}")), "{told:?}");
     }
 }
 

@@ -245,7 +245,7 @@ impl fmt::Display for NumberedRule {
         let Self { number, rule, upstream } = self;
         match upstream {
             Some(name) => write!(f, "filter {number} of upstream `{name}` ({rule})"),
-            None => write!(f, "rule {number} of the group ({rule})"),
+            None => write!(f, "rule {number} ({rule})"),
         }
     }
 }
@@ -253,7 +253,7 @@ impl fmt::Display for NumberedRule {
 impl fmt::Display for Denial {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(image) = &self.replacement {
-            write!(f, "it is replaced by {image}, and ")?;
+            write!(f, "it is replaced by {image}, which cannot be served: ")?;
         }
 
         match &self.reason {
@@ -262,14 +262,14 @@ impl fmt::Display for Denial {
                     write!(f, "{rule} replaces it with an image that none of the registry's upstreams serves")
                 }
                 Effect::Pin => write!(f, "{rule} pins it to a digest that is neither cached nor available upstream"),
-                _ => write!(f, "{rule} forbids it{}", rule.advice()),
+                _ => write!(f, "the image is blocked by {rule}{}", rule.advice()),
             },
             Reason::NotAllowed { upstream } => write!(f, "no filter of upstream `{upstream}` allows it"),
             Reason::Held { rule, until } => {
                 write!(f, "it is new, and held until {} by {rule}{}{RELEASE_HINT}", time_text(*until), rule.advice())
             }
             Reason::Unconfirmed(rule) => {
-                write!(f, "{rule} held it, and its upstream has not confirmed that it still exists")
+                write!(f, "it was held by {rule}, and the upstream has not yet confirmed that it still exists")
             }
             Reason::Unchecked(rule, Unchecked { digest, check, progress }) => match progress {
                 CheckProgress::Failed(cause) => write!(
@@ -280,7 +280,8 @@ impl fmt::Display for Denial {
                 CheckProgress::InProgress => {
                     write!(
                         f,
-                        "the check `{check}` of {digest}, which {rule} requires, is in progress; retry in a minute"
+                        "{rule} requires the check `{check}` for {digest}, and that check is in progress; retry in a \
+                         minute"
                     )
                 }
                 CheckProgress::Queued | CheckProgress::Unattended => write!(

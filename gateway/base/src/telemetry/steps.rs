@@ -25,7 +25,7 @@ pub fn redirected(upstream: &str) -> Step {
 }
 
 pub fn replaced(requested: &str, replacement: &str, rule: usize) -> Step {
-    Step::new(StepKind::Routing, format!("Rule {rule} of the group replaces {requested} with {replacement}."))
+    Step::new(StepKind::Routing, format!("Rule {rule} replaces {requested} with {replacement}."))
 }
 
 /// The sentence for a rule that chooses which digest is served for a tag.

@@ -21,7 +21,7 @@ pub(crate) fn upstream_fault(view: &UpstreamView, fault: UpstreamFault) -> Fetch
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum FetchError {
     /// Every eligible upstream has answered that it does not have the content.
-    #[error("no upstream of the registry has it")]
+    #[error("no upstream has the requested image or layer")]
     NotFound,
     /// An upstream served this tag before and no longer has it. Upstreams later in the lookup order are not asked, so
     /// that they cannot take over the name.
@@ -34,8 +34,8 @@ pub enum FetchError {
     /// metadata store is unavailable. The next upstreams are not asked, because they could serve a different image
     /// under a name that clients already use.
     #[error(
-        "upstream `{upstream}` does not have it now, and later upstreams are not tried until the metadata is \
-             available to show whether this one served it before"
+        "upstream `{upstream}` does not have it; later upstreams are not tried, because the metadata is unavailable \
+         and the gateway cannot tell whether this upstream served it before"
     )]
     Unconfirmed {
         /// Display name of the upstream.
@@ -107,8 +107,8 @@ impl FetchError {
             Self::Spool(_) => {
                 Step::failure(Cause::Storage, format!("The download fails: {self}.")).with_detail(self.detail())
             }
-            Self::NotFound => Step::failure(Cause::NotFound, "No upstream of the registry has it."),
-            Self::Withdrawn { .. } => Step::failure(Cause::NotFound, format!("It is not found: {self}.")),
+            Self::NotFound => Step::failure(Cause::NotFound, "No upstream has the requested image or layer."),
+            Self::Withdrawn { .. } => Step::failure(Cause::NotFound, format!("The image was not found: {self}.")),
             Self::FactsUnavailable | Self::TooManyDigests(_) => {
                 Step::failure(Cause::Gateway, format!("The gateway cannot decide whether to serve it: {self}."))
             }

@@ -22,7 +22,7 @@ pub enum WarmUpError {
     OtherRegistry(RegistryId),
     #[error("{}", unknown_host(.0, .1.0))]
     NoUpstream(Namespace, RegistryId),
-    #[error("no upstream of the registry has it; for the official Docker Hub image, use {0}")]
+    #[error("no upstream has this image; for the official Docker Hub image, use {0}")]
     OneWord(RepositoryName),
     #[error("the registry does not exist, or you do not have access to it")]
     NoRegistry,

@@ -297,6 +297,6 @@ async fn a_failed_warm_up_tells_only_admins_about_the_network() {
     };
     let (closed, cause) = errors("closed", "http://127.0.0.1:1").await;
     assert_eq!(closed, errors("open", &open).await.0);
-    assert_eq!(closed, "upstream inner: did not respond; the gateway's log has the cause");
+    assert_eq!(closed, "upstream inner: did not respond; see the gateway's log for the cause");
     assert!(cause.contains("connection failed"), "{cause}");
 }

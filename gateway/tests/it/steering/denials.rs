@@ -23,7 +23,7 @@ async fn a_denial_does_not_hand_the_name_to_the_next_upstream() {
             "tags/list".to_owned(),
         ] {
             let refused = office.request_as(SHOP, &format!("all/team/app/{path}")).await;
-            assert!(refused.status == 403 && refused.message().contains("rule 1 of the group"), "{path}: {refused:?}");
+            assert!(refused.status == 403 && refused.message().contains("blocked by rule 1 ("), "{path}: {refused:?}");
         }
         assert_eq!(office.pull_as(SHOP, "all/dhi.io/team/app:1").await.digest(), image(4).digest());
         assert_eq!(office.pull_as(SHOP, "all/team/other:1").await.digest(), image(5).digest(), "Docker Hub lacks it");

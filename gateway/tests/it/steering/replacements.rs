@@ -89,7 +89,8 @@ async fn the_rules_of_the_replacement_hold_and_a_missing_one_is_not_made_up_for(
         ),
         (
             json!([rule(REPLACE), rule("deny dhi.io/python")]),
-            "it is replaced by dhi.io/python:3.13, and rule 2 of the group (deny dhi.io/python) forbids it",
+            "it is replaced by dhi.io/python:3.13, which cannot be served: the image is blocked by rule 2 (deny \
+             dhi.io/python)",
         ),
         (
             json!([rule(REPLACE), rule("cooldown dhi.io/python 1d strict")]),
@@ -105,11 +106,8 @@ async fn the_rules_of_the_replacement_hold_and_a_missing_one_is_not_made_up_for(
     }
     office.admin().patch(RULES, json!({ "rules": [rule(REPLACE)] })).await;
     office.admin().patch("/api/v1/upstreams/2", json!({ "filters": [rule("deny python")] })).await;
-    assert!(
-        refusal().await.contains("replaced by dhi.io/python:3.13, and filter 1 of upstream `second`"),
-        "{}",
-        refusal().await
-    );
+    let expected = "dhi.io/python:3.13, which cannot be served: the image is blocked by filter 1 of upstream `second`";
+    assert!(refusal().await.contains(expected), "{}", refusal().await);
 }
 
 #[tokio::test]
@@ -128,7 +126,7 @@ async fn explain_why_and_the_audit_log_show_both_names() {
 
     office.add_rule("replace docker.io/library/python:3.9 with dhi.io/python:4").await;
     assert_eq!(office.request_as(SHOP, "library/python/manifests/3.9").await.status, 404);
-    let step = "Rule 1 of the group replaces docker.io/library/python with dhi.io/python:4.";
+    let step = "Rule 1 replaces docker.io/library/python with dhi.io/python:4.";
     let why = async || office.admin().get("/api/v1/why?text=library/python:3.9").await.body;
     eventually("the story names both", async || why().await["stories"][0]["steps"][0]["text"] == step).await;
 }

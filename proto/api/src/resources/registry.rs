@@ -189,7 +189,7 @@ pub fn unknown_host(host: &Namespace, registry: u64) -> String {
     // An upstream that is not public joins the search for names without a host, unless it is `--host-only`.
     let option = if host.is_public() { "" } else { " --host-only true" };
     format!(
-        "no upstream of the registry stands for {host}: add it with `roadstead upstream create {word} --registry {registry}{option}`, or mark a \
-         mirror of it with `--stands-for {word}`"
+        "the registry has no upstream for {host}: add it with `roadstead upstream create {word} --registry \
+         {registry}{option}`, or mark a mirror of it with `--stands-for {word}`"
     )
 }

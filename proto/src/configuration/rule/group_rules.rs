@@ -51,7 +51,7 @@ pub struct Notice(Arc<str>);
 
 impl Notice {
     fn new(rule: &Rule, number: usize, what: &str) -> Self {
-        let mut text = format!("{what} by rule {number} of the group ({rule})");
+        let mut text = format!("{what} by rule {number} ({rule})");
         if let Some(reason) = &rule.reason {
             let _ = write!(text, ": {reason}");
         }
@@ -105,10 +105,10 @@ impl GroupRule {
     }
 }
 
-/// Formats as `rule 2 of the group (deny quay.io/**)`.
+/// Formats as `rule 2 (deny quay.io/**)`.
 impl fmt::Display for GroupRule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "rule {} of the group ({})", self.number, self.rule)
+        write!(f, "rule {} ({})", self.number, self.rule)
     }
 }
 

@@ -21,7 +21,7 @@ const TEXTS: [(&str, &str); 22] = [
         "(image ~/a/b:2026.12.3) 502 bad gateway",
     ),
     (
-        "Error response from daemon: manifest for 127.0.0.1:8080/~/library/a:x not found: manifest unknown: no upstream of \
+        "Error response from daemon: manifest for 127.0.0.1:8080/~/library/a:x not found: manifest unknown: no upstream in \
          this registry has manifest library/a:x (request 2e)",
         "(request 2e) (image ~/library/a:x) manifest unknown",
     ),

@@ -313,9 +313,12 @@ mod tests {
     #[test]
     fn a_refused_image_has_no_source() {
         let mut explained = explained();
-        explained["refused"] = "filter 1 of upstream `hub` (deny library/**) forbids it".into();
+        explained["refused"] = "the image is blocked by filter 1 of upstream `hub` (deny library/**)".into();
         let text = text(&explained);
-        contains(&text, &["may not be pulled.\nFilter 1 of upstream `hub` (deny library/**) forbids it.\n"]);
+        contains(
+            &text,
+            &["may not be pulled.\nThe image is blocked by filter 1 of upstream `hub` (deny library/**).\n"],
+        );
         for part in ["stored here", "token"] {
             assert!(!text.contains(part), "{part}\n{text}");
         }
