@@ -3,6 +3,7 @@
 //! A status changes with time, and one rule can change it for every tag, so it is not stored in the metadata. Each
 //! gateway computes the statuses of a group when they are requested, and caches the result.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
@@ -63,6 +64,8 @@ pub(crate) struct RepositoryStatus {
     pub(crate) state: TagState,
     /// The number of tags in that state.
     pub(crate) tags: u64,
+    /// Whether pulls of at least one of those tags fail.
+    pub(crate) refuses_pulls: bool,
 }
 
 /// How recent the statuses must be.
@@ -138,7 +141,7 @@ impl TagStatuses {
         let now = self.computed_at;
         let tags = tags_of(listed);
         let mut rows = BTreeMap::<(UpstreamId, &Tag), Vec<TagRow>>::new();
-        let mut default_states = BTreeMap::<(UpstreamId, &Tag), (&RepositoryName, TagState)>::new();
+        let mut default_states = BTreeMap::<(UpstreamId, &Tag), (&RepositoryName, RepositoryStatus)>::new();
 
         for registry in registries {
             let rules = registry.rules_for(String::new, now).of_image(&listed.name);
@@ -159,8 +162,10 @@ impl TagStatuses {
                     Some(TagStatus::filtered(entry.digest))
                 };
                 if let Some(status) = &default {
-                    let (_, worst) = default_states.entry(key).or_insert((&image.repository, status.state));
-                    *worst = status.state.min(*worst);
+                    let own = RepositoryStatus { state: status.state, tags: 1, refuses_pulls: status.served.is_none() };
+                    let (_, worst) = default_states.entry(key).or_insert((&image.repository, own));
+                    // A tag counts once, however many registries serve it.
+                    *worst = RepositoryStatus { tags: 1, ..worst.merged(own) };
                 }
 
                 let status = match default {
@@ -185,13 +190,22 @@ impl TagStatuses {
         }
 
         self.tags.extend(rows.into_values().flatten());
-        for ((upstream, _), (path, state)) in default_states {
-            let first = RepositoryStatus { state, tags: 0 };
-            let worst = self.repositories.entry((path.clone(), upstream)).or_insert(first);
-            if state < worst.state {
-                *worst = first;
+        for ((upstream, _), (path, status)) in default_states {
+            let entry = self.repositories.entry((path.clone(), upstream));
+            entry.and_modify(|worst| *worst = worst.merged(status)).or_insert(status);
+        }
+    }
+}
+
+impl RepositoryStatus {
+    /// Keeps the more serious of two statuses, or adds them up if they have the same state.
+    fn merged(self, other: Self) -> Self {
+        match self.state.cmp(&other.state) {
+            Ordering::Less => self,
+            Ordering::Greater => other,
+            Ordering::Equal => {
+                Self { tags: self.tags + other.tags, refuses_pulls: self.refuses_pulls || other.refuses_pulls, ..self }
             }
-            worst.tags += u64::from(state == worst.state);
         }
     }
 }

@@ -156,6 +156,8 @@ async fn the_page_and_the_list_show_a_recall_and_the_digest_that_is_served_inste
 
     let is_listed = async || alice.open("/ui/images?status=recalled").await.html.contains("1 tag recalled");
     eventually("the list shows the recall", is_listed).await;
+    let list = alice.open("/ui/images?status=recalled").await.html;
+    assert!(list.contains("badge warn") && !list.contains("badge bad"), "the older digest is still served: {list}");
     assert!(alice.open("/ui/images?status=held").await.html.contains("No images match this filter"));
 }
 

@@ -107,6 +107,9 @@ pub struct Image {
     /// The number of tags in that state; 0 if all tags are serving.
     #[serde(default)]
     pub tags_in_state: u64,
+    /// Whether pulls of at least one of those tags fail. If false, each of them still serves a digest.
+    #[serde(default)]
+    pub refuses_pulls: bool,
     /// When the image was last pulled. If no pull is recorded, when it was downloaded.
     pub last_used_at: Time,
     /// When the last pull of the image failed, if that was in the past 24 hours. Null if the image was used since, or

@@ -33,7 +33,7 @@ use crate::image_listing::{ImageKey, ImageListing, ListedImage};
 use crate::reply::Reply;
 use crate::report_cache::{ComputedReport, CountSource};
 use crate::router::Route;
-use crate::tag_statuses::{Recency, TagStatuses};
+use crate::tag_statuses::{Recency, RepositoryStatus, TagStatuses};
 use crate::v1::settings::upstreams::used_by;
 
 /// Time limit of the search for failed pulls. Without a raft quorum the search takes longer, and the images are then
@@ -101,7 +101,8 @@ async fn list(call: ReportCall, query: ImageQuery) -> Result<Reply, ApiError> {
     let (images, extent) = call.page.cut(images, |(key, image)| Image {
         digest: digests.as_ref().and_then(|digests| digests.get(key)).map(ToString::to_string),
         state: states.of(key),
-        tags_in_state: states.tags_of(key),
+        tags_in_state: states.status_of(key).map_or(0, |status| status.tags),
+        refuses_pulls: states.status_of(key).is_some_and(|status| status.refuses_pulls),
         ..shown(&call, &configuration, &listing, key, image)
     });
 
@@ -152,8 +153,8 @@ impl ImageStates {
         }
     }
 
-    fn tags_of(&self, key: &ImageKey) -> u64 {
-        self.0.get(&key.1).and_then(|statuses| statuses.repositories.get(key)).map_or(0, |status| status.tags)
+    fn status_of(&self, key: &ImageKey) -> Option<RepositoryStatus> {
+        self.0.get(&key.1)?.repositories.get(key).copied()
     }
 
     fn counts<'a>(&self, keys: impl Iterator<Item = &'a ImageKey>) -> Vec<ImageStateCount> {
@@ -237,6 +238,7 @@ pub(super) fn shown(
         pulled_tags: pulled_tags.filter(|tag| tag.subject().is_none()).count() as u64,
         state: None,
         tags_in_state: 0,
+        refuses_pulls: false,
         last_used_at: image.last_used().into(),
         failed_at: failed_at(call, image).map(Into::into),
         denied: is_denied_by_registries

@@ -10,7 +10,7 @@ use roadstead_api::{
     VerdictKind, v1,
 };
 
-use super::status::{served, state_badge};
+use super::status::{check_sign, served, state_badge};
 use crate::components::{Badge, ImageName, Pager, Sign, State};
 use crate::fields::Fields;
 use crate::format::{counted, short_id};
@@ -174,15 +174,18 @@ async fn read_pullers(visit: &Visit, group: u64, name: &str) -> Option<Pullers> 
 /// The cell for one check of one digest. The API has a `result` only for the newest digests and the served one.
 fn check_cell(result: Option<&CheckResult>, has_passed: bool) -> State {
     let Some(result) = result else { return State::new(Sign::Dot, if has_passed { "Passed" } else { "No pass" }) };
-    match result.state {
-        CheckState::Passed => State::new(Sign::Dot, "Passed"),
-        CheckState::Accepted if has_passed => State::new(Sign::Warn, "No regression"),
-        CheckState::Failed if has_passed => State::new(Sign::Warn, "Recheck failed"),
+    // Accepted findings only count for a digest that has a pass.
+    let state = if result.state == CheckState::Accepted && !has_passed { CheckState::Failed } else { result.state };
+    let sign = check_sign(state, has_passed);
+    match state {
+        CheckState::Passed => State::new(sign, "Passed"),
+        CheckState::Accepted => State::new(sign, "No regression"),
+        CheckState::Failed if has_passed => State::new(sign, "Recheck failed"),
         CheckState::Failed if result.blocking_count > 0 => {
-            State::new(Sign::Bad, counted(u64::from(result.blocking_count), "finding"))
+            State::new(sign, counted(u64::from(result.blocking_count), "finding"))
         }
-        CheckState::Failed | CheckState::Accepted => State::new(Sign::Bad, "Failed"),
-        CheckState::Waiting => State::new(Sign::Waiting, "Waiting"),
-        CheckState::Running => State::new(Sign::Waiting, "Running"),
+        CheckState::Failed => State::new(sign, "Failed"),
+        CheckState::Waiting => State::new(sign, "Waiting"),
+        CheckState::Running => State::new(sign, "Running"),
     }
 }

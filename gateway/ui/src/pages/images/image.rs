@@ -191,13 +191,7 @@ async fn choose_registry<'a>(
 }
 
 fn sign_of(result: &CheckResult) -> Sign {
-    match result.state {
-        CheckState::Passed => Sign::Dot,
-        CheckState::Accepted => Sign::Warn,
-        CheckState::Failed if result.has_passed => Sign::Warn,
-        CheckState::Failed => Sign::Bad,
-        CheckState::Waiting | CheckState::Running => Sign::Waiting,
-    }
+    status::check_sign(result.state, result.has_passed)
 }
 
 impl ImagePage<'_> {

@@ -7,7 +7,7 @@ use axum::response::{IntoResponse as _, Redirect};
 use roadstead_api::{Image, ImageCounts, ImageKind, ImageOrder, ImageQuery, Images, TagState, v1};
 
 use super::SharedImages;
-use super::status::{in_state, sign_of, state_badge};
+use super::status::{in_state, state_badge, withheld_sign};
 use crate::components::{Badge, Bar, ImageName, Pager, Sign, State};
 use crate::error::Result;
 use crate::fields::Fields;
@@ -182,7 +182,10 @@ fn badge(image: &Image) -> Badge {
         // The status covers only tags in use. If nobody has pulled the image, a rule may still refuse its first pull.
         Some(TagState::Serving) if image.pulls == 0 => Badge::new(Sign::Dot, "Cached"),
         Some(TagState::Serving) => state_badge(TagState::Serving),
-        Some(state) => Badge::new(sign_of(state), in_state(&counted(image.tags_in_state, "tag"), state)),
+        Some(state) => {
+            let tags = counted(image.tags_in_state, "tag");
+            Badge::new(withheld_sign(state, !image.refuses_pulls), in_state(&tags, state))
+        }
     }
 }
 
@@ -220,6 +223,14 @@ impl ListPage<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_recalled_tag_is_red_only_if_its_pulls_fail() {
+        for (refuses_pulls, expected) in [(false, Sign::Warn), (true, Sign::Bad)] {
+            let image = Image { state: Some(TagState::Recalled), tags_in_state: 1, refuses_pulls, ..Image::default() };
+            assert_eq!(badge(&image).sign, expected);
+        }
+    }
 
     #[test]
     fn the_summary_counts_all_images_or_those_that_match() {

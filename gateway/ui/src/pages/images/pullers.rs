@@ -8,12 +8,12 @@ use axum::response::{IntoResponse as _, Redirect};
 use http::StatusCode;
 use roadstead_api::forecast::recall_sentence;
 use roadstead_api::{
-    DigestVerdict, GroupName, Puller, Pullers, PullersQuery, PullersSubject, TagState, UsageFormat, VerdictEffects,
-    VerdictKind, v1,
+    DigestVerdict, GroupName, Puller, Pullers, PullersQuery, PullersSubject, UsageFormat, VerdictEffects, VerdictKind,
+    v1,
 };
 
 use super::forecast::past_time;
-use super::status::state_badge;
+use super::status::verdict_badge;
 use crate::components::{Badge, Form, ImageName, Pager, Sign, State};
 use crate::error::Result;
 use crate::fields::Fields;
@@ -161,12 +161,7 @@ impl WhoPage<'_> {
     }
 
     fn badges(&self) -> Vec<Badge> {
-        let mut badges = Vec::new();
-        match self.verdict().map(|verdict| verdict.kind) {
-            Some(VerdictKind::Recalled) => badges.push(state_badge(TagState::Recalled)),
-            Some(VerdictKind::Released) => badges.push(Badge::new(Sign::Dot, "Released")),
-            None => {}
-        }
+        let mut badges = Vec::from_iter(self.verdict().map(|verdict| verdict_badge(verdict.kind)));
         if !self.answer.missing.is_empty() {
             badges.push(Badge::new(Sign::Warn, "Incomplete results"));
         }

@@ -1,15 +1,17 @@
 //! The badge and the sentence at the top of an image's page. Both come from one explanation, so they cannot disagree
 //! with each other or with the table of digests.
+//!
+//! This module also decides the colour of tags, digests and check results for all pages. Red means that pulls fail.
 
 use roadstead_api::forecast::{availability, complete_images, delay_sentence, is_denied, obstacle, recall_sentence};
-use roadstead_api::{Explanation, Freshness, TagState, Time, Verdict};
+use roadstead_api::{CheckState, Explanation, Freshness, TagState, Time, Verdict, VerdictKind};
 
 use super::forecast::{near_time, past_time};
 use crate::components::{Badge, Sign};
 use crate::format::{LocalClock, sentence, short_id};
 
-/// The sign for a state. Cooldowns and pins are normal operation, so they are not warnings.
-pub fn sign_of(state: TagState) -> Sign {
+/// The sign for a digest in this state. Cooldowns and pins are normal operation, so they are not warnings.
+fn sign_of(state: TagState) -> Sign {
     match state {
         TagState::Denied | TagState::Recalled | TagState::FailedCheck => Sign::Bad,
         TagState::WaitingForCheck => Sign::Warn,
@@ -25,6 +27,23 @@ pub fn withheld_sign(state: TagState, is_served: bool) -> Sign {
 
 pub fn state_badge(state: TagState) -> Badge {
     Badge::new(sign_of(state), state.label())
+}
+
+pub fn verdict_badge(kind: VerdictKind) -> Badge {
+    match kind {
+        VerdictKind::Recalled => state_badge(TagState::Recalled),
+        VerdictKind::Released => Badge::new(Sign::Dot, "Released"),
+    }
+}
+
+/// The sign for the result of a check. A digest that `has_passed` the check before is still served after a failure.
+pub fn check_sign(state: CheckState, has_passed: bool) -> Sign {
+    match state {
+        CheckState::Passed => Sign::Dot,
+        CheckState::Failed if !has_passed => Sign::Bad,
+        CheckState::Failed | CheckState::Accepted => Sign::Warn,
+        CheckState::Waiting | CheckState::Running => Sign::Waiting,
+    }
 }
 
 /// Says that something is in a state, as in "2 tags in cooldown".

@@ -9,6 +9,7 @@ use crate::components::{Badge, Command, Form, ImageName, Pager, Question, Sign};
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
 use crate::format::{self, counted};
+use crate::pages::images::check_sign;
 use crate::visit::Visit;
 
 pub const VOID: &str = "/ui/policy/checks/void";
@@ -107,14 +108,15 @@ impl QueueRow {
 
 impl ResultRow {
     fn new(result: CheckResult) -> Self {
-        let badge = match result.state {
-            CheckState::Waiting => Badge::new(Sign::Waiting, "Queued"),
-            CheckState::Running => Badge::new(Sign::Waiting, "Running"),
-            CheckState::Failed if result.has_passed => Badge::new(Sign::Warn, "Failed, still served"),
-            CheckState::Failed => Badge::new(Sign::Bad, "Failed"),
-            CheckState::Accepted => Badge::new(Sign::Well, "No new findings"),
-            CheckState::Passed => Badge::new(Sign::Well, "Passed"),
+        let label = match result.state {
+            CheckState::Waiting => "Queued",
+            CheckState::Running => "Running",
+            CheckState::Failed if result.has_passed => "Failed, still served",
+            CheckState::Failed => "Failed",
+            CheckState::Accepted => "No new findings",
+            CheckState::Passed => "Passed",
         };
+        let badge = Badge::new(check_sign(result.state, result.has_passed), label);
 
         let mut details = Vec::new();
         if let Some(findings) = result.blocked_by() {

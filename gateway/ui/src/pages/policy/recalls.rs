@@ -9,6 +9,7 @@ use crate::components::{Badge, Pager, Question, Sign, State};
 use crate::error::Result;
 use crate::fields::Fields;
 use crate::format::{self, short_id};
+use crate::pages::images::verdict_badge;
 use crate::visit::Visit;
 
 pub const UNDO: &str = "/ui/policy/recalls/undo";
@@ -50,10 +51,7 @@ pub async fn show(visit: Visit) -> Result {
 
 impl<'a> VerdictRow<'a> {
     fn new(visit: &Visit, scope: &Scope, verdict: &'a DigestVerdict) -> Self {
-        let badge = match verdict.kind {
-            VerdictKind::Recalled => Badge::new(Sign::Bad, "Recalled"),
-            VerdictKind::Released => Badge::new(Sign::Well, "Released"),
-        };
+        let badge = verdict_badge(verdict.kind);
         let reach = match (&verdict.name, verdict.group_id) {
             (Some(name), _) => name.clone(),
             (None, Some(_)) => "Under any name".to_owned(),
