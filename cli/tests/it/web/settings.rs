@@ -42,6 +42,25 @@ async fn a_token_is_shown_once_and_its_revocation_ends_its_session() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn tokens_are_found_by_name_and_role() {
+    let world = ServerFixture::new().await;
+    let roadstead = world.start();
+    let admin = Visitor::admin(&world, &roadstead).await;
+    let tokens = [("shop-ci", "reader"), ("shop-deploy", "maintainer"), ("data-ci", "reader")];
+    for (name, role) in tokens {
+        admin.send(TOKENS, &[("name", name), ("role", role), ("group_id", "1")]).await;
+    }
+
+    for (search, expected) in [("SHOP", "shop-ci shop-deploy"), ("shop+reader", "shop-ci"), ("payments", "")] {
+        let html = admin.open(&format!("{TOKENS}?q={search}")).await.html;
+        let names = tokens.iter().map(|(name, _)| *name);
+        let listed: Vec<_> = names.filter(|name| html.contains(&format!("Revoke {name}"))).collect();
+        assert_eq!(listed.join(" "), expected, "{search}");
+        assert_eq!(html.contains("No tokens match"), expected.is_empty(), "{search}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_visitor_who_replaces_the_admin_token_stays_signed_in() {
     let world = ServerFixture::new().await;
     let roadstead = world.start();

@@ -43,7 +43,7 @@ struct TokensPage<'a> {
     visit: &'a Visit,
     headline: Headline,
     tokens: Vec<Token>,
-    /// Whether the list was short enough to be sorted as a whole.
+    /// Whether the list was short enough to be sorted and searched as a whole.
     is_sorted: bool,
     rows: Pager,
     groups: Groups,
@@ -72,8 +72,7 @@ impl TokensPage<'_> {
     }
 
     fn access(&self, token: &Token) -> String {
-        let role = token.check.as_ref().map_or_else(|| token.role.to_string(), |check| format!("worker for “{check}”"));
-        if self.groups.are_several() { format!("{role} in {}", self.groups.path(&token.group_id)) } else { role }
+        access(token, &self.groups)
     }
 
     fn is_own(&self, token: &Token) -> bool {
@@ -153,11 +152,28 @@ async fn list(visit: &Visit, form: &Form) -> Result {
     let (headline, is_sorted) = (headline(&all.entries, now), all.is_complete());
 
     let groups = Groups::read(visit).await?;
+    if let Some(text) = visit.query.optional("q") {
+        all.entries.retain(|token| is_match(token, &access(token, &groups), &text));
+        all.total = all.entries.len();
+    }
+
     let rows = Pager::page(TOKENS.path, &visit.query, "tokens", all.total);
     let tokens = all.rows(&visit.api, rows.range()).await?;
     let has_open_registry = visit.registries().await?.iter().any(|registry| !registry.needs_token);
     let page = TokensPage { visit, headline, tokens, is_sorted, rows, groups, has_open_registry, form };
     TOKENS.frame(visit).await.form_page(form, &page)
+}
+
+/// What a token may do, such as "reader in shop".
+fn access(token: &Token, groups: &Groups) -> String {
+    let role = token.check.as_ref().map_or_else(|| token.role.to_string(), |check| format!("worker for “{check}”"));
+    if groups.are_several() { format!("{role} in {}", groups.path(&token.group_id)) } else { role }
+}
+
+/// Whether each word of `search` occurs in the token's name or in the description of its access, ignoring case.
+fn is_match(token: &Token, access: &str, search: &str) -> bool {
+    let row = format!("{} {access}", token.name).to_lowercase();
+    search.to_lowercase().split_whitespace().all(|word| row.contains(word))
 }
 
 fn expires_soon(token: &Token, now: Timestamp) -> bool {
