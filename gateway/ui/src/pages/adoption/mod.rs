@@ -14,7 +14,7 @@ use roadstead_api::{
 };
 
 use super::rule_form;
-use crate::components::{Badge, Bar, Chart, ImageName, Pager, Sign, State, Unavailable};
+use crate::components::{Badge, Bar, Chart, ImageName, Pager, Sign, State};
 use crate::error::Result;
 use crate::fields::Fields;
 use crate::format::{self, counted, percent};
@@ -25,7 +25,6 @@ const TEAM_PATH: &str = "/ui/adoption/team";
 /// The periods that the visitor can choose, in weeks.
 const PERIODS: [u64; 4] = [1, 4, 13, 26];
 const WEEKS_DEFAULT: u64 = 4;
-const TREND_WEEKS: u64 = 26;
 
 pub fn routes() -> Router {
     Router::new().route(PATH, get(show)).route(TEAM_PATH, get(team::show)).route("/ui/adoption/csv", get(download))
@@ -40,7 +39,7 @@ struct AdoptionPage<'a> {
     detail: String,
     gaps: Vec<State>,
     adoption: &'a Adoption,
-    trend: Result<Option<Chart>>,
+    trend: Option<Chart>,
     teams: Pager,
     images: Pager,
     /// The groups, for showing their names. Empty unless the report covers several groups.
@@ -79,11 +78,6 @@ async fn show(visit: Visit) -> Result {
     let adoption = visit.api.call(report(weeks, UsageFormat::Json)).await?;
     let mut upstreams = visit.upstreams().await?;
     upstreams.retain(|upstream| visit.is_admin() || upstream.common.group_id == visit.caller.group_id);
-    let trend = if has_shares(&adoption) {
-        visit.api.call(report(TREND_WEEKS, UsageFormat::Json)).await.map(|long| trend::chart(&long))
-    } else {
-        Ok(None)
-    };
 
     let has_groups = adoption.teams.windows(2).any(|pair| pair[0].group_id != pair[1].group_id);
     let groups = if has_groups { visit.groups().await? } else { Vec::new() };
@@ -98,7 +92,7 @@ async fn show(visit: Visit) -> Result {
         detail,
         gaps: gaps(&adoption),
         adoption: &adoption,
-        trend,
+        trend: trend::chart(&adoption),
         teams: Pager::first(8, PATH, &visit.query, "teams", adoption.teams.len()),
         images: Pager::first(5, PATH, &visit.query, "images", adoption.images.len()),
         groups,
