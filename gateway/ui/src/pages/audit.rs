@@ -11,7 +11,7 @@ use roadstead_api::{AuditRow, Record, RecordBody, Request, Time, TrafficFilter, 
 use roadstead_proto::time::DAY;
 use serde_json::json;
 
-use super::rule_form;
+use super::{audit_fields, rule_form};
 use crate::api::LIST_MAX;
 use crate::components::{Form, ImageName, Sign, State, Unavailable};
 use crate::error::{PageError, Result};
@@ -222,8 +222,8 @@ fn object_page(row: &AuditRow) -> Option<String> {
     }
 }
 
-fn details(row: &AuditRow) -> String {
-    let text = row.details().join("; ");
+fn details(visit: &Visit, row: &AuditRow) -> String {
+    let text = row.details_with(|change| audit_fields::reworded(change, &visit.clock)).join("; ");
     if row.pulls().next().is_some() { rule_form::short(&text) } else { text }
 }
 

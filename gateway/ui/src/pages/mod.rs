@@ -4,6 +4,7 @@
 mod adoption;
 mod attention;
 mod audit;
+mod audit_fields;
 mod cluster;
 mod help;
 mod images;

@@ -152,6 +152,11 @@ impl AuditRow {
     /// Details for display. For a configuration change, these are the values and rules that it set. For a pull, they
     /// name the image that a rule replaced, or the warning that the client got.
     pub fn details(&self) -> Vec<String> {
+        self.details_with(FieldChange::clone)
+    }
+
+    /// Like [`Self::details`], but `reword` replaces the API's name and values of each changed field.
+    pub fn details_with(&self, reword: impl Fn(&FieldChange) -> FieldChange) -> Vec<String> {
         match &self.first().body {
             RecordBody::Pull(pull) => match (&pull.requested, &pull.warning) {
                 (Some(name), _) => vec![format!("in place of {name}")],
@@ -159,7 +164,8 @@ impl AuditRow {
                 (None, None) => Vec::new(),
             },
             RecordBody::Change(change) => {
-                change.changes.iter().map(field_text).chain(change.rules.as_ref().map(rules_text)).collect()
+                let fields = change.changes.iter().map(|field| field_text(&reword(field)));
+                fields.chain(change.rules.as_ref().map(rules_text)).collect()
             }
         }
     }
