@@ -32,7 +32,7 @@ const TOUR: [(&str, &str); 14] = [
     ("/ui/policy/checks", "no signatures found"),
     ("/ui/images/docker.io/library/node:22", "Pinned"),
     ("/ui/why?q=library/node:16", "gets no security updates"),
-    ("/ui/adoption", "Share of pulls by week"),
+    ("/ui/adoption?weeks=13", "Share of pulls by week"),
     ("/ui/settings/teams", "acme/analytics"),
     ("/ui/audit", "payments"),
     ("/ui/registries/2", "docker-hub"),
