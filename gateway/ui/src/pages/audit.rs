@@ -43,8 +43,8 @@ struct AuditPage<'a> {
 
 async fn show(visit: Visit) -> Result {
     if !visit.is_maintainer() {
-        let message = "You need the maintainer role to read the audit log. To see your own failed pulls, select “Why \
-                       did my pull fail?” at the bottom of this page.";
+        let message = "You need the maintainer role to read the audit log. To find out why a pull failed, select \
+                       “Why did my pull fail?” at the bottom of this page.";
         return Err(PageError::new(StatusCode::FORBIDDEN, message));
     }
 

@@ -256,6 +256,7 @@ impl RulePage<'_> {
 
     fn introduction(&self) -> &'static str {
         match self.effect {
+            "require" if !self.scope.may_change => "A tag serves the newest image that has passed the check.",
             "pin" => {
                 "A pinned tag serves the same digest in all of the group’s registries, even if its upstream moves it."
             }
@@ -266,6 +267,7 @@ impl RulePage<'_> {
                 "A tag serves the newest image that has passed the check. After you save the rule, the next page shows \
                  how to start a worker that runs the check."
             }
+            _ if !self.scope.may_change => "See which pulls a rule would warn about, replace or deny.",
             _ => {
                 "Warn about an image, replace it with another one, or deny it. Nothing changes until you save the rule."
             }

@@ -49,6 +49,7 @@ struct UpstreamList {
     failing: usize,
     rows: Pager,
     upstreams: UpstreamTable,
+    may_add: bool,
 }
 
 impl UpstreamList {
@@ -66,8 +67,9 @@ async fn list(visit: Visit) -> Result {
     let rows = Pager::page("/ui/upstreams", &visit.query, "page", all.total);
     let shown = all.rows(&visit.api, rows.range()).await?;
     let upstreams = UpstreamTable { rows: UpstreamHealth::of(&visit, shown).await };
-    visit
-        .page("Upstreams", &UpstreamList { total: all.total, is_complete: all.is_complete(), failing, rows, upstreams })
+    let may_add = visit.is_maintainer();
+    let page = UpstreamList { total: all.total, is_complete: all.is_complete(), failing, rows, upstreams, may_add };
+    visit.page("Upstreams", &page)
 }
 
 #[derive(Template)]
