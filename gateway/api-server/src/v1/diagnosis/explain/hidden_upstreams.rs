@@ -36,15 +36,14 @@ pub(super) async fn hidden_upstreams(
     let today = Day::of(call.now());
     let query = StatisticsQuery {
         group: Some(registry.registry.group.0),
+        repository: Some(repository.to_string()),
         image: Some(format!("{repository}:{tag}")),
         by_upstream: true,
         by_image: true,
         ..StatisticsQuery::total(Series::Images, today.before(OWN_PULLS_OF_DAYS).start(), today.after(2).start())
     };
-    let mut rows = call.common.meta.statistics(&query, Consistency::Local).await?.rows;
+    let rows = call.common.meta.statistics(&query, Consistency::Local).await?.rows;
 
-    // The query also matches repositories whose name merely ends with the requested name, so those rows are removed.
-    rows.retain(|row| row.repository == repository.as_str());
     hidden.retain(|upstream| rows.iter().all(|row| row.upstream != Some(upstream.0)));
     Ok(hidden)
 }
