@@ -66,7 +66,7 @@ pub(super) async fn hazards(
 
     let mut effects = Effects::default();
     let mut work = WorkLimit::default();
-    let mut is_complete = !usage.is_unreadable;
+    let mut is_complete = !usage.is_incomplete;
     for ((registry, image), accounts) in &usage.pulls {
         let Some(changed) = work.run(|| comparison.changed_rules(*registry, image, accounts, &mut effects)).await
         else {
