@@ -1,9 +1,10 @@
 //! Collects the images that have to be reviewed, from the changes that the metadata announces.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::mem;
 use std::sync::{Arc, Weak};
 
+use indexmap::IndexSet;
 use parking_lot::Mutex;
 use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::registry::GroupId;
@@ -12,6 +13,9 @@ use tokio::sync::Notify;
 
 /// Beyond this many changed names, all images of a group are reviewed instead.
 const NAMES_MAX: usize = 10_000;
+/// The most changed names that one review covers. Changes come in bursts, because gateways report a minute of pulls at
+/// once, and a burst is spread over the following reviews so that it does not compete with pulls.
+const NAMES_PER_REVIEW: usize = 50;
 
 /// Passes changes on to the groups that this gateway watches.
 #[derive(Default)]
@@ -28,13 +32,14 @@ pub(super) struct GroupSignals {
 
 /// What the next review covers.
 pub(super) enum Scope {
-    Names(BTreeSet<String>),
+    /// The full names of the repositories that have changed, in the order of their first change.
+    Names(IndexSet<String>),
     All,
 }
 
 impl Default for Scope {
     fn default() -> Self {
-        Self::Names(BTreeSet::new())
+        Self::Names(IndexSet::new())
     }
 }
 
@@ -80,12 +85,56 @@ impl GroupSignals {
         *self.scope.lock() = Scope::All;
     }
 
+    /// Takes the work for the next review. Any names that do not fit stay queued.
     pub(super) fn take_scope(&self) -> Scope {
-        mem::take(&mut *self.scope.lock())
+        let mut scope = self.scope.lock();
+        match &mut *scope {
+            Scope::Names(names) if names.len() > NAMES_PER_REVIEW => {
+                Scope::Names(names.drain(..NAMES_PER_REVIEW).collect())
+            }
+            _ => mem::take(&mut *scope),
+        }
     }
 
     /// Is notified when the outbox of a webhook may have changed.
     pub(super) fn outbox(&self, webhook: &str) -> Arc<Notify> {
         Arc::clone(self.outboxes.lock().entry(webhook.to_owned()).or_default())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn take_names(signals: &GroupSignals) -> Vec<String> {
+        match signals.take_scope() {
+            Scope::Names(names) => Vec::from_iter(names),
+            Scope::All => panic!("all images would be reviewed"),
+        }
+    }
+
+    #[test]
+    fn a_burst_of_changes_is_spread_over_several_reviews_in_the_order_of_arrival() {
+        let signals = GroupSignals::default();
+        let names: Vec<_> = (0..=NAMES_PER_REVIEW).rev().map(|number| format!("app-{number:03}")).collect();
+        for name in names.iter().chain(&names) {
+            signals.review(name.clone());
+        }
+
+        assert_eq!(take_names(&signals), names[..NAMES_PER_REVIEW]);
+        assert_eq!(take_names(&signals), names[NAMES_PER_REVIEW..]);
+        assert!(take_names(&signals).is_empty());
+    }
+
+    #[test]
+    fn a_review_of_all_images_does_not_wait_behind_a_burst() {
+        let signals = GroupSignals::default();
+        for number in 0..2 * NAMES_PER_REVIEW {
+            signals.review(format!("app-{number}"));
+        }
+        signals.review_all();
+
+        assert!(matches!(signals.take_scope(), Scope::All));
+        assert!(take_names(&signals).is_empty());
     }
 }
