@@ -60,6 +60,7 @@ impl UpstreamHealth {
 fn current_state(upstream: &FullUpstream, periods: &[&TrafficPeriod]) -> State {
     let requests: u64 = periods.iter().map(|period| period.upstream_requests).sum();
     let faults: u64 = periods.iter().map(|period| period.upstream_faults).sum();
+    let has_pulls = periods.iter().any(|period| period.pulls > 0);
 
     match (&upstream.failure, &upstream.pull_limit) {
         (Some(failure), _) if failure.refuses_credentials => State::new(Sign::Bad, "Credentials rejected"),
@@ -68,6 +69,8 @@ fn current_state(upstream: &FullUpstream, periods: &[&TrafficPeriod]) -> State {
         (None, Some(limit)) if limit.is_low => {
             State::new(Sign::Warn, format!("{} left", counted(limit.remaining, "pull")))
         }
+        // This is common for a shared upstream, because another group's requests may keep the cache fresh.
+        _ if requests == 0 && has_pulls => State::new(Sign::Dot, "Served from cache"),
         _ if requests == 0 => State::new(Sign::Waiting, "No requests"),
         _ if faults >= requests => State::new(Sign::Waiting, "Failed earlier"),
         _ => State::new(Sign::Well, "Healthy"),
