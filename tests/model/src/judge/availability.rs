@@ -17,7 +17,7 @@ pub(super) const PROMISES: &[AnswerPromise] = &[
     Promise {
         name: "not found",
         quote: "Not cached, and no upstream has it | 404, which is cached for 10 seconds … \
-                If the image has moved, delete its old cache entry",
+                If the image has moved to another upstream, delete the old cache entry",
         check: not_found,
     },
     Promise {
@@ -54,7 +54,7 @@ pub(super) const PROMISES: &[AnswerPromise] = &[
     Promise {
         name: "copy by digest",
         quote: "Content that is addressed by digest never becomes stale and is not revalidated. … \
-                If images from two upstreams share a layer, a pull records the layer for both",
+                If images from two upstreams share a layer, a pull records the layer as cached for both upstreams",
         check: copy_by_digest,
     },
     Promise {

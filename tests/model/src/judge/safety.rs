@@ -30,7 +30,8 @@ pub(super) const PROMISES: &[AnswerPromise] = &[
     },
     Promise {
         name: "fresh",
-        quote: "A tag is fresh for its upstream's TTL … counted from the upstream's last confirmation. … \
+        quote: "A tag stays fresh for the TTL that is set on its upstream, \
+                counted from when the upstream last confirmed the tag's digest. … \
                 Expired, and the upstream fails or is slow | The cached copy, \
                 for up to seven more days (`stale_if_error`) … \
                 Expired, and the upstream has deleted it | The cached copy, for a day … \
@@ -51,7 +52,7 @@ pub(super) const PROMISES: &[AnswerPromise] = &[
     Promise {
         name: "deleted image",
         quote: "a pull that needs the missing part fails with 404. \
-                The next pull then revalidates the tag, which happens at most once a minute.",
+                The next pull then revalidates the tag. Such revalidations happen at most once a minute.",
         check: deleted_image,
     },
     Promise {
@@ -68,14 +69,16 @@ pub(super) const PROMISES: &[AnswerPromise] = &[
         name: "order",
         quote: "After \"not here\", Roadstead tries the registry's next upstream. After a fault it does not … \
                 the next pull of each tag asks the higher upstreams again … \
-                If such a request fails or is refused, that upstream's previous response still applies.",
+                If a background request to a higher upstream fails or is refused, \
+                that upstream's previous response still applies.",
         check: order,
     },
     Promise {
         name: "delivered name",
         quote: "Once an upstream has served a tag, that tag is not pulled from a lower upstream \
                 as long as its cache entry exists … \
-                If there is none, it serves the next upstream's copy, even if the lookup fails at a higher upstream.",
+                If there is no such copy, Roadstead serves the next upstream's copy. \
+                It does so even if the lookup fails at an upstream earlier in the list.",
         check: delivered_name,
     },
     Promise {
@@ -93,7 +96,7 @@ pub(super) const PROMISES: &[AnswerPromise] = &[
     Promise {
         name: "referrers",
         quote: "cached for a minute … `referrers` returns the combined results of all the registry's upstreams. … \
-                the list contains the results of the others and has `Cache-Control: no-store` … \
+                the list contains the other upstreams' results and has `Cache-Control: no-store` … \
                 If an upstream's referrers API responds with 401, 403 … Roadstead keeps the list that it has stored.",
         check: referrers,
     },

@@ -23,7 +23,8 @@ pub(super) const PROMISES: &[TrafficPromise] = &[
     },
     Promise {
         name: "failed sign-ins",
-        quote: "Roadstead stops using it for a minute … Changing the password at the upstream causes at most six",
+        quote: "Roadstead stops using that password for a minute … \
+                Changing the password at the upstream causes at most six",
         check: failed_sign_ins,
     },
     Promise {
