@@ -5,9 +5,10 @@ use std::path::{Path, PathBuf};
 
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::text::shell_word;
+use serde_json::Value;
 
 use super::hosts_toml::decode_login;
-use super::read_json;
+use super::{broken, read_json};
 
 /// The entry for a registry in one of podman's authentication files.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,9 +50,12 @@ pub(super) fn auth_files(path: impl Fn(&'static str) -> Option<PathBuf>, user_id
 
 impl PodmanLogin {
     /// The first login in `files` for `location`, which is a host with an optional path.
+    ///
+    /// Like podman, this skips a missing file, but fails at one that is unreadable or malformed, even if a later file
+    /// has a login. podman then fails the pull, so the error is always [`io::ErrorKind::InvalidData`].
     pub(super) fn find(files: &[PathBuf], location: &str) -> io::Result<Option<Self>> {
         for file in files {
-            if let Some(login) = Self::read(file, location)? {
+            if let Some(login) = Self::read(file, location).map_err(|error| unusable_file(&error))? {
                 return Ok(Some(login));
             }
         }
@@ -61,6 +65,11 @@ impl PodmanLogin {
     /// The login in one file. A credential helper takes precedence, and then the entry with the longest path.
     pub(crate) fn read(file: &Path, location: &str) -> io::Result<Option<Self>> {
         let Some(logins) = read_json(file)? else { return Ok(None) };
+        let is_map = |value: &Value| value.is_object() || value.is_null();
+        if !(is_map(&logins) && is_map(&logins["auths"]) && is_map(&logins["credHelpers"])) {
+            return Err(broken(file, "expected a JSON object, in which `auths` and `credHelpers` are also objects"));
+        }
+
         let login = |key: &str, credential| Self { file: file.to_owned(), key: key.to_owned(), credential };
 
         let host = location.split_once('/').map_or(location, |(host, _)| host);
@@ -88,6 +97,15 @@ impl PodmanLogin {
             Credential::Helper(_) => None,
         }
     }
+}
+
+/// Adds the consequence and the remedy to the `error` from reading an authentication file, which names the file.
+fn unusable_file(error: &io::Error) -> io::Error {
+    let message = format!(
+        "{error}. podman cannot pull through Roadstead until it can read this login file. Fix the file's contents or \
+         permissions, or delete it and log in again"
+    );
+    io::Error::new(io::ErrorKind::InvalidData, message)
 }
 
 /// Explains why podman, which reads `files`, would not use the `token` that is installed in `own_file` for `location`.

@@ -231,3 +231,37 @@ async fn a_podman_login_that_hides_the_pools_token_is_reported() {
     let report = console.doctor(&[]).out;
     assert!(report.contains("uses the token `pool`") && !report.contains("precedence"), "{report}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_login_file_that_stops_podman_fails_the_check_with_a_remedy() {
+    let runner = RunnerFixture::new().await;
+    let console = &runner.console;
+    console.install("podman", "exit 1");
+    let installed = runner.client_config("install podman --mode enforce --token-file pool.token");
+    assert_eq!(installed.code, Some(0), "{installed:?}");
+
+    // podman finds the pool's token before it gets to Docker's file.
+    std::fs::create_dir_all(console.world.path("home/.docker")).unwrap();
+    console.world.write("home/.docker/config.json", "{");
+    let doctor = console.doctor(&[]);
+    assert!(doctor.code == Some(0) && doctor.out.contains("uses the token `pool`"), "{doctor:?}");
+
+    let login = console.world.path("run/containers/auth.json");
+    let assert_is_reported = |problem: &str| {
+        let doctor = console.doctor(&[]);
+        let report = doctor.out.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert_eq!(doctor.code, Some(1), "{report}");
+        assert!(report.contains(&format!("{}: {problem}", login.display())), "{report}");
+        assert!(report.contains("delete it and log in again"), "{report}");
+    };
+
+    // Unlike a file without permissions, a directory is also unreadable for root.
+    std::fs::create_dir_all(&login).unwrap();
+    assert_is_reported("Is a directory");
+    std::fs::remove_dir(&login).unwrap();
+
+    for (content, problem) in [("", "invalid JSON"), (r#"{"auths": []}"#, "expected a JSON object")] {
+        std::fs::write(&login, content).unwrap();
+        assert_is_reported(problem);
+    }
+}
