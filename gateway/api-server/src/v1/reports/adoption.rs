@@ -4,12 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures::{Stream, StreamExt as _};
+use http::HeaderValue;
 use roadstead_api::{Adoption, AdoptionQuery, UsageFormat, csv, v1};
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::day::Day;
 use roadstead_proto::records::statistics::Series;
 
+use super::usage::INCOMPLETE;
 use crate::adoption::report::AdoptionReport;
 use crate::adoption::rules;
 use crate::adoption::weeks::{self, PullFilter, WEEK_DAYS, WeekOfPulls};
@@ -45,10 +47,16 @@ async fn show(call: ReportCall, query: AdoptionQuery) -> Result<Reply, ApiError>
     let key = (group, registry, days);
     let adoption = call.services.adoption_reports.get(key, source, call.caller.group, count, call.until_end()).await?;
 
-    if query.format == Some(UsageFormat::Csv) {
-        return Ok(Reply::new(to_csv(&adoption), csv::MEDIA_TYPE));
+    if query.format != Some(UsageFormat::Csv) {
+        return Reply::json(&*adoption);
     }
-    Reply::json(&*adoption)
+
+    // An image whose counterpart is still unknown has no lines, so that also makes the export incomplete.
+    let reply = Reply::new(to_csv(&adoption), csv::MEDIA_TYPE);
+    if adoption.is_complete && adoption.unchecked_images == 0 && adoption.failed_images == 0 {
+        return Ok(reply);
+    }
+    Ok(reply.with([(INCOMPLETE, HeaderValue::from_static("true"))].into_iter().collect()))
 }
 
 async fn compute_report(

@@ -67,6 +67,14 @@ impl ManagementWorld {
         self.reader().get(&path).await.body
     }
 
+    /// Whether the response with the CSV export says that it is incomplete.
+    async fn adoption_csv_is_incomplete(&self) -> bool {
+        let url = format!("{}{ADOPTION}?format=csv", self.world.base());
+        let response = self.world.send(Method::GET, &url, &[("private-token", "rst_reader")]).await.unwrap();
+        assert_eq!(response.status(), 200);
+        response.headers().contains_key("x-incomplete")
+    }
+
     /// The repositories whose tags the hardened upstream was asked for, sorted.
     fn listed_repositories(&self) -> Vec<String> {
         let counters = self.world.upstreams[1].counters();
@@ -130,6 +138,16 @@ async fn the_report_has_weeks_teams_and_images_to_replace() {
     let first = "\r\n1,1,library/python,3.13-slim,2,python,3.13-debian13,shop,job:shop/checkout,4,";
     assert!(csv.contains(first) && csv.lines().count() == 4, "{csv}");
     office.reader().get("/api/v1/adoption?weeks=54").await.refused("weeks", "must be 1 to 53");
+}
+
+#[tokio::test]
+async fn the_csv_export_says_when_the_statistics_lack_some_images() {
+    let office = with_hardened_upstream().await;
+    // Once the statistics have reached their limit, further pulls are added to a catch-all row without labels.
+    office.record_pulls(1, &[(0, 1, "library/python:3.13", "token:ci", 1), (0, 0, "", "", 5)]).await;
+
+    assert_eq!(office.adoption("").await["is_complete"], false);
+    assert!(office.adoption_csv_is_incomplete().await);
 }
 
 #[tokio::test]
@@ -199,10 +217,12 @@ async fn a_failed_list_is_reported_and_fetched_again_later() {
     office.world.upstreams[1].add_fault(Fault::status(500, "UNKNOWN").on(Kind::Tags).in_repository("python"));
     let report = office.adoption("").await;
     assert_eq!((&report["failed_images"], &report["total"]), (&json!(1), &counts(1, 0, 0)));
+    assert!(office.adoption_csv_is_incomplete().await);
     office.world.upstreams[1].set_faults([]);
     office.world.clock.advance(Duration::from_secs(61));
     let report = office.adoption("").await;
     assert_eq!((&report["failed_images"], &report["total"]), (&json!(0), &counts(1, 0, 1)));
+    assert!(!office.adoption_csv_is_incomplete().await);
 }
 
 #[tokio::test]
