@@ -222,3 +222,65 @@ async fn on_a_terminal_a_deletion_waits_for_a_yes() {
     }
     assert!(answer("y").printed.contains("Deleted upstream `quay`"));
 }
+
+/// Runs a command on a terminal, where `answer` is typed. Returns the exit code, and the output as one line.
+fn on_a_terminal(sandbox: &Sandbox, command: &str, answer: &str) -> (Option<i32>, String) {
+    let ended = sandbox.output(&format!("script -qec '{command}' /dev/null <<<{answer}"));
+    (ended.code, ended.printed.split_whitespace().collect::<Vec<_>>().join(" "))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn on_a_terminal_a_pin_without_a_digest_waits_for_a_yes() {
+    const PIN: &str = "roadstead tag pin library/python:3.13 --reason broken";
+    let installation = Installation::start().await;
+    let sandbox = &installation.sandbox;
+    let mut digests = Vec::new();
+    for seed in [30, 31] {
+        let digest = installation.rebuild_python(seed).await;
+        sandbox.run("roadstead image warm python:3.13");
+        sandbox.until(&format!("roadstead tag history library/python:3.13 --output json | grep {digest}"));
+        digests.push(digest);
+    }
+    let (previous, current) = (&digests[0], &digests[1]);
+    let rules = || sandbox.json("roadstead rule list --output json");
+    let before = rules();
+
+    let (code, printed) = on_a_terminal(sandbox, PIN, "no");
+    assert!(code == Some(1) && printed.contains("Continue? [y/N]"), "{printed}");
+    assert!(printed.contains(&format!("back from {} to {}", &current[7..19], &previous[7..19])), "{printed}");
+    assert_eq!(rules(), before);
+
+    // With `--yes`, the command does not read the answer.
+    for (command, answer) in [(PIN, "y"), (&format!("{PIN} --yes"), "no")] {
+        let (code, printed) = on_a_terminal(sandbox, command, answer);
+        assert_eq!(code, Some(0), "{printed}");
+        assert_eq!(rules()[0]["digest"], previous.as_str());
+        sandbox.run("roadstead tag unpin library/python:3.13");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn on_a_terminal_updating_a_rule_by_its_number_waits_for_a_yes() {
+    const RULE: &str = "deny docker.io/library/python:3.8";
+    const BY_NUMBER: &str = "roadstead rule update 1 --reason second";
+    let installation = Installation::start().await;
+    let sandbox = &installation.sandbox;
+    sandbox.run(&format!("roadstead rule create '{RULE}' --reason first"));
+    let reason = || sandbox.json("roadstead rule list --output json")[0]["reason"].clone();
+
+    let (code, printed) = on_a_terminal(sandbox, BY_NUMBER, "no");
+    assert_eq!(code, Some(1), "{printed}");
+    assert!(printed.contains(&format!("This changes rule 1: `{RULE}`. Continue? [y/N]")), "{printed}");
+    assert_eq!(reason(), "first");
+
+    let (code, printed) = on_a_terminal(sandbox, BY_NUMBER, "y");
+    assert_eq!(code, Some(0), "{printed}");
+    assert_eq!(reason(), "second");
+
+    // There is no question if the rule is selected by its text, or if there is no terminal.
+    let (code, printed) = on_a_terminal(sandbox, &format!(r#"roadstead rule update "{RULE}" --reason third"#), "no");
+    assert_eq!(code, Some(0), "{printed}");
+    assert_eq!(reason(), "third");
+    sandbox.run("roadstead rule update 1 --reason fourth");
+    assert_eq!(reason(), "fourth");
+}
