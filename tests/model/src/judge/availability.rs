@@ -23,11 +23,12 @@ pub(super) const PROMISES: &[AnswerPromise] = &[
     Promise {
         name: "fault",
         quote: "Not cached, and an upstream fails | 429, 502, 503 or 504 with `Retry-After` … \
-                requested by digest cannot differ, so it is taken from the next upstream that has it … \
+                cannot differ, so after a fault Roadstead takes it from the next upstream that has it … \
                 404 with `Retry-After` if it was the last upstream … New credentials are used immediately. … \
                 If a sign-in with the existing credentials succeeds … \
                 the pause ends on all gateways within two seconds … \
-                a client that disconnects does not cancel the download … the download resumes where it stopped",
+                a client that disconnects does not cancel the download … \
+                Roadstead resumes the download where it stopped",
         check: fault,
     },
     Promise {
@@ -48,13 +49,13 @@ pub(super) const PROMISES: &[AnswerPromise] = &[
         name: "copy of a tag",
         quote: "The cached copy, for up to seven more days … The cached copy, for a day (`on_not_found`) … \
                 If a higher upstream fails during that lookup, the cached copy is served. … \
-                Every pull chooses among these copies according to the current order and rules.",
+                On every pull, it chooses among these copies according to the current order and rules.",
         check: copy_of_tag,
     },
     Promise {
         name: "copy by digest",
         quote: "Content that is addressed by digest never becomes stale and is not revalidated. … \
-                If images from two upstreams share a layer, a pull records the layer as cached for both upstreams",
+                Roadstead confirms that Quay has the layer, and records the layer as cached for both upstreams",
         check: copy_by_digest,
     },
     Promise {

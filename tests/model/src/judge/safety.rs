@@ -19,7 +19,7 @@ pub(super) const PROMISES: &[AnswerPromise] = &[
     },
     Promise {
         name: "allowed source",
-        quote: "from the first upstream that has it … Only this upstream is asked for these images",
+        quote: "from the first upstream that has it … asks only this upstream for these images",
         check: allowed_source,
     },
     Promise {
@@ -35,7 +35,7 @@ pub(super) const PROMISES: &[AnswerPromise] = &[
                 Expired, and the upstream fails or is slow | The cached copy, \
                 for up to seven more days (`stale_if_error`) … \
                 Expired, and the upstream has deleted it | The cached copy, for a day … \
-                the TTL of tags increases linearly, up to four times its configured value",
+                extends the TTL of tags, up to four times its configured value",
         check: fresh,
     },
     Promise {
@@ -52,7 +52,8 @@ pub(super) const PROMISES: &[AnswerPromise] = &[
     Promise {
         name: "deleted image",
         quote: "a pull that needs the missing part fails with 404. \
-                The next pull then revalidates the tag. Such revalidations happen at most once a minute.",
+                Roadstead then revalidates the tag on the next pull, without waiting for the TTL. \
+                It does this at most once a minute.",
         check: deleted_image,
     },
     Promise {
@@ -68,22 +69,22 @@ pub(super) const PROMISES: &[AnswerPromise] = &[
     Promise {
         name: "order",
         quote: "After \"not here\", Roadstead tries the registry's next upstream. After a fault it does not … \
-                the next pull of each tag asks the higher upstreams again … \
+                Roadstead asks the higher upstreams again on the next pull of each tag … \
                 If a background request to a higher upstream fails or is refused, \
                 that upstream's previous response still applies.",
         check: order,
     },
     Promise {
         name: "delivered name",
-        quote: "Once an upstream has served a tag, that tag is not pulled from a lower upstream \
+        quote: "Once an upstream has served a tag, Roadstead does not pull that tag from a lower upstream \
                 as long as its cache entry exists … \
-                If there is no such copy, Roadstead serves the next upstream's copy. \
-                It does so even if the lookup fails at an upstream earlier in the list.",
+                If there is no such copy, Roadstead serves the next upstream's copy … \
+                It still chooses between their cached copies in the same way",
         check: delivered_name,
     },
     Promise {
         name: "higher upstream",
-        quote: "pulls trigger background requests to the higher upstreams: after 5 seconds, \
+        quote: "Roadstead keeps asking the higher upstreams for it in the background: after 5 seconds, \
                 and then at intervals that double … \
                 As soon as a higher upstream has the tag, its image is served.",
         check: higher_upstream,

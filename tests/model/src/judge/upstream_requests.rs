@@ -12,7 +12,7 @@ type TrafficPromise = Promise<fn(&History, &Statement, Seconds) -> Option<bool>>
 pub(super) const PROMISES: &[TrafficPromise] = &[
     Promise {
         name: "not asked",
-        quote: "Only this upstream is asked for these images, and it is asked for no other images",
+        quote: "asks only this upstream for these images, and asks it for no other images",
         check: not_asked,
     },
     Promise {
@@ -24,13 +24,13 @@ pub(super) const PROMISES: &[TrafficPromise] = &[
     Promise {
         name: "failed sign-ins",
         quote: "Roadstead stops using that password for a minute … \
-                Changing the password at the upstream causes at most six",
+                If you change the password at the upstream, you can normally expect up to six",
         check: failed_sign_ins,
     },
     Promise {
         name: "one download",
         quote: "only one download of a blob runs at a time … nothing is downloaded twice … \
-                the download resumes where it stopped",
+                Roadstead resumes the download where it stopped",
         check: one_download,
     },
 ];
