@@ -31,12 +31,13 @@ pub(crate) struct ClusterOptions {
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) peer_address: Option<HostPort>,
 
-    /// Directory that all gateways share for blobs, instead of a bucket; on a network file system, or local if they run
-    /// on one machine
+    /// Directory in which all gateways store images, instead of a bucket. It must be on a network file system, unless
+    /// the gateways run on one machine
     #[arg(long, value_name = "DIRECTORY")]
     pub(crate) shared_directory: Option<PathBuf>,
 
-    /// File with the secret key [default: secret-key in the data directory]
+    /// File with the key that encrypts backups and upstream passwords. All gateways need the same key [default:
+    /// secret-key in the data directory]
     #[arg(long, value_name = "FILE")]
     pub(crate) secret_key_file: Option<PathBuf>,
 

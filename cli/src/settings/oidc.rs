@@ -17,8 +17,7 @@ pub(crate) struct OidcOptions {
     /// Issuer URL of the OpenID Connect provider that people sign in with, such as `https://gitlab.example.com`
     #[arg(id = "oidc-issuer", long, value_name = "URL")]
     issuer: Option<String>,
-    /// Client ID at that provider. Access is decided by the sign-in rules of the identity provider with this issuer and
-    /// audience
+    /// Roadstead's client ID at that provider. Use the same value as the audience when you create sign-in rules
     #[arg(id = "oidc-client-id", long, value_name = "ID")]
     client_id: Option<String>,
     /// File with the client secret; omit for a public client

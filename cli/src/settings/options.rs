@@ -24,7 +24,7 @@ use super::upstream_connections::ConnectionTable;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, clap::Args)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct PullOptions {
-    /// Listen address for pulls. Port 0 selects a free port, which is printed [default: 127.0.0.1:8080]
+    /// Listen address for pulls. With port 0, Roadstead picks a free port and prints it [default: 127.0.0.1:8080]
     #[arg(long, value_name = "IP:PORT", value_parser = listen_address)]
     pub(crate) listen: SocketAddr,
 
@@ -53,25 +53,23 @@ pub(crate) struct PullOptions {
     #[arg(long, value_name = "FORMAT", value_enum)]
     pub(crate) log_format: LogFormat,
 
-    /// ID of the registry that serves image names without a prefix, as sent by Docker to a mirror and by containerd
-    /// with `?ns=`; 0 for none [default: 1]
+    /// Virtual registry for clients that use Roadstead as a mirror. Give the ID that `roadstead registry list` shows,
+    /// or 0 for none [default: 1]
     #[arg(long, value_name = "NUMBER")]
     pub(crate) mirror_registry: u64,
 
-    /// URL at which clients reach this server and request tokens, such as `https://images.example.com`. Required behind
-    /// a proxy that terminates TLS and is not a --trusted-proxy [default: the host of each request, over http]
+    /// URL at which clients reach this server, such as `https://images.example.com`. Set it if a proxy terminates TLS,
+    /// unless you list that proxy with --trusted-proxy [default: the host of each request, over http]
     #[arg(long, value_name = "URL")]
     pub(crate) public_url: Option<String>,
 
-    /// Network of the proxies and load balancers in front of this server, such as `10.0.1.0/28` or `192.168.1.7`; it
-    /// must not contain clients. `X-Forwarded-For`, `-Proto` and `-Host` are trusted only from these addresses. Can be
-    /// repeated
+    /// Network of the proxies and load balancers in front of this server, such as `10.0.1.0/28`. Roadstead trusts their
+    /// `X-Forwarded-*` headers, so the network must not contain clients. Can be repeated
     #[arg(long = "trusted-proxy", value_name = "CIDR", value_delimiter = ',')]
     pub(crate) trusted_proxies: Vec<Network>,
 
-    /// Whether all registries allow pulls without a token. If false, individual registries can still allow them
-    /// [default: false; for `serve`, true on this machine if --listen is a loopback address and neither --trusted-proxy
-    /// nor --public-url is set]
+    /// Whether all registries allow pulls without a token. If false, each registry has its own setting [default: false,
+    /// but `serve` on a loopback address allows local pulls]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub(crate) anonymous_pull: Option<bool>,
 
@@ -84,36 +82,37 @@ pub(crate) struct PullOptions {
     #[arg(long, value_name = "FILE")]
     pub(crate) upstream_ca: Option<PathBuf>,
 
-    /// Directory that holds the password files for upstreams. An admin can send any file under it to an upstream as its
-    /// `auth_file` [default: none, so no files are read]
+    /// Directory from which Roadstead may read the password files of upstreams. Keep other secrets out of it, because
+    /// an admin could have any file in it sent to an upstream [default: none, so no files are read]
     #[arg(long, value_name = "DIRECTORY", hide_short_help = true)]
     pub(crate) auth_file_dir: Option<PathBuf>,
 
-    /// Non-public network that upstreams may be in, such as `10.0.0.0/8` or `192.168.1.7`. Also applies to redirects
-    /// and token realms. Can be repeated
+    /// Private network in which Roadstead may connect to upstreams, such as `10.0.0.0/8` or `192.168.1.7`. Also applies
+    /// to redirects and token endpoints. Can be repeated
     #[arg(long = "allow-upstream-network", value_name = "CIDR", value_delimiter = ',')]
     pub(crate) allow_upstream_networks: Vec<Network>,
 
-    /// Default TTL for upstreams: how long a tag is served before it is revalidated, such as `30m`, `24h` or `7d`; 0
-    /// never revalidates. Applies on the first start only [default: 24h]
+    /// How long Roadstead serves a cached tag before it asks the upstream again, such as `30m` or `7d`; 0 means
+    /// forever. Applies only to the upstreams that the server creates when it first starts [default: 24h]
     #[arg(long, value_name = "DURATION")]
     pub(crate) cache_validity: DurationText,
 
-    /// How long new connections are accepted after SIGTERM, while /readyz reports 503 [default: 0s, or 3s for a gateway]
+    /// How long the server keeps accepting connections after SIGTERM, while /readyz reports 503 [default: 0s, or 3s for
+    /// a gateway]
     #[arg(long, value_name = "DURATION", hide_short_help = true)]
     pub(crate) drain_delay: Option<DurationText>,
 
-    /// How long running pulls may continue after the drain delay [default: 60s]
+    /// How long the server then waits for running pulls to finish [default: 60s]
     #[arg(long, value_name = "DURATION", hide_short_help = true)]
     pub(crate) drain_timeout: DurationText,
 
-    /// Free space to keep on the data directory's disk. Below this, pulls still work but nothing new is stored
+    /// Free space to keep on the data directory's disk. With less, Roadstead still serves pulls but stores nothing new
     /// [default: 512MiB]
     #[arg(long, value_name = "SIZE", hide_short_help = true)]
     pub(crate) min_free_space: SizeText,
 
-    /// Maximum size of this region's stored images, such as `200GB`. Above it, the least recently used images are
-    /// evicted [default: unlimited for a bucket; a directory keeps its volume below 85 % full]
+    /// Storage limit for this region's cached images, such as `200GB`. To stay within it, Roadstead evicts the least
+    /// recently used images [default: unlimited in a bucket; in a directory, until the disk is 85% full]
     #[arg(long, value_name = "SIZE")]
     pub(crate) storage_budget: Option<SizeText>,
 
@@ -121,17 +120,15 @@ pub(crate) struct PullOptions {
     #[arg(long, value_name = "DURATION", hide_short_help = true)]
     pub(crate) backup_interval: DurationText,
 
-    /// Images to protect from eviction while their group stays within its fair share of the storage budget, such as
-    /// `group platform/ci base/**` or `upstream docker-hub library/python:3.*`. A pattern without an owner applies to
-    /// the group `default`. Can be repeated
+    /// Images to keep when storage is full, such as `upstream docker-hub library/python:3.*`. Can be repeated
     #[arg(long = "protected-image", value_name = "IMAGE", value_delimiter = ',', hide_short_help = true)]
     pub(crate) protected_images: Vec<ProtectedImages>,
 
-    /// Memory for frequently pulled blobs [default: a quarter of the machine's memory, or of the container's limit]
+    /// Memory for frequently pulled layers [default: a quarter of the machine's memory, or of the container's limit]
     #[arg(long, value_name = "SIZE", hide_short_help = true)]
     pub(crate) blob_memory: Option<SizeText>,
 
-    /// Disk space for local copies of blobs from the bucket; 0 turns them off [default: half of the free space]
+    /// Disk space for local copies of layers from the bucket; 0 turns them off [default: half of the free space]
     #[arg(long, value_name = "SIZE", hide_short_help = true)]
     pub(crate) blob_disk: Option<SizeText>,
 
@@ -139,7 +136,7 @@ pub(crate) struct PullOptions {
     #[arg(long, value_name = "SIZE", hide_short_help = true)]
     pub(crate) manifest_memory: SizeText,
 
-    /// Number of blobs to prefetch concurrently, before a client requests them; at most 32, and 0 turns prefetching off
+    /// Number of layers to download at a time before a client requests them. The maximum is 32, and 0 turns this off
     /// [default: 4]
     #[arg(long, value_name = "NUMBER", hide_short_help = true)]
     pub(crate) prefetch: usize,
@@ -156,15 +153,17 @@ pub(crate) struct PullOptions {
     #[arg(long, value_name = "NUMBER", hide_short_help = true)]
     pub(crate) upstreams_per_registry: usize,
 
-    /// Maximum size of a group's virtual registries and upstreams in the configuration [default: 4MiB]
+    /// Maximum size of a group's configuration, including its registries, upstreams and rules [default: 4MiB]
     #[arg(long, value_name = "SIZE", hide_short_help = true)]
     pub(crate) configuration_per_group: SizeText,
 
-    /// Maximum number of cache entries in a group. Above it, the least recently used entries are dropped [default: 2000000]
+    /// Maximum number of cached tags, manifests and layers in a group. Above it, Roadstead drops the least recently
+    /// used ones [default: 2000000]
     #[arg(long, value_name = "NUMBER", hide_short_help = true)]
     pub(crate) entries_per_group: u64,
 
-    /// Maximum number of concurrent requests per account, or per address for anonymous clients [default: 10000]
+    /// Maximum number of concurrent requests per token or CI project, or per address for anonymous clients [default:
+    /// 10000]
     #[arg(long, value_name = "NUMBER", hide_short_help = true)]
     pub(crate) requests_per_client: usize,
 

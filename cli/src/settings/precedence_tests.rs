@@ -167,9 +167,145 @@ You can provide each setting in three ways. In order of precedence, they are:
 
 To validate the settings and print them without starting the server, pass `--check-config`.
 
-The admin token and the secret key are normally read from files. You can pass their values in `ROADSTEAD_ADMIN_TOKEN`
-and `ROADSTEAD_SECRET_KEY` instead.
+Roadstead normally reads two secrets from files: the admin token, and the secret key that encrypts backups and upstream
+passwords. You can pass their values in `ROADSTEAD_ADMIN_TOKEN` and `ROADSTEAD_SECRET_KEY` instead.
+
+See [Concepts](../start/concepts.md) for terms such as upstream, virtual registry, group, gateway and node.
 ";
+
+    /// Where to read more about a key. A help text has to be short, and cannot have links.
+    const SEE_ALSO: &[(&str, &str)] = &[
+        ("mirror_registry", "[The registry for mirror requests](#the-registry-for-mirror-requests)"),
+        ("trusted_proxies", "[Running behind a proxy](#running-behind-a-proxy)"),
+        ("anonymous_pull", "[Anonymous pulls](#anonymous-pulls)"),
+        ("auth_file_dir", "[Upstream credentials](#upstream-credentials)"),
+        ("allow_upstream_networks", "[Private networks](connections.md#private-networks)"),
+        ("cache_validity", "[TTL and revalidation](cache.md#ttl-and-revalidation)"),
+        ("storage_budget", "[Set a budget](../running/storage.md#set-a-budget)"),
+        ("protected_images", "[Protected images](#protected-images)"),
+        ("prefetch", "[Prefetch](cache.md#prefetch)"),
+        ("parallel_ranges", "[Parallel ranges](cache.md#parallel-ranges)"),
+        ("entries_per_group", "[Cache entries](limits.md#cache-entries)"),
+        ("storage.redirect.mode", "[Redirects](../running/storage.md#redirects)"),
+        ("oidc.client_id", "[Single sign-on](#single-sign-on)"),
+        ("cluster.region", "[Add a region](../running/regions.md)"),
+    ];
+
+    /// Explains the settings of `serve` and `gateway` that need more than a help text.
+    const COMMON_DETAILS: &str = r#"
+### The registry for mirror requests
+
+A client normally selects a virtual registry with a prefix in the image name, such as `all` in
+`images.example.com/all/library/alpine`. A client that uses Roadstead as a [mirror](names.md#mirror-requests) sends no
+prefix, so Roadstead serves it from the registry that you name in `mirror_registry`.
+
+Each registry has a numeric ID, which `roadstead registry list` shows. The default is 1, the ID of the `default`
+registry in a new installation.
+
+### Running behind a proxy
+
+Behind a proxy or load balancer, Roadstead sees the proxy's address instead of the client's. List the proxy's network in
+`trusted_proxies`, so that Roadstead takes the client's address and the original URL from the `X-Forwarded-For`,
+`X-Forwarded-Proto` and `X-Forwarded-Host` headers. Do not include any clients in that network, because they could forge
+these headers.
+
+Roadstead needs the original URL to tell clients where to request tokens. If a proxy terminates TLS and you do not list
+it in `trusted_proxies`, set `public_url` instead.
+
+### Anonymous pulls
+
+By default, a pull needs a token, unless you have allowed anonymous pulls for that virtual registry. To allow them for
+all registries, set `anonymous_pull = true`.
+
+To make local use easy, `roadstead serve` also [allows anonymous pulls from its own machine](cache.md#authentication) if
+it listens on a loopback address. It stops doing so when you set `public_url` or `trusted_proxies`, because these
+settings imply remote clients. To turn it off yourself, set `anonymous_pull = false`.
+
+### Protected images
+
+When storage is full, Roadstead deletes (*evicts*) the least recently used images. To keep certain images, list them in
+`protected_images`:
+
+```toml
+protected_images = [
+    "upstream docker-hub library/python:3.*",  # from the upstream docker-hub
+    "group platform/ci base/**",               # from any upstream of the group platform/ci
+    "tools/**",                                # from any upstream of the group default
+]
+```
+
+Each entry ends with a pattern for the repository, as the upstream names it, and optionally for the tag.
+
+So that one group cannot fill the storage with protected images, Roadstead protects them only while the group stays
+within its share of `storage_budget`. Groups get equal shares, and can use the space that other groups leave free. For
+example, if two groups share 200 GB and one of them uses only 40 GB, the other's share is about 160 GB.
+
+### Single sign-on
+
+The `oidc` settings let people sign in to the web interface through an OpenID Connect provider, such as GitLab. They do
+not give anyone access. For that, create [sign-in rules](../guides/single-sign-on.md#3-give-people-a-role), which assign
+a group and a role.
+
+When you run `roadstead sign-in create oidc`, pass the value of `oidc.issuer` as `--issuer`, and the value of
+`oidc.client_id` as `--audience`. Roadstead uses only the rules that match both values.
+"#;
+
+    const UPSTREAM: &str = "\
+Each `[[upstream]]` table defines one upstream. You can use these tables in two places:
+
+- **In a server's configuration file.** Roadstead creates the upstreams when it starts for the first time, and adds them
+  to the `default` registry. At that point, `default` is also the only group. If you edit the tables later, Roadstead
+  ignores your changes and prints a warning.
+- **In a file for [`roadstead apply`](../guides/configuration-as-code.md).** With this command, you can create or update
+  upstreams at any time, and in any group.";
+
+    const UPSTREAM_DETAILS: &str = r#"
+### Upstream credentials
+
+For most private registries, set `username`, and either `password_file` or `password_env`. Roadstead reads the password
+once and stores it encrypted. If the password changes regularly, set `auth` to another method:
+
+- With `"file"`, each gateway rereads the password from the file in `auth_file`. Put the user name in `auth_as`. The
+  file must be inside the server's `auth_file_dir`.
+- With `"aws"`, `"google"` or `"azure"`, Roadstead [gets short-lived passwords](../guides/cloud-registries.md) from that
+  cloud provider. To use a specific role or service account, name it in `auth_as`.
+
+Roadstead sends the password to the upstream, so it must never be one of Roadstead's own secrets, such as the admin
+token, the secret key or the bucket's credentials. For example, Roadstead rejects
+`password_env = "ROADSTEAD_ADMIN_TOKEN"`. Keep such secrets out of `auth_file_dir` too, because an admin could name any
+file in that directory as an upstream's `auth_file`.
+
+Roadstead sends the password only to the domain in `url`. If the upstream issues tokens from another domain, name that
+host in `token_host`.
+
+### Upstreams that mirror another registry
+
+When containerd uses Roadstead as a mirror, it says which registry an image comes from, such as `docker.io`. Roadstead
+normally chooses the upstream whose `url` belongs to that registry.
+
+If you reach Docker Hub through another server, such as `https://nexus.example.com`, the URL does not reveal this. Set
+`stands_for = "docker.io"` on that upstream. Otherwise, Roadstead finds no upstream for `docker.io` and responds with
+404, and the client [bypasses the cache](names.md#mirror-requests) by pulling directly from Docker Hub.
+
+### Choosing an upstream's images
+
+Roadstead normally tries a virtual registry's upstreams in order, until one has the image. For a private registry, list
+all of its images in `owns`. For example, with `owns = ["platform/**"]`, Roadstead asks only this upstream for the
+images below `platform/`, and asks it for nothing else. An attacker then cannot
+[replace your image with a public one of the same name](cache.md#lookup-order-and-dependency-confusion), and an outage
+of the private registry does not block public images.
+
+To allow or deny individual images from an upstream, use [`filters`](rules.md#upstream-filters). Before you set
+`on_error = "next"`, read [Skipping a failing upstream](cache.md#skipping-a-failing-upstream). For `hardened` and
+`counterparts`, see [Move teams to hardened images](../guides/hardened-images.md).
+"#;
+
+    const CONNECTION: &str = "Each `[[upstream_connection]]` table sets how Roadstead connects to one host.";
+
+    const CONNECTION_DETAILS: &str = r#"
+With `http = "auto"`, Roadstead downloads each layer over its own HTTP/1.1 connection, and uses HTTP/2 for all other
+requests if the host supports it. With `"1.1"` or `"2"`, it uses that version for every request.
+"#;
 
     /// The options of a role. Its example file has the tables of the keys; another test compares that file with the options.
     fn rows<T: Args>(example: &str) -> Vec<String> {
@@ -178,9 +314,13 @@ and `ROADSTEAD_SECRET_KEY` instead.
         let command = T::augment_args_for_update(Command::new("test"));
         let rows = command.get_arguments().filter_map(|argument| {
             let (line, _) = keys.get(&argument.get_id().as_str().replace('-', "_"))?;
-            let key = format!("`{}`", line.split_once(" = ").unwrap().0);
+            let key = line.split_once(" = ").unwrap().0;
+            let mut meaning = argument.get_help().unwrap().to_string();
+            if let Some((_, link)) = SEE_ALSO.iter().find(|(name, _)| *name == key) {
+                meaning = format!("{meaning}. See {link}");
+            }
             let others = format!("`--{}` `{}`", argument.get_long().unwrap(), variable(argument).unwrap());
-            Some(row(&[&key, &argument.get_help().unwrap().to_string(), &others]))
+            Some(row(&[&format!("`{key}`"), &meaning, &others]))
         });
         rows.collect()
     }
@@ -191,18 +331,25 @@ and `ROADSTEAD_SECRET_KEY` instead.
         let mut of_gateways = rows::<GatewayOptions>(GATEWAY);
         of_gateways.retain(|row| !common.contains(row));
         let mut page = INTRODUCTION.to_owned();
-        for (title, rows) in
-            [("`serve` and `gateway`", common), ("Only `gateway`", of_gateways), ("`node`", rows::<NodeOptions>(NODE))]
-        {
+        for (title, rows, details) in [
+            ("`serve` and `gateway`", common, COMMON_DETAILS),
+            ("Only `gateway`", of_gateways, ""),
+            ("`node`", rows::<NodeOptions>(NODE), ""),
+        ] {
             page += &format!("\n## {title}\n\n| Key | Meaning | Flag and variable |\n|---|---|---|\n{}", rows.concat());
+            page += details;
         }
+        for (key, _) in SEE_ALSO {
+            assert!(page.contains(&format!("| `{key}` |")), "there is no setting {key}");
+        }
+
         // Lists of tables have no flags, and so no help texts.
-        for (table, end, about) in [
-            ("[[upstream]]", "\n[[upstream]]", "An upstream that the first start or `roadstead apply` creates."),
-            ("[[upstream_connection]]", "\n# Blobs are stored", "TLS and HTTP settings for one host."),
+        for (table, end, about, details) in [
+            ("[[upstream]]", "\n[[upstream]]", UPSTREAM, UPSTREAM_DETAILS),
+            ("[[upstream_connection]]", "\n# Blobs are stored", CONNECTION, CONNECTION_DETAILS),
         ] {
             let keys = SERVE.split_once(&format!("{table}\n")).unwrap().1.split_once(end).unwrap().0;
-            page += &format!("\n## `{table}`\n\n{about}\n\n```toml\n{table}\n{keys}```\n");
+            page += &format!("\n## `{table}`\n\n{about}\n\n```toml\n{table}\n{keys}```\n{details}");
         }
         assert_generated("reference/configuration", &page);
     }
