@@ -189,7 +189,7 @@ impl<'a> TestPull<'a> {
         let result = self.run();
         match (is_refused(api, &self.image, &before).await, result) {
             (Err(error), _) => Check::failed("refusal", &error),
-            (Ok(true), Err(_)) => check(Passed, "was refused by Roadstead, and failed"),
+            (Ok(true), Err(_)) => check(Passed, "failed as expected, because Roadstead refused the image"),
             (Ok(true), Ok(())) => {
                 check(Failed, "was refused by Roadstead, but the client got the image from elsewhere")
             }
