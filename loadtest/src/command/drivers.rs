@@ -99,7 +99,8 @@ impl Link {
     }
 
     async fn expect<T: DeserializeOwned>(&mut self) -> anyhow::Result<T> {
-        let received = async { timeout(SILENCE_MAX, self.receive()).await??.context("the connection is closed") }.await;
+        let received =
+            async { timeout(SILENCE_MAX, self.receive()).await??.context("the connection was closed") }.await;
         received.with_context(|| format!("the driver at {} is not responding; check its output", self.peer))
     }
 }
@@ -137,7 +138,7 @@ impl Drivers {
                     eprintln!("{} has joined: {} of {count} drivers", link.peer.ip(), drivers.machines.len());
                     drivers.links.push(link);
                 }
-                Err(error) => eprintln!("Ignored: {error:#}"),
+                Err(error) => eprintln!("Ignoring a connection: {error:#}"),
             }
         }
         Ok(drivers)

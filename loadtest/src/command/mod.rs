@@ -14,7 +14,7 @@ use std::process::ExitCode;
 /// Exit code for invalid usage, as in `sysexits.h`.
 pub(crate) const BAD_USAGE: u8 = 64;
 
-/// Puts the load of a CI fleet on a container registry, and reports whether it holds.
+/// Load-test a container registry by simulating a fleet of CI runners.
 #[derive(Debug, clap::Parser)]
 #[command(name = "roadstead-loadtest", version)]
 pub(crate) enum Command {
@@ -27,7 +27,7 @@ pub(crate) enum Command {
     Run(Box<run::Args>),
     /// Join a test that `run --drivers` is leading on another machine.
     Join(drivers::Args),
-    /// List the built-in scenarios, or print one as a file to edit.
+    /// List the built-in scenarios, or print one so that you can save and edit it.
     Scenario(run::ScenarioArgs),
     /// Serve synthetic images as a registry, without generating load.
     Upstream(Box<upstream::Args>),

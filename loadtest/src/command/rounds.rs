@@ -49,8 +49,7 @@ impl Plan {
                 && event.upstream.is_none()
                 && self.commands.iter().all(|(name, _)| *name != event.name)
         });
-        idle.map(|event| format!("The event “{}” had no --on command, so the driver did nothing.", event.name))
-            .collect()
+        idle.map(|event| format!("The event “{}” had no effect, because it has no --on command.", event.name)).collect()
     }
 }
 

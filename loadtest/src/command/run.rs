@@ -70,7 +70,7 @@ pub(crate) struct Args {
     /// The address that other drivers connect to.
     #[arg(long, value_name = "IP:PORT", default_value = "0.0.0.0:5050")]
     drivers_listen: SocketAddr,
-    /// Write the report as one HTML page.
+    /// Write the report as a self-contained HTML page.
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
     /// Write the report as JSON. Pass `-` to print it instead of the tables.
@@ -83,7 +83,7 @@ pub(crate) struct Args {
 }
 
 #[derive(Debug, clap::Args)]
-#[command(next_help_heading = "For each load of the scenario")]
+#[command(next_help_heading = "Overrides for every load in the scenario")]
 struct LoadArgs {
     /// The total number of runners across all drivers.
     #[arg(long)]
@@ -91,13 +91,13 @@ struct LoadArgs {
     /// How long to keep starting pulls, such as `30s`. Without this or --pulls, each runner pulls each image once.
     #[arg(long, value_name = "DURATION", value_parser = span)]
     time: Option<Span>,
-    /// The number of pulls.
+    /// The total number of pulls to make.
     #[arg(long)]
     pulls: Option<u64>,
     /// Pulls per second, regardless of how fast the server responds (open loop).
     #[arg(long)]
     rate: Option<f64>,
-    /// What the runners request.
+    /// The type of client that the runners simulate.
     #[arg(long)]
     client: Option<ClientKind>,
     /// Threshold: the time within which 99 % of pulls must complete.
@@ -261,14 +261,14 @@ impl Args {
     /// so a wrong address fails before the test starts.
     async fn describe_machines(&self, servers: &[Server]) -> anyhow::Result<Vec<String>> {
         if self.start_roadstead {
-            return Ok(vec![format!("Roadstead: the driver’s machine ({})", describe_machine())]);
+            return Ok(vec![format!("Roadstead: on the same machine as the driver ({})", describe_machine())]);
         }
 
         let client = self.access.access(0)?.client();
         let mut sentences = Vec::new();
         for server in servers.iter().filter(|server| !server.is_baseline) {
             let machines = server.describe_machines(&client).await?;
-            let machines = machines.as_deref().unwrap_or("its machine is not known without --monitor");
+            let machines = machines.as_deref().unwrap_or("hardware unknown (use --monitor to report it)");
             sentences.push(format!("{}: {machines}", server.name));
         }
         Ok(sentences)

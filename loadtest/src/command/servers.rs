@@ -93,24 +93,25 @@ impl Server {
         for monitor in &self.monitors {
             read_monitor(client, monitor).await.with_context(|| format!("cannot read --monitor {monitor}"))?;
             if monitor.parse::<u32>().is_ok() {
-                machines.push(format!("the driver’s machine ({})", describe_machine()));
+                machines.push(format!("on the same machine as the driver ({})", describe_machine()));
                 continue;
             }
 
             let metrics = scrape(client, monitor).await?;
             let size = metric(&metrics, "roadstead_machine_processors")
                 .zip(metric(&metrics, "roadstead_machine_memory_bytes"));
-            machines.push(
-                size.map_or("a machine that its metrics do not describe".to_owned(), |(processors, memory)| {
-                    format!("{processors} CPU and {:.1} GB", memory / 1e9)
-                }),
-            );
+            machines.push(size.map_or(
+                "on unknown hardware (not reported in the metrics)".to_owned(),
+                |(processors, memory)| {
+                    format!("on a machine with {processors} CPU and {:.1} GB of memory", memory / 1e9)
+                },
+            ));
         }
 
         machines.sort();
         let alike = machines.chunk_by(String::eq).map(|alike| match alike.len() {
             1 => alike[0].clone(),
-            count => format!("{count} processes, each with {}", alike[0]),
+            count => format!("{count} processes, each {}", alike[0]),
         });
         Ok(alike.reduce(|all, next| format!("{all}; {next}")))
     }
@@ -124,7 +125,7 @@ pub(super) async fn read_monitor(client: &reqwest::Client, monitor: &str) -> any
     }
 
     let metrics = scrape(client, monitor).await?;
-    let value = |name: &str| metric(&metrics, name).with_context(|| format!("it has no metric {name}"));
+    let value = |name: &str| metric(&metrics, name).with_context(|| format!("the metric {name} is missing"));
     Ok((value("process_cpu_seconds_total")?, value("process_resident_memory_bytes")? as u64))
 }
 

@@ -238,7 +238,7 @@ impl Runners {
                 match result {
                     Ok(Ok(())) => tally.latencies.record(now - due),
                     Ok(Err(error)) => tally.fail(error.to_string(), 1),
-                    Err(_) => tally.fail(format!("not complete after {}", String::from(load.timeout)), 1),
+                    Err(_) => tally.fail(format!("timed out after {}", String::from(load.timeout)), 1),
                 }
             }
 

@@ -30,15 +30,15 @@ const TIMER_TOLERANCE: Duration = Duration::from_millis(5);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "snake_case")]
 pub enum ClientKind {
-    /// Whole images. Requests `/v2/` first, and opens a new connection for each request.
+    /// Pull complete images, requesting `/v2/` first and opening a new connection for each request.
     Docker,
-    /// Whole images, over connections that last for one pull.
+    /// Pull complete images, reusing connections within each pull.
     Containerd,
-    /// Whole images, with each large layer in eight ranges at once.
+    /// Pull complete images, downloading each large layer as eight parallel ranges.
     Ranges,
-    /// Only the manifest by tag, over one connection.
+    /// Request only manifests, by tag, over a single connection.
     Manifests,
-    /// One layer at a time, over one connection.
+    /// Request one layer at a time over a single connection.
     Layers,
 }
 

@@ -114,7 +114,9 @@ fn the_trial_reports_its_real_settings_and_the_same_pulls_without_a_cache() {
     assert_eq!(report["title"], "Load test: 2 runners, 4 pulls");
     let verdict = report["verdict"].as_str().unwrap();
     assert!(verdict.starts_with("With the cache, the upstream sent") && verdict.ends_with("4 pulls."), "{verdict}");
-    assert!(report["setup"]["servers"][0].as_str().unwrap().starts_with("Roadstead: the driver’s machine"));
+    assert!(
+        report["setup"]["servers"][0].as_str().unwrap().starts_with("Roadstead: on the same machine as the driver")
+    );
     let [cached, direct] = [0, 1].map(|server| &report["loads"][0]["servers"][server]);
     assert_eq!([&cached["completed"], &direct["completed"]], [4, 4]);
     assert!(cached["cost"]["upstream_bytes"].as_u64().unwrap() < direct["cost"]["upstream_bytes"].as_u64().unwrap());

@@ -118,6 +118,6 @@ async fn a_scenario_serves_its_images_plays_its_events_and_writes_a_page() {
     assert_eq!((code, &measured["completed"], &measured["cost"]["upstream_bytes"]), (0, &6.into(), &measured["bytes"]));
     let page = std::fs::read_to_string(page).unwrap();
     assert!(page.contains("Passed. With the cache: 6 pulls") && !page.contains("<b>"));
-    assert!(page.contains("Without a cache: 6 pulls") && page.contains("its machine is not known"));
+    assert!(page.contains("Without a cache: 6 pulls") && page.contains("hardware unknown"));
     assert_eq!(std::fs::read_to_string(mark).unwrap(), "ran\n", "the pulls without a cache run no command");
 }

@@ -24,7 +24,7 @@ async fn the_commands_of_the_page_work() {
     };
     println!("{}", sandbox.run(&on("first", &first_test)));
     let page = sandbox.read("report.html");
-    for part in ["cache, the upstream sent ", ": 300 runners", "Without a cache", "3 processes, each with "] {
+    for part in ["cache, the upstream sent ", ": 300 runners", "Without a cache", "3 processes, each on "] {
         assert!(page.contains(part), "{part}");
     }
     sandbox.set("ROADSTEAD_SCREENSHOTS", std::env::var_os("ROADSTEAD_SCREENSHOTS").unwrap_or_default());

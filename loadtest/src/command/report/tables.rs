@@ -14,18 +14,18 @@ const NUMBERS: [Column<Measurement>; 11] = [
     ("Failed", "n", |row| (row.failed > 0).then(|| number(row.failed as f64))),
     ("Retries", "n p3", |row| (row.retries > 0).then(|| number(row.retries as f64))),
     ("Rate", "n", |row| Some(format!("{}/s", number(row.rate)))),
-    ("Concurrent", "n p3", |row| (row.completed > 0).then(|| number(row.concurrency))),
-    ("Spread", "n p3", spread),
-    ("Traffic", "n p3", |row| (row.seconds > 0.0).then(|| format!("{}/s", bytes(row.bytes as f64 / row.seconds)))),
+    ("Concurrency", "n p3", |row| (row.completed > 0).then(|| number(row.concurrency))),
+    ("Rate range", "n p3", spread),
+    ("Throughput", "n p3", |row| (row.seconds > 0.0).then(|| format!("{}/s", bytes(row.bytes as f64 / row.seconds)))),
     ("Median", "n p2", |row| if row.completed >= 3 { row.latency_ms.map(|latency| millis(latency.p50)) } else { None }),
-    ("99\u{a0}%", "n p2", |row| row.latency_ms?.p99.map(millis)),
+    ("p99", "n p2", |row| row.latency_ms?.p99.map(millis)),
     ("Slowest", "n", |row| Some(millis(row.latency_ms?.max))),
-    ("Hits", "n p2", |row| row.hit_percent.map(|percent| format!("{}\u{a0}%", number(percent)))),
+    ("Hit rate", "n p2", |row| row.hit_percent.map(|percent| format!("{}\u{a0}%", number(percent)))),
 ];
 
 const UPSTREAM: [Column<Cost>; 2] = [
-    ("From upstream", "n", |cost| cost.upstream_bytes.map(|sum| bytes(sum as f64))),
-    ("Upstream requests", "n p3", |cost| cost.upstream_requests.map(|sum| number(sum as f64))),
+    ("Data sent", "n", |cost| cost.upstream_bytes.map(|sum| bytes(sum as f64))),
+    ("Requests", "n p3", |cost| cost.upstream_requests.map(|sum| number(sum as f64))),
 ];
 
 const COSTS: [Column<Cost>; 5] = [
@@ -79,15 +79,15 @@ pub(super) fn all(loads: &[LoadResult]) -> Vec<Table> {
 
     let failures: Vec<_> = failures.iter().map(|(name, server, failure)| (name.clone(), *server, failure)).collect();
     let reasons: [Column<(String, u64)>; 2] = [
-        ("Times", "n", |(_, count)| Some(number(*count as f64))),
+        ("Count", "n", |(_, count)| Some(number(*count as f64))),
         ("Reason", "reason", |(reason, _)| Some(reason.replace(char::is_control, " "))),
     ];
 
     let tables = [
-        table("In numbers", &NUMBERS, &numbers),
-        table("Why pulls failed", &reasons, &failures),
-        table("At the upstream", &UPSTREAM, &costs),
-        table("What it cost", &COSTS, &costs),
+        table("Results", &NUMBERS, &numbers),
+        table("Failures", &reasons, &failures),
+        table("Upstream traffic", &UPSTREAM, &costs),
+        table("Resource usage", &COSTS, &costs),
     ];
     tables.into_iter().filter(|table| !table.heads.is_empty()).collect()
 }

@@ -13,7 +13,7 @@ pub(super) fn title(subject: &str, loads: &[LoadResult]) -> String {
 
     let most = loads.iter().map(|result| result.load.runners).max().unwrap_or_default();
     let up_to = if loads.iter().all(|result| result.load.runners == most) { "" } else { "up to " };
-    format!("{subject}: {} loads of {up_to}{}", loads.len(), counted(most, "runners"))
+    format!("{subject}: {} loads with {up_to}{} each", loads.len(), counted(most, "runners"))
 }
 
 fn settings(result: &LoadResult) -> String {
@@ -23,7 +23,7 @@ fn settings(result: &LoadResult) -> String {
         .map(|span| (!span.0.is_zero()).then(|| millis(span.0.as_secs_f64() * 1000.0)));
 
     let parts = [
-        rate.map(|rate| format!("{} {unit} a second", number(rate))),
+        rate.map(|rate| format!("{} {unit} per second", number(rate))),
         // With a fixed rate of pulls, the number of simulated clients (`runners`) is only an upper limit on
         // concurrency.
         Some(format!("{}{}", if rate.is_some() { "at most " } else { "" }, counted(runners, "runners"))),
@@ -41,5 +41,5 @@ pub(super) fn description(result: &LoadResult) -> String {
     let client = format!("{client:?}").to_lowercase();
     let cache = if *warm { "warmed" } else { "not warmed" };
     let digests = if *verify { "verified" } else { "not verified" };
-    format!("{name}: {}; client {client}, cache {cache}, digests {digests}", settings(result))
+    format!("{name}: {}; {client} client, cache {cache}, digests {digests}", settings(result))
 }

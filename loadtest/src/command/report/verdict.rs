@@ -31,13 +31,13 @@ pub(super) fn missed_thresholds(loads: &[LoadResult]) -> Vec<String> {
             && let Some(latency) = latency_ms
             && latency.p99.unwrap_or(latency.max) > limit
         {
-            miss(format!("{}, and the limit is {}", tail(latency), millis(limit)));
+            miss(format!("{}, which exceeds the limit of {}", tail(latency), millis(limit)));
         }
 
         if let Some(limit) = load.min_rate
             && rate < limit
         {
-            miss(format!("{} {unit} per second is below the required {}", number(rate), number(limit)));
+            miss(format!("The rate was {} {unit} per second, below the required {}", number(rate), number(limit)));
         }
     }
     missed
@@ -54,14 +54,15 @@ pub(super) fn summary(loads: &[LoadResult], passed: bool) -> String {
         [] => " No latency limit was set.".to_owned(),
         [limit] if loads.len() == 1 => {
             let has_p99 = loads[0].servers[0].latency_ms.is_some_and(|latency| latency.p99.is_some());
-            let of = if has_p99 { "99\u{a0}% of them" } else { "the slowest" };
-            format!(" The limit for {of} was {}.", millis(limit.0.as_secs_f64() * 1000.0))
+            let statistic = if has_p99 { "p99" } else { "maximum" };
+            format!(" The limit on the {statistic} latency was {}.", millis(limit.0.as_secs_f64() * 1000.0))
         }
         _ => " All latency limits were met.".to_owned(),
     };
 
-    let of = if rival(&loads[0]).is_some() { format!(" of {}", loads[0].servers[0].server) } else { String::new() };
-    format!("{failed} of the {}{of} failed.{limit}", counted(all, unit))
+    let source =
+        if rival(&loads[0]).is_some() { format!(" from {}", loads[0].servers[0].server) } else { String::new() };
+    format!("{failed} of the {}{source} failed.{limit}", counted(all, unit))
 }
 
 /// The results of the second server under test, with which the first is compared. `None` if only one server was tested.
@@ -72,7 +73,7 @@ fn rival(result: &LoadResult) -> Option<&Measurement> {
 
 fn tail(latency: Quantiles) -> String {
     match latency.p99 {
-        Some(p99) => format!("99\u{a0}% took up to {}", millis(p99)),
+        Some(p99) => format!("The p99 latency was {}", millis(p99)),
         None => format!("The slowest took {}", millis(latency.max)),
     }
 }
@@ -87,12 +88,12 @@ fn reached(loads: &[LoadResult], server: usize) -> String {
     let slowest = measured().filter_map(|load| load.latency_ms).max_by(|left, right| left.max.total_cmp(&right.max));
     let Some(latency) = slowest else { return completed + "." };
     if loads.len() > 1 {
-        return format!("{completed} in {} loads. The slowest took {}.", loads.len(), millis(latency.max));
+        return format!("{completed} across {} loads. The slowest took {}.", loads.len(), millis(latency.max));
     }
 
     let Measurement { seconds, concurrency, .. } = loads[0].servers[server];
     format!(
-        "{completed} in {}, on average {} at once. {}.",
+        "{completed} in {}, with an average concurrency of {}. {}.",
         millis(seconds * 1000.0),
         number(concurrency),
         tail(latency)
@@ -114,7 +115,7 @@ pub(super) fn without_a_cache(loads: &[LoadResult], link: Bandwidth, passed: boo
     let link = match (link.total, link.per_connection) {
         (Some(total), _) => format!("The scenario limits the upstream to {}/s.", bytes(total as f64)),
         (None, Some(per_connection)) => {
-            format!("The scenario limits each connection to the upstream to {}/s.", bytes(per_connection as f64))
+            format!("The scenario limits the upstream to {}/s per connection.", bytes(per_connection as f64))
         }
         (None, None) => "The upstream runs inside the driver, so it is faster than a real one.".to_owned(),
     };
@@ -208,8 +209,8 @@ pub(super) fn driver_limit(loads: &[LoadResult]) -> Option<String> {
 
     let loads = was_busy(|cost| cost.machine_busy_seconds)?;
     Some(format!(
-        "In {loads}, the driver shared a machine that had no idle CPU. The server may be faster than shown, so \
-         repeat the test from another machine."
+        "In {loads}, the driver’s machine had no idle CPU, so the server may be faster than shown. Repeat the \
+         test with the driver on a dedicated machine."
     ))
 }
 
@@ -246,10 +247,13 @@ mod tests {
     #[test]
     fn the_headline_has_the_load_that_was_reached_and_no_percentile_of_few_values() {
         for (pulls, expected) in [
-            (99, "Passed. A completed 99 pulls in 1 s, on average 0.99 at once. The slowest took 10.0 ms."),
-            (100, "Passed. A completed 100 pulls in 1 s, on average 1.00 at once. 99 % took up to 10.0 ms."),
+            (99, "99 pulls in 1 s, with an average concurrency of 0.99. The slowest took 10.0 ms."),
+            (100, "100 pulls in 1 s, with an average concurrency of 1.00. The p99 latency was 10.0 ms."),
         ] {
-            assert_eq!(headline(&measured(&[&[pulls]])).replace('\u{a0}', " "), expected);
+            assert_eq!(
+                headline(&measured(&[&[pulls]])).replace('\u{a0}', " "),
+                format!("Passed. A completed {expected}")
+            );
         }
     }
 
@@ -257,7 +261,7 @@ mod tests {
     fn among_few_pulls_the_limit_applies_to_the_slowest() {
         let mut loads = measured(&[&[20]]);
         loads[0].load.max_p99 = Some(Span(Duration::from_millis(5)));
-        assert_eq!(missed_thresholds(&loads), ["The slowest took 10.0\u{a0}ms, and the limit is 5\u{a0}ms."]);
+        assert_eq!(missed_thresholds(&loads), ["The slowest took 10.0\u{a0}ms, which exceeds the limit of 5\u{a0}ms."]);
     }
 
     #[test]
