@@ -1,15 +1,15 @@
-# The container image: the server and the load driver, their libraries and certificate authorities, without a shell.
+# The Roadstead container image. It contains the server, the load driver, their libraries and CA certificates, but no shell.
 #
-# From source, in the root of the repository:
+# To build it from source, run this in the repository root:
 #
 #   docker build --tag roadstead --file deploy/Dockerfile .
 #
-# With a program that is already built, on Debian:
+# To build it from a compiled binary, run this on Debian:
 #
 #   deploy/rootfs.sh target/dist/roadstead target/rootfs
 #   docker build --tag roadstead --file deploy/Dockerfile --build-arg FILES=prebuilt target/rootfs
 #
-# Needs BuildKit, which skips the stage that is not used.
+# The build requires BuildKit, which skips the unused stage.
 ARG FILES=compiled
 
 FROM rust:1.95-slim-trixie AS compiled
@@ -32,6 +32,6 @@ USER 65532:65532
 WORKDIR /data
 EXPOSE 8080
 ENTRYPOINT ["/usr/local/bin/roadstead"]
-# Other commands of a container replace these flags, so that they do not override a configuration file.
+# The flags are in CMD so that a custom command replaces them. Otherwise they would override a configuration file.
 CMD ["serve", "--listen", "0.0.0.0:8080"]
 HEALTHCHECK --interval=5s --timeout=5s --start-period=30s CMD ["/usr/local/bin/roadstead", "healthcheck"]

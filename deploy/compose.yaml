@@ -1,4 +1,4 @@
-# A cluster on one machine: three nodes, two gateways, a bucket and a load balancer. `docker compose up` creates it, or starts it again.
+# A cluster on one machine: three nodes, two gateways, a bucket and a load balancer. Run `docker compose up` to create or restart it.
 # docs/running/containers.md describes how to use it.
 name: roadstead
 
@@ -22,7 +22,7 @@ x-node-environment: &node-environment
   ROADSTEAD_CLUSTER_CERTIFICATE: /secrets/node.pem
   ROADSTEAD_CLUSTER_KEY: /secrets/node.key
 
-# Commands that run once. They are repeated while a node is still starting.
+# One-off cluster commands. They are retried on failure, because a node may still be starting.
 x-cluster: &cluster
   <<: *roadstead
   entrypoint: [/usr/local/bin/roadstead, cluster]
@@ -38,7 +38,7 @@ x-gateway: &gateway
   <<: *roadstead
   command: gateway
   restart: unless-stopped
-  # Longer than `drain_delay` and `drain_timeout` together.
+  # Must be longer than `drain_delay` plus `drain_timeout`.
   stop_grace_period: 75s
   networks: [default, storage]
   depends_on:
@@ -50,7 +50,7 @@ x-gateway-environment: &gateway-environment
   ROADSTEAD_LISTEN: 0.0.0.0:8080
   ROADSTEAD_ADMIN_LISTEN: 0.0.0.0:8081
   ROADSTEAD_PEER_LISTEN: 0.0.0.0:7100
-  # Only containers of this project reach the gateways: the load balancer, which replaces the forwarding headers of clients.
+  # Only this project's containers can reach the gateways, and the load balancer overwrites any forwarding headers that clients send.
   ROADSTEAD_TRUSTED_PROXIES: 10.0.0.0/8,172.16.0.0/12,192.168.0.0/16
   ROADSTEAD_CLUSTER_CA: /secrets/ca.pem
   ROADSTEAD_CLUSTER_CERTIFICATE: /secrets/gateway.pem
@@ -66,10 +66,10 @@ x-gateway-environment: &gateway-environment
   ROADSTEAD_STORAGE_S3_BUCKET: &bucket roadstead
   ROADSTEAD_STORAGE_S3_ACCESS_KEY_ID: &s3-key-id GK000000000000000000000000
   ROADSTEAD_STORAGE_S3_SECRET_ACCESS_KEY_ENV: S3_SECRET_ACCESS_KEY
-  # Only the gateways reach the S3 server: see the network `storage`.
+  # A fixed key is enough here, because only the gateways can reach the S3 server (on the internal `storage` network).
   S3_SECRET_ACCESS_KEY: &s3-key "0000000000000000000000000000000000000000000000000000000000000000"
 
-# Each worker has a folder in `checks`, with its token and the files of its program: see docs/guides/checks.md.
+# Each worker has a directory under `checks` that holds its token and any files that its check needs. See docs/guides/checks.md.
 x-worker: &worker
   <<: *roadstead
   image: ${ROADSTEAD_WORKER_IMAGE:-roadstead-worker}
@@ -80,7 +80,7 @@ x-worker: &worker
   tmpfs: [/tmp]
 
 services:
-  # The certificates and secrets are created once, in volumes. This image has a shell and openssl.
+  # Creates the certificates and secrets on the first run. It uses the HAProxy image, which includes a shell and openssl.
   secrets:
     image: &haproxy ${ROADSTEAD_HAPROXY_IMAGE:-haproxy:3.2}
     user: root
@@ -93,7 +93,7 @@ services:
 
   node-1:
     <<: *node
-    # Builds the image of all services if it neither exists nor can be pulled.
+    # Builds the Roadstead image, which the other services share, if it is not available locally and cannot be pulled.
     build: { context: .., dockerfile: deploy/Dockerfile }
     environment: { <<: *node-environment, ROADSTEAD_NODE_ID: 1, ROADSTEAD_ADDRESS: "node-1:7000" }
     volumes: ["node-1:/data", "secrets:/secrets:ro"]
@@ -108,7 +108,7 @@ services:
 
   cluster-init:
     <<: *cluster
-    # If node 1 has lost its volume, the others prevent that it founds a second cluster.
+    # Checking the other nodes prevents node 1 from creating a second cluster if it loses its volume.
     command: init --other node-2:7000 --other node-3:7000
     depends_on:
       node-1: { condition: service_started }
@@ -120,7 +120,7 @@ services:
     depends_on:
       node-2: { condition: service_started }
       cluster-init: { condition: service_completed_successfully }
-  # Also for other commands, such as `docker compose run --rm --no-deps cluster status`.
+  # You can also use this service to run other cluster commands, such as `docker compose run --rm --no-deps cluster status`.
   cluster:
     <<: *cluster
     command: add --id 3 --address node-3:7000
@@ -167,7 +167,7 @@ services:
     volumes: ["./checks/signed:/check:ro"]
   scanned:
     <<: *worker
-    # This scan only reports. For a gate, add: --exit-code 1 --severity CRITICAL --ignore-unfixed
+    # This scan only reports findings. To block images, add: --exit-code 1 --severity CRITICAL --ignore-unfixed
     command: >-
       check run scanned --token-file /check/token --findings sarif
       -- trivy image --insecure --scanners vuln --format sarif

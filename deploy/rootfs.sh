@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Collects the files of the container image: the program, the load driver next to it, the shared libraries that they need, certificate authorities, licences, and a list
-# of all components (SBOM, in the format CycloneDX).
+# Assembles the container image's file system: the `roadstead` binary, the load driver next to it, their shared libraries,
+# CA certificates, licences, and a CycloneDX SBOM.
 #
 #   deploy/rootfs.sh PROGRAM DIRECTORY
 #
-# Needs Debian and cargo, because the components are those that `dpkg` and `cargo tree` report.
+# Requires Debian and cargo, because the SBOM is generated from the output of `dpkg` and `cargo tree`.
 set -euo pipefail
 umask 022
 program=$(realpath "$1")

@@ -1,6 +1,6 @@
 #!/bin/sh
-# Creates what the containers of deploy/compose.yaml share: the certificates and secrets of the cluster in /secrets, and the certificate of the
-# load balancer in /certificate. Everything is valid for ten years, and exists only in these volumes.
+# Creates the files that the containers in deploy/compose.yaml share: the cluster's certificates and secrets in /secrets, and the load
+# balancer's certificate in /certificate. The certificates are valid for ten years. These volumes hold the only copies.
 set -eu
 umask 077
 trap 'rm -f /tmp/ca.key /tmp/request /tmp/extensions' EXIT
@@ -16,11 +16,11 @@ if [ ! -e /certificate/localhost.pem ]; then
 fi
 
 cd /secrets
-# Written last: if it exists, the other files are complete.
+# The admin token is written last, so if it exists, the other files are complete.
 [ ! -e admin-token ] || exit 0
 
 openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 3650 -subj /CN=Roadstead -keyout /tmp/ca.key -out ca.pem
-# These names stand for roles, as in the certificates of `roadstead tls`.
+# These DNS names identify roles rather than hosts, as in the certificates that `roadstead tls` creates.
 for role in node gateway admin; do
     printf 'basicConstraints = critical, CA:FALSE\nsubjectAltName = DNS:%s.roadstead.internal\n' $role >/tmp/extensions
     openssl req -new -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj "/CN=$role" -keyout "$role.key" -out /tmp/request
@@ -29,6 +29,6 @@ done
 
 openssl rand -hex 32 >secret-key
 echo "rst_$(openssl rand -hex 32)" >new-admin-token
-# The user of the image of Roadstead.
+# The Roadstead image runs as this user.
 chown -R 65532:65532 .
 mv new-admin-token admin-token

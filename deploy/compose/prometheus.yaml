@@ -1,4 +1,4 @@
-# Prometheus of deploy/compose.yaml.
+# Prometheus configuration for deploy/compose.yaml.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

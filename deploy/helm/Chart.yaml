@@ -4,5 +4,5 @@ description: A pull-through cache for container images
 type: application
 version: 0.1.0
 appVersion: 0.1.0
-# The first version in which `ordinals.start` and the label `apps.kubernetes.io/pod-index` of StatefulSets are stable.
+# The chart uses StatefulSet `ordinals.start` and the `apps.kubernetes.io/pod-index` label, which are both stable from 1.32.
 kubeVersion: ">=1.32.0-0"

@@ -59,7 +59,7 @@ groups:
           summary: "{{ $value | humanizePercentage }} of pulls are failing"
           runbook: docs/fixing/runbook.md#roadsteadpullsfail
       - alert: RoadsteadUpstreamFails
-        # 2 is open, and 1 is open except for a probe.
+        # The circuit breaker's state is 2 when it is open, and 1 when it is half-open and only allows a probe.
         expr: max by (cluster, namespace, group, upstream) (roadstead_upstream_breaker) > 0
         for: 10m
         labels: { severity: warning }
@@ -103,7 +103,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has detected clock skew"
-          description: Its log names the machine. Cleanups may be postponed until the clock is corrected.
+          description: Check its log to see which machine's clock is wrong. Cleanups may be postponed until the clock is corrected.
           runbook: docs/fixing/runbook.md#roadsteadclockwrong
       - alert: RoadsteadStorageFull
         expr: sum without (state) (roadstead_store_bytes) > 0.95 * roadstead_store_limit_bytes
@@ -118,7 +118,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Gateway {{ $labels.instance }} is not caching anything, because its object store belongs to another cluster"
-          description: Restore the backup of that cluster, or run `roadstead cache take-over` if it is gone for good.
+          description: Restore that cluster from a backup or, if it no longer exists, run `roadstead cache take-over`.
           runbook: docs/fixing/runbook.md#roadsteadstoreofothercluster
       - alert: RoadsteadBackupOld
         expr: roadstead_backup_age_seconds > 2 * roadstead_backup_interval_seconds + 600
@@ -161,13 +161,13 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The limit {{ $labels.limit }} is {{ $value }}% used"
-          description: The gateway's log names the group. docs/reference/limits.md explains what happens at 100% and what to do.
+          description: Check the gateway's log to see which group is affected. docs/reference/limits.md explains what happens at 100% and what to do.
           runbook: docs/fixing/runbook.md#roadsteadlimitnear
       - alert: RoadsteadIncompleteRecall
         expr: roadstead_incomplete_recalls > 0
         labels: { severity: critical }
         annotations:
-          summary: "The platforms of {{ $value }} recalled indexes are still served"
+          summary: "The platform images of {{ $value }} recalled indexes are still being served"
           description: The configuration size limit prevented them from being recalled. Run `roadstead verdict list` to find the incomplete recalls, and repeat them.
           runbook: docs/fixing/runbook.md#roadsteadincompleterecall
       - alert: RoadsteadCertificateExpires

@@ -184,7 +184,7 @@ def test_a_second_release_joins_as_a_region_with_a_learner(directory):
         assert pull(us.url(), token) is None
 
         # Values that would abandon the first cluster.
-        assert "this release has the voters" in eu.with_values("upgrade", second, check=False).stderr
+        assert "this release runs the voters" in eu.with_values("upgrade", second, check=False).stderr
         assert "would start an empty cluster" in eu.with_values("upgrade", {"fullnameOverride": "other"}, check=False).stderr
         eu.kubectl("delete", "secret", "roadstead")
         assert "restore the Secret roadstead" in eu.with_values("upgrade", check=False).stderr

@@ -35,7 +35,7 @@ annotations: {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- end }}
 
-{{- /* The specification of a Job cannot be changed, so each revision has its own: (list . PURPOSE). */}}
+{{- /* A Job's spec is immutable, so each revision gets its own Job: (list . PURPOSE). */}}
 {{- define "roadstead.jobName" -}}
 {{- with first . }}
 {{- include "roadstead.name" . }}-{{ last $ }}-{{ list .Release.Revision .Chart.Version .Values | toJson | sha256sum | trunc 8 }}
@@ -100,7 +100,7 @@ resources: {requests: {storage: {{ .Values.nodes.volume.size }}}}
 {{- /* What all pods have in common. */}}
 {{- define "roadstead.pod" -}}
 automountServiceAccountToken: false
-# Variables for Services begin with ROADSTEAD_, as those of settings do.
+# Service link variables would start with ROADSTEAD_, and could be mistaken for settings.
 enableServiceLinks: false
 securityContext: {{- toYaml .Values.podSecurityContext | nindent 2 }}
 {{- with .Values.imagePullSecrets }}
@@ -124,16 +124,16 @@ resources:
   limits: {memory: 128Mi}
 {{- end }}
 
-{{- /* The address of the gateways for pods of the release. The certificate for clients does not name the Service. */}}
+{{- /* The gateway URL for the release's own pods. The client-facing certificate does not cover the Service's name. */}}
 {{- define "roadstead.url" -}}
 {{- if .Values.tlsSecret -}}
-{{ .Values.config.public_url | default (printf "https://%s" (required "set host to a name in the certificate of tlsSecret" .Values.host)) | trimSuffix "/" }}
+{{ .Values.config.public_url | default (printf "https://%s" (required "set host to a name that the certificate in tlsSecret is valid for" .Values.host)) | trimSuffix "/" }}
 {{- else -}}
 http://{{ include "roadstead.name" . }}.{{ include "roadstead.domain" . }}
 {{- end }}
 {{- end }}
 
-{{- /* The certificate for clients, without its key. Pods of the release trust it, whichever authority has signed it. */}}
+{{- /* The client-facing certificate, without its key. The release's pods trust it regardless of which CA signed it. */}}
 {{- define "roadstead.trustVolume" -}}
 {{- with .Values.tlsSecret -}}
 - name: trust
@@ -171,7 +171,7 @@ envFrom: {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- end }}
 
-{{- /* The label for which AKS gives a pod the identity of its ServiceAccount, if a bucket needs it. */}}
+{{- /* The label that enables AKS workload identity for a pod, if the bucket needs it. */}}
 {{- define "roadstead.identityLabels" -}}
 {{- $storage := .Values.config.storage | default dict }}
 {{- $labels := dict }}
@@ -261,7 +261,7 @@ affinity: {{- toYaml . | nindent 2 }}
   {{- $listed = concat $listed (.upstreams | default list) }}
 {{- end }}
 {{- if and $listed (not (hasKey ($default | default dict) "upstreams")) }}
-  {{- fail "registries: list the upstreams of the registry `default` too, as in {name: default, upstreams: [docker-hub]}; it would otherwise lose those that another registry lists" }}
+  {{- fail "registries: list the upstreams of the registry `default` too, as in {name: default, upstreams: [docker-hub]}; otherwise it would lose any upstream that another registry lists" }}
 {{- end }}
 {{- $unlisted := list }}
 {{- range $upstreams }}
@@ -302,7 +302,7 @@ affinity: {{- toYaml . | nindent 2 }}
 {{- include "roadstead.integers" $config }}
 {{- $buckets := pick ($config.storage | default dict) "s3" "gcs" "azure" | len }}
 {{- if ne 1 (add $buckets (empty .Values.sharedDirectoryClaim | ternary 0 1) | int) }}
-  {{- fail "set exactly one place for blobs: config.storage.s3.bucket, config.storage.gcs, config.storage.azure or sharedDirectoryClaim" }}
+  {{- fail "set exactly one storage location: config.storage.s3.bucket, config.storage.gcs, config.storage.azure or sharedDirectoryClaim" }}
 {{- end }}
 {{- $nodes := .Values.join.nodes }}
 {{- if .Values.nodes.replicas }}
@@ -336,7 +336,7 @@ affinity: {{- toYaml . | nindent 2 }}
 {{- define "roadstead.monitoringFile" -}}
 {{- $text := (first .).Files.Get (printf "files/%s" (last .)) }}
 {{- if not (contains "roadstead_build_info" $text) }}
-{{- fail (printf "files/%s of the chart is no symbolic link: replace it with the file from deploy/monitoring" (last .)) }}
+{{- fail (printf "the chart's files/%s was not checked out as a symbolic link: replace it with the file from deploy/monitoring" (last .)) }}
 {{- end }}
 {{- $text }}
 {{- end }}

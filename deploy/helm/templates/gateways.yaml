@@ -40,7 +40,7 @@ spec:
       {{- include "roadstead.pod" . | nindent 6 }}
       {{- include "roadstead.scheduling" (list . .Values.gateways "gateway") | nindent 6 }}
       {{- $delay := include "roadstead.seconds" .Values.config.drain_delay }}
-      # 20 s to hand over downloads and to store the audit log.
+      # Allow an extra 20 s to hand over downloads and flush the audit log.
       terminationGracePeriodSeconds: {{ add $delay (include "roadstead.seconds" .Values.config.drain_timeout) 20 }}
       containers:
         - name: gateway

@@ -1,5 +1,5 @@
 {{- /* After each installation, upgrade and rollback, a Job creates the missing Secrets, forms the cluster or adds nodes to it, and applies
-the declared registries. With `join`, it adds the learner to the existing cluster. This is no hook: with `--wait`, Helm runs hooks only after
+the declared registries. With `join`, it adds the learner to the existing cluster. The Job is not a hook: with `--wait`, Helm runs hooks only after
 the nodes are ready, and they are ready only in a cluster. */}}
 {{- if .Values.nodes.replicas }}
 {{- $name := include "roadstead.name" . }}
@@ -81,7 +81,7 @@ metadata:
     {{- include "roadstead.labels" . | nindent 4 }}
     app.kubernetes.io/component: members
 spec:
-  # `apply` fails, and is repeated, until a gateway is ready.
+  # `apply` fails until a gateway is ready, so it needs retries.
   backoffLimit: 30
   template:
     metadata:
@@ -102,7 +102,7 @@ spec:
       {{- if $applies }}
       containers:
         - name: apply
-          # A rollback cannot be given a confirmation, so the values say which hazards are accepted.
+          # A rollback cannot ask for confirmation, so the accepted hazards are listed in the values.
           args: [apply, --file, /etc/roadstead/declared/declared.toml, --rotate-passwords, --accept, {{ join "," .Values.acceptHazards | default "none" | quote }}{{ if .Values.prune }}, --prune{{ end }}]
           {{- include "roadstead.container" . | nindent 10 }}
           {{- include "roadstead.commandResources" . | nindent 10 }}

@@ -33,7 +33,7 @@ spec:
         credentials: {name: {{ include "roadstead.secret" $ }}, key: metrics-token}
       {{- if and $.Values.tlsSecret (eq $port "gateways") }}
       scheme: https
-      # The certificate is for clients, and does not name the pods.
+      # The certificate covers the host name that clients use, not the pod addresses.
       tlsConfig: {insecureSkipVerify: true}
       {{- end }}
     {{- end }}

@@ -18,7 +18,7 @@ spec:
 {{- if $external.domain }}
 {{- range $number := untilStep $first (add $first .Values.nodes.replicas | int) 1 }}
 ---
-# A Service for each node, because a gateway has to reach the one that leads.
+# Each node has its own Service, because gateways must be able to reach the leader.
 apiVersion: v1
 kind: Service
 metadata:
@@ -51,9 +51,9 @@ metadata:
 spec:
   serviceName: {{ $name }}
   replicas: {{ .Values.nodes.replicas }}
-  # The index of a pod is the number of its node.
+  # The pod index is used as the node ID.
   ordinals: {start: {{ $first }}}
-  # A node becomes ready only when a majority runs.
+  # A node becomes ready only when a majority of the nodes are running.
   podManagementPolicy: Parallel
   selector:
     matchLabels:
@@ -133,7 +133,7 @@ metadata:
   labels: {{- include "roadstead.labels" . | nindent 4 }}
 spec:
   maxUnavailable: 1
-  # A node that is not ready must not prevent that its machine is drained.
+  # A node that is not ready must not block its machine from being drained.
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels:

@@ -21,7 +21,7 @@ metadata:
 spec:
   backoffLimit: 0
   ttlSecondsAfterFinished: 3600
-  # For a pod that cannot start.
+  # Fail the hook if its pod cannot start.
   activeDeadlineSeconds: 240
   template:
     metadata:

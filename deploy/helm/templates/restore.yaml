@@ -4,11 +4,11 @@ that a restore happens once: a node that restored itself whenever its volume is 
 {{- $name := include "roadstead.name" . }}
 {{- range $number := untilStep 1 (add1 .Values.nodes.replicas | int) 1 }}
   {{- if lookup "v1" "PersistentVolumeClaim" $.Release.Namespace (printf "data-%s-node-%d" $name $number) }}
-    {{- fail (printf "restore needs new volumes, and data-%s-node-%d exists. If a restore has succeeded, remove the value `restore`. To repeat one that has failed, or to discard the current metadata, first run: kubectl -n %s delete job,statefulset,pvc --selector 'app.kubernetes.io/instance=%s,app.kubernetes.io/component in (node,restore)'" $name $number $.Release.Namespace $.Release.Name) }}
+    {{- fail (printf "restore needs new volumes, and data-%s-node-%d exists. If the restore has already succeeded, unset `restore`. To retry a failed restore, or to discard the current metadata, first run: kubectl -n %s delete job,statefulset,pvc --selector 'app.kubernetes.io/instance=%s,app.kubernetes.io/component in (node,restore)'" $name $number $.Release.Namespace $.Release.Name) }}
   {{- end }}
 {{- end }}
 {{- if and .Release.IsInstall (not (lookup "v1" "Secret" .Release.Namespace (include "roadstead.secret" .))) }}
-  {{- fail (printf "restore needs the secret key of the backup: create the Secret %s first" (include "roadstead.secret" .)) }}
+  {{- fail (printf "restore needs the secret key that the backup was encrypted with: create the Secret %s first" (include "roadstead.secret" .)) }}
 {{- end }}
 {{- $hook := dict "helm.sh/hook" "pre-install,pre-upgrade" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
 apiVersion: v1
@@ -24,7 +24,7 @@ spec: {{- include "roadstead.nodeVolume" . | nindent 2 }}
 {{- $account := lookup "v1" "ServiceAccount" .Release.Namespace (printf "%s-gateway" $name) }}
 {{- if or (not $account) (dig "metadata" "annotations" "helm.sh/hook" "" $account) }}
 ---
-# The bucket trusts this name. The release's own ServiceAccount is created after the hooks.
+# Bucket access is granted to this ServiceAccount name, but Helm only creates the release's ServiceAccount after the hooks have run.
 apiVersion: v1
 kind: ServiceAccount
 metadata:

@@ -1,4 +1,4 @@
-# A cluster in the existing VPC of its clients. docs/running/aws.md has the steps and the monthly cost.
+# A cluster in your clients' existing VPC. See docs/running/aws.md for instructions and a monthly cost estimate.
 
 terraform {
   required_version = ">= 1.9"
@@ -21,7 +21,7 @@ data "aws_vpc" "this" {
 }
 
 locals {
-  # With the secondary networks, in which EKS often has its pods.
+  # Include the VPC's secondary CIDR blocks, which EKS often uses for pods.
   vpc_cidrs = [for network in data.aws_vpc.this.cidr_block_associations : network.cidr_block if network.state == "associated"]
 }
 

@@ -1,36 +1,36 @@
 variable "region" {
-  description = "AWS region of the clients."
+  description = "AWS region that your clients run in."
   type        = string
 }
 
 variable "subnets" {
-  description = "Three private subnets of the clients' VPC in different zones, each with an unused address for a node. They need a route to the internet and an S3 gateway endpoint."
+  description = "Three private subnets in your clients' VPC, each in a different zone and with an unused IP address for a node. The subnets need a route to the internet and an S3 gateway endpoint."
   type        = list(object({ id = string, node_address = string }))
 }
 
 variable "hostname" {
-  description = "Name from which clients pull, such as images.example.com."
+  description = "Host name that clients pull from, such as images.example.com."
   type        = string
 }
 
 variable "public_zone_id" {
-  description = "ID of the public Route 53 zone that contains the name."
+  description = "ID of the public Route 53 zone that contains `hostname`."
   type        = string
 }
 
 variable "package" {
-  description = "Path of the Debian package of Roadstead, for amd64."
+  description = "Path to the Roadstead Debian package for amd64."
   type        = string
 }
 
 variable "deletion_protection" {
-  description = "Apply `false` before you destroy the cluster."
+  description = "Whether to protect the cluster from deletion. To destroy it, first set this to `false` and apply."
   type        = bool
   default     = true
 }
 
 variable "restore" {
-  description = "`newest` or the name of a backup, for the apply that restores the cluster."
+  description = "Backup to restore the cluster from: `newest` or a backup's name. Set this for a single apply only."
   type        = string
   default     = null
 }

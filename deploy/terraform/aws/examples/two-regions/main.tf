@@ -1,4 +1,4 @@
-# One cluster in two regions, with a new VPC in each. docs/running/aws.md has the monthly cost.
+# One cluster in two regions, with a new VPC in each. See docs/running/aws.md for a monthly cost estimate.
 
 terraform {
   required_version = ">= 1.9"

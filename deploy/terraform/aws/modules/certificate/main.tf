@@ -1,17 +1,17 @@
 # A public certificate in each region, which AWS Certificate Manager renews.
 
 variable "hostname" {
-  description = "Name from which clients pull, such as images.example.com."
+  description = "Host name that clients pull from, such as images.example.com."
   type        = string
 }
 
 variable "public_zone_id" {
-  description = "ID of the public Route 53 zone that contains the name. It only gets the record that validates the certificates."
+  description = "ID of the public Route 53 zone that contains `hostname`. The module only adds a certificate validation record to it."
   type        = string
 }
 
 variable "regions" {
-  description = "AWS regions."
+  description = "AWS regions to create a certificate in."
   type        = list(string)
 }
 
@@ -48,6 +48,6 @@ resource "aws_acm_certificate_validation" "this" {
 }
 
 output "arns" {
-  description = "ARN of the certificate, by region."
+  description = "Certificate ARNs, keyed by region."
   value       = { for region, validation in aws_acm_certificate_validation.this : region => validation.certificate_arn }
 }

@@ -1,22 +1,22 @@
 output "server" {
-  description = "URL of the cluster: `server` of the provider for Roadstead."
+  description = "The cluster's URL. Use it as `server` in the Roadstead provider."
   value       = "https://${var.hostname}"
   depends_on  = [module.gateways, aws_route53_record.this]
 }
 
 output "pull_prefix" {
-  description = "Prefix of the image names of the first virtual registry."
+  description = "Prefix to add to image names to pull through the first virtual registry."
   value       = "${var.hostname}/all/"
 }
 
 output "admin_token_secret_arn" {
-  description = "The secret with the admin token: `token` of the provider for Roadstead."
+  description = "ARN of the secret that holds the admin token. Use the secret's value as `token` in the Roadstead provider."
   value       = aws_secretsmanager_secret.this["admin-token"].arn
   depends_on  = [module.node_1]
 }
 
 output "regions" {
-  description = "What further resources of each region can refer to."
+  description = "Each region's bucket, private DNS zone, load balancer and gateway security group, for use in your own resources."
   value = { for name in keys(var.regions) : name => {
     bucket                    = module.storage[name].bucket
     private_zone_id           = aws_route53_zone.this[name].zone_id
@@ -26,12 +26,12 @@ output "regions" {
 }
 
 output "gateway_roles" {
-  description = "`name` and `arn` of the IAM role of the gateways, by region. Attach further policies to it, such as one for ECR."
+  description = "The `name` and `arn` of the gateways' IAM role, keyed by region. You can attach additional policies to it, for example for ECR access."
   value       = { for name, gateways in module.gateways : name => gateways.role }
 }
 
 output "node_roles" {
-  description = "`name` and `arn` of the IAM role of each node, by its number."
+  description = "The `name` and `arn` of each node's IAM role, keyed by node ID."
   value = merge(
     { 1 = module.node_1.role, 2 = module.node_2.role, 3 = module.node_3.role },
     { for name, learner in module.learner : var.regions[name].first_node => learner.role },

@@ -1,44 +1,44 @@
 variable "name" {
-  description = "Prefix of the names of all resources. It must be unique in the account. Changing it creates a new, empty cluster."
+  description = "Prefix for all resource names. It must be unique in the account. Changing it creates a new, empty cluster."
   type        = string
   default     = "roadstead"
 
   validation {
     condition     = can(regex("^[a-z][a-z0-9-]{0,18}[a-z0-9]$", var.name))
-    error_message = "Use 2 to 20 lower-case letters, digits and hyphens, beginning with a letter: the name is a part of bucket names."
+    error_message = "Use 2 to 20 lower-case letters, digits and hyphens, beginning with a letter, because the name becomes part of bucket names."
   }
 }
 
 variable "hostname" {
-  description = "Name from which clients pull, such as images.example.com. In each VPC, it resolves to the load balancer of that region."
+  description = "Host name that clients pull from, such as images.example.com. In each VPC, it resolves to that region's load balancer."
   type        = string
 
   validation {
     condition     = can(regex("^([a-z0-9-]+\\.)+[a-z0-9-]+$", var.hostname))
-    error_message = "Use a DNS name in lower case, without a scheme or port, such as images.example.com."
+    error_message = "Use a lower-case DNS name without a scheme or port, such as images.example.com."
   }
 }
 
 variable "package" {
-  description = "Path of the Debian package of Roadstead. A file with another content upgrades the cluster."
+  description = "Path to the Roadstead Debian package. If the file's contents change, the next apply upgrades the cluster."
   type        = string
 
   validation {
     condition     = fileexists(var.package)
-    error_message = "There is no such file. Build the Debian package: see docs/running/one-server.md."
+    error_message = "The package file does not exist. See docs/running/one-server.md for how to build the Debian package."
   }
 }
 
 variable "regions" {
   description = <<-TEXT
-    The regions of the cluster, by their names in AWS.
+    The cluster's regions, keyed by AWS region name.
 
-    first_node       1 for the primary region, which has the voters 1 to 3. Each other region has one learner with this number, from 4.
-                     Never change the number of a region.
-    network          The output of the module `network`, or a VPC with three private subnets in different zones. `node_address` is an
-                     unused address of the subnet.
-    certificate_arn  A certificate for `hostname` in AWS Certificate Manager of that region.
-    image_id         An AMI of Ubuntu 24.04 or later, for the architecture of the package. Default: the latest Ubuntu 24.04 for amd64
+    first_node       Use 1 for the primary region, which runs voters 1 to 3. In any other region, this is the learner's node ID (4 to 99).
+                     Never change this value for an existing region.
+    network          The output of the `network` module, or your own VPC with three private subnets in different zones. `node_address`
+                     must be an unused IP address in its subnet.
+    certificate_arn  An AWS Certificate Manager certificate for `hostname`, in the same region.
+    image_id         An Ubuntu AMI (24.04 or later) that matches the package's architecture. Defaults to the latest Ubuntu 24.04 for amd64
                      at the time of the first apply.
   TEXT
   type = map(object({
@@ -54,7 +54,7 @@ variable "regions" {
 
   validation {
     condition     = length([for region in var.regions : region if region.first_node == 1]) == 1
-    error_message = "Exactly one region needs first_node = 1. It has the three voters."
+    error_message = "Exactly one region must have first_node = 1. That region runs the three voters."
   }
 
   validation {
@@ -62,7 +62,7 @@ variable "regions" {
       alltrue([for region in var.regions : region.first_node == 1 || (region.first_node >= 4 && region.first_node < 100)]) &&
       length(distinct([for region in var.regions : region.first_node])) == length(var.regions)
     )
-    error_message = "Give each further region its own first_node, from 4 to 99. The numbers 1 to 3 are those of the voters."
+    error_message = "Give each additional region its own first_node, from 4 to 99. Node IDs 1 to 3 are reserved for the voters."
   }
 
   validation {
@@ -72,37 +72,37 @@ variable "regions" {
 }
 
 variable "client_cidrs" {
-  description = "Networks that may pull, besides the VPC of the region."
+  description = "CIDR blocks that are allowed to pull, in addition to each region's VPC."
   type        = set(string)
   default     = []
 }
 
 variable "redirect_cidrs" {
-  description = "Networks whose clients download layers of 16 MiB or more directly from S3. They need an S3 gateway endpoint."
+  description = "CIDR blocks whose clients download layers of 16 MiB or more directly from S3. They need an S3 gateway endpoint."
   type        = set(string)
   default     = []
 }
 
 variable "cross_zone_load_balancing" {
-  description = "Whether each client is served by the gateways of all zones. `false` saves the charge for traffic between zones, and suits clients that are spread evenly."
+  description = "Whether to balance each client's connections across the gateways in all zones. If your clients are spread evenly across zones, set this to `false` to avoid cross-zone traffic charges."
   type        = bool
   default     = true
 }
 
 variable "monitoring_cidrs" {
-  description = "Networks that may read the metrics of nodes (port 7001) and gateways (port 8081)."
+  description = "CIDR blocks that are allowed to scrape metrics from nodes (port 7001) and gateways (port 8081)."
   type        = set(string)
   default     = []
 }
 
 variable "storage_budget" {
-  description = "Space that images may take in the bucket of each region."
+  description = "Storage limit for cached images in each region's bucket."
   type        = string
   default     = "1TB"
 }
 
 variable "nodes" {
-  description = "Size of each node, and of its volume for the metadata."
+  description = "Instance type and metadata volume size for each node."
   type = object({
     instance_type = optional(string, "t3.small")
     volume_gib    = optional(number, 20)
@@ -111,7 +111,7 @@ variable "nodes" {
 }
 
 variable "gateways" {
-  description = "Size and number of the gateways of each region. Gateways are added when they send more than `target_gbps` Gbit/s on average."
+  description = "Instance type, disk size and number of gateways in each region. Gateways are added when their average outbound traffic exceeds `target_gbps` Gbit/s."
   type = object({
     instance_type = optional(string, "c6in.large")
     disk_gib      = optional(number, 100)
@@ -128,13 +128,13 @@ variable "gateways" {
 }
 
 variable "gateway_environment" {
-  description = "Further settings of the gateways as environment variables, such as ROADSTEAD_BLOB_MEMORY. User data is not encrypted: use `gateway_secrets` for secrets."
+  description = "Additional gateway settings as environment variables, such as ROADSTEAD_BLOB_MEMORY. They are stored unencrypted in EC2 user data, so use `gateway_secrets` for secrets."
   type        = map(string)
   default     = {}
 }
 
 variable "gateway_secrets" {
-  description = "ARNs of secrets in Secrets Manager, by name. Each gateway reads them at its start, and has them in /run/roadstead/secret_NAME."
+  description = "Map of names to Secrets Manager ARNs. Each gateway reads these secrets at startup, and makes them available as /run/roadstead/secret_NAME."
   type        = map(string)
   default     = {}
 
@@ -147,13 +147,13 @@ variable "gateway_secrets" {
 }
 
 variable "permissions_boundary_arn" {
-  description = "IAM policy that is the permissions boundary of all roles."
+  description = "ARN of the IAM policy to use as the permissions boundary for all roles."
   type        = string
   default     = null
 }
 
 variable "restore" {
-  description = "`newest`, or the name of a backup. If node 1 has a blank volume and the other voters have no quorum, it starts a new cluster from this backup. Set it for one apply only."
+  description = "Backup to restore: `newest` or a backup's name. If node 1 has an empty volume and the other voters have no quorum, node 1 starts a new cluster from this backup. Set this for a single apply only."
   type        = string
   default     = null
 
@@ -164,7 +164,7 @@ variable "restore" {
 }
 
 variable "deletion_protection" {
-  description = "Whether `terraform destroy` fails before it deletes anything. Apply `false` before you destroy the cluster or remove a region."
+  description = "Whether to make `terraform destroy` fail before it deletes anything. To destroy the cluster or remove a region, first set this to `false` and apply."
   type        = bool
   default     = true
 }

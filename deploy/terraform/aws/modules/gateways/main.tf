@@ -1,4 +1,4 @@
-# The gateways of a region in an Auto Scaling group. A part of the module `cluster`.
+# The gateways of a region in an Auto Scaling group. Used by the `cluster` module.
 
 variable "name" { type = string }
 variable "site" { type = any }

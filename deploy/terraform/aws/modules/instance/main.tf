@@ -1,4 +1,4 @@
-# What nodes and gateways have in common: an IAM role, and a launch template with the start-up script. A part of the module `cluster`.
+# What nodes and gateways have in common: an IAM role, and a launch template with the start-up script. Used by the `cluster` module.
 
 variable "name" { type = string }
 variable "role" { type = string }
@@ -7,12 +7,12 @@ variable "disk_gib" { type = number }
 variable "security_group_id" { type = string }
 
 variable "site" {
-  description = "What all instances of a region share: `local.sites` of the module `cluster`."
+  description = "Settings shared by all instances in a region, from `local.sites` in the `cluster` module."
   type        = any
 }
 
 variable "settings" {
-  description = "Settings of the role for roadstead-aws.py."
+  description = "Node or gateway settings for roadstead-aws.py."
   type        = any
 }
 
@@ -22,13 +22,13 @@ variable "configuration" {
 }
 
 variable "environment" {
-  description = "Environment variables of the service."
+  description = "Environment variables for the service."
   type        = map(string)
   default     = {}
 }
 
 variable "permissions" {
-  description = "IAM statements of the role, without `Effect`."
+  description = "Policy statements for the IAM role, without `Effect`."
   type        = any
 }
 

@@ -1,7 +1,7 @@
 # A VPC with three availability zones. Each has a private subnet, and a NAT gateway in a public subnet.
 
 variable "name" {
-  description = "Prefix of the names of all resources."
+  description = "Prefix for all resource names."
   type        = string
   default     = "roadstead"
 }
@@ -12,7 +12,7 @@ variable "region" {
 }
 
 variable "cidr" {
-  description = "Addresses of the VPC. They must not overlap with those of other regions or of clients."
+  description = "The VPC's CIDR block. It must not overlap with your other regions or your client networks."
   type        = string
 
   validation {
@@ -22,7 +22,7 @@ variable "cidr" {
 }
 
 variable "zones" {
-  description = "Three availability zones of the region. Do not change them later: the volumes of the nodes stay in their zones."
+  description = "Three availability zones in the region. Do not change them later, because node volumes cannot move between zones."
   type        = list(string)
 
   validation {
@@ -145,7 +145,7 @@ resource "aws_vpc_endpoint" "s3" {
 }
 
 output "network" {
-  description = "The value of `network` for the modules `cluster` and `peering`."
+  description = "Network details to pass to the `cluster` and `peering` modules."
   value = {
     region          = var.region
     vpc_id          = aws_vpc.this.id
@@ -162,6 +162,6 @@ output "network" {
 }
 
 output "nat_addresses" {
-  description = "Public addresses from which upstreams are asked."
+  description = "Public IP addresses that requests to upstreams come from."
   value       = aws_eip.nat[*].public_ip
 }

@@ -1,4 +1,4 @@
-# One node: a volume and an address that stay, and an instance that can be replaced. A part of the module `cluster`.
+# One node: a persistent volume and IP address, and a replaceable instance. Used by the `cluster` module.
 
 variable "name" { type = string }
 variable "number" { type = number }

@@ -1,12 +1,12 @@
-# Connects the private subnets of two VPCs of one account.
+# Connects the private subnets of two VPCs in the same account.
 
 variable "requester" {
-  description = "Output `network` of the module `network`."
+  description = "The `network` output of the first region's `network` module."
   type        = object({ region = string, vpc_id = string, cidr = string, route_table_ids = list(string) })
 }
 
 variable "accepter" {
-  description = "The same for the other region."
+  description = "The `network` output of the second region's `network` module."
   type = object({
     region          = string
     vpc_id          = string
@@ -46,7 +46,7 @@ resource "aws_route" "to_requester" {
 }
 
 output "accepter" {
-  description = "The value of `network` for the module `cluster`. The cluster then waits for the routes, and its deletion protection covers them."
+  description = "Pass this as `network` to the `cluster` module, so that the cluster waits for the peering routes and its deletion protection covers them."
   value       = var.accepter
   depends_on  = [aws_route.to_accepter, aws_route.to_requester]
 }

@@ -1,4 +1,4 @@
-# The KMS key of a region, its bucket for images and backups, and its bucket for the Debian package. A part of the module `cluster`.
+# The KMS key of a region, its bucket for images and backups, and its bucket for the Debian package. Used by the `cluster` module.
 
 variable "name" { type = string }
 variable "region" { type = string }
