@@ -14,8 +14,8 @@ from urllib.parse import urlsplit
 
 from virtual_registry_client import VirtualRegistryClient
 
-# One image of each upstream. Official images of Docker Hub need the prefix `library/`. Names of hardened images have one
-# path segment. Names on MCR and Quay can have several.
+# One image from each upstream. Docker Hub's official images need the `library/` prefix. Hardened image names have one
+# path segment, while names on MCR and Quay can have several.
 IMAGES = [
     "library/alpine:3.20",
     "python:3.13",

@@ -1,4 +1,4 @@
-"""A client of Roadstead's management API.
+"""A client for Roadstead's management API.
 
     from virtual_registry_client import VirtualRegistryClient
 

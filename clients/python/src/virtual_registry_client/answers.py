@@ -1,4 +1,4 @@
-"""Types of the responses of `/api/v4`. Responses are plain dicts with these keys. Times are ISO 8601 strings in UTC."""
+"""Response types for `/api/v4`. Responses are plain dicts with these keys. Times are ISO 8601 strings in UTC."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ class ConnectionTest(_ConnectionTestRequired, total=False):
 
 
 class CacheEntry(TypedDict):
-    """A cache entry of one upstream: a manifest under a tag, a manifest under a digest, or a blob."""
+    """An entry in an upstream's cache: a manifest stored by tag or by digest, or a blob."""
 
     id: str
     group_id: int
@@ -90,7 +90,7 @@ class CacheEntry(TypedDict):
 
 
 class CleanupPolicy(TypedDict):
-    """The cleanup policy of a group. It evicts images that were not used for `keep_n_days_after_download` days."""
+    """A group's cleanup policy, which evicts images that have not been used for `keep_n_days_after_download` days."""
 
     group_id: int
     enabled: bool

@@ -1,4 +1,4 @@
-"""`VirtualRegistryClient`, the client of `/api/v4` and `/api/v1`."""
+"""`VirtualRegistryClient`, the client for `/api/v4` and `/api/v1`."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from .virtual import VirtualRegistries
 
 
 class VirtualRegistryClient(VirtualRegistries):
-    """A client of one server.
+    """A client for one Roadstead server. Instances are thread-safe.
 
-    The defaults of `base_url` and `token` are the environment variables `ROADSTEAD_URL` and `ROADSTEAD_TOKEN`. If
-    `ROADSTEAD_URL` is not set, they are `GITLAB_URL` and `GITLAB_TOKEN`. `job_token` is the token of a CI job.
+    `base_url` and `token` default to the environment variables `ROADSTEAD_URL` and `ROADSTEAD_TOKEN` or, if
+    `ROADSTEAD_URL` is not set, to `GITLAB_URL` and `GITLAB_TOKEN`. To authenticate as a CI job, pass `job_token` instead.
 
-    `timeout` applies to connecting and to each read, in seconds. `retries` is the maximum number of retries of an idempotent
-    request. The client retries if the server is unreachable or responds with 429, 502, 503 or 504. `context` sets the trusted
-    certificates, for servers with a private certificate authority. An instance is thread-safe.
+    `timeout` is the connect and read timeout in seconds. `retries` is how many times to retry an idempotent request if
+    the server is unreachable or responds with 429, 502, 503 or 504. If the server uses a private CA, pass an SSL
+    `context` that trusts it.
     """
 
     def __init__(
@@ -41,11 +41,11 @@ class VirtualRegistryClient(VirtualRegistries):
         return f"VirtualRegistryClient({self.base_url!r})"
 
     def v1(self, *segments: Union[int, str]) -> Endpoint:
-        """A path below `/api/v1`: `v1("upstreams", 3, "filters")` is `/api/v1/upstreams/3/filters`. Each segment is encoded."""
+        """Returns an endpoint under `/api/v1`, URL-encoding each segment: `v1("upstreams", 3)` is `/api/v1/upstreams/3`."""
         return Endpoint(self._transport, "/api/v1/" + "/".join(map(segment, segments)))
 
     def request(
         self, method: str, path: str, *, query: Optional[Query] = None, body: Optional[Mapping[str, Any]] = None
     ) -> Any:
-        """Sends a request to any endpoint, such as `("GET", "/api/v1/signing_keys")`, and returns the JSON of the response."""
+        """Sends a request to any endpoint, such as `("GET", "/api/v1/signing_keys")`, and returns the JSON response."""
         return self._transport.json(method, path, query=query, body=body)

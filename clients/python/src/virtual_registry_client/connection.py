@@ -28,7 +28,7 @@ class Connection:
 def find(
     base_url: Optional[str], token: Optional[str], job_token: Optional[str], environment: Mapping[str, str]
 ) -> Connection:
-    """Reads the connection settings from the arguments. Environment variables replace missing arguments."""
+    """Reads the connection settings from the arguments. Missing arguments fall back to the environment."""
     if token and job_token:
         raise ConfigurationError("token and job_token are mutually exclusive; pass only one of them")
     url, token_variables = base_url, ["ROADSTEAD_TOKEN"]

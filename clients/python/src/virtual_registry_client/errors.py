@@ -12,8 +12,8 @@ class ConfigurationError(ValueError):
 class ApiError(Exception):
     """A failed request.
 
-    `status` is the HTTP status, or 0 if there was no response. `message` describes the failure. `errors` has the reasons
-    for each field that the server rejected, and is empty for other failures. `request` is the method and the path.
+    `status` is the HTTP status, or 0 if there was no response. `message` describes the failure. `errors` maps each
+    field that the server rejected to the reasons, and is empty for other failures. `request` is the method and the path.
     `message` and `errors` never contain the token.
     """
 
@@ -32,7 +32,7 @@ class ApiError(Exception):
         self.errors: dict[str, list[str]] = {field: list(reasons) for field, reasons in (errors or {}).items()}
         self.request = request
         self.retry_after = retry_after
-        """The `Retry-After` of the response in seconds, or `None` if it has none."""
+        """The response's `Retry-After` header in seconds, or `None` if the header is absent."""
 
     def __str__(self) -> str:
         return f"{self.request}: {self.message}" if self.request else self.message
@@ -50,10 +50,10 @@ class Unauthorized(ApiError):
 
 
 class Forbidden(ApiError):
-    """403: the role of the token does not permit the request."""
+    """403: the token's role does not permit the request."""
 
     def __str__(self) -> str:
-        return f"{super().__str__()}; the role of the token does not permit this request"
+        return f"{super().__str__()}; the token's role does not permit this request"
 
 
 class NotFound(ApiError):
@@ -65,7 +65,7 @@ class RateLimited(ApiError):
 
 
 class Unreachable(ApiError):
-    """The server did not respond. `status` is 0. The server may have applied a change nevertheless."""
+    """The server did not respond. `status` is 0. The server may still have applied the change."""
 
 
 _BY_STATUS = {

@@ -82,7 +82,7 @@ class Transport:
         self._opener = urllib.request.build_opener(*handlers)
 
     def json(self, method: str, path: str, *, query: Optional[Query] = None, body: Optional[Mapping[str, Any]] = None) -> Any:
-        """Sends a request and returns the JSON of the response, or `None` if the response has no content."""
+        """Sends a request and returns the JSON response, or `None` if the response has no content."""
         return self._parse_json(method, path, self.send(method, path, query=query, body=body))
 
     def lines(self, method: str, path: str, *, body: Mapping[str, Any]) -> List[Any]:

@@ -1,6 +1,6 @@
 """Requests to `/api/v1`, Roadstead's own API. GitLab does not have it and responds with 404.
 
-The paths, parameters and responses are those of the server's OpenAPI document, `/api/openapi.json`.
+The server's OpenAPI document, `/api/openapi.json`, describes the paths, parameters and responses.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from .transport import Transport
 
 
 def _parameters(given: Dict[str, Any]) -> Dict[str, Any]:
-    """Formats times and dates, and removes the underscore of a name such as `from_`, which is a keyword without it."""
+    """Formats times and dates, and strips the trailing underscore from names such as `from_` that avoid a keyword."""
 
     def value_of(value: Any) -> Any:
         if isinstance(value, datetime):
@@ -23,7 +23,7 @@ def _parameters(given: Dict[str, Any]) -> Dict[str, Any]:
 
 
 class Endpoint:
-    """One path below `/api/v1`. Parameters that are `None` are not sent. A `datetime` without a time zone is local time."""
+    """An endpoint under `/api/v1`. Parameters that are `None` are not sent. A `datetime` without a time zone is local time."""
 
     def __init__(self, transport: Transport, path: str) -> None:
         self._transport = transport
@@ -46,16 +46,17 @@ class Endpoint:
         self._transport.json("DELETE", self._path)
 
     def iterate(self, **query: Any) -> Iterator[Any]:
-        """Iterates over a list that has pages. Each page is fetched when it is needed.
+        """Iterates over a paginated list, fetching each page on demand.
 
-        The audit log has at most 10,000 records for one `to`. The iterator then raises `Invalid`; continue with an earlier `to`.
+        An audit log query returns at most 10,000 records, after which the iterator raises `Invalid`. To read older
+        records, repeat the query with an earlier `to`.
         """
         # The server ends a search of the audit log early if it takes too long, and says how far back it looked.
         continuation = ("X-Looked-Back-To", "to") if self._path == "/api/v1/audit" else None
         return self._transport.pages(self._path, query=_parameters(query), continuation=continuation)
 
     def run(self, **fields: Any) -> List[Any]:
-        """Starts long work, such as a warm-up, and returns all lines of its progress when it has ended."""
+        """Starts a long-running operation, such as a warm-up, waits for it to finish, and returns its progress lines."""
         return self._transport.lines("POST", self._path, body=_parameters(fields))
 
     def csv(self, **query: Any) -> str:

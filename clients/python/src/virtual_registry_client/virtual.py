@@ -1,6 +1,6 @@
 """Methods of `/api/v4`, which is compatible with GitLab: registries, upstreams, cache entries and cleanup policies.
 
-A parameter that is `None` is not sent. An update then keeps the current value, and a creation uses the default of the server.
+Parameters that are `None` are not sent, so `update_` methods keep the current value and `create_` methods use the default.
 """
 
 from __future__ import annotations
@@ -98,7 +98,7 @@ class VirtualRegistries:
         cache_validity_hours: Optional[int] = None,
         description: Optional[str] = None,
     ) -> LinkedUpstream:
-        """Creates an upstream, as the last one of a registry.
+        """Creates an upstream and adds it to the end of a registry's lookup order.
 
         `cache_validity_hours` is how long a tag stays fresh; 0 means forever.
         """
@@ -155,7 +155,7 @@ class VirtualRegistries:
     ) -> ConnectionTest:
         """Tests the connection to an upstream by signing in.
 
-        The parameters replace the stored settings for this test. Stored credentials are never sent to another `url`.
+        The parameters override the stored settings for this test only. Stored credentials are never sent to another `url`.
         """
         body = {"url": url, "username": username, "password": password}
         return cast(ConnectionTest, self._transport.json("POST", _upstream_path(upstream_id, "/test"), body=body))
@@ -171,7 +171,7 @@ class VirtualRegistries:
     # Upstreams of a registry
 
     def link_upstream(self, registry_id: int, upstream_id: int) -> RegistryUpstream:
-        """Adds an existing upstream to a registry of its group, as the last one."""
+        """Adds an existing upstream to the end of a registry's lookup order. Both must be in the same group."""
         body = {"registry_id": registry_id, "upstream_id": upstream_id}
         return cast(RegistryUpstream, self._transport.json("POST", f"{_CONTAINER}/registry_upstreams", body=body))
 
