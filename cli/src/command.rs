@@ -240,7 +240,7 @@ mod tests {
     #[test]
     fn every_command_has_a_long_help_text() {
         for (words, part) in [
-            (&["serve"][..], "The first start creates group `default` (1) and registry 1"),
+            (&["serve"][..], "Roadstead creates a group named `default` and a virtual registry"),
             (&["gateway"], "A gateway's data directory holds nothing irreplaceable"),
             (&["node"], "A node with an empty data directory waits"),
             (&["cluster"], "Each command connects to one node"),

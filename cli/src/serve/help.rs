@@ -3,12 +3,13 @@
 pub(crate) const LONG_ABOUT: &str = "\
 Run a standalone server, with the gateway, metadata and storage in one process.
 
-The first start creates group `default` (1) and registry 1 with the upstreams from --upstream or [[upstream]], or
-with Docker Hub, MCR, Quay, GHCR and registry.k8s.io. After that, the stored configuration applies: if you later
-start with different upstreams, Roadstead prints a warning and ignores them.
+The first time it starts, Roadstead creates a group named `default` and a virtual registry, each with ID 1. The
+registry uses the upstreams that you set with --upstream or [[upstream]]. If you set none, it uses Docker Hub, MCR,
+Quay, GHCR and registry.k8s.io. From then on, Roadstead uses its stored configuration: if you restart it with
+different upstreams, it prints a warning and ignores them.
 
-Clients pull from <listen>/all/<image>. If --listen is a loopback address, pulls need no token. On other addresses,
-and with --public-url or --trusted-proxy, they need a token. Create one with `roadstead token create`, and run
+Clients pull from <listen>/all/<image>. By default, pulls require a token, unless --listen is a loopback address and
+neither --public-url nor --trusted-proxy is set. Create a token with `roadstead token create`, then run
 `docker login` with any user name and the token as the password.";
 
 pub(crate) const AFTER_LONG_HELP: &str = "\

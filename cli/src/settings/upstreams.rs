@@ -87,7 +87,10 @@ fn resolve_one(
     })?;
 
     if table.group.as_ref().is_some_and(|group| group != "default" && group != "1") {
-        bail!("upstream `{name}` has a `group` other than `default`, but the first start creates only that group");
+        bail!(
+            "upstream `{name}` has a `group` other than `default`, which is the only group that a server's \
+             configuration file can set up; remove `group`, or create the upstream with `roadstead apply`"
+        );
     }
 
     let credentials = credentials(&name, table, variable)?;
