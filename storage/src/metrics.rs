@@ -14,34 +14,47 @@ use crate::memory_use::read_budget::ReadBudget;
 const OPERATIONS: Metric = Metric {
     name: "roadstead_storage_operations",
     unit: "",
-    help: "Operations on blob storage by tier, operation and outcome.",
+    help: "Storage operations, by outcome. The tier `store` counts all of the gateway's operations, and `object` \
+         counts only those that reach the object store. The outcome `left` means that the operation was \
+         cancelled",
 };
 const TRANSFERRED: Metric = Metric {
     name: "roadstead_storage_transferred",
     unit: "By",
-    help: "Bytes read from and written to blob storage by tier and operation.",
+    help: "Bytes read from and written to storage. The tier `store` includes reads from the memory and disk \
+         caches, and `object` counts only traffic to and from the object store",
 };
 const DURATION: Metric = Metric {
     name: "roadstead_storage_operation_duration",
     unit: "s",
-    help: "Time to the first byte for reads, and to completion for other operations.",
+    help: "Latency of storage operations. Reads are timed until their first byte, and other operations until they \
+         finish",
 };
 const LOOKUPS: Metric = Metric {
     name: "roadstead_storage_chunk_lookups",
     unit: "",
-    help: "Reads by use of the memory tier: hit, load, file (from a verified file), block (no memory for a chunk), squeezed (none for a block).",
+    help: "Lookups in the in-memory cache, which holds blobs in 4 MiB chunks. `result` is `hit`, `load` (the \
+         chunk was loaded into memory) or `file` (the cache was full, so a local file was read directly). \
+         `block` and `squeezed` mean that memory was short, so the read was reduced to 256 KiB or 32 KiB \
+         respectively",
 };
 const CAPABILITY: Metric = Metric {
     name: "roadstead_storage_capability",
     unit: "",
-    help: "Object store capabilities detected at start-up: 1 if present, 0 if not.",
+    help: "1 if the object store supports a capability, otherwise 0. Roadstead tests the capabilities at start-up",
 };
-const DISK_EVENTS: Metric =
-    Metric { name: "roadstead_storage_disk_events", unit: "", help: "Reads, failures and evictions of the disk tier." };
-const DISK: Metric =
-    Metric { name: "roadstead_storage_disk", unit: "By", help: "Used space and limit of the disk tier." };
+const DISK_EVENTS: Metric = Metric {
+    name: "roadstead_storage_disk_events",
+    unit: "",
+    help: "Events in the local disk cache, such as hits, misses, failed writes and evictions",
+};
+const DISK: Metric = Metric {
+    name: "roadstead_storage_disk",
+    unit: "By",
+    help: "Size of the local disk cache. `kind` is `used` for the current size, or `limit` for the maximum",
+};
 const MEMORY: Metric =
-    Metric { name: "roadstead_storage_memory", unit: "By", help: "Memory use of blob storage by purpose." };
+    Metric { name: "roadstead_storage_memory", unit: "By", help: "Memory used to cache and read blobs, by purpose" };
 
 struct Metric {
     name: &'static str,

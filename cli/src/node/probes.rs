@@ -84,15 +84,21 @@ impl RequestHandler for Probes {
 
 // Prometheus gauges with the raft status of this node. They are updated for each scrape.
 roadstead_base::metrics_table!(Gauges {
-    ready: Gauge("roadstead_node_ready", "Whether this node is ready to serve requests"),
-    leads: Gauge("roadstead_node_leads", "Whether this node is the leader"),
-    has_leader: Gauge("roadstead_node_has_leader", "Whether this node has a known leader"),
-    voters: Gauge("roadstead_node_voters", "Number of voters in the cluster, as seen by this node"),
-    term: Gauge("roadstead_node_term", "Raft term"),
-    committed: Gauge("roadstead_node_committed_index", "Last entry that is known to be committed"),
-    applied: Gauge("roadstead_node_applied_index", "Last entry that was applied"),
-    log_bytes: Gauge("roadstead_node_log_bytes", "Size of the log file"),
-    state_bytes: Gauge("roadstead_node_state_bytes", "Size of the state file"),
+    ready: Gauge("roadstead_node_ready", "1 if this node is ready to serve requests, otherwise 0"),
+    leads: Gauge("roadstead_node_leads", "1 if this node is the Raft leader, otherwise 0"),
+    has_leader: Gauge("roadstead_node_has_leader", "1 if this node knows of a current Raft leader, otherwise 0"),
+    voters: Gauge("roadstead_node_voters", "Number of voting nodes in the cluster, as seen by this node"),
+    term: Gauge("roadstead_node_term", "Current Raft term, which increases with each leader election"),
+    committed: Gauge(
+        "roadstead_node_committed_index",
+        "Index of the last Raft log entry that this node knows to be committed"
+    ),
+    applied: Gauge("roadstead_node_applied_index", "Index of the last Raft log entry that this node has applied"),
+    log_bytes: Gauge("roadstead_node_log_bytes", "Size of this node's Raft log file"),
+    state_bytes: Gauge(
+        "roadstead_node_state_bytes",
+        "Size of the database file in which this node stores the metadata"
+    ),
 });
 
 impl Gauges {

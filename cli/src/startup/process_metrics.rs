@@ -18,7 +18,7 @@ const TICKS_PER_SECOND: f64 = 100.0;
 /// Registers the metrics of this process. `role` is the command that it runs: `serve`, `gateway` or `node`.
 pub(crate) fn observe(meter: &Meter, role: &'static str) {
     let constant = |name: &'static str, help: &'static str| meter.u64_gauge(name).with_description(help).build();
-    constant("roadstead_build_info", "Always 1, with the version and the role of the process")
+    constant("roadstead_build_info", "Always 1. The labels give the version and role of the process")
         .record(1, &[KeyValue::new("version", env!("CARGO_PKG_VERSION")), KeyValue::new("role", role)]);
     constant("process_start_time_seconds", "Start time of the process, in seconds since the Unix epoch")
         .record(SystemClock.now().0 / 1000, &[]);

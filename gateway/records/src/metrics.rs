@@ -12,23 +12,28 @@ use roadstead_proto::records::story::Cause;
 roadstead_base::metrics_table!(RecordMetrics {
     audit_dropped: CounterBy(
         "roadstead_audit_dropped",
-        "Pulls and changes that are missing from the audit log or the statistics, by reason",
+        "Records that were dropped from the audit log or the statistics. `reason` is `queue` (the in-memory \
+         queue was full), `disk` (a local write failed), `spool_full` (too many records were waiting for \
+         upload) or `statistics` (too many statistics were waiting to be saved)",
         "reason",
         &["queue", "disk", "spool_full", "statistics"],
     ),
     audit_segments: CounterBy(
         "roadstead_audit_segments",
-        "Uploads of audit log segments to the object store, by outcome",
+        "Attempts to upload an audit log file to the object store. The outcome is `shipped` (success) or \
+         `failed`",
         "outcome",
         &["shipped", "failed"],
     ),
     audit_unverified: Counter(
         "roadstead_audit_unverified",
-        "Audit log files that failed verification when read, and may have been modified or forged"
+        "Audit log files that failed their integrity check when Roadstead read them. Such files may have been \
+         modified or forged"
     ),
     stories: CounterBy(
         "roadstead_stories",
-        "Requests that failed, were slow or encountered a fault, by cause",
+        "Client requests that failed, were slow, or succeeded despite an error, by cause. `roadstead why` \
+         explains individual requests",
         "cause",
         &causes()
     ),
@@ -42,27 +47,36 @@ fn causes() -> Vec<&'static str> {
 static PULLS: Family = Family::new(
     Counter,
     "roadstead_registry_pulls_total",
-    "Pulls served by a registry. A pull that spans several gateways may be counted by each of them",
+    "Pulls that a virtual registry has served. If a pull's requests reach several gateways, each of them \
+         may count the pull",
 )
 .starting_at_zero();
-static HITS: Family =
-    Family::new(Counter, "roadstead_registry_hits_total", "Pulls served by a registry without contacting an upstream")
-        .starting_at_zero();
+static HITS: Family = Family::new(
+    Counter,
+    "roadstead_registry_hits_total",
+    "Pulls that a virtual registry has served from the cache, without contacting an upstream",
+)
+.starting_at_zero();
 static BYTES: Family = Family::new(
     Counter,
     "roadstead_registry_served_bytes_total",
-    "Bytes of manifests and blobs that a registry served",
+    "Bytes of manifests and blobs that a virtual registry has served",
 )
 .starting_at_zero();
-static WARM_UPS: Family =
-    Family::new(Counter, "roadstead_scheduled_warm_ups_total", "Images processed by scheduled warm-ups, by outcome")
-        .by(&["outcome"], &[["stored", ""], ["failed", ""]]);
+static WARM_UPS: Family = Family::new(
+    Counter,
+    "roadstead_scheduled_warm_ups_total",
+    "Images that scheduled warm-ups have tried to cache. The outcome is `stored` or `failed`",
+)
+.by(&["outcome"], &[["stored", ""], ["failed", ""]]);
 // The label is called `ns` and not `namespace`, because Prometheus overwrites `namespace` with the Kubernetes
 // namespace.
 static REFUSED_MIRROR_REQUESTS: Family = Family::new(
     Counter,
     "roadstead_mirror_requests_refused_total",
-    "Mirror requests whose `ns` matches no upstream: docker.io or other",
+    "Requests that were refused because the client used Roadstead as a mirror for a host that none of the \
+         virtual registry's upstreams serves. The `ns` label is `docker.io` if that host was Docker Hub, and \
+         `other` for any other host",
 )
 .by(&["ns"], &[["docker.io", ""], ["other", ""]]);
 static FAMILIES: &[&Family] = &[&PULLS, &HITS, &BYTES, &WARM_UPS, &REFUSED_MIRROR_REQUESTS];

@@ -39,18 +39,25 @@ fn pull_labels(operation: &'static str, status: u16, cache: &'static str) -> [Ke
 impl PullMetrics {
     pub fn new(meter: &Meter) -> Self {
         let counter = |name: &'static str, help: &'static str| meter.u64_counter(name).with_description(help).build();
-        let pulls =
-            counter("roadstead_pulls", "Client requests (several per pull), by operation, status and cache result");
-        let pull_bytes = counter("roadstead_pull_bytes", "Body bytes sent to clients, by cache result");
+        let pulls = counter(
+            "roadstead_pulls",
+            "Requests from clients, by operation, HTTP status and cache result. One image pull makes several \
+         requests",
+        );
+        let pull_bytes = counter("roadstead_pull_bytes", "Bytes sent to clients in response bodies, by cache result");
         let first_byte = meter
             .f64_histogram("roadstead_pull_headers_seconds")
-            .with_description("Time from the request to the response headers, by operation and cache result")
+            .with_description(
+                "Time from receiving a client's request to sending the response headers, by operation and cache result",
+            )
             .with_boundaries(vec![
                 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0, 30.0,
             ])
             .build();
-        let broken_bodies =
-            counter("roadstead_pull_bodies_broken", "Response bodies that failed before they were complete");
+        let broken_bodies = counter(
+            "roadstead_pull_bodies_broken",
+            "Responses to clients that were aborted because of an error while the body was being sent",
+        );
         broken_bodies.add(0, &[]);
 
         let hits = |operation| HitMetrics {

@@ -3,39 +3,58 @@
 roadstead_base::metrics_table!(UpkeepMetrics {
     store_bytes: Gauge(
         "roadstead_store_bytes",
-        "Bytes in the region's object store: live, or retired and about to be deleted",
+        "Total size of the objects in this region's object store. `state` is `live`, or `retired` for objects \
+         that are waiting to be deleted",
     ),
-    store_objects: Gauge("roadstead_store_objects", "Objects in the region's object store, by state"),
+    store_objects: Gauge(
+        "roadstead_store_objects",
+        "Number of objects in this region's object store. `state` is `live`, or `retired` for objects that are \
+         waiting to be deleted"
+    ),
     store_limit: Gauge(
         "roadstead_store_limit_bytes",
-        "Size limit of the object store. Above 95 % of it, no more layers are stored",
+        "Size limit of the object store. When usage exceeds 95% of this limit, Roadstead serves new layers \
+         without caching them",
     ),
     other_owner: Gauge(
         "roadstead_store_other_owner",
-        "1 if the object store belongs to another cluster or region, so that nothing is stored",
+        "1 if the object store belongs to another cluster or region, otherwise 0. While the value is 1, this \
+         gateway refuses to cache anything in that store",
     ),
-    evicted_objects: Counter("roadstead_evicted_objects", "Objects that this gateway evicted, for space or by age"),
-    evicted_bytes: Counter("roadstead_evicted_bytes", "Size of the objects that this gateway evicted"),
-    groups_over_quota: Gauge("roadstead_groups_over_quota", "Groups with more cache entries than `entries_per_group`"),
+    evicted_objects: Counter(
+        "roadstead_evicted_objects",
+        "Cached objects that this gateway has evicted, either to free space or because of their age"
+    ),
+    evicted_bytes: Counter("roadstead_evicted_bytes", "Total size of the cached objects that this gateway has evicted"),
+    groups_over_quota: Gauge(
+        "roadstead_groups_over_quota",
+        "Number of groups that have more cache entries than `entries_per_group` allows"
+    ),
     limit_usage: Gauge(
         "roadstead_limit_usage_percent",
-        "How much of a limit is used, in the group that is closest to it. One gateway reports it, and the others report 0",
+        "Percentage of each limit that is in use. For a per-group limit, this is the highest percentage of any \
+         group. One gateway reports the value, and the others report 0",
     ),
     incomplete_recalls: Gauge(
         "roadstead_incomplete_recalls",
-        "Recalled indexes whose platforms are still served, because the configuration had no room for them",
+        "Number of multi-platform images that are only partly recalled. Clients can still pull their \
+         per-platform images by digest, because adding those digests to the recall would take up too much of \
+         the configuration's size limit",
     ),
     check_wait: Gauge(
         "roadstead_check_wait_seconds",
-        "How long the oldest digest that pulls are waiting for has been queued for a check. One gateway reports it",
+        "Longest time that a queued check has been waiting, counting only checks that are delaying a pull. Only \
+         one gateway reports the value",
     ),
     notice_wait: Gauge(
         "roadstead_notice_wait_seconds",
-        "How long the oldest notice has been waiting for its webhook to accept it. One gateway reports it",
+        "Age of the oldest notice that has not yet been delivered to its webhook. Only one gateway reports the \
+         value",
     ),
     backup_age: Gauge(
         "roadstead_backup_age_seconds",
-        "Age of the newest metadata backup in the object store, or the uptime if there is none",
+        "Age of the newest metadata backup in the object store. If there is no backup, this is the gateway's \
+         uptime",
     ),
     backup_interval: Gauge("roadstead_backup_interval_seconds", "Configured interval between backups"),
 });

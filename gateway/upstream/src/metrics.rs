@@ -9,53 +9,62 @@ use roadstead_proto::configuration::label::Label;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::upstream::SourceId;
 
-static REQUESTS: Family =
-    Family::new(Counter, "roadstead_upstream_requests_total", "Requests to upstreams, by kind and outcome")
-        .by(&["kind", "outcome"], &[]);
+static REQUESTS: Family = Family::new(
+    Counter,
+    "roadstead_upstream_requests_total",
+    "Requests sent to an upstream, by kind of request and outcome",
+)
+.by(&["kind", "outcome"], &[]);
 static BYTES: Family =
-    Family::new(Counter, "roadstead_upstream_bytes_total", "Body bytes received from upstreams").starting_at_zero();
+    Family::new(Counter, "roadstead_upstream_bytes_total", "Bytes received from an upstream in response bodies")
+        .starting_at_zero();
 static HEADERS: Family = Family::new(
     Histogram(&[0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0]),
     "roadstead_upstream_headers_seconds",
-    "Time from the start of an upstream request to its response headers or its timeout",
+    "Time from sending a request to an upstream until the response headers arrive or the request times out",
 );
 static DOWNLOADS: Family = Family::new(
     Histogram(&[0.1, 0.3, 1.0, 3.0, 10.0, 30.0, 100.0, 300.0, 1000.0]),
     "roadstead_upstream_download_seconds",
-    "Time from the response headers to the last byte, for blobs that an upstream sent completely",
+    "Time taken to download a blob from an upstream, from the response headers to the last byte. Incomplete \
+         downloads are not counted",
 );
 static NOT_SENT: Family = Family::new(
     Counter,
     "roadstead_upstream_left_alone_total",
-    "Requests that were not sent because the circuit breaker was open, by reason",
+    "Requests that Roadstead did not send to an upstream because the upstream's circuit breaker was open, \
+         by reason",
 )
 .by(&["circuit", "reason"], &[]);
 static RATE_LIMIT: Family = Family::new(
     Gauge,
     "roadstead_upstream_rate_limit",
-    "Requests that an upstream allows per window, from its last response",
+    "Number of requests that an upstream allows in each rate limit window, as last reported by the upstream",
 );
 static RATE_REMAINING: Family = Family::new(
     Gauge,
     "roadstead_upstream_rate_remaining",
-    "Remaining requests in the window, from the last response of the upstream",
+    "Number of requests left in the current rate limit window, as last reported by the upstream",
 );
 static BREAKER: Family = Family::new(
     Gauge,
     "roadstead_upstream_breaker",
-    "State of the circuit breaker of an upstream: 0 closed, 1 half-open, 2 open",
+    "State of an upstream's circuit breaker: 0 is closed (healthy), 1 is half-open (testing for recovery), \
+         and 2 is open (requests are paused). Manifests and blobs have separate circuits",
 )
 .by(&["circuit"], &[["manifests", ""], ["blobs", ""]]);
 static CREDENTIALS_REFUSED: Family = Family::new(
     Gauge,
     "roadstead_upstream_credentials_refused",
-    "Whether an upstream refuses its stored credentials: 1 until it accepts credentials again",
+    "1 if an upstream has rejected its stored credentials, otherwise 0. The value returns to 0 when the \
+         upstream accepts credentials again",
 )
 .starting_at_zero();
 static RENEWAL_FAILS: Family = Family::new(
     Gauge,
     "roadstead_upstream_renewal_failing",
-    "Whether the last renewal of an upstream's password, from a cloud provider or a file, failed",
+    "1 if the latest attempt to renew an upstream's password from a cloud provider or a file failed, \
+         otherwise 0",
 )
 .starting_at_zero();
 static FAMILIES: &[&Family] = &[
