@@ -40,12 +40,12 @@ variable "chat_url" {
   sensitive   = true
 }
 
-# The first start of a server creates this group.
+# Every new server has this group.
 data "roadstead_group" "default" {
   path = "default"
 }
 
-# The first start creates this upstream too. Teams that share it share its cache and its pull limit.
+# A new server also has this upstream. Teams that use it share its cache and its pull limit.
 data "roadstead_upstream" "docker_hub" {
   group_id = data.roadstead_group.default.id
   name     = "docker-hub"
