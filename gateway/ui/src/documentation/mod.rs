@@ -142,6 +142,11 @@ impl Page {
                     events.extend(is_link.then_some(event));
                 }
                 Event::End(TagEnd::Link) => events.extend(is_link.then_some(event)),
+                // A wide table scrolls by itself on a phone. `tabindex` lets keyboard users scroll it.
+                Event::Start(Tag::Table(_)) => {
+                    events.extend([Event::Html(r#"<div class="table" tabindex="0">"#.into()), event]);
+                }
+                Event::End(TagEnd::Table) => events.extend([event, Event::Html("</div>".into())]),
                 // The only HTML in the pages is comments.
                 Event::Html(_) => {}
                 Event::InlineHtml(text) => events.push(Event::Text(text)),
