@@ -269,8 +269,11 @@ impl CheckResult {
     pub fn summary(&self) -> String {
         let state = match self.state {
             CheckState::Failed if self.has_passed => "failed after passing".to_owned(),
-            CheckState::Accepted if self.accepted_for.is_empty() => "accepted by digest (no regression)".to_owned(),
-            CheckState::Accepted => format!("accepted for {} (no regression)", list(&self.accepted_for)),
+            CheckState::Accepted if self.accepted_for.is_empty() => "accepted by digest (no new findings)".to_owned(),
+            CheckState::Accepted => {
+                let noun = if self.accepted_for.len() == 1 { "tag" } else { "tags" };
+                format!("accepted for {noun} {} (no new findings)", list(&self.accepted_for))
+            }
             state => state.to_string(),
         };
         match self.findings {

@@ -179,7 +179,7 @@ fn check_cell(result: Option<&CheckResult>, has_passed: bool) -> State {
     let sign = check_sign(state, has_passed);
     match state {
         CheckState::Passed => State::new(sign, "Passed"),
-        CheckState::Accepted => State::new(sign, "No regression"),
+        CheckState::Accepted => State::new(sign, "No new findings"),
         CheckState::Failed if has_passed => State::new(sign, "Recheck failed"),
         CheckState::Failed if result.blocking_count > 0 => {
             State::new(sign, counted(u64::from(result.blocking_count), "finding"))
