@@ -50,8 +50,9 @@ pub struct GroupRule {
 pub struct Notice(Arc<str>);
 
 impl Notice {
+    /// `what` ends with the preposition that leads to the rule, as in "this image is pinned by".
     fn new(rule: &Rule, number: usize, what: &str) -> Self {
-        let mut text = format!("{what} by rule {number} ({rule})");
+        let mut text = format!("{what} rule {number} ({rule})");
         if let Some(reason) = &rule.reason {
             let _ = write!(text, ": {reason}");
         }
@@ -79,14 +80,15 @@ impl Notice {
 impl GroupRule {
     fn new(number: usize, rule: Rule, replacement: Option<Replacement>) -> Self {
         let (now, later) = match rule.effect {
-            Effect::Deny => ("is refused", "will be refused"),
-            Effect::Replace => ("is replaced", "will be replaced"),
-            Effect::Pin => ("is pinned", "will be pinned"),
-            Effect::Require => ("needs a check", "will need a check"),
-            Effect::Cooldown => {
-                ("was served during its cooldown because no older image is known", "will be held while it is new")
-            }
-            Effect::Warn | Effect::Allow => ("is discouraged", "will be discouraged"),
+            Effect::Deny => ("is refused by", "will be refused by"),
+            Effect::Replace => ("is replaced by", "will be replaced by"),
+            Effect::Pin => ("is pinned by", "will be pinned by"),
+            Effect::Require => ("needs a check under", "will need a check under"),
+            Effect::Cooldown => (
+                "was served during its cooldown because no older image is known; see",
+                "will be held for a cooldown by",
+            ),
+            Effect::Warn | Effect::Allow => ("is discouraged by", "will be discouraged by"),
         };
 
         let [notice, announcement] = [now, later].map(|what| Notice::new(&rule, number, &format!("this image {what}")));
