@@ -1826,7 +1826,8 @@ pub struct StatisticsPage {
     /// The newest period first. Periods without counts are left out.
     #[prost(message, repeated, tag = "1")]
     pub rows: ::prost::alloc::vec::Vec<StatisticsRow>,
-    /// Whether the query has read as many rows as it may, so that the oldest days are missing.
+    /// Whether counts may be missing. Either the query reached its row limit before the oldest days, or it selects
+    /// particular images and some pulls were recorded without their image.
     #[prost(bool, tag = "2")]
     pub is_cut: bool,
     /// Whether more sums follow.

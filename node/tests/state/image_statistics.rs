@@ -116,6 +116,22 @@ fn pulls_beyond_the_row_limit_of_a_group_are_added_to_one_row_per_registry() {
 }
 
 #[test]
+fn a_query_for_one_image_is_marked_as_cut_on_a_day_that_reached_the_row_limit() {
+    let mut world = world();
+    world.report(one_pull_each(ONE, 0, GROUP_ROWS_MAX + 5));
+    world.report(vec![pulled(TODAY.after(1), ONE, "a/n3000", "ci", 1)]);
+
+    let name = Some("a/n3000".to_owned());
+    let by_filter = StatisticsQuery { image: name.clone(), ..everything() };
+    let by_repository = StatisticsQuery { repository: name, ..everything() };
+    for query in [by_filter, by_repository] {
+        assert_eq!(world.lines(&query), ["785 1 a/n3000 ci 1", "784 1 a/n3000 ci 1"]);
+        assert!(world.usage(&query).is_cut);
+        assert!(!world.usage(&StatisticsQuery { from: TODAY.after(1).start().0, ..query }).is_cut);
+    }
+}
+
+#[test]
 fn a_group_with_many_tags_leaves_rows_for_other_groups() {
     let mut world = world();
     let other = world.registry("2", "hub");

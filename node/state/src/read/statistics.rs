@@ -49,6 +49,7 @@ pub fn statistics(rows: &dyn Rows, query: &StatisticsQuery) -> Result<Statistics
     }
 
     sums.close(HalfHour::of(Timestamp(query.from)));
+    page.is_cut |= sums.has_unattributed_pulls;
     page.has_next = sums.closed.len() > end;
     page.rows = sums.closed.iter().take(end).skip(offset).filter_map(|sum| sum.row(query.series)).collect();
     Ok(page)
@@ -62,7 +63,7 @@ fn owner_prefix(rows: &dyn Rows, query: &StatisticsQuery) -> Result<Vec<u8>, Row
     Ok([group, query.registry].into_iter().map_while(|id| id).flat_map(id_key).collect())
 }
 
-/// Reads one day's rows of a repository, and skips those of all other repositories.
+/// Reads one day's rows of a repository and the catch-all rows, and skips the rows of all other repositories.
 ///
 /// Rows are sorted by group, registry and upstream before the repository. The scan therefore visits each combination of
 /// those that has rows, and jumps to the repository within it.
@@ -77,11 +78,16 @@ fn scan_repository(
     let mut found = Vec::new();
     let mut after = None::<Vec<u8>>;
 
-    while let Some((key, _)) = rows.scan(table, &prefix, after.as_deref(), 1)?.pop() {
+    while let Some((key, value)) = rows.scan(table, &prefix, after.as_deref(), 1)?.pop() {
         let source = key.get(..series_prefix.len() + Labels::IDS_LEN).ok_or(InvalidKey(table))?;
         found.extend(rows.scan(table, &[source, repository.as_bytes(), &[0]].concat(), None, usize::MAX)?);
         // No name contains the byte 255, so this key follows all rows of the source.
         after = Some([source, &[u8::MAX]].concat());
+
+        // A catch-all row has no repository, so it is the first row of its source.
+        if key.get(source.len()) == Some(&0) {
+            found.push((key, value));
+        }
     }
     Ok(found)
 }
@@ -127,6 +133,8 @@ struct Sums<'a> {
     closed: Vec<Sum>,
     /// The number of rows and half-hour counts read so far. The query ends early when this number reaches a limit.
     scanned: usize,
+    /// Whether the query selects particular images, and has met a catch-all row that may contain some of their pulls.
+    has_unattributed_pulls: bool,
 }
 
 impl<'a> Sums<'a> {
@@ -145,6 +153,7 @@ impl<'a> Sums<'a> {
             open: HashMap::new(),
             closed: Vec::new(),
             scanned: 0,
+            has_unattributed_pulls: false,
         })
     }
 
@@ -168,10 +177,13 @@ impl<'a> Sums<'a> {
         };
         self.scanned += stored.len();
 
+        let selects_images = self.query.repository.is_some() || self.image.is_some();
         let mut whole_days = Vec::new();
         for (key, value) in &stored {
             let labels = Labels::parse(&key[prefix.len()..]).ok_or(InvalidKey(table))?;
-            if table == Table::StatisticsByDay {
+            if selects_images && labels.repository.is_empty() {
+                self.has_unattributed_pulls = true;
+            } else if table == Table::StatisticsByDay {
                 let mut counts = Counts::decode(value)?;
                 if labels.tag.is_empty() {
                     // These are sums over the whole repository, which serve only to count its pulls.

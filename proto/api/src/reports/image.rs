@@ -145,7 +145,7 @@ pub struct ImageDetails {
     pub newest_digest: Option<String>,
     /// The teams that pulled from the repository in the last 30 days, the one with most pulls first.
     pub teams: Vec<TeamPulls>,
-    /// False if the repository has too many tags to read, so that `tags` is incomplete.
+    /// False if a limit was reached, in which case tags may be missing, and sizes or pull counts may be too low.
     pub is_complete: bool,
 }
 

@@ -34,7 +34,7 @@ async fn show(call: ReportCall, ImageDetailsQuery { image }: ImageDetailsQuery) 
     let group = call.listed_group(&configuration, None)?;
     let listing = listing_of_image(&call, &configuration, group, &image).await?;
 
-    let mut details = ImageDetails { is_complete: true, ..ImageDetails::default() };
+    let mut details = ImageDetails { is_complete: !listing.is_cut, ..ImageDetails::default() };
     let mut teams = BTreeMap::<&str, u64>::new();
     for link in configuration.links_of(registry.id) {
         let Some(upstream) = configuration.upstream(link.upstream) else { continue };

@@ -151,6 +151,16 @@ async fn the_csv_export_says_when_the_statistics_lack_some_images() {
 }
 
 #[tokio::test]
+async fn the_details_of_an_image_say_when_the_statistics_lack_some_pulls() {
+    let office = with_hardened_upstream().await;
+    office.record_pulls(1, &[(0, 1, "library/python:3.13", "token:ci", 1), (0, 0, "", "", 5)]).await;
+
+    let details = office.reader().get("/api/v1/registries/1/image?image=library/python").await.body;
+
+    assert_eq!(details["is_complete"], false);
+}
+
+#[tokio::test]
 async fn a_pull_is_in_the_report_without_waiting_for_the_periodic_write() {
     let office = with_hardened_upstream().await;
     assert_eq!(office.world.get(&manifest("python", "3.13")).await.status, 200);
