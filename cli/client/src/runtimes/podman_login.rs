@@ -119,7 +119,7 @@ pub(crate) fn unused_token_warning(
     let position = files.iter().position(|file| file == own_file);
     let login = match PodmanLogin::find(&files[..position.unwrap_or(files.len())], location) {
         Ok(login) => login,
-        Err(error) => return Some(format!("podman may not use the pool's token, because it first reads {error}.")),
+        Err(error) => return Some(format!("{error}.")),
     };
     if login.as_ref().and_then(PodmanLogin::token) == Some(token) {
         return None;
