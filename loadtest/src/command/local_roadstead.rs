@@ -163,8 +163,10 @@ fn split_arguments(line: &str) -> Vec<&str> {
 }
 
 fn random_hex() -> anyhow::Result<String> {
-    let bytes: [u8; 32] =
-        ring::rand::generate(&SystemRandom::new()).context("the system's random number generator failed")?.expose();
+    let bytes: [u8; 32] = ring::rand::generate(&SystemRandom::new())
+        .ok()
+        .context("the system's random number generator failed")?
+        .expose();
     Ok(bytes.map(|byte| format!("{byte:02x}")).concat())
 }
 
