@@ -85,7 +85,8 @@ pub const ENTRIES_SCAN_MAX: usize = 100_000;
 /// Most rows that the per-image statistics may add per day. There is one row of about 150 bytes for each combination of
 /// image, tag and account. Pulls beyond the limit are summed in one row per registry.
 ///
-/// One group (tenant) may use half of the rows, which is enough for 100 projects with 100 images each.
+/// One group (tenant) may use half of the rows, which is enough for 100 projects with 50 images each. An image
+/// takes one row for its repository and one for each tag.
 pub const IMAGE_ROWS_MAX: u64 = 20_000;
 /// Most rows that each of these statistics may add per day: totals, downloads by account, refusals by rule, and refused
 /// images. One group (tenant) may use half of the rows. Beyond the limit, requests are still counted, but not broken
