@@ -1,10 +1,11 @@
 //! The profiles behave like the registries that they imitate.
 
 use reqwest::{Method, RequestBuilder, Response};
+use roadstead_synthetic::index::Index;
 use roadstead_synthetic::registry::{Auth, Config, Kind, Profile, RateLimit, Recipe};
 use serde_json::Value;
 
-use crate::world::{REPOSITORY, UpstreamFixture, header, manifest_path};
+use crate::world::{REPOSITORY, UpstreamFixture, blob_path, header, manifest_path};
 
 const USER: Option<(&str, &str)> = Some(("user", "secret"));
 
@@ -12,12 +13,25 @@ async fn world(profile: Profile) -> UpstreamFixture {
     UpstreamFixture::with(profile.config()).await
 }
 
+async fn json(response: Response) -> Value {
+    serde_json::from_slice(&response.bytes().await.unwrap()).unwrap()
+}
+
+/// The status, code and message of an error response, on one line.
+async fn error(request: RequestBuilder) -> String {
+    let response = request.send().await.unwrap();
+    let status = response.status().as_u16();
+    let error = &json(response).await["errors"][0];
+    format!("{status} {} {}", error["code"].as_str().unwrap(), error["message"].as_str().unwrap())
+}
+
 impl UpstreamFixture {
     /// Status, realm and service of the challenge for `/v2/`, without the address of the upstream.
     async fn challenge(&self) -> (u16, String, String) {
         let refused = self.get("/v2/").await;
         let challenge = header(&refused, "www-authenticate").unwrap().to_owned();
-        let value = |name: &str| challenge.split(&format!("{name}=\"")).nth(1).unwrap().split('"').next().unwrap();
+        let value =
+            |name: &str| challenge.split(&format!("{name}=\"")).nth(1).unwrap_or_default().split('"').next().unwrap();
         let realm = value("realm").strip_prefix(&self.upstream.url()).unwrap().to_owned();
         (refused.status().as_u16(), realm, value("service").to_owned())
     }
@@ -51,17 +65,19 @@ impl UpstreamFixture {
 async fn every_registry_challenges_with_its_realm_and_service() {
     for (profile, realm, service) in [
         (Profile::DockerHub, "/token", "registry.docker.io"),
-        (Profile::Dhi, "/token", "dhi.io"),
+        (Profile::Dhi, "/token", "registry.docker.io"),
         (Profile::Quay, "/v2/auth", "quay.io"),
         (Profile::Ghcr, "/token", "ghcr.io"),
         (Profile::EcrPublic, "/token/", "public.ecr.aws"),
         (Profile::Acr, "/oauth2/token", "registry.azurecr.io"),
         (Profile::Harbor, "/service/token", "harbor-registry"),
+        (Profile::Google, "/v2/token", ""),
+        (Profile::Chainguard, "/token", "cgr.dev"),
     ] {
         let world = world(profile).await;
         assert_eq!(world.challenge().await, (401, realm.to_owned(), service.to_owned()), "{profile}");
     }
-    for profile in [Profile::Mcr, Profile::Plain] {
+    for profile in [Profile::Mcr, Profile::Kubernetes, Profile::Plain] {
         let ping = world(profile).await.get("/v2/").await;
         assert_eq!((ping.status().as_u16(), header(&ping, "www-authenticate")), (200, None), "{profile}");
     }
@@ -71,7 +87,9 @@ async fn every_registry_challenges_with_its_realm_and_service() {
 async fn token_fields_and_lifetimes_match_the_registry() {
     for (profile, fields, expires_in) in [
         (Profile::DockerHub, &["access_token", "expires_in", "token"][..], Some(300)),
-        (Profile::Quay, &["expires_in", "token"], Some(3600)),
+        (Profile::Quay, &["token"], None),
+        (Profile::Google, &["expires_in", "token"], Some(3600)),
+        (Profile::Chainguard, &["token"], None),
         (Profile::Ghcr, &["token"], None),
         (Profile::EcrPublic, &["expires_in", "token"], Some(300)),
         (Profile::Acr, &["access_token"], None),
@@ -136,6 +154,9 @@ async fn most_registries_redirect_blobs() {
         (Profile::Ghcr, 307, 200),
         (Profile::EcrPublic, 307, 200),
         (Profile::Acr, 307, 200),
+        (Profile::Google, 302, 200),
+        (Profile::Ecr, 307, 200),
+        (Profile::Chainguard, 307, 200),
         (Profile::Plain, 200, 200),
     ] {
         let world = world(profile).await;
@@ -164,16 +185,16 @@ async fn docker_hub_counts_pulls_down_to_a_429() {
     let remaining = |answer: &Response| header(answer, "ratelimit-remaining").map(str::to_owned);
     for _ in 0..3 {
         let head = send(Method::HEAD).await.unwrap();
-        assert_eq!((head.status().as_u16(), remaining(&head).as_deref()), (200, Some("2;w=21600")));
-        assert_eq!(header(&head, "ratelimit-limit"), Some("100;w=21600"));
+        assert_eq!((head.status().as_u16(), remaining(&head).as_deref()), (200, Some("2;w=3600")));
+        assert_eq!(header(&head, "ratelimit-limit"), Some("100;w=3600"));
         assert_eq!(header(&head, "docker-ratelimit-source"), Some("127.0.0.1"));
     }
-    for left in ["1;w=21600", "0;w=21600"] {
+    for left in ["1;w=3600", "0;w=3600"] {
         let pulled = send(Method::GET).await.unwrap();
         assert_eq!((pulled.status().as_u16(), remaining(&pulled).as_deref()), (200, Some(left)));
     }
     let refused = send(Method::GET).await.unwrap();
-    assert_eq!((refused.status().as_u16(), remaining(&refused).as_deref()), (429, Some("0;w=21600")));
+    assert_eq!((refused.status().as_u16(), remaining(&refused).as_deref()), (429, Some("0;w=3600")));
     let text = refused.text().await.unwrap();
     assert!(text.contains("TOOMANYREQUESTS") && text.contains("https://www.docker.com/increase-rate-limit"), "{text}");
     // HEAD requests and missing manifests are not counted, and authenticated clients have a separate budget.
@@ -182,9 +203,36 @@ async fn docker_hub_counts_pulls_down_to_a_429() {
     assert_eq!(missing.status(), 404);
     let (_, token) = world.signed_in(REPOSITORY, USER).await;
     let pulled = world.with_token(Method::GET, &path, &token).send().await.unwrap();
-    assert_eq!(header(&pulled, "ratelimit-remaining"), Some("101;w=21600"));
+    assert_eq!(header(&pulled, "ratelimit-remaining"), Some("101;w=3600"));
     // The counters include the refused request.
     assert_eq!(world.upstream.counters().of_key(Kind::ManifestGet, "library/demo:1"), 4);
+}
+
+#[tokio::test]
+async fn docker_hub_counts_an_index_and_its_image_as_one_pull() {
+    let rate_limit = Some(RateLimit { spent: 99, ..RateLimit::default() });
+    let world = UpstreamFixture::with(Config { rate_limit, auth: Auth::None, ..Profile::DockerHub.config() }).await;
+    let index = Index::of_platforms(2, &[("linux", "amd64")], &[10]);
+    world.upstream.push(REPOSITORY, "2", &index);
+
+    assert_eq!(world.get(&manifest_path("2")).await.status(), 200);
+    assert_eq!(world.get(&manifest_path(index.images()[0].digest())).await.status(), 200);
+    assert_eq!(world.get(&manifest_path("2")).await.status(), 429);
+}
+
+#[tokio::test]
+async fn docker_hub_serves_verified_publishers_and_blobs_beyond_its_limit() {
+    let config = Config { rate_limit: Some(RateLimit::used_up()), ..Profile::DockerHub.config() };
+    let world = UpstreamFixture::with(config).await;
+    world.upstream.push("pytorch/pytorch", "1", &world.image);
+
+    let (_, token) = world.signed_in(REPOSITORY, USER).await;
+    assert_eq!(world.with_token(Method::GET, &manifest_path("1"), &token).send().await.unwrap().status(), 429);
+    assert_eq!(world.with_token(Method::GET, &world.layer_path(), &token).send().await.unwrap().status(), 307);
+
+    let (_, token) = world.signed_in("pytorch/pytorch", USER).await;
+    let exempt = world.with_token(Method::GET, "/v2/pytorch/pytorch/manifests/1", &token).send().await.unwrap();
+    assert_eq!((exempt.status().as_u16(), header(&exempt, "ratelimit-remaining")), (200, None));
 }
 
 #[tokio::test]
@@ -203,6 +251,12 @@ async fn docker_hub_treats_missing_as_private_and_accepts_forms() {
     assert_eq!(world.upstream.counters().of_key(Kind::Token, "repository:library/demo:pull"), 1);
     let wrong = world.request(Method::POST, "/token").body(form.replace("secret", "wrong")).send().await.unwrap();
     assert_eq!(wrong.status(), 401);
+}
+
+#[tokio::test]
+async fn quay_challenges_with_a_web_page() {
+    let ping = world(Profile::Quay).await.get("/v2/").await;
+    assert_eq!(header(&ping, "content-type"), Some("text/html; charset=utf-8"));
 }
 
 #[tokio::test]
@@ -240,6 +294,82 @@ async fn ghcr_checks_accept_and_refuses_at_its_token_endpoint() {
     assert_eq!(send("*/*").await.unwrap().status(), 401);
     // Its token endpoint does not accept forms.
     assert_eq!(world.request(Method::POST, "/token").send().await.unwrap().status(), 405);
+}
+
+#[tokio::test]
+async fn ghcr_limits_one_namespace_and_has_no_referrers() {
+    let world = world(Profile::Ghcr).await;
+    world.upstream.set_auth(Auth::None);
+    world.upstream.push("aquasecurity-fans/trivy-db", "1", &world.image);
+
+    let limited = error(world.request(Method::GET, "/v2/aquasecurity/trivy-db/manifests/1")).await;
+    assert_eq!(limited, "429 TOOMANYREQUESTS retry-after: 742.5µs, allowed: 44000/minute");
+    assert_eq!(world.get("/v2/aquasecurity-fans/trivy-db/manifests/1").await.status(), 200);
+    assert_eq!(world.get(&format!("/v2/{REPOSITORY}/referrers/{}", world.image.digest())).await.status(), 404);
+}
+
+#[tokio::test]
+async fn kubernetes_redirects_even_what_is_missing() {
+    let world = world(Profile::Kubernetes).await;
+    let missing_blob = blob_path(&format!("sha256:{}", "0".repeat(64)));
+    for (path, status) in
+        [(manifest_path("1"), 200), (manifest_path("none"), 404), (world.layer_path(), 200), (missing_blob, 404)]
+    {
+        for method in [Method::GET, Method::HEAD] {
+            let redirect = world.request(method.clone(), &path).send().await.unwrap();
+            assert_eq!(redirect.status(), 307, "{method} {path}");
+
+            let location = header(&redirect, "location").unwrap();
+            assert!(location.starts_with(&world.upstream.cdn_url()), "{location}");
+            assert_eq!(world.client.request(method, location).send().await.unwrap().status(), status, "{path}");
+        }
+    }
+
+    assert_eq!(world.get(&format!("/v2/{REPOSITORY}/referrers/{}", world.image.digest())).await.status(), 404);
+}
+
+#[tokio::test]
+async fn google_lists_all_tags_and_manifests_at_once() {
+    let world = world(Profile::Google).await;
+    world.upstream.set_auth(Auth::None);
+    let index = Index::of_platforms(2, &[("linux", "amd64")], &[10]);
+    world.upstream.push(REPOSITORY, "2", &index);
+
+    let list = world.get(&format!("/v2/{REPOSITORY}/tags/list?n=1")).await;
+    assert_eq!(header(&list, "link"), None);
+
+    let list = json(list).await;
+    assert_eq!(list["tags"], serde_json::json!(["1", "2"]));
+    assert_eq!(list["manifest"][index.digest()]["tag"], serde_json::json!(["2"]));
+    assert_eq!(list["manifest"][index.images()[0].digest()]["tag"], serde_json::json!([]));
+}
+
+#[tokio::test]
+async fn the_private_ecr_explains_its_refusals() {
+    let world = world(Profile::Ecr).await;
+    let tags = format!("/v2/{REPOSITORY}/tags/list");
+    let get = |path: &str, password| world.request(Method::GET, path).basic_auth("user", Some(password));
+    assert!(header(&world.get(&tags).await, "www-authenticate").unwrap().starts_with("Basic "));
+    assert_eq!(get(&manifest_path("1"), "secret").send().await.unwrap().status(), 200);
+
+    let denied = error(get(&tags, "secret")).await;
+    assert!(denied.starts_with("403 DENIED") && denied.contains("ecr:ListImages"), "{denied}");
+    let expired = error(get(&manifest_path("1"), "outdated")).await;
+    assert!(expired.starts_with("403 DENIED Your authorization token has expired"), "{expired}");
+    let missing = error(get("/v2/library/none/manifests/1", "secret")).await;
+    assert!(missing.starts_with("404 NAME_UNKNOWN"), "{missing}");
+}
+
+#[tokio::test]
+async fn chainguard_forbids_other_repositories_and_explains_an_expired_token() {
+    let world = world(Profile::Chainguard).await;
+    let (_, token) = world.signed_in("library/none", USER).await;
+    let forbidden = error(world.with_token(Method::GET, "/v2/library/none/manifests/1", &token)).await;
+    assert!(forbidden.starts_with("403 FORBIDDEN"), "{forbidden}");
+
+    let request = world.request(Method::GET, "/token?service=cgr.dev&scope=repository:library/demo:pull");
+    let expired = error(request.basic_auth("user", Some("outdated"))).await;
+    assert!(expired.starts_with("400 BAD_REQUEST") && expired.contains("keys have expired"), "{expired}");
 }
 
 #[tokio::test]

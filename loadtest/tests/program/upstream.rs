@@ -50,7 +50,7 @@ async fn it_serves_a_demo_image_by_default() {
     assert!(program.printed.iter().any(|line| line.contains("/library/demo:latest  sha256:")));
     let url = program.url().to_owned();
     assert_eq!(client().get(format!("{url}/v2/")).send().await.unwrap().status(), 401);
-    let token = format!("{url}/token?service=dhi.io");
+    let token = format!("{url}/token?service=registry.docker.io");
     assert_eq!(client().get(&token).send().await.unwrap().status(), 401);
     assert_eq!(client().get(&token).basic_auth("user", Some("secret")).send().await.unwrap().status(), 200);
     program.process.stop();

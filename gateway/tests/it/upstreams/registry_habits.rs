@@ -45,7 +45,9 @@ async fn every_known_registry_serves_two_images_with_one_layer_and_their_lists()
             assert_eq!(world.get(&blob(&name, layer)).await.digest(), layer, "{profile}: {name}");
             world.settle(layer).await;
             for list in ["tags/list".to_owned(), format!("referrers/{}", image.digest())] {
-                assert_eq!(world.get(&format!("{name}/{list}")).await.status, StatusCode::OK, "{profile}: {list}");
+                let is_denied = profile == Profile::Ecr && list == "tags/list";
+                let status = if is_denied { StatusCode::FORBIDDEN } else { StatusCode::OK };
+                assert_eq!(world.get(&format!("{name}/{list}")).await.status, status, "{profile}: {list}");
             }
         }
         assert!(world.upstream().counters().bytes_of(layer) <= 200_001, "{profile}: the layer is downloaded once");

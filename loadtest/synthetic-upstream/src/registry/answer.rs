@@ -6,6 +6,7 @@ use http::header::{CONTENT_TYPE, HeaderName};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use serde_json::{Value, json};
 
+use super::Refusal;
 use crate::content::Content;
 
 /// Registries send this header with each response. Error responses of proxies in front of them lack it.
@@ -68,5 +69,12 @@ impl Answer {
     pub(super) fn counted_as(mut self, digest: &str) -> Self {
         self.counted_as = Some(digest.to_owned());
         self
+    }
+}
+
+impl From<Refusal> for Answer {
+    fn from(refusal: Refusal) -> Self {
+        let status = StatusCode::from_u16(refusal.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        Self::error(status, refusal.code, refusal.message)
     }
 }

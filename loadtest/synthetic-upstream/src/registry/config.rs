@@ -24,6 +24,11 @@ pub struct Config {
     pub tls: Option<Tls>,
     /// How clients authenticate.
     pub auth: Auth,
+    /// The response to [`Profile::expired_credentials`](super::Profile::expired_credentials). With `None`, they are
+    /// refused like any other wrong password.
+    pub expired_password: Option<Refusal>,
+    /// How the list of tags is served.
+    pub tag_list: TagList,
     /// Whether and how blob requests are redirected to the simulated CDN.
     pub redirect: Option<Redirect>,
     /// How fast bodies are sent.
@@ -51,6 +56,8 @@ impl Default for Config {
             control_listen: None,
             tls: None,
             auth: Auth::None,
+            expired_password: None,
+            tag_list: TagList::default(),
             redirect: None,
             bandwidth: Bandwidth::default(),
             rate_limit: None,
@@ -89,6 +96,29 @@ impl Credentials {
     }
 }
 
+/// An error response with which a registry explains why it refuses a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Refusal {
+    /// The HTTP status.
+    pub status: u16,
+    /// The code of the error body, such as `DENIED`.
+    pub code: &'static str,
+    /// The message of the error body.
+    pub message: &'static str,
+}
+
+/// How the list of tags is served.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum TagList {
+    /// In pages, if the client asks for them.
+    #[default]
+    Paginated,
+    /// Always complete, and with a `manifest` map that describes every manifest of the repository, as at Google.
+    WithManifests,
+    /// Refused, even to a client that may pull.
+    Refused(Refusal),
+}
+
 /// Settings of bearer token authentication. The 401 challenge points to a token endpoint on the same server.
 #[derive(Clone, Debug)]
 pub struct TokenAuth {
@@ -106,7 +136,8 @@ pub struct TokenAuth {
     /// The host of the token endpoint in the challenge, without a port. Default: the host by which the client addresses
     /// the registry.
     pub realm_host: Option<String>,
-    /// The `service` value in the 401 challenge. The token endpoint requires the same value in token requests.
+    /// The `service` value in the 401 challenge. The token endpoint requires the same value in token requests. If it is
+    /// empty, the challenge has no `service`, and the token endpoint accepts any.
     pub service: String,
     /// If set, the 401 challenge names this scope instead of the scope that the request needs. This imitates registries
     /// that send a placeholder scope.
@@ -126,6 +157,8 @@ pub struct TokenAuth {
     pub list_action: String,
     /// Whether `HEAD` of a blob is answered with 401 and a challenge, even with a valid token.
     pub refuses_blob_head: bool,
+    /// Whether the challenge of `/v2/` has an HTML body instead of JSON.
+    pub html_challenge: bool,
 }
 
 impl Default for TokenAuth {
@@ -146,6 +179,7 @@ impl Default for TokenAuth {
             post: Some(405),
             list_action: "pull".into(),
             refuses_blob_head: false,
+            html_challenge: false,
         }
     }
 }
@@ -168,6 +202,8 @@ pub enum TokenRefusal {
     /// The token is issued without that scope; the registry then answers 401 `insufficient_scope`.
     #[default]
     Later,
+    /// The token is issued without that scope; the registry then answers 403 `FORBIDDEN`.
+    LaterForbidden,
     /// The token endpoint answers 401.
     Unauthorized,
     /// The token endpoint answers 403.

@@ -25,9 +25,9 @@ pub enum Kind {
     Tags,
     /// The list of referrers.
     Referrers,
-    /// `GET` of a blob, at the simulated CDN.
+    /// `GET` at the simulated CDN: of a blob, or of anything that a registry has redirected there.
     CdnGet,
-    /// `HEAD` of a blob, at the simulated CDN.
+    /// `HEAD` at the simulated CDN.
     CdnHead,
     /// Anything else.
     Other,

@@ -24,7 +24,9 @@ mod tls;
 mod upstream;
 
 pub use authority::{Authority, Signed};
-pub use config::{Auth, Bandwidth, Config, Credentials, Redirect, TokenAuth, TokenField, TokenRefusal};
+pub use config::{
+    Auth, Bandwidth, Config, Credentials, Redirect, Refusal, TagList, TokenAuth, TokenField, TokenRefusal,
+};
 pub use control::change::{Change, CreatedBlob, CreatedImage, InvalidChange, Recipe};
 pub use counters::{Counters, Kind, Protocol, RecordedRequest};
 pub use faults::fault::{Effect, Fault};

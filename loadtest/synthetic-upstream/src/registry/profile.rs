@@ -4,7 +4,11 @@
 use std::fmt;
 use std::str::FromStr;
 
-use super::{Auth, Config, Credentials, Effect, Fault, Kind, RateLimit, Redirect, TokenAuth, TokenField, TokenRefusal};
+use super::requests::route::BACKEND;
+use super::{
+    Auth, Config, Credentials, Effect, Fault, Kind, RateLimit, Redirect, Refusal, TagList, TokenAuth, TokenField,
+    TokenRefusal,
+};
 
 /// A registry whose behaviour is known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,14 +29,44 @@ pub enum Profile {
     Acr,
     /// A Harbor that caches another registry in the project `proxy`.
     Harbor,
+    /// `registry.k8s.io`, which redirects to other registries. Reconstructed from documentation.
+    Kubernetes,
+    /// Google Artifact Registry, `*-docker.pkg.dev`. Reconstructed from documentation.
+    Google,
+    /// A private Amazon ECR, for a role that may pull but not list images. Reconstructed from documentation.
+    Ecr,
+    /// Chainguard, `cgr.dev`, whose catalogue is the repositories that were pushed. Reconstructed from documentation.
+    Chainguard,
     /// A registry without quirks: no authentication and no redirects.
     Plain,
 }
 
 const HARBOR_PROJECT: &str = "proxy";
 
+const ECR_EXPIRED_TOKEN: Refusal = Refusal {
+    status: 403,
+    code: "DENIED",
+    message: "Your authorization token has expired. Reauthenticate and try again.",
+};
+const ECR_MISSING_ACTION: Refusal = Refusal {
+    status: 403,
+    code: "DENIED",
+    message: "User: arn:aws:sts::123456789012:assumed-role/cache/i-0 is not authorized to perform: ecr:ListImages \
+              because no identity-based policy allows the ecr:ListImages action",
+};
+const CHAINGUARD_EXPIRED_TOKEN: Refusal = Refusal {
+    status: 400,
+    code: "BAD_REQUEST",
+    message: "rpc error: code = InvalidArgument desc = this identity's keys have expired",
+};
+
 impl Profile {
-    pub const ALL: [Profile; 9] = [
+    /// The verified publisher whose images are exempt from the pull limit of [`Profile::DockerHub`].
+    pub const EXEMPT_NAMESPACE: &str = "pytorch";
+    /// The namespace in which [`Profile::Ghcr`] answers every request with 429.
+    pub const LIMITED_NAMESPACE: &str = "aquasecurity";
+
+    pub const ALL: [Profile; 13] = [
         Profile::DockerHub,
         Profile::Dhi,
         Profile::Mcr,
@@ -41,6 +75,10 @@ impl Profile {
         Profile::EcrPublic,
         Profile::Acr,
         Profile::Harbor,
+        Profile::Kubernetes,
+        Profile::Google,
+        Profile::Ecr,
+        Profile::Chainguard,
         Profile::Plain,
     ];
 
@@ -55,6 +93,10 @@ impl Profile {
             Profile::EcrPublic => "ecr-public",
             Profile::Acr => "acr",
             Profile::Harbor => "harbor",
+            Profile::Kubernetes => "kubernetes",
+            Profile::Google => "google",
+            Profile::Ecr => "ecr",
+            Profile::Chainguard => "chainguard",
             Profile::Plain => "plain",
         }
     }
@@ -64,11 +106,25 @@ impl Profile {
         Credentials::new("user", "secret")
     }
 
+    /// The account with a password that [`Profile::Ecr`] and [`Profile::Chainguard`] report as expired: `user`, with the
+    /// password `outdated`.
+    pub fn expired_credentials() -> Credentials {
+        Credentials::new("user", "outdated")
+    }
+
+    /// GHCR's response in a namespace that has reached its limit. Only the message says how long to wait.
+    pub fn ghcr_limit(namespace: &str) -> Fault {
+        let message = "retry-after: 742.5µs, allowed: 44000/minute".into();
+        Fault::new(Effect::Status { status: 429, code: Some("TOOMANYREQUESTS".into()), message })
+            .in_namespace(namespace)
+    }
+
     /// The configuration of this registry. Addresses, TLS and faults are those of [`Config::default`].
     pub fn config(self) -> Config {
         let plain = Config::default();
         let redirect = Some(Redirect::default());
         let token = TokenAuth { credentials: Some(Self::credentials()), ..TokenAuth::default() };
+        let no_referrers = Fault::bare_status(404, "404 page not found").on(Kind::Referrers);
 
         match self {
             Profile::DockerHub => Config {
@@ -83,7 +139,7 @@ impl Profile {
                 ..plain
             },
             Profile::Dhi => Config {
-                auth: Auth::Token(TokenAuth { service: "dhi.io".into(), anonymous: false, ..token }),
+                auth: Auth::Token(TokenAuth { service: "registry.docker.io".into(), anonymous: false, ..token }),
                 redirect,
                 ..plain
             },
@@ -92,8 +148,9 @@ impl Profile {
                 auth: Auth::Token(TokenAuth {
                     realm: "/v2/auth".into(),
                     service: "quay.io".into(),
-                    expires_in: Some(3600),
+                    expires_in: None,
                     field: TokenField::Token,
+                    html_challenge: true,
                     ..token
                 }),
                 redirect: Some(Redirect { status: 302, ..Redirect::default() }),
@@ -114,8 +171,8 @@ impl Profile {
                 redirect,
                 quirks: vec![
                     Fault::new(Effect::StrictAccept).on_manifests(),
-                    Fault::new(Effect::RedirectTo { location: "{cdn}/-/packages".into(), status: 303 })
-                        .on(Kind::Referrers),
+                    Self::ghcr_limit(Self::LIMITED_NAMESPACE),
+                    no_referrers,
                 ],
                 ..plain
             },
@@ -156,6 +213,45 @@ impl Profile {
                 }),
                 quirks: vec![Fault::new(Effect::ColdHead).on(Kind::BlobGet).on(Kind::BlobHead)],
                 project: Some(HARBOR_PROJECT.into()),
+                ..plain
+            },
+            Profile::Kubernetes => Config {
+                quirks: vec![no_referrers, Fault::redirect_to(&["{cdn}", BACKEND, "{target}"].concat()).on_content()],
+                tag_list: TagList::WithManifests,
+                ..plain
+            },
+            Profile::Google => Config {
+                auth: Auth::Token(TokenAuth {
+                    realm: "/v2/token".into(),
+                    service: String::new(),
+                    expires_in: Some(3600),
+                    field: TokenField::Token,
+                    refusal: TokenRefusal::Forbidden,
+                    post: Some(404),
+                    ..token
+                }),
+                redirect: Some(Redirect { status: 302, ..Redirect::default() }),
+                tag_list: TagList::WithManifests,
+                ..plain
+            },
+            Profile::Ecr => Config {
+                auth: Auth::Basic(Self::credentials()),
+                expired_password: Some(ECR_EXPIRED_TOKEN),
+                redirect,
+                tag_list: TagList::Refused(ECR_MISSING_ACTION),
+                ..plain
+            },
+            Profile::Chainguard => Config {
+                auth: Auth::Token(TokenAuth {
+                    service: "cgr.dev".into(),
+                    expires_in: None,
+                    field: TokenField::Token,
+                    refusal: TokenRefusal::LaterForbidden,
+                    missing_is_private: true,
+                    ..token
+                }),
+                expired_password: Some(CHAINGUARD_EXPIRED_TOKEN),
+                redirect,
                 ..plain
             },
             Profile::Plain => plain,

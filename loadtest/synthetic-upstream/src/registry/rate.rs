@@ -1,15 +1,20 @@
 //! Simulates a pull rate limit like that of Docker Hub.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use http::StatusCode;
-use http::header::{HeaderName, RETRY_AFTER};
+use http::header::{CONTENT_TYPE, HeaderName, RETRY_AFTER};
 
+use super::Profile;
 use super::answer::Answer;
 use super::requests::caller::Caller;
+use super::requests::route::namespace_of;
+use crate::image::Form;
 
 /// Allows a number of pulls within a time window and answers 429 beyond it. A pull is a `GET` of a manifest that
-/// exists. A window begins with its first pull.
+/// exists. An index and its image count as one pull: the index uses up nothing, but is refused like the image once the
+/// limit is reached. A window begins with its first pull.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RateLimit {
     /// Pulls per window without authentication.
@@ -20,6 +25,8 @@ pub struct RateLimit {
     pub window_seconds: u64,
     /// The number of pulls that count as already used when the server starts.
     pub spent: u64,
+    /// The namespaces to which the limit does not apply, such as those of Docker Hub's verified publishers.
+    pub exempt: BTreeSet<String>,
     /// Whether manifest answers state the remaining budget: `ratelimit-limit`, `ratelimit-remaining`,
     /// `docker-ratelimit-source`.
     pub headers: bool,
@@ -35,8 +42,9 @@ impl Default for RateLimit {
         Self {
             anonymous: 100,
             signed_in: 200,
-            window_seconds: 6 * 60 * 60,
+            window_seconds: 60 * 60,
             spent: 0,
+            exempt: [Profile::EXEMPT_NAMESPACE.to_owned()].into(),
             headers: true,
             retry_after: false,
             message: "You have reached your pull rate limit. You may increase the limit by authenticating and \
@@ -46,9 +54,22 @@ impl Default for RateLimit {
 }
 
 impl RateLimit {
+    /// Docker Hub's limits, with no pulls left in the first window.
+    pub fn used_up() -> Self {
+        Self { spent: u64::MAX, ..Self::default() }
+    }
+
     /// A limit on pulls per second, as at Amazon ECR Public.
     pub fn per_second(anonymous: u64, signed_in: u64) -> Self {
-        Self { anonymous, signed_in, window_seconds: 1, headers: false, message: "Rate exceeded", ..Self::default() }
+        Self {
+            anonymous,
+            signed_in,
+            window_seconds: 1,
+            exempt: BTreeSet::new(),
+            headers: false,
+            message: "Rate exceeded",
+            ..Self::default()
+        }
     }
 }
 
@@ -79,6 +100,10 @@ impl RateLimiter {
         Self { limit, anonymous, signed_in }
     }
 
+    pub(super) fn applies_to(&self, repository: &str) -> bool {
+        !self.limit.exempt.contains(namespace_of(repository))
+    }
+
     /// Counts a pull against the caller's rate limit. Returns `answer`, or a 429 response if the limit is used up.
     pub(super) fn pull(&mut self, mut answer: Answer, caller: Caller, now: Instant) -> Answer {
         let window = Duration::from_secs(self.limit.window_seconds);
@@ -86,7 +111,7 @@ impl RateLimiter {
         let window_end = *budget.window_end.get_or_insert(now + window);
 
         if budget.remaining > 0 {
-            budget.remaining -= 1;
+            budget.remaining -= u64::from(!is_index(&answer));
         } else {
             answer = Answer::error(StatusCode::TOO_MANY_REQUESTS, "TOOMANYREQUESTS", self.limit.message);
             if self.limit.retry_after {
@@ -127,6 +152,11 @@ impl RateLimiter {
         }
         budget
     }
+}
+
+fn is_index(answer: &Answer) -> bool {
+    let media_type = answer.headers.get(CONTENT_TYPE);
+    media_type.is_some_and(|media_type| media_type == Form::Oci.index() || media_type == Form::Docker.index())
 }
 
 #[cfg(test)]

@@ -84,6 +84,15 @@ impl Repository {
         self.tags.keys().map(String::as_str)
     }
 
+    /// Each tag, with the digest that it points at.
+    pub(super) fn tagged_digests(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.tags.iter().map(|(tag, digest)| (tag.as_str(), digest.as_str()))
+    }
+
+    pub(super) fn manifests(&self) -> impl Iterator<Item = &Manifest> {
+        self.manifests.values()
+    }
+
     /// The manifests whose subject is the digest `subject`. They are sorted by digest, so that the response is
     /// deterministic.
     pub(super) fn referrers(&self, subject: &str) -> Vec<&Manifest> {

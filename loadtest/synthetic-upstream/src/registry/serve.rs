@@ -27,12 +27,12 @@ use super::planned_expiry::Expiry;
 use super::rate::RateLimiter;
 use super::repositories::{Repositories, Repository};
 use super::requests::blob::{self, CdnOrigin};
-use super::requests::caller::Caller;
+use super::requests::caller::{self, Caller};
 use super::requests::project::{self, Located};
-use super::requests::route::{Origin, Route};
+use super::requests::route::{BACKEND, Origin, Route};
 use super::requests::token::{self, IssuedTokens};
 use super::requests::{auth, manifest, tags};
-use super::{Auth, Config, Effect, Protocol, RecordedRequest, Redirect};
+use super::{Auth, Config, Effect, Profile, Protocol, RecordedRequest, Redirect, Refusal, TagList};
 use crate::content::Content;
 
 /// The page of a captive portal.
@@ -48,6 +48,8 @@ pub type StreamedResponse = Response<BoxStream<'static, io::Result<Bytes>>>;
 pub struct Server {
     pub(super) repositories: RwLock<Repositories>,
     pub(super) auth: RwLock<Arc<Auth>>,
+    expired_password: Option<Refusal>,
+    tag_list: TagList,
     redirect: Option<Redirect>,
     pub(super) faults: ActiveFaults,
     pub(super) quirks: ActiveFaults,
@@ -84,6 +86,8 @@ impl Server {
         Self {
             repositories: RwLock::default(),
             auth: RwLock::new(Arc::new(config.auth.clone())),
+            expired_password: config.expired_password,
+            tag_list: config.tag_list,
             redirect: config.redirect,
             faults: ActiveFaults::new(config.faults.clone()),
             quirks: ActiveFaults::new(config.quirks.clone()),
@@ -120,7 +124,9 @@ impl Server {
     ///
     /// `None` stands for a connection that is closed without a response.
     pub fn exchange(&self, head: &Parts, effects: &[Effect]) -> Option<StreamedResponse> {
-        let origin = if head.uri.path().starts_with("/blobs/") { Origin::Cdn } else { Origin::Registry };
+        let path = head.uri.path();
+        let origin =
+            if path.starts_with("/blobs/") || path.starts_with(BACKEND) { Origin::Cdn } else { Origin::Registry };
         let connection = Arc::<ServerConnection>::default();
         let response = self.respond(self.receive(origin, head, None, effects), head, Arc::clone(&connection));
         let length = response.headers().get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
@@ -181,8 +187,14 @@ impl Server {
         if let Route::Cdn { .. } = route {
             return self.answer_authorized(route, head, plan, Caller::Anonymous);
         }
+        if let Some(refusal) = self.expired_password
+            && caller::basic(&head.headers) == Some(Profile::expired_credentials())
+        {
+            return refusal.into();
+        }
 
         match (route, auth) {
+            (Route::Backend(route), _) => self.answer(route, head, auth, params, plan),
             (Route::Token, Auth::Token(auth)) => {
                 token::answer(auth, &self.tokens, head, params, &|name| self.exists(name))
             }
@@ -227,7 +239,7 @@ impl Server {
                 let answer = in_repository(repository, &|found| manifest::answer(found, reference, headers, plan));
                 let found = answer.status.is_success() || answer.status == StatusCode::NOT_MODIFIED;
                 let mut rate_limiter = self.rate_limiter.lock();
-                match rate_limiter.as_mut() {
+                match rate_limiter.as_mut().filter(|limiter| limiter.applies_to(repository)) {
                     _ if !found => answer,
                     Some(limiter) if *head => limiter.add_headers(answer, caller, Instant::now()),
                     Some(limiter) => limiter.pull(answer, caller, Instant::now()),
@@ -244,7 +256,9 @@ impl Server {
                     None => blob::answer(found, digest, headers, plan.ignore_range),
                 }
             }),
-            Route::Tags { repository } => in_repository(repository, &|found| tags::answer(found, repository, query)),
+            Route::Tags { repository } => {
+                in_repository(repository, &|found| tags::answer(found, repository, query, self.tag_list))
+            }
             Route::Referrers { repository, digest } => {
                 in_repository(repository, &|found| tags::referrers(found, digest))
             }
@@ -254,7 +268,9 @@ impl Server {
             Route::Unsupported { .. } => {
                 Answer::error(StatusCode::METHOD_NOT_ALLOWED, "UNSUPPORTED", "this registry is read-only")
             }
-            Route::Token | Route::Unknown { .. } => Answer::text(StatusCode::NOT_FOUND, "not found"),
+            Route::Token | Route::Backend(_) | Route::Unknown { .. } => {
+                Answer::text(StatusCode::NOT_FOUND, "not found")
+            }
         }
     }
 

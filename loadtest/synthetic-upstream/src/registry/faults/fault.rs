@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde::Deserialize;
 
 use crate::registry::Kind;
+use crate::registry::requests::route::namespace_of;
 
 /// A fault that the synthetic registry injects into matching requests. All matching faults take effect. If two
 /// contradict each other, the first one wins.
@@ -14,6 +15,9 @@ pub struct Fault {
     /// The kinds of request that match; empty matches all.
     #[serde(default)]
     pub kinds: Vec<Kind>,
+    /// The namespace that matches, which is the first segment of a repository's name; `None` matches all.
+    #[serde(default)]
+    pub namespace: Option<String>,
     /// The repository that matches; `None` matches all.
     #[serde(default)]
     pub repository: Option<String>,
@@ -147,7 +151,7 @@ fn temporary_redirect() -> u16 {
 impl Fault {
     /// A fault that affects every request.
     pub fn new(effect: Effect) -> Self {
-        Self { kinds: Vec::new(), repository: None, reference: None, skip: 0, times: None, effect }
+        Self { kinds: Vec::new(), namespace: None, repository: None, reference: None, skip: 0, times: None, effect }
     }
 
     /// Delays every answer by `by`.
@@ -201,6 +205,12 @@ impl Fault {
         self.on_manifests().on(Kind::BlobGet).on(Kind::BlobHead).on(Kind::Tags).on(Kind::Referrers)
     }
 
+    /// Affects only the repositories whose name has this first segment.
+    pub fn in_namespace(mut self, namespace: &str) -> Self {
+        self.namespace = Some(namespace.into());
+        self
+    }
+
     /// Affects only this repository.
     pub fn in_repository(mut self, repository: &str) -> Self {
         self.repository = Some(repository.into());
@@ -227,6 +237,7 @@ impl Fault {
 
     pub(super) fn matches(&self, kind: Kind, repository: Option<&str>, reference: Option<&str>) -> bool {
         (self.kinds.is_empty() || self.kinds.contains(&kind))
+            && self.namespace.as_deref().is_none_or(|expected| repository.map(namespace_of) == Some(expected))
             && self.repository.as_deref().is_none_or(|expected| repository == Some(expected))
             && self.reference.as_deref().is_none_or(|expected| reference == Some(expected))
     }

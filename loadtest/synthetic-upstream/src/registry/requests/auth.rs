@@ -6,8 +6,11 @@ use http::{HeaderMap, StatusCode};
 use super::caller::{Caller, after_scheme, basic};
 use super::route::Route;
 use super::token::{IssuedTokens, TokenStatus};
+use crate::content::Content;
 use crate::registry::answer::Answer;
-use crate::registry::{Auth, TokenAuth};
+use crate::registry::{Auth, TokenAuth, TokenRefusal};
+
+const UNAUTHORIZED_PAGE: &str = "<!doctype html><html><title>401 Unauthorized</title><h1>Unauthorized</h1></html>";
 
 /// Returns the caller, or the answer that refuses the request.
 pub(crate) fn authenticate(
@@ -29,6 +32,10 @@ pub(crate) fn authenticate(
             let error = match after_scheme(headers, "bearer").map(|token| tokens.verify(token, access)) {
                 _ if auth.refuses_blob_head && matches!(route, Route::Blob { head: true, .. }) => None,
                 Some(TokenStatus::Valid(caller)) => return Ok(caller),
+                Some(TokenStatus::Insufficient) if auth.refusal == TokenRefusal::LaterForbidden => {
+                    let message = "caller does not have the required capabilities";
+                    return Err(Box::new(Answer::error(StatusCode::FORBIDDEN, "FORBIDDEN", message)));
+                }
                 Some(TokenStatus::Insufficient) => Some("insufficient_scope"),
                 Some(TokenStatus::Foreign) => match auth.foreign_token {
                     Some(status) => return Err(Box::new(Answer::refused(status))),
@@ -37,7 +44,14 @@ pub(crate) fn authenticate(
                 Some(TokenStatus::Expired) => Some("invalid_token"),
                 None => None,
             };
-            Err(Box::new(unauthorized(&challenge(auth, headers, scheme, access, error))))
+
+            let challenge = challenge(auth, headers, scheme, access, error);
+            if auth.html_challenge && *route == Route::Ping {
+                let page = Content::literal(UNAUTHORIZED_PAGE);
+                let answer = Answer::new(StatusCode::UNAUTHORIZED, "text/html; charset=utf-8", page);
+                return Err(Box::new(answer.with(WWW_AUTHENTICATE, &challenge)));
+            }
+            Err(Box::new(unauthorized(&challenge)))
         }
     }
 }
@@ -56,9 +70,10 @@ fn challenge(auth: &TokenAuth, headers: &HeaderMap, scheme: &str, access: Option
     let host = realm_host.as_deref().unwrap_or(host);
 
     let path = &auth.realm;
-    let mut challenge = format!("Bearer realm=\"{scheme}://{host}{path}\",service=\"{}\"", auth.service);
+    let mut challenge = format!("Bearer realm=\"{scheme}://{host}{path}\"");
+    let service = (!auth.service.is_empty()).then_some(auth.service.as_str());
     let scope = auth.challenge_scope.clone().or_else(|| access.map(|access| format!("repository:{access}")));
-    for (name, value) in [("scope", scope.as_deref()), ("error", error)] {
+    for (name, value) in [("service", service), ("scope", scope.as_deref()), ("error", error)] {
         if let Some(value) = value {
             challenge.push_str(&format!(",{name}=\"{value}\""));
         }

@@ -15,7 +15,7 @@ pub(crate) enum Caller {
 }
 
 /// User name and password of a Basic header.
-pub(super) fn basic(headers: &HeaderMap) -> Option<Credentials> {
+pub(crate) fn basic(headers: &HeaderMap) -> Option<Credentials> {
     let text = String::from_utf8(STANDARD.decode(after_scheme(headers, "basic")?).ok()?).ok()?;
     let (user, password) = text.split_once(':')?;
     Some(Credentials::new(user, password))

@@ -4,6 +4,14 @@ use http::Method;
 
 use crate::registry::Kind;
 
+/// The path below which the simulated CDN serves the whole distribution API, for a registry that only redirects.
+pub(crate) const BACKEND: &str = "/backend";
+
+/// The namespace of a repository: the first segment of its name.
+pub(crate) fn namespace_of(repository: &str) -> &str {
+    repository.split_once('/').map_or(repository, |(namespace, _)| namespace)
+}
+
 /// The resource that a request asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Route {
@@ -30,6 +38,8 @@ pub(crate) enum Route {
         digest: String,
         head: bool,
     },
+    /// A resource of the registry, requested from the simulated CDN below [`BACKEND`].
+    Backend(Box<Route>),
     /// A method that only a writable registry supports.
     Unsupported {
         path: String,
@@ -63,9 +73,16 @@ impl Route {
         let route = match origin {
             Origin::Registry => Self::registry(path, head),
             Origin::Control => None,
-            Origin::Cdn => path.strip_prefix("/blobs/").map(|digest| Route::Cdn { digest: digest.to_owned(), head }),
+            Origin::Cdn => Self::cdn(path, head),
         };
         route.unwrap_or_else(|| Route::Unknown { path: path.to_owned() })
+    }
+
+    fn cdn(path: &str, head: bool) -> Option<Self> {
+        if let Some(path) = path.strip_prefix(BACKEND) {
+            return Self::registry(path, head).map(|route| Route::Backend(Box::new(route)));
+        }
+        path.strip_prefix("/blobs/").map(|digest| Route::Cdn { digest: digest.to_owned(), head })
     }
 
     fn registry(path: &str, head: bool) -> Option<Self> {
@@ -101,7 +118,8 @@ impl Route {
             Route::Blob { head: true, .. } => Kind::BlobHead,
             Route::Tags { .. } => Kind::Tags,
             Route::Referrers { .. } => Kind::Referrers,
-            Route::Cdn { head: false, .. } => Kind::CdnGet,
+            Route::Backend(route) if route.is_head() => Kind::CdnHead,
+            Route::Cdn { head: false, .. } | Route::Backend(_) => Kind::CdnGet,
             Route::Cdn { head: true, .. } => Kind::CdnHead,
             Route::Unsupported { .. } | Route::Unknown { .. } => Kind::Other,
         }
@@ -113,6 +131,7 @@ impl Route {
             | Route::Blob { repository, .. }
             | Route::Tags { repository }
             | Route::Referrers { repository, .. } => Some(repository),
+            Route::Backend(route) => route.repository(),
             _ => None,
         }
     }
@@ -122,6 +141,7 @@ impl Route {
         match self {
             Route::Manifest { reference, .. } => Some(reference),
             Route::Blob { digest, .. } | Route::Referrers { digest, .. } | Route::Cdn { digest, .. } => Some(digest),
+            Route::Backend(route) => route.reference(),
             _ => None,
         }
     }

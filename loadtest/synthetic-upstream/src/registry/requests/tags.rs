@@ -1,15 +1,26 @@
-//! The list of tags, page by page, and the list of referrers.
+//! The list of tags, and the list of referrers.
+
+use std::collections::HashMap;
 
 use http::StatusCode;
 use http::header::LINK;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use crate::content::Content;
 use crate::image::{Form, Manifest};
+use crate::registry::TagList;
 use crate::registry::answer::Answer;
 use crate::registry::repositories::Repository;
 
-pub(crate) fn answer(repository: &Repository, name: &str, query: &str) -> Answer {
+pub(crate) fn answer(repository: &Repository, name: &str, query: &str, form: TagList) -> Answer {
+    match form {
+        TagList::Paginated => page(repository, name, query),
+        TagList::WithManifests => with_manifests(repository, name),
+        TagList::Refused(refusal) => refusal.into(),
+    }
+}
+
+fn page(repository: &Repository, name: &str, query: &str) -> Answer {
     let mut limit = usize::MAX;
     let mut last = String::new();
     for (key, value) in url::form_urlencoded::parse(query.as_bytes()) {
@@ -29,6 +40,29 @@ pub(crate) fn answer(repository: &Repository, name: &str, query: &str) -> Answer
         }
         _ => answer,
     }
+}
+
+/// Google's list, which grows by about 260 bytes with each manifest, whether or not it has a tag.
+fn with_manifests(repository: &Repository, name: &str) -> Answer {
+    let mut tags_by_digest: HashMap<&str, Vec<&str>> = HashMap::new();
+    for (tag, digest) in repository.tagged_digests() {
+        tags_by_digest.entry(digest).or_default().push(tag);
+    }
+
+    let mut manifests = Map::new();
+    for manifest in repository.manifests() {
+        let entry = json!({
+            "mediaType": manifest.media_type(),
+            "tag": tags_by_digest.remove(manifest.digest()).unwrap_or_default(),
+            "timeUploadedMs": "1700000000000",
+            "timeCreatedMs": "1700000000000",
+            "imageSizeBytes": "100000000",
+        });
+        manifests.insert(manifest.digest().to_owned(), entry);
+    }
+
+    let tags: Vec<&str> = repository.tags().collect();
+    Answer::json(StatusCode::OK, &json!({ "child": [], "manifest": manifests, "name": name, "tags": tags }))
 }
 
 pub(crate) fn referrers(repository: &Repository, subject: &str) -> Answer {

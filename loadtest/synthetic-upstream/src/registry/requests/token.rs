@@ -129,7 +129,7 @@ pub(crate) fn answer(
         let status = StatusCode::from_u16(status).unwrap_or(StatusCode::METHOD_NOT_ALLOWED);
         return Answer::error(status, "UNSUPPORTED", "the token endpoint does not support POST");
     }
-    if params.service.as_deref() != Some(&auth.service) {
+    if !auth.service.is_empty() && params.service.as_deref() != Some(&auth.service) {
         return Answer::error(StatusCode::BAD_REQUEST, "UNSUPPORTED", "unknown service");
     }
 
