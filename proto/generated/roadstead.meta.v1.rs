@@ -1331,6 +1331,17 @@ pub struct Step {
     /// the name of the upstream that has failed, or whose rule denies the pull
     #[prost(string, optional, tag = "6")]
     pub upstream: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(message, optional, tag = "7")]
+    pub explanation: ::core::option::Option<Explanation>,
+}
+/// What an upstream registry has said in an error response.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Explanation {
+    /// the group whose maintainers may read it
+    #[prost(uint64, optional, tag = "1")]
+    pub group: ::core::option::Option<u64>,
+    #[prost(string, tag = "2")]
+    pub text: ::prost::alloc::string::String,
 }
 /// The bytes that the stories (records of failed and slow requests) with one group, cause and outcome take.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

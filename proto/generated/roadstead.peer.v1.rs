@@ -71,6 +71,8 @@ pub struct NotHere {
     pub upstream: u64,
     #[prost(string, tag = "3")]
     pub repository: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "4")]
+    pub explanation: ::core::option::Option<super::super::meta::v1::Explanation>,
 }
 /// The download failed.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -83,6 +85,8 @@ pub struct Failed {
     pub status: ::core::option::Option<u32>,
     #[prost(uint64, optional, tag = "4")]
     pub retry_after_ms: ::core::option::Option<u64>,
+    #[prost(message, optional, tag = "5")]
+    pub explanation: ::core::option::Option<super::super::meta::v1::Explanation>,
 }
 /// The called gateway is not running this download. The caller then tries to acquire the download's lease itself.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

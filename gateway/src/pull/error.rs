@@ -443,14 +443,14 @@ mod tests {
 
     #[test]
     fn faults_determine_the_status_and_messages_reveal_no_hosts() {
-        let limited = UpstreamFault::RateLimited { retry_after: Some(Duration::from_secs(17)) };
-        let bad = UpstreamFault::Status { status: StatusCode::INTERNAL_SERVER_ERROR, retry_after: None };
+        let limited = UpstreamFault::of_status(StatusCode::TOO_MANY_REQUESTS, Some(Duration::from_secs(17)));
+        let bad = UpstreamFault::of_status(StatusCode::INTERNAL_SERVER_ERROR, None);
         for (fault, status, retry) in [
             (limited, 429, "17"),
             (bad, 502, "5"),
             (UpstreamFault::timeout(Duration::from_secs(1)), 504, "5"),
             (UpstreamFault::Connection("to 10.0.0.1 refused".into()), 502, "5"),
-            (UpstreamFault::CredentialsRefused(StatusCode::UNAUTHORIZED), 502, "5"),
+            (UpstreamFault::CredentialsRefused(StatusCode::UNAUTHORIZED, None), 502, "5"),
         ] {
             let response = response_to(fault.clone());
             assert_eq!(response.status.as_u16(), status, "{fault}");

@@ -10,11 +10,18 @@ use roadstead_base::http_exchange::{ConnectionError, ConnectionErrorKind, Exchan
 use roadstead_base::limits::buffer_memory::BuffersFull;
 use roadstead_base::telemetry::steps;
 use roadstead_proto::error::ErrorCode;
-use roadstead_proto::records::story::{Cause, Step};
+use roadstead_proto::records::story::{Cause, Explanation, Step};
 
 /// The upstream responded that it does not have the content, or denied this gateway access to it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UpstreamMiss {
+    pub kind: MissKind,
+    pub explanation: Option<Box<Explanation>>,
+}
+
+/// How an upstream has said that it will not deliver the content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum UpstreamMiss {
+pub enum MissKind {
     /// The upstream responded with 404 Not Found.
     NotFound,
     /// 401 or 403 from the registry, although the token endpoint gave a token (or anonymous access was tried).
@@ -27,7 +34,7 @@ pub enum UpstreamMiss {
     Forbidden,
 }
 
-impl UpstreamMiss {
+impl MissKind {
     /// Label in metrics and logs.
     pub fn reason(self) -> &'static str {
         match self {
@@ -37,10 +44,16 @@ impl UpstreamMiss {
             Self::Forbidden => "forbidden",
         }
     }
+}
+
+impl UpstreamMiss {
+    /// "Not found", without an explanation from the upstream.
+    pub const NOT_FOUND: Self = Self { kind: MissKind::NotFound, explanation: None };
 
     /// Describes this "not found" or "no access" response as an entry for the trace of a pull.
-    pub fn step(self, upstream: &str) -> Step {
-        if self == Self::NotFound { steps::not_here(upstream) } else { steps::no_access(upstream) }
+    pub fn step(&self, upstream: &str) -> Step {
+        let step = if self.kind == MissKind::NotFound { steps::not_here(upstream) } else { steps::no_access(upstream) };
+        step.with_explanation(self.explanation.as_deref())
     }
 }
 
@@ -60,7 +73,7 @@ pub struct UpstreamDenial {
 /// The upstream gave no usable answer. Nothing may be concluded about the image.
 ///
 /// `Display` is for clients and maintainers: it names no host and no address, and does not tell a closed port from an open one.
-/// Only [`detail`](Self::detail), for the log and for admins, has the cause.
+/// Only [`detail`](Self::detail), for the log and for admins, has the cause and the upstream's [`Explanation`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum UpstreamFault {
     /// The connection failed or broke.
@@ -77,6 +90,7 @@ pub enum UpstreamFault {
     RateLimited {
         /// The wait from `Retry-After`.
         retry_after: Option<Duration>,
+        explanation: Option<Box<Explanation>>,
     },
     /// 5xx, or an unexpected status.
     #[error("responded with {status}")]
@@ -84,10 +98,11 @@ pub enum UpstreamFault {
         status: StatusCode,
         /// The wait from `Retry-After`.
         retry_after: Option<Duration>,
+        explanation: Option<Box<Explanation>>,
     },
     /// The upstream refused its stored credentials.
     #[error("refused the stored credentials ({0})")]
-    CredentialsRefused(StatusCode),
+    CredentialsRefused(StatusCode, Option<Box<Explanation>>),
     /// The stored credentials cannot be decrypted.
     #[error("the stored credentials cannot be decrypted; {SEE_LOG}")]
     CredentialsSealed(String),
@@ -155,10 +170,16 @@ impl UpstreamFault {
         Self::BadAnswer(cause.to_owned())
     }
 
-    pub(super) fn of_status(status: StatusCode, retry_after: Option<Duration>) -> Self {
+    /// The fault for an unexpected status that the upstream has not explained.
+    pub fn of_status(status: StatusCode, retry_after: Option<Duration>) -> Self {
+        Self::explained(status, retry_after, None)
+    }
+
+    /// The fault for an unexpected status.
+    pub fn explained(status: StatusCode, retry_after: Option<Duration>, explanation: Option<Box<Explanation>>) -> Self {
         match status {
-            StatusCode::TOO_MANY_REQUESTS => Self::RateLimited { retry_after },
-            _ => Self::Status { status, retry_after },
+            StatusCode::TOO_MANY_REQUESTS => Self::RateLimited { retry_after, explanation },
+            _ => Self::Status { status, retry_after, explanation },
         }
     }
 
@@ -177,7 +198,7 @@ impl UpstreamFault {
             Self::Connection(_)
             | Self::ForbiddenAddress(_)
             | Self::Status { .. }
-            | Self::CredentialsRefused(_)
+            | Self::CredentialsRefused(..)
             | Self::CredentialsSealed(_)
             | Self::NotRenewed(_)
             | Self::ForeignRealm(_)
@@ -210,22 +231,40 @@ impl UpstreamFault {
     /// expiry times.
     pub fn applies_to_others(&self) -> bool {
         let is_loop = matches!(self, Self::Denied(denial) if denial.status == StatusCode::LOOP_DETECTED);
-        let is_pause = matches!(self, Self::Paused { .. } | Self::RateLimited { .. } | Self::CredentialsRefused(_));
+        let is_pause = matches!(self, Self::Paused { .. } | Self::RateLimited { .. } | Self::CredentialsRefused(..));
         !self.is_own() && !is_loop && !is_pause
     }
 
     /// How long to wait before the upstream is asked again, if that is known.
     pub fn retry_after(&self) -> Option<Duration> {
         match self {
-            Self::RateLimited { retry_after } | Self::Status { retry_after, .. } => *retry_after,
+            Self::RateLimited { retry_after, .. } | Self::Status { retry_after, .. } => *retry_after,
             Self::Paused { retry_in, .. } => Some(*retry_in),
             _ => None,
         }
     }
 
-    /// The error message with the underlying cause, which may name internal hosts and addresses. Only for the log and
-    /// for admins.
+    /// What the upstream has said about the failure, or about the one that caused the pause.
+    pub fn explanation(&self) -> Option<&Explanation> {
+        match self {
+            Self::RateLimited { explanation, .. }
+            | Self::Status { explanation, .. }
+            | Self::CredentialsRefused(_, explanation) => explanation.as_deref(),
+            Self::Paused { fault, .. } => fault.explanation(),
+            _ => None,
+        }
+    }
+
+    /// The error message with the underlying cause and the upstream's explanation, which may name internal hosts,
+    /// addresses and accounts. Only for the log and for admins.
     pub fn detail(&self) -> String {
+        match self.explanation() {
+            Some(explanation) => format!("{}; {explanation}", self.cause()),
+            None => self.cause(),
+        }
+    }
+
+    fn cause(&self) -> String {
         match self {
             Self::Connection(cause) => format!("connection failed: {cause}"),
             Self::ForbiddenAddress(cause) | Self::Timeout(cause) => cause.clone(),
@@ -237,11 +276,11 @@ impl UpstreamFault {
             Self::Damaged(cause) => format!("damaged content: {cause}"),
             Self::Paused { fault, retry_in } => {
                 let seconds = retry_in.as_millis().div_ceil(1000);
-                format!("requests are paused for {seconds} s after an earlier fault: {}", fault.detail())
+                format!("requests are paused for {seconds} s after an earlier fault: {}", fault.cause())
             }
             Self::RateLimited { .. }
             | Self::Status { .. }
-            | Self::CredentialsRefused(_)
+            | Self::CredentialsRefused(..)
             | Self::Full(_)
             | Self::QueueFull
             | Self::NotRenewed(_)
@@ -263,7 +302,10 @@ impl UpstreamFault {
             Self::RateLimited { .. } => {
                 (Cause::RateLimit, "rejects the request: its rate limit has been reached".to_owned())
             }
-            Self::CredentialsRefused(status) => {
+            Self::Status { status, explanation: Some(_), .. } if matches!(status.as_u16(), 400..=403) => {
+                (Cause::UpstreamRefusal, format!("rejects the request ({status})"))
+            }
+            Self::CredentialsRefused(status, _) => {
                 (Cause::UpstreamCredentials, format!("refuses the stored credentials ({status})"))
             }
             Self::NotRenewed(_) => (Cause::UpstreamRenewal, format!("fails: {fault}")),
@@ -284,7 +326,8 @@ impl UpstreamFault {
         let is_paused = matches!(self, Self::Paused { .. }) && !fault.is_unreachable();
         let pause = if is_paused { " Requests to it are paused." } else { "" };
         Step::failure(cause, format!("Upstream `{upstream}` {text}.{pause}"))
-            .with_detail(self.detail())
+            .with_detail(self.cause())
+            .with_explanation(self.explanation())
             .with_upstream(Some(upstream))
     }
 
@@ -314,7 +357,7 @@ impl UpstreamFault {
             Self::Status { status: StatusCode::UNAUTHORIZED, .. } => "unauthorized",
             Self::Status { status: StatusCode::FORBIDDEN, .. } => "forbidden",
             Self::Status { .. } => "status",
-            Self::CredentialsRefused(_) => "credentials_refused",
+            Self::CredentialsRefused(..) => "credentials_refused",
             Self::CredentialsSealed(_) => "credentials_sealed",
             Self::NotRenewed(_) => "credentials_not_renewed",
             Self::ForeignRealm(_) => "foreign_realm",
@@ -327,7 +370,7 @@ impl UpstreamFault {
             Self::Denied(denial) if denial.status == StatusCode::LOOP_DETECTED => "loop",
             Self::Denied(_) => "refused",
             Self::Paused { fault, .. } => match **fault {
-                Self::CredentialsRefused(_) => "breaker_credentials_refused",
+                Self::CredentialsRefused(..) => "breaker_credentials_refused",
                 Self::RateLimited { .. } => "breaker_rate_limited",
                 Self::Timeout(_) => "breaker_timeout",
                 Self::Connection(_) => "breaker_connection",

@@ -13,7 +13,7 @@ use crate::metadata::fleet::{FleetMember, RateReading, Registration, RetryAfter,
 use crate::metadata::query::EntryCounts;
 use crate::metadata::row::Children;
 use crate::pb::meta::v1 as pb;
-use crate::records::story::Step;
+use crate::records::story::{Explanation, Step};
 
 reshaped! {
     // Types of the configuration, such as the settings of upstreams and cleanup policies.
@@ -78,5 +78,7 @@ reshaped! {
     [RetryAfter { left: left_ms, status }] = RetryAfter { left_ms, status },
 
     // Records of failed and slow requests.
-    [Step { after: after_ms, text, detail, cause, kind, upstream }] = Step { after_ms, text, detail, cause, kind, upstream },
+    [Step { after: after_ms, text, detail, cause, kind, upstream, explanation }]
+        = Step { after_ms, text, detail, cause, kind, upstream, explanation },
+    [Explanation { group, text }] = Explanation { group, text },
 }

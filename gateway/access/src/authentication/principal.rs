@@ -8,6 +8,7 @@ use roadstead_proto::configuration::registry::{ClaimRuleId, GroupId, RegistryId,
 use roadstead_proto::configuration::rule::CheckName;
 use roadstead_proto::configuration::token::{Role, Token};
 use roadstead_proto::image::name::RepositoryName;
+use roadstead_proto::records::story::Explanation;
 use roadstead_proto::time::Timestamp;
 use std::sync::Arc;
 
@@ -163,6 +164,11 @@ impl AuthenticatedPrincipal {
     /// Whether the principal can see the objects of a group.
     pub fn can_see(&self, group: GroupId) -> bool {
         self.role == Role::Admin || self.group == group
+    }
+
+    /// Whether the principal may read what an upstream has said in an error response.
+    pub fn may_read(&self, explanation: &Explanation) -> bool {
+        self.role == Role::Admin || (self.role == Role::Maintainer && explanation.group == Some(self.group))
     }
 
     /// The principal's name in logs and audit records.

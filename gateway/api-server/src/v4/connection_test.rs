@@ -104,7 +104,7 @@ fn failure_code(fault: &UpstreamFault) -> Code {
         UpstreamFault::Connection(_) | UpstreamFault::ForbiddenAddress(_) => Code::ConnectionFailed,
         UpstreamFault::Timeout(_) => Code::Timeout,
         UpstreamFault::Status { status, .. }
-        | UpstreamFault::CredentialsRefused(status)
+        | UpstreamFault::CredentialsRefused(status, _)
         | UpstreamFault::RedirectTarget(status, _) => {
             if matches!(status.as_u16(), 401 | 403) {
                 Code::CredentialsRefused
@@ -126,7 +126,7 @@ fn describe_fault(fault: &UpstreamFault) -> String {
             format!("the stored password cannot be decrypted ({why}); alternatively, set the upstream's password again")
         }
         UpstreamFault::Status { status, .. }
-        | UpstreamFault::CredentialsRefused(status)
+        | UpstreamFault::CredentialsRefused(status, _)
         | UpstreamFault::RedirectTarget(status, _) => status_text(*status),
         UpstreamFault::RateLimited { .. } => status_text(StatusCode::TOO_MANY_REQUESTS),
         UpstreamFault::Timeout(_) => "Connection timeout".to_owned(),
@@ -148,7 +148,7 @@ fn is_answer(fault: &UpstreamFault) -> bool {
         fault,
         UpstreamFault::Status { .. }
             | UpstreamFault::RateLimited { .. }
-            | UpstreamFault::CredentialsRefused(_)
+            | UpstreamFault::CredentialsRefused(..)
             | UpstreamFault::CredentialsSealed(_)
             | UpstreamFault::NotRenewed(_)
             | UpstreamFault::RedirectTarget(..)
@@ -318,7 +318,7 @@ async fn connect(call: &SettingsCall, view: &UpstreamView, with_details: bool) -
     }
 
     let mut result = test_result(&tested);
-    if with_details && matches!(tested, Ok(_) | Err(TestFailure { fault: UpstreamFault::CredentialsRefused(_), .. })) {
+    if with_details && matches!(tested, Ok(_) | Err(TestFailure { fault: UpstreamFault::CredentialsRefused(..), .. })) {
         let probe = reach.limit(connection_test::probe(client, view, &deadline)).await;
         result.details = probe.map(|probe| ConnectionDetails {
             address: if hides_ports { None } else { probe.address.map(|address| address.to_string()) },
@@ -333,6 +333,13 @@ async fn connect(call: &SettingsCall, view: &UpstreamView, with_details: bool) -
     info!(request = ?call.request, at = view.source.base.as_str(), fault = fault.detail(), "a connection test failed");
 
     if is_answer(fault) {
+        // The explanation stays out of `result`, which has GitLab's wording and is recorded in the audit log.
+        if let Some(explanation) = fault.explanation()
+            && call.caller.may_read(explanation)
+            && let Some(failure) = &mut result.failure
+        {
+            failure.reason = format!("{}; {explanation}", failure.reason);
+        }
         return (result, Audience::Group);
     }
     if !hides_ports {
@@ -358,13 +365,13 @@ mod tests {
 
     #[test]
     fn results_have_a_code_and_the_texts_of_the_contract() {
-        let status = |status| UpstreamFault::Status { status, retry_after: None };
+        let status = |status| UpstreamFault::of_status(status, None);
         let connection = |kind| UpstreamFault::Connection(ConnectionError { kind, text: "why".to_owned() });
         let nowhere = format!("Error: Connection failed: {NOWHERE}");
         for (fault, code, text) in [
             (status(StatusCode::UNAUTHORIZED), Code::CredentialsRefused, "Error: 401 - Unauthorized"),
             (
-                UpstreamFault::CredentialsRefused(StatusCode::FORBIDDEN),
+                UpstreamFault::CredentialsRefused(StatusCode::FORBIDDEN, None),
                 Code::CredentialsRefused,
                 "Error: 403 - Forbidden",
             ),

@@ -15,7 +15,7 @@ use roadstead_proto::image::name::{Reference, Tag};
 use roadstead_proto::limits;
 use roadstead_proto::metadata::MetaStore;
 use roadstead_proto::metadata::command::Command;
-use roadstead_upstream::error::{UpstreamAnswer, UpstreamMiss};
+use roadstead_upstream::error::{MissKind, UpstreamAnswer};
 use roadstead_upstream::protocol::deadline::Deadline;
 use roadstead_upstream::request_kind::Purpose;
 use roadstead_upstream::requests::manifest_requests;
@@ -104,7 +104,7 @@ impl Confirmations {
 
         match answer {
             Ok(UpstreamAnswer::Here(())) => {}
-            Ok(UpstreamAnswer::NotHere(UpstreamMiss::NotFound)) => {
+            Ok(UpstreamAnswer::NotHere(miss)) if miss.kind == MissKind::NotFound => {
                 let name = view.full_name(repository);
                 warn!(name, %digest, "the upstream deleted an image during its cooldown, so the image is not served");
                 return Answer::Deleted;

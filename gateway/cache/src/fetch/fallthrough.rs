@@ -132,7 +132,7 @@ mod tests {
         };
         for (answer, by_tag, by_tag_with_next, by_digest) in [
             (Ok(UpstreamAnswer::Here("first")), false, false, false),
-            (Ok(UpstreamAnswer::NotHere(UpstreamMiss::NotFound)), true, true, true),
+            (Ok(UpstreamAnswer::NotHere(UpstreamMiss::NOT_FOUND)), true, true, true),
             (Err(fault()), false, true, true),
             (Err(refusal()), false, false, false),
             (Err(own()), false, false, false),
@@ -146,7 +146,7 @@ mod tests {
         let missing = look_up(
             NamedBy::Digest,
             OnError::Stop,
-            [Err(fault()), Ok(UpstreamAnswer::NotHere(UpstreamMiss::NotFound))],
+            [Err(fault()), Ok(UpstreamAnswer::NotHere(UpstreamMiss::NOT_FOUND))],
         );
         assert!(matches!(missing, Err(FetchError::Upstream { .. })), "the content may be where the fault was");
     }

@@ -142,8 +142,8 @@ impl DigestResolver {
         let mut request = self.manifests.request(permit, view, reference, &deadline).await?;
         request.purpose = purpose;
         let answer = request.get(|_| None, Supersedes::Nothing).await?;
-        if let UpstreamAnswer::NotHere(miss) = answer {
-            metadata.failures.insert(view, key, Ok(miss));
+        if let UpstreamAnswer::NotHere(miss) = &answer {
+            metadata.failures.insert(view, key, Ok(miss.clone()));
         }
         Ok(answer.map(|manifest| Resolved::of_digest(manifest, view.upstream.id, CacheStatus::Miss)))
     }

@@ -15,7 +15,7 @@ use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::image::name::{Reference, Tag};
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::time::Timestamp;
-use roadstead_upstream::error::{UpstreamAnswer, UpstreamMiss};
+use roadstead_upstream::error::{MissKind, UpstreamAnswer};
 use roadstead_upstream::health::source::Circuit;
 use roadstead_upstream::protocol::deadline::Deadline;
 use tokio_util::task::TaskTracker;
@@ -111,7 +111,7 @@ impl HigherUpstreams {
                 "a higher-priority upstream has the tag again and serves it from now on"
             ),
             UpstreamAnswer::NotHere(miss) => {
-                let forbidden = miss == UpstreamMiss::Forbidden;
+                let forbidden = miss.kind == MissKind::Forbidden;
                 request.record(TagOutcome::NotHere { forbidden, registry: Some(registry.registry.id) });
             }
         }

@@ -11,7 +11,7 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::Reference;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::time::Timestamp;
-use roadstead_upstream::error::{UpstreamAnswer, UpstreamFault, UpstreamMiss};
+use roadstead_upstream::error::{MissKind, UpstreamAnswer, UpstreamFault};
 use roadstead_upstream::protocol::deadline::Deadline;
 use tracing::info;
 
@@ -92,7 +92,7 @@ impl TagRequest<'_> {
         let failures = &self.copies.metadata.failures;
         let (view, _) = &self.state.upstreams[self.position];
         match &answer {
-            Ok(UpstreamAnswer::NotHere(miss)) => failures.insert(view, self.key(), Ok(*miss)),
+            Ok(UpstreamAnswer::NotHere(miss)) => failures.insert(view, self.key(), Ok(miss.clone())),
             Err(FetchError::Upstream { fault, .. }) if fault.applies_to_others() => {
                 failures.insert(view, self.key(), Err(fault.clone()));
             }
@@ -130,7 +130,7 @@ impl TagRequest<'_> {
                 cached.set_entry(TagEntry::missing(view.upstream.epoch));
                 request.record(TagOutcome::NotHere { forbidden: false, registry: None });
             }
-            Ok(UpstreamAnswer::NotHere(miss)) => self.record_missing(&mut request, *miss == UpstreamMiss::Forbidden),
+            Ok(UpstreamAnswer::NotHere(miss)) => self.record_missing(&mut request, miss.kind == MissKind::Forbidden),
             Err(error) if error.is_loop() || error.source_of_unusable_manifest().is_some() => {}
             Err(error) if error.denial().is_some() => {
                 let forbidden = true;

@@ -30,6 +30,7 @@ use roadstead_proto::configuration::upstream::SourceId;
 use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::fleet::SourceStatus;
+use roadstead_proto::records::story::Explanation;
 use roadstead_proto::time::{Monotonic, Timestamp};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -67,6 +68,13 @@ pub struct RefusedCredentials {
     /// The name of the upstream as logs show it.
     pub label: Arc<Label>,
     pub status: StatusCode,
+    pub explanation: Option<Box<Explanation>>,
+}
+
+impl RefusedCredentials {
+    fn fault(&self) -> UpstreamFault {
+        UpstreamFault::CredentialsRefused(self.status, self.explanation.clone())
+    }
 }
 
 /// Identifies the stored credentials of an upstream.
@@ -194,7 +202,7 @@ impl CredentialGuard {
             && refusal.is_valid(now)
         {
             let remaining = refusal.until().since(now);
-            return Err(UpstreamFault::CredentialsRefused(refusal.answer.status).paused(remaining));
+            return Err(refusal.answer.fault().paused(remaining));
         }
 
         Ok(slot)
@@ -216,9 +224,7 @@ impl CredentialGuard {
         let was_checked_meanwhile = *checked_at > Some(answered_at);
         let began = Instant::now();
         let result = match refusal {
-            Some(refusal) if refusal.is_valid(self.clock.monotonic()) => {
-                Err(UpstreamFault::CredentialsRefused(refusal.answer.status))
-            }
+            Some(refusal) if refusal.is_valid(self.clock.monotonic()) => Err(refusal.answer.fault()),
             _ if was_checked_meanwhile => Ok(()),
             _ => sign_in.await.inspect(|()| *checked_at = Some(began)),
         };
@@ -254,7 +260,9 @@ impl CredentialGuard {
     pub(crate) fn record<T>(&self, account: &UpstreamAccount, answer: &Result<T>) {
         match answer {
             Ok(_) => self.record_accepted(account),
-            Err(UpstreamFault::CredentialsRefused(status)) => self.record_refused(account, *status),
+            Err(UpstreamFault::CredentialsRefused(status, explanation)) => {
+                self.record_refused(account, *status, explanation.as_deref())
+            }
             Err(_) => {}
         }
     }
@@ -277,7 +285,7 @@ impl CredentialGuard {
         self.attempts.iter().filter_map(move |entry| {
             let Timed { answer, at, .. } = entry.1.state.lock().refusal.clone()?;
             let is_shown = answer.upstream != UNSAVED_UPSTREAM && now.since(at) < REFUSAL_SHOWN_FOR;
-            is_shown.then(|| (answer.group, entry.0.clone(), at, UpstreamFault::CredentialsRefused(answer.status)))
+            is_shown.then(|| (answer.group, entry.0.clone(), at, answer.fault()))
         })
     }
 
@@ -313,7 +321,7 @@ impl CredentialGuard {
         self.end_pause(&mut state);
     }
 
-    fn record_refused(&self, account: &UpstreamAccount, status: StatusCode) {
+    fn record_refused(&self, account: &UpstreamAccount, status: StatusCode, explanation: Option<&Explanation>) {
         let attempts = self.attempts.get_or_default(&account.source);
         let now = self.clock.monotonic();
         let mut state = attempts.state.lock();
@@ -328,7 +336,14 @@ impl CredentialGuard {
         };
 
         let UpstreamAccount { upstream, group, name, label, .. } = account.clone();
-        let refused = RefusedCredentials { upstream, group, name, label, status };
+        let refused = RefusedCredentials {
+            upstream,
+            group,
+            name,
+            label,
+            status,
+            explanation: explanation.cloned().map(Box::new),
+        };
         // Clear the "credentials refused" gauge of the upstream that was refused before. It may be another upstream
         // with the same credentials. Its gauge would stay set for ever, because `end_pause` clears only that of the
         // latest refusal.
@@ -339,7 +354,8 @@ impl CredentialGuard {
         state.repositories = [None, None];
 
         warn!(
-            upstream = %account.label, %status, next_sign_in = ?pause,
+            upstream = %account.label, %status, explanation = explanation.map(|explanation| &*explanation.text),
+            next_sign_in = ?pause,
             "the upstream refuses its stored credentials: store new ones with `roadstead upstream update`"
         );
         self.metrics.credentials_refused(account.upstream, true);

@@ -7,7 +7,7 @@ use roadstead_proto::configuration::upstream::{CredentialId, RegistryBaseUrl};
 
 use super::*;
 
-const REFUSED: UpstreamFault = UpstreamFault::CredentialsRefused(StatusCode::UNAUTHORIZED);
+const REFUSED: UpstreamFault = UpstreamFault::CredentialsRefused(StatusCode::UNAUTHORIZED, None);
 
 struct GuardFixture {
     guard: CredentialGuard,

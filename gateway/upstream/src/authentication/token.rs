@@ -32,7 +32,7 @@ use crate::protocol::deadline::Deadline;
 use crate::protocol::error_context;
 use crate::protocol::redirect_url::{self, RedirectChain, is_redirect};
 use crate::protocol::response_body::read_body;
-use crate::protocol::status::StatusResponse;
+use crate::protocol::status::{Responder, StatusResponse};
 
 /// Lifetime of a token if the response names none (token specification).
 const TOKEN_DEFAULT_LIFETIME: Duration = Duration::from_mins(1);
@@ -216,6 +216,7 @@ impl UpstreamTokens {
             is_cloud: settings.auth.method.is_cloud(),
             token_host: settings.token_host.clone(),
             referred_by: sent.server,
+            is_own: sent.is_own,
             credentials,
             ca: settings.ca.clone(),
             account,
@@ -246,6 +247,8 @@ struct TokenFetch {
     is_cloud: bool,
     token_host: Option<Namespace>,
     referred_by: ReferredBy,
+    /// Whether the upstream itself has named the token endpoint, and not a host that it redirected to.
+    is_own: bool,
     credentials: Option<HeaderValue>,
     ca: Option<Arc<str>>,
     account: UpstreamAccount,
@@ -327,10 +330,10 @@ impl TokenFetch {
         // If an anonymous request for `/v2/` also gets 403, the registry blocks the gateway's address, and the password
         // is not the cause.
         let is_blocked = last.status == StatusCode::FORBIDDEN
-            && self.send(self.registry.clone(), None).await.is_ok_and(|root| root.status == last.status);
+            && self.send(self.registry.clone(), None).await.is_ok_and(|(root, _)| root.status == last.status);
         let is_refused = signed_in && is_about_password && last.may_refuse_password() && !is_blocked;
         if is_refused {
-            return Err(UpstreamFault::CredentialsRefused(last.status));
+            return Err(last.credentials_refused());
         }
         Err(last.fault())
     }
@@ -349,7 +352,7 @@ impl TokenFetch {
             .extend_pairs(service)
             .extend_pairs(scope.split_whitespace().map(|scope| ("scope", scope)));
 
-        let response = self.send(url.clone(), self.credentials.as_ref()).await?;
+        let (response, responder) = self.send(url.clone(), self.credentials.as_ref()).await?;
         let buffer = Buffer::new(&self.tokens.buffers, BufferOwner::Group(self.account.group));
         // The body has a time limit too: all requests that need this token are waiting, and a slow trickle of bytes
         // never reaches the idle timeout.
@@ -357,7 +360,8 @@ impl TokenFetch {
         deadline.waits_for(&url);
         if response.status != StatusCode::OK {
             let now = self.tokens.clock.now();
-            let refusal = StatusResponse::read(response, self.credentials.as_ref(), buffer, &deadline, now).await;
+            let refusal =
+                StatusResponse::read(response, responder, self.credentials.as_ref(), buffer, &deadline, now).await;
             return Ok(Err(refusal));
         }
 
@@ -367,7 +371,8 @@ impl TokenFetch {
 
     /// Sends a GET request to a token endpoint, and follows its redirects. `credentials` are sent only to hosts that
     /// are trusted with the upstream's password.
-    async fn send(&self, url: Url, credentials: Option<&HeaderValue>) -> Result<HttpResponse> {
+    async fn send(&self, url: Url, credentials: Option<&HeaderValue>) -> Result<(HttpResponse, Responder)> {
+        let endpoint = url.origin();
         let mut chain = RedirectChain::new(url, Some(self.referred_by));
         // Set to the reason once a redirect has led to a host that must not get the credentials.
         let mut withheld = None;
@@ -393,9 +398,12 @@ impl TokenFetch {
             let response = error_context::send(&*self.tokens.exchange, request).await?;
             if !is_redirect(response.status) {
                 let is_refused = matches!(response.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
+                let is_own = self.is_own && chain.url.origin() == endpoint;
+                let responder =
+                    if is_own { Responder::TokenEndpoint(self.account.group) } else { Responder::RedirectTarget };
                 return match withheld {
                     Some(fault) if is_refused => Err(fault),
-                    _ => Ok(response),
+                    _ => Ok((response, responder)),
                 };
             }
 

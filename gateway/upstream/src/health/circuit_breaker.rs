@@ -304,7 +304,7 @@ impl CircuitBreaker {
 
         self.requested_wait = match &fault {
             UpstreamFault::RateLimited { .. } => Some((until, StatusCode::TOO_MANY_REQUESTS)),
-            UpstreamFault::Status { status, retry_after: Some(_) } => Some((until, *status)),
+            UpstreamFault::Status { status, retry_after: Some(_), .. } => Some((until, *status)),
             _ => None,
         };
         if self.requested_wait.is_some() {

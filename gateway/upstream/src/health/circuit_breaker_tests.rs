@@ -11,11 +11,11 @@ fn down() -> UpstreamFault {
 }
 
 fn limited(retry_after: Option<u64>) -> UpstreamFault {
-    UpstreamFault::RateLimited { retry_after: retry_after.map(Duration::from_secs) }
+    UpstreamFault::of_status(StatusCode::TOO_MANY_REQUESTS, retry_after.map(Duration::from_secs))
 }
 
 fn status(code: u16) -> UpstreamFault {
-    UpstreamFault::Status { status: StatusCode::from_u16(code).unwrap(), retry_after: None }
+    UpstreamFault::of_status(StatusCode::from_u16(code).unwrap(), None)
 }
 
 fn at(seconds: u64) -> Monotonic {
@@ -51,7 +51,7 @@ fn which_faults_count() {
         (status(501), false),
         (status(403), false),
         (status(418), false),
-        (UpstreamFault::CredentialsRefused(StatusCode::UNAUTHORIZED), false),
+        (UpstreamFault::CredentialsRefused(StatusCode::UNAUTHORIZED, None), false),
         (UpstreamFault::RedirectTarget(StatusCode::FORBIDDEN, String::new()), false),
         (UpstreamFault::BadAnswer("x".into()), false),
     ] {
@@ -100,13 +100,7 @@ fn the_pause_follows_retry_after_or_doubles_up_to_a_limit() {
         (limited(Some(999_999_999)), [3600; 8]),
         (limited(None), [5, 10, 20, 40, 80, 160, 300, 300]),
         (down(), [5, 10, 20, 40, 60, 60, 60, 60]),
-        (
-            UpstreamFault::Status {
-                status: StatusCode::SERVICE_UNAVAILABLE,
-                retry_after: Some(Duration::from_secs(7)),
-            },
-            [7; 8],
-        ),
+        (UpstreamFault::of_status(StatusCode::SERVICE_UNAVAILABLE, Some(Duration::from_secs(7))), [7; 8]),
     ] {
         let mut breaker = CircuitBreaker::opened_by(&fault);
         let mut now = START;

@@ -26,7 +26,7 @@ impl LastFailure {
             // A success, a denial or a problem with credentials clears the last failure. The denial of one image is no
             // outage, and problems with credentials are reported separately, by `CredentialGuard` and `Passwords`.
             None
-            | Some(UpstreamFault::Denied(_) | UpstreamFault::CredentialsRefused(_) | UpstreamFault::NotRenewed(_)) => {
+            | Some(UpstreamFault::Denied(_) | UpstreamFault::CredentialsRefused(..) | UpstreamFault::NotRenewed(_)) => {
                 self.0.remove(circuit);
             }
             Some(fault) => {

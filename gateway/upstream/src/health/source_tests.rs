@@ -60,7 +60,7 @@ impl CircuitBreakers {
     fn receive_429(&self, retry_after: u64, now: Monotonic) {
         let guard = self.admit(&view(), Circuit::Manifests, 1, Attempt::First, now).unwrap();
         let retry_after = Some(Duration::from_secs(retry_after));
-        guard.finish::<()>(&Err(UpstreamFault::RateLimited { retry_after }), now);
+        guard.finish::<()>(&Err(UpstreamFault::of_status(StatusCode::TOO_MANY_REQUESTS, retry_after)), now);
     }
 
     /// The effective validity of a tag with one hour, and the remaining waits for manifests and for blobs.
@@ -158,7 +158,7 @@ fn a_reported_wait_keeps_its_status_and_its_circuit() {
     let Some(UpstreamFault::Paused { fault, .. }) = breakers.refusal(&view(), Circuit::Blobs, at(1)) else {
         panic!("the breaker is closed")
     };
-    assert_eq!(*fault, UpstreamFault::Status { status: StatusCode::SERVICE_UNAVAILABLE, retry_after: None });
+    assert_eq!(*fault, UpstreamFault::of_status(StatusCode::SERVICE_UNAVAILABLE, None));
     assert_eq!(breakers.effects(at(1)).1, None, "only blobs");
 }
 
@@ -168,7 +168,7 @@ fn the_limit_of_one_group_does_not_affect_another() {
     let one = view();
     let mut other = view();
     other.upstream.group = GroupId(2);
-    let limited = UpstreamFault::RateLimited { retry_after: Some(HOUR) };
+    let limited = UpstreamFault::of_status(StatusCode::TOO_MANY_REQUESTS, Some(HOUR));
     let guard = breakers.admit(&one, Circuit::Manifests, 0, Attempt::First, NOW).unwrap();
     guard.finish(&Err::<UpstreamAnswer<()>, _>(limited), NOW);
     assert!(breakers.refusal(&one, Circuit::Manifests, at(1)).is_some());
@@ -240,7 +240,10 @@ async fn requests_for_blobs_wait_for_the_result_of_a_probe() {
     let view = view();
     let clock = ManualClock::at(Timestamp(0));
     let request = |blob| breakers.admit_after_probe(&view, Circuit::Blobs, blob, Attempt::First, &clock);
-    request(0).await.unwrap().finish::<()>(&Err(UpstreamFault::RateLimited { retry_after: None }), clock.monotonic());
+    request(0)
+        .await
+        .unwrap()
+        .finish::<()>(&Err(UpstreamFault::of_status(StatusCode::TOO_MANY_REQUESTS, None)), clock.monotonic());
     clock.advance(HOUR);
 
     let abandoned = request(1).await.unwrap();

@@ -15,19 +15,34 @@ use http::{HeaderMap, HeaderValue, StatusCode};
 use roadstead_base::headers::content_headers::{API_VERSION, DOCKER_CONTENT_DIGEST};
 use roadstead_base::http_exchange::HttpResponse;
 use roadstead_base::limits::buffer_memory::Buffer;
+use roadstead_metadata::snapshot::UpstreamView;
+use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::limits;
+use roadstead_proto::records::story::Explanation;
+use roadstead_proto::text::is_deceptive;
 use roadstead_proto::time::Timestamp;
 use serde_json::Value;
+use url::Url;
 
 use super::challenge::{self, Challenge};
 use super::deadline::Deadline;
 use super::headers::header;
 use super::response_body::read_body;
-use crate::error::{Result, UpstreamDenial, UpstreamFault, UpstreamMiss};
+use crate::error::{MissKind, Result, UpstreamDenial, UpstreamFault, UpstreamMiss};
 
 /// Most bytes that are read of an error body.
 const UPSTREAM_ERROR_BODY_MAX_BYTES: u64 = 64 * 1024;
+/// How long to wait for an error body that only explains the failure, and is not needed to classify it.
+const EXPLANATION_TIMEOUT: Duration = Duration::from_millis(500);
+/// The messages that the distribution specification gives its error codes. They explain nothing.
+const STOCK_MESSAGES: [&str; 5] = [
+    "authentication required",
+    "blob unknown to registry",
+    "manifest unknown to registry",
+    "repository name not known to registry",
+    "requested access to the resource is denied",
+];
 /// The error codes with which a registry says that it does not have something.
 const UNKNOWN: [&str; 4] = ["NAME_UNKNOWN", "MANIFEST_UNKNOWN", "BLOB_UNKNOWN", "NOT_FOUND"];
 /// If a name is invalid at a registry, the registry answers 400 with one of these error codes.
@@ -42,12 +57,35 @@ pub(crate) struct StatusResponse {
     retry_after: Option<Duration>,
     has_api_version: bool,
     body: ErrorBody,
+    /// `None` if the response has no message, or one that must not be shown.
+    pub(crate) explanation: Option<Box<Explanation>>,
+}
+
+/// The server that has sent a response.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Responder {
+    /// The configured address of an upstream that this group owns.
+    Registry(GroupId),
+    /// The token endpoint that such an upstream has named.
+    TokenEndpoint(GroupId),
+    /// The target of a redirect. Its messages are never shown: they can quote a signed URL, and an upstream could use
+    /// them to read from servers that only the gateway can reach.
+    RedirectTarget,
+}
+
+impl Responder {
+    /// The server at `url`, in a chain of redirects that began at the registry of `view`.
+    pub(crate) fn at(url: &Url, view: &UpstreamView) -> Self {
+        let upstream = &view.upstream;
+        if upstream.settings.url.is_origin_of(url) { Self::Registry(upstream.group) } else { Self::RedirectTarget }
+    }
 }
 
 impl StatusResponse {
     /// Reads a response. Its body counts as empty if it arrives too slowly. `sent` is the `Authorization` of its request.
     pub(crate) async fn read(
         response: HttpResponse,
+        responder: Responder,
         sent: Option<&HeaderValue>,
         buffer: Buffer,
         deadline: &Deadline,
@@ -56,11 +94,14 @@ impl StatusResponse {
         let status = response.status;
         let headers = response.headers.clone();
 
-        let mut bytes = None;
-        if is_refusal(status) || matches!(status.as_u16(), 200..=299 | 400 | 508) {
-            let body = read_body(response, buffer, UPSTREAM_ERROR_BODY_MAX_BYTES, "error");
-            bytes = deadline.limit(body).await.flatten().ok();
-        }
+        let is_body_needed = is_refusal(status) || matches!(status.as_u16(), 200..=299 | 400 | 508);
+        let body = read_body(response, buffer, UPSTREAM_ERROR_BODY_MAX_BYTES, "error");
+        let bytes = if is_body_needed {
+            deadline.limit(body).await.flatten().ok()
+        } else {
+            let wait = EXPLANATION_TIMEOUT.min(deadline.remaining() / 2);
+            tokio::time::timeout(wait, body).await.ok().and_then(Result::ok)
+        };
         let content_type = header(&headers, &CONTENT_TYPE).unwrap_or_default();
         let mut body = ErrorBody::of(&bytes.unwrap_or_default(), content_type);
 
@@ -76,7 +117,29 @@ impl StatusResponse {
 
         let challenge = challenge::choose(&headers);
         let retry_after = retry_after(&headers, now);
-        Self { status, challenge, retry_after, has_api_version: headers.contains_key(API_VERSION.0), body }
+        let has_api_version = headers.contains_key(API_VERSION.0);
+
+        let explanation = match responder {
+            Responder::RedirectTarget => None,
+            // A maintainer can give an upstream the address of any server in an allowed network, and must not be able
+            // to read that server's errors.
+            Responder::Registry(_) if !body.is_of_api && !has_api_version => body.explanation(None),
+            Responder::Registry(owner) | Responder::TokenEndpoint(owner) => body.explanation(Some(owner)),
+        };
+        Self { status, challenge, retry_after, has_api_version, body, explanation }
+    }
+
+    fn miss(&self, kind: MissKind) -> UpstreamMiss {
+        UpstreamMiss { kind, explanation: self.explanation.clone() }
+    }
+
+    /// The fault for a response that has turned out to reject the stored credentials.
+    pub(crate) fn credentials_refused(&self) -> UpstreamFault {
+        UpstreamFault::CredentialsRefused(self.status, self.explanation.clone())
+    }
+
+    fn unexpected_status(&self) -> UpstreamFault {
+        UpstreamFault::explained(self.status, self.retry_after, self.explanation.clone())
     }
 
     /// Classifies the error response to a manifest, blob or list request as "not found or no access" (`Ok`) or as a
@@ -88,11 +151,11 @@ impl StatusResponse {
             // a failure of the upstream, and says nothing about whether the repository exists.
             (_, Some(challenge)) if challenge.is_invalid_token() => Err(self.fault()),
             _ if self.body.is_page => Err(self.fault()),
-            _ if self.is_impossible_name() => Ok(UpstreamMiss::NotFound),
-            (StatusCode::UNAUTHORIZED, Some(_)) => Ok(UpstreamMiss::Denied),
-            (StatusCode::NOT_FOUND, _) if self.retry_after.is_none() => Ok(UpstreamMiss::NotFound),
-            (StatusCode::FORBIDDEN, _) if signed_in && self.has_code(&["DENIED"]) => Ok(UpstreamMiss::Forbidden),
-            _ if self.may_refuse_password() && self.has_code(&["DENIED"]) => Ok(UpstreamMiss::Denied),
+            _ if self.is_impossible_name() => Ok(self.miss(MissKind::NotFound)),
+            (StatusCode::UNAUTHORIZED, Some(_)) => Ok(self.miss(MissKind::Denied)),
+            (StatusCode::NOT_FOUND, _) if self.retry_after.is_none() => Ok(self.miss(MissKind::NotFound)),
+            (StatusCode::FORBIDDEN, _) if signed_in && self.has_code(&["DENIED"]) => Ok(self.miss(MissKind::Forbidden)),
+            _ if self.may_refuse_password() && self.has_code(&["DENIED"]) => Ok(self.miss(MissKind::Denied)),
             _ => Err(self.fault()),
         }
     }
@@ -101,12 +164,12 @@ impl StatusResponse {
     /// This assumes that the password is right.
     pub(crate) fn of_token_endpoint(&self, signed_in: bool) -> Result<UpstreamMiss> {
         match self.status {
-            _ if self.is_impossible_name() => Ok(UpstreamMiss::NotFound),
-            StatusCode::NOT_FOUND if self.has_code(&["NAME_UNKNOWN"]) => Ok(UpstreamMiss::NotFound),
+            _ if self.is_impossible_name() => Ok(self.miss(MissKind::NotFound)),
+            StatusCode::NOT_FOUND if self.has_code(&["NAME_UNKNOWN"]) => Ok(self.miss(MissKind::NotFound)),
             _ if !self.has_code(&NO_ACCESS) && !self.has_code(&UNKNOWN) => Err(self.fault()),
-            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN if !signed_in => Ok(UpstreamMiss::TokenDenied),
-            StatusCode::UNAUTHORIZED => Ok(UpstreamMiss::Denied),
-            StatusCode::FORBIDDEN => Ok(UpstreamMiss::Forbidden),
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN if !signed_in => Ok(self.miss(MissKind::TokenDenied)),
+            StatusCode::UNAUTHORIZED => Ok(self.miss(MissKind::Denied)),
+            StatusCode::FORBIDDEN => Ok(self.miss(MissKind::Forbidden)),
             _ => Err(self.fault()),
         }
     }
@@ -116,10 +179,10 @@ impl StatusResponse {
     pub(crate) fn of_root(self, sent_password: bool) -> Result<Option<Challenge>> {
         match (self.status, &self.challenge) {
             (StatusCode::UNAUTHORIZED, Some(Challenge::Bearer { .. })) => Ok(self.challenge),
-            _ if sent_password && self.may_refuse_password() => Err(UpstreamFault::CredentialsRefused(self.status)),
+            _ if sent_password && self.may_refuse_password() => Err(self.credentials_refused()),
             (StatusCode::UNAUTHORIZED, Some(_)) => Ok(self.challenge),
             // A 412 or 451 for `/v2/` is an ordinary fault and not a policy denial, because the request names no image.
-            _ if !self.status.is_success() => Err(UpstreamFault::of_status(self.status, self.retry_after)),
+            _ if !self.status.is_success() => Err(self.unexpected_status()),
             _ if self.body.is_page && !self.has_api_version => Err(web_page()),
             _ => Ok(None),
         }
@@ -159,23 +222,17 @@ impl StatusResponse {
     /// Converts the response to an error. An explicit refusal, such as by a policy, keeps the upstream's code and
     /// message, which are sanitised for clients and logs.
     pub(crate) fn fault(&self) -> UpstreamFault {
-        const CODE_MAX: usize = 64;
-        const MESSAGE_MAX: usize = 500;
-
         let status = match self.status {
             StatusCode::LOOP_DETECTED => self.status,
             status if is_policy_denial(status) => StatusCode::FORBIDDEN,
-            status => return UpstreamFault::of_status(status, self.retry_after),
+            _ => return self.unexpected_status(),
         };
 
-        let is_code = |code: &&String| {
-            (1..=CODE_MAX).contains(&code.len()) && code.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_')
-        };
-        let code = self.body.codes.first().filter(is_code).map_or("DENIED", String::as_str).to_owned();
-        let message = match self.body.message.trim() {
-            "" => format!("the upstream responded with {}", self.status),
-            text => text.chars().map(|c| if c.is_control() { ' ' } else { c }).take(MESSAGE_MAX).collect(),
-        };
+        let body = if matches!(self.responder, Responder::RedirectTarget) { None } else { Some(&self.body) };
+        let code = body.and_then(ErrorBody::printable_code).unwrap_or("DENIED").to_owned();
+        let message = body
+            .and_then(ErrorBody::printable_message)
+            .unwrap_or_else(|| format!("the upstream responded with {}", self.status));
         UpstreamFault::Denied(Box::new(UpstreamDenial { status, code, message }))
     }
 }
@@ -251,7 +308,7 @@ impl ErrorBody {
 
         let errors = body["errors"].as_array().map_or(std::slice::from_ref(&body), Vec::as_slice);
         let text = |error: &Value| {
-            let fields = ["message", "detail", "error"].into_iter();
+            let fields = ["message", "detail", "details", "error_description", "error"].into_iter();
             fields.filter_map(|name| error[name].as_str()).find(|text| !text.trim().is_empty()).map(str::to_owned)
         };
         let codes = errors.iter().filter_map(|error| error["code"].as_str().map(str::to_owned)).collect();
@@ -261,6 +318,43 @@ impl ErrorBody {
             is_page: false,
             is_of_api: body["errors"].is_array(),
         }
+    }
+
+    /// The first error code, if it looks like one.
+    fn printable_code(&self) -> Option<&str> {
+        const CODE_MAX: usize = 64;
+
+        let code = self.codes.first()?;
+        let is_word = code.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+        (is_word && (1..=CODE_MAX).contains(&code.len())).then_some(code)
+    }
+
+    /// The message as one short line that is safe to print. `None` if it is empty.
+    fn printable_message(&self) -> Option<String> {
+        const MESSAGE_MAX: usize = 500;
+
+        let message = self.message.trim();
+        let printable = message.chars().map(|char| if is_deceptive(char) { ' ' } else { char });
+        (!message.is_empty()).then(|| printable.take(MESSAGE_MAX).collect())
+    }
+
+    /// The code and the message, unless the message adds nothing to the status.
+    fn explanation(&self, group: Option<GroupId>) -> Option<Box<Explanation>> {
+        if self.is_page {
+            return None;
+        }
+
+        let message = self.printable_message()?;
+        if STOCK_MESSAGES.contains(&message.as_str()) {
+            return None;
+        }
+
+        let text = match self.printable_code() {
+            Some(code) if code.eq_ignore_ascii_case(&message.replace(' ', "_")) => return None,
+            Some(code) => format!("{code}: {message}"),
+            None => message,
+        };
+        Some(Box::new(Explanation::new(group, text)))
     }
 }
 
@@ -300,6 +394,8 @@ pub(crate) fn date(headers: &HeaderMap, name: &HeaderName) -> Option<Timestamp> 
 
 #[cfg(test)]
 mod tests {
+    use roadstead_base::limits::buffer_memory::BufferOwner;
+
     use super::*;
 
     #[test]
@@ -312,6 +408,34 @@ mod tests {
             assert!(repeats_credentials(&format!("blocked for {part}"), &sent), "{part}");
         }
         assert!(!repeats_credentials("blocked by a policy of the project", &sent));
+    }
+
+    #[tokio::test]
+    async fn an_explanation_is_one_line_and_only_admins_see_that_of_an_unknown_server() {
+        let group = GroupId(7);
+        let of_registry = r#"{"errors":[{"code":"DENIED","message":"a\nb\u202ec\u001b"}]}"#;
+        for (body, content_type, expected) in [
+            (of_registry, "application/json", Some((Some(group), "DENIED: a b c "))),
+            ("no such user", "text/plain", Some((None, "no such user"))),
+            ("<html>no such user", "text/plain", None),
+            (r#"{"errors":[{"code":"MANIFEST_UNKNOWN","message":"manifest unknown"}]}"#, "application/json", None),
+        ] {
+            let response = HttpResponse {
+                status: StatusCode::INTERNAL_SERVER_ERROR,
+                headers: HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static(content_type))]),
+                remote: None,
+                certificate: None,
+                body: Box::pin(futures::stream::iter([Ok(body.into())])),
+            };
+            let buffer = Buffer::new(&Default::default(), BufferOwner::Group(group));
+            let deadline = Deadline::after(Duration::from_secs(60));
+
+            let read =
+                StatusResponse::read(response, Responder::Registry(group), None, buffer, &deadline, Timestamp(0));
+
+            let expected = expected.map(|(group, text)| Explanation::new(group, text.to_owned()));
+            assert_eq!(read.await.explanation.as_deref(), expected.as_ref(), "{body}");
+        }
     }
 
     #[test]

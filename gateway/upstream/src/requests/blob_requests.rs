@@ -19,7 +19,7 @@ use roadstead_proto::image::name::RepositoryName;
 
 use super::send::{FinalHop, UpstreamRequest};
 use crate::client::UpstreamClient;
-use crate::error::{UpstreamAnswer, UpstreamFault, UpstreamMiss};
+use crate::error::{MissKind, UpstreamAnswer, UpstreamFault, UpstreamMiss};
 use crate::parallel_ranges::ByteStream;
 use crate::protocol::deadline::Deadline;
 use crate::protocol::deadline::slow_proxy_wait::SlowProxyWait;
@@ -73,7 +73,7 @@ pub async fn get(
     let media_type = header(&response.headers, &CONTENT_TYPE).and_then(|text| text.parse::<MediaType>().ok());
     // Some registries also serve manifests under `/blobs/`. A manifest is not accepted as a blob.
     if media_type.is_some_and(|media_type| media_type.is_manifest()) {
-        return Ok(UpstreamAnswer::NotHere(UpstreamMiss::NotFound));
+        return Ok(UpstreamAnswer::NotHere(UpstreamMiss::NOT_FOUND));
     }
 
     let length = content_length(&response.headers);
@@ -84,7 +84,7 @@ pub async fn get(
     let (offset, size, body) = match response.status {
         StatusCode::OK if length.is_some_and(|length| length <= POSSIBLE_MANIFEST_MAX_BYTES) => {
             let Some(body) = without_manifest(response.body).await else {
-                return Ok(UpstreamAnswer::NotHere(UpstreamMiss::NotFound));
+                return Ok(UpstreamAnswer::NotHere(UpstreamMiss::NOT_FOUND));
             };
             (0, length, body)
         }
@@ -105,7 +105,7 @@ pub async fn get(
         {
             (offset, Some(offset), futures::stream::empty().boxed())
         }
-        status => return Err(UpstreamFault::Status { status, retry_after: None }),
+        status => return Err(UpstreamFault::of_status(status, None)),
     };
 
     Ok(UpstreamAnswer::Here(BlobBody { offset, size, body, is_from_upstream: true, ranges_at }))
@@ -148,7 +148,7 @@ pub async fn probe(
     };
     match first_byte.send(client, view).await {
         Ok(UpstreamAnswer::Here(response)) => UpstreamAnswer::Here(size(response).filter(is_expected)),
-        Ok(UpstreamAnswer::NotHere(miss @ UpstreamMiss::NotFound)) => UpstreamAnswer::NotHere(miss),
+        Ok(UpstreamAnswer::NotHere(miss)) if miss.kind == MissKind::NotFound => UpstreamAnswer::NotHere(miss),
         Ok(UpstreamAnswer::NotHere(_)) | Err(_) => UpstreamAnswer::Here(None),
     }
 }

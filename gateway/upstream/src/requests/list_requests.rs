@@ -21,7 +21,7 @@ use super::manifest_requests::{self, FetchedManifest};
 use super::referrers_index;
 use super::send::UpstreamRequest;
 use crate::client::UpstreamClient;
-use crate::error::{Result, UpstreamAnswer, UpstreamFault, UpstreamMiss};
+use crate::error::{MissKind, Result, UpstreamAnswer, UpstreamFault, UpstreamMiss};
 use crate::protocol::deadline::Deadline;
 use crate::protocol::headers::header;
 use crate::protocol::link_header;
@@ -161,7 +161,7 @@ pub async fn referrers(
     let merged = offload(move || referrers_index::of_pages(&pages)).await;
     let bytes = match merged {
         Ok(Ok(Some(bytes))) => bytes,
-        Ok(Ok(None)) => return Ok(UpstreamAnswer::NotHere(UpstreamMiss::NotFound)),
+        Ok(Ok(None)) => return Ok(UpstreamAnswer::NotHere(UpstreamMiss::NOT_FOUND)),
         _ => return Err(UpstreamFault::bad_answer("the list of referrers is not an image index of at most 4 MiB")),
     };
 
@@ -213,9 +213,10 @@ async fn referrers_by_api(
 fn first_referrers_page(answer: Result<UpstreamAnswer<HttpResponse>>) -> Result<Option<HttpResponse>> {
     match answer {
         Ok(UpstreamAnswer::Here(response)) if is_index(&response) => Ok(Some(response)),
-        Ok(UpstreamAnswer::Here(_) | UpstreamAnswer::NotHere(UpstreamMiss::NotFound)) => Ok(None),
-        Ok(UpstreamAnswer::NotHere(_)) => {
-            Err(UpstreamFault::Status { status: StatusCode::FORBIDDEN, retry_after: None })
+        Ok(UpstreamAnswer::Here(_)) => Ok(None),
+        Ok(UpstreamAnswer::NotHere(miss)) if miss.kind == MissKind::NotFound => Ok(None),
+        Ok(UpstreamAnswer::NotHere(miss)) => {
+            Err(UpstreamFault::explained(StatusCode::FORBIDDEN, None, miss.explanation))
         }
         Err(fault) if is_unsupported(&fault) => Ok(None),
         Err(fault) => Err(fault),
@@ -230,7 +231,7 @@ async fn read_page(
     deadline: &Deadline,
 ) -> Result<Bytes> {
     if response.status != StatusCode::OK {
-        return Err(UpstreamFault::Status { status: response.status, retry_after: None });
+        return Err(UpstreamFault::of_status(response.status, None));
     }
 
     let bytes_left = LISTING_MAX_BYTES - *total_bytes;
@@ -243,7 +244,7 @@ async fn read_page(
 /// Whether a fault means that the registry has no referrers API. Registries report that with various statuses.
 fn is_unsupported(fault: &UpstreamFault) -> bool {
     match fault {
-        UpstreamFault::Status { status, retry_after: None } | UpstreamFault::RedirectTarget(status, _) => {
+        UpstreamFault::Status { status, retry_after: None, .. } | UpstreamFault::RedirectTarget(status, _) => {
             matches!(status.as_u16(), 400 | 404..=406 | 410 | 501)
         }
         _ => false,

@@ -61,7 +61,7 @@ pub async fn get(
         UpstreamAnswer::NotHere(not_here) => return Ok(UpstreamAnswer::NotHere(not_here)),
     };
     if response.status != StatusCode::OK {
-        return Err(UpstreamFault::Status { status: response.status, retry_after: None });
+        return Err(UpstreamFault::of_status(response.status, None));
     }
 
     let stated_digest: Option<Digest> =
@@ -104,7 +104,7 @@ pub async fn get(
     // an error.
     if !manifest::is_document(&bytes) {
         return if reference.digest().is_some() {
-            Ok(UpstreamAnswer::NotHere(UpstreamMiss::NotFound))
+            Ok(UpstreamAnswer::NotHere(UpstreamMiss::NOT_FOUND))
         } else {
             Err(UpstreamFault::bad_answer("the response for a tag is not a manifest"))
         };
@@ -113,7 +113,7 @@ pub async fn get(
     // GitLab answers a request for the referrers fallback tag `sha256-<digest>` with the image of that digest, and not
     // with a list of its referrers. This is treated as "not found".
     if reference.tag().and_then(Tag::subject) == Some(digest) {
-        return Ok(UpstreamAnswer::NotHere(UpstreamMiss::NotFound));
+        return Ok(UpstreamAnswer::NotHere(UpstreamMiss::NOT_FOUND));
     }
 
     let media_type: MediaType = content_type.unwrap_or_else(|| manifest::media_type(&bytes));

@@ -20,12 +20,13 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::trace;
 use tokio::sync::Notify;
+use tracing::info;
 
 use super::sign_in::{SignIn, ping};
 use crate::authentication::credential_guard::UpstreamAccount;
 use crate::authentication::token::Authorization;
 use crate::client::{Hop, UpstreamClient};
-use crate::error::{Result, UpstreamAnswer, UpstreamFault, UpstreamMiss};
+use crate::error::{MissKind, Result, UpstreamAnswer, UpstreamFault, UpstreamMiss};
 use crate::health::circuit_breaker::Attempt;
 use crate::health::source::Circuit;
 use crate::protocol::challenge::Challenge;
@@ -34,7 +35,7 @@ use crate::protocol::deadline::slow_proxy_wait::SlowProxyWait;
 use crate::protocol::error_context::host_of;
 use crate::protocol::redirect_url::{self, RedirectChain, is_redirect};
 use crate::protocol::response_body::TrackedBody;
-use crate::protocol::status::{StatusResponse, check_content, is_broken_link, web_page};
+use crate::protocol::status::{Responder, StatusResponse, check_content, is_broken_link, web_page};
 use crate::request_kind::{Purpose, RequestKind};
 
 /// How long a blob request without a response keeps its slot in the limit on concurrent sign-ins. This short time
@@ -189,17 +190,27 @@ impl<'a> UpstreamRequest<'a> {
             Ok(UpstreamAnswer::Here(response)) => trace::step(|| steps::answered(name, response.status)),
             // A "not found" is added to the pull's trace by the caller (`ask_in_order`), which also traces cached
             // "not found" results.
-            Ok(UpstreamAnswer::NotHere(_)) => {}
+            Ok(UpstreamAnswer::NotHere(miss)) => self.log_miss(view, miss),
             Err(_) if self.purpose == Purpose::Probe => {}
             Err(fault) => trace::step(|| fault.step(name)),
         }
 
         let outcome = match answer {
             Ok(UpstreamAnswer::Here(_)) => "here",
-            Ok(UpstreamAnswer::NotHere(not_here)) => not_here.reason(),
+            Ok(UpstreamAnswer::NotHere(not_here)) => not_here.kind.reason(),
             Err(fault) => fault.exact_reason(),
         };
         client.metrics.request(view.upstream.id, self.kind.label(), outcome);
+    }
+
+    /// Logs the upstream's explanation of a miss. The pull's own log line lacks it, because the pull goes on to the next
+    /// upstream.
+    fn log_miss(&self, view: &UpstreamView, miss: &UpstreamMiss) {
+        let Some(explanation) = &miss.explanation else { return };
+        info!(
+            upstream = %view.label, repository = %self.repository, path = self.path, reason = miss.kind.reason(),
+            explanation = &*explanation.text, "an upstream does not have the content, or denies access to it"
+        );
     }
 
     /// Sends the request, and follows redirects and answers authentication challenges until a response is final.
@@ -249,7 +260,7 @@ impl<'a> UpstreamRequest<'a> {
                 next.follow_redirect(&response)?;
                 // GHCR has no referrers API, and redirects requests for unknown paths to a web site.
                 if self.kind == RequestKind::Referrers && !next.chain.url.path().contains("/referrers/") {
-                    return Ok(UpstreamAnswer::NotHere(UpstreamMiss::NotFound));
+                    return Ok(UpstreamAnswer::NotHere(UpstreamMiss::NOT_FOUND));
                 }
             } else if let Some(miss) = next.handle_refusal(response, password_slot).await? {
                 return Ok(UpstreamAnswer::NotHere(miss));
@@ -402,7 +413,9 @@ impl NextRequest<'_> {
         let server = ReferredBy(response.remote);
         let sent = self.authorization.as_ref();
         let header = sent.map(|sent| &sent.header);
-        let response = StatusResponse::read(response, header, client.buffer(view), deadline, client.clock.now()).await;
+        let responder = Responder::at(&self.chain.url, view);
+        let response =
+            StatusResponse::read(response, responder, header, client.buffer(view), deadline, client.clock.now()).await;
 
         // A failed HEAD request for a blob normally ends here, without further checks. The failure means little: ECR
         // Public answers every such request with 401, and Harbor with 404. Handling continues only for a first
@@ -410,7 +423,7 @@ impl NextRequest<'_> {
         // HEAD requests would lock the account.
         let may_be_password = self.sends_password() && response.may_refuse_password();
         if self.original.is_head_probe() && !may_be_password && (sent.is_some() || response.challenge.is_none()) {
-            return Ok(Some(UpstreamMiss::NotFound));
+            return Ok(Some(UpstreamMiss::NOT_FOUND));
         }
 
         // The token was obtained with a remembered challenge, and the registry may have switched to Basic
@@ -435,7 +448,7 @@ impl NextRequest<'_> {
                 }
                 // The token endpoint refused a token, but the challenge may have come from a firewall and not from the
                 // registry. The image counts as missing only if a request for `/v2/` confirms that the registry is up.
-                UpstreamAnswer::NotHere(miss @ UpstreamMiss::TokenDenied) if !response.is_from_registry() => {
+                UpstreamAnswer::NotHere(miss) if miss.kind == MissKind::TokenDenied && !response.is_from_registry() => {
                     ping(client, view, None, deadline).await?;
                     Ok(Some(miss))
                 }

@@ -18,7 +18,7 @@ use crate::error::{Result, UpstreamAnswer, UpstreamFault, UpstreamMiss};
 use crate::protocol::challenge::{Challenge, SentChallenge};
 use crate::protocol::deadline::Deadline;
 use crate::protocol::redirect_url::{RedirectChain, is_redirect};
-use crate::protocol::status::{StatusResponse, is_refusal};
+use crate::protocol::status::{Responder, StatusResponse, is_refusal};
 
 /// How long the challenge of a repository is remembered, unless answering it fails. This is longer than a cached tag
 /// normally stays fresh, so that revalidating the tag needs no extra round trip for a 401.
@@ -195,7 +195,7 @@ impl SignIn<'_> {
         let account = UpstreamAccount::of(self.view);
         match sent.filter(|sent| sent.is_password()) {
             Some(sent) if is_unproven || response.may_refuse_password() || (miss.is_ok() && sent.answers.is_hidden) => {
-                guard.check_password(&account, Box::pin(self.verify_password(sent, response.status))).await?;
+                guard.check_password(&account, Box::pin(self.verify_password(sent, response))).await?;
             }
             Some(_) => guard.record(&account, &miss),
             // The error may have come from a proxy, so `/v2/` is requested to confirm that the registry itself is up. A
@@ -208,9 +208,10 @@ impl SignIn<'_> {
         miss
     }
 
-    /// Checks the password with a request for `/v2/`, after a request for a repository was refused with `status`.
-    async fn verify_password(&self, password: &Authorization, status: StatusCode) -> Result<()> {
+    /// Checks the password with a request for `/v2/`, after a request for a repository got `refusal`.
+    async fn verify_password(&self, password: &Authorization, refusal: &StatusResponse) -> Result<()> {
         let Self { client, view, deadline, .. } = *self;
+        let status = refusal.status;
         if ping(client, view, Some(password), deadline).await?.is_some() {
             // The registry has answered the password with a Bearer challenge, so the remembered Basic challenge is
             // outdated.
@@ -225,7 +226,7 @@ impl SignIn<'_> {
             return Ok(());
         }
 
-        let refused = UpstreamFault::CredentialsRefused(status);
+        let refused = refusal.credentials_refused();
         let known = client.guard.known_repositories(&UpstreamAccount::of(view));
         let Some(known) = known.min_by_key(|known| known == self.repository) else { return Err(refused) };
 
@@ -264,7 +265,9 @@ pub(crate) async fn ping(
 
         let server = ReferredBy(response.remote);
         let header = sent.map(|sent| &sent.header);
-        let response = StatusResponse::read(response, header, client.buffer(view), deadline, client.clock.now()).await;
+        let now = client.clock.now();
+        let response =
+            StatusResponse::read(response, Responder::at(url, view), header, client.buffer(view), deadline, now).await;
 
         let sent_password = sent.is_some_and(Authorization::is_password);
         let Some(challenge) = response.of_root(sent_password)? else { return Ok(None) };

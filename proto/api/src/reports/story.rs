@@ -118,7 +118,8 @@ pub struct Step {
     pub after_ms: Option<u64>,
     /// What happened in this step, as one sentence.
     pub text: String,
-    /// The underlying error of a failed step, which may contain internal addresses; null unless the caller is an admin.
+    /// For an admin, the underlying error of a failed step, which may contain internal addresses. For an upstream's
+    /// maintainers, only the upstream's own error message. Null for other callers.
     pub detail: Option<String>,
     /// Set if the step is a failure.
     pub cause: Option<Cause>,
@@ -222,7 +223,10 @@ impl Cause {
             Self::UpstreamCredentials => {
                 "Nothing is wrong with the client or its token. An admin, or a maintainer of the group that owns the upstream, has to replace its password."
             }
-            Self::UpstreamRefusal => "Contact the upstream's operator, or use a different image.",
+            Self::UpstreamRefusal => {
+                "A retry is unlikely to help. Contact a maintainer of the upstream or its operator, or use a different \
+                 image."
+            }
             Self::RateLimit => "Retry the pull later. `roadstead usage pull-limit` shows who has used up the limit.",
             Self::DamagedContent => {
                 "The damaged content was not cached. Retry the pull. If it fails again, the upstream or a proxy in \

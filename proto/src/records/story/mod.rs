@@ -7,7 +7,9 @@ pub mod search;
 pub mod search_terms;
 mod symptom;
 
+use std::fmt;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::configuration::registry::{GroupId, RegistryId};
@@ -110,6 +112,34 @@ pub struct Step {
     pub kind: StepKind,
     /// The name of the upstream that has failed, or whose rule denies the pull.
     pub upstream: Option<String>,
+    /// What the upstream has said, if the step describes its error response.
+    pub explanation: Option<Explanation>,
+}
+
+/// The error code and message with which an upstream registry or its token endpoint has refused a request.
+///
+/// The text can name accounts and roles at the registry. It therefore appears in the log, and is shown to admins and to
+/// the maintainers of `group`, but never to a client.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Explanation {
+    /// The group that owns the upstream. `None` if only admins may read the text, because it may come from a server
+    /// that is not a registry.
+    pub group: Option<GroupId>,
+    /// One line of bounded length, such as `DENIED: the account may not list images`.
+    pub text: Arc<str>,
+}
+
+impl Explanation {
+    /// Creates an explanation from a text that is already free of credentials and control characters.
+    pub fn new(group: Option<GroupId>, text: String) -> Self {
+        Self { group, text: shortened(text).into() }
+    }
+}
+
+impl fmt::Display for Explanation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the upstream says: {}", self.text)
+    }
 }
 
 fn shortened(mut text: String) -> String {
@@ -122,7 +152,8 @@ fn shortened(mut text: String) -> String {
 
 impl Step {
     pub fn new(kind: StepKind, text: impl Into<String>) -> Self {
-        Self { after: Duration::ZERO, text: shortened(text.into()), detail: None, cause: None, kind, upstream: None }
+        let text = shortened(text.into());
+        Self { after: Duration::ZERO, text, detail: None, cause: None, kind, upstream: None, explanation: None }
     }
 
     pub fn failure(cause: Cause, text: impl Into<String>) -> Self {
@@ -138,6 +169,11 @@ impl Step {
     #[must_use]
     pub fn with_upstream(self, name: Option<&str>) -> Self {
         Self { upstream: name.map(str::to_owned), ..self }
+    }
+
+    #[must_use]
+    pub fn with_explanation(self, explanation: Option<&Explanation>) -> Self {
+        Self { explanation: explanation.cloned(), ..self }
     }
 
     #[must_use]

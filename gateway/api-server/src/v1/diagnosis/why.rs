@@ -4,7 +4,7 @@
 //! | caller | reads |
 //! |---|---|
 //! | admin | all stories, with internal addresses |
-//! | maintainer | those of the group |
+//! | maintainer | those of the group, with the error messages of the group's own upstreams |
 //! | reader | its own; by request id or image also others of the group, without their principal and address |
 //! | no token | by request id or image: those of anonymous pulls from its own address, at registries that it may pull from |
 
@@ -261,14 +261,25 @@ fn unknown_prefix(story: &story::Story) -> Option<String> {
     ))
 }
 
+/// What the caller may read of a step besides its text: the underlying error, and the upstream's explanation.
+fn visible_detail(step: &story::Step, caller: &AuthenticatedPrincipal) -> Option<String> {
+    let cause = if caller.role == Role::Admin { step.detail.clone() } else { None };
+    let Some(explanation) = step.explanation.as_ref().filter(|explanation| caller.may_read(explanation)) else {
+        return cause;
+    };
+
+    Some(match cause {
+        Some(cause) => format!("{cause}; {explanation}"),
+        None => explanation.to_string(),
+    })
+}
+
 /// Converts the record of a failed or slow pull to its API form, without the details and names that the caller may not
 /// see.
 pub(super) fn shown(mut story: story::Story, caller: Option<&AuthenticatedPrincipal>) -> Story {
     let sees_names = caller.is_none_or(|caller| caller.role > Role::Reader || account(caller) == story.account);
-    if caller.is_none_or(|caller| caller.role != Role::Admin) {
-        for step in &mut story.steps {
-            step.detail = None;
-        }
+    for step in &mut story.steps {
+        step.detail = caller.and_then(|caller| visible_detail(step, caller));
     }
 
     let step = |step: story::Step| Step {

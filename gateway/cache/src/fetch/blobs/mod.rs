@@ -117,8 +117,8 @@ impl Blobs {
 
             let answer = self.open_from(&target, candidates, shared_by).await;
             if let Ok(UpstreamAnswer::NotHere(miss)) = &answer {
-                debug!(upstream = %view.label, %digest, reason = miss.reason(), "an upstream does not have a blob");
-                metadata.failures.insert(view, target.request_key(), Ok(*miss));
+                debug!(upstream = %view.label, %digest, reason = miss.kind.reason(), "an upstream does not have a blob");
+                metadata.failures.insert(view, target.request_key(), Ok(miss.clone()));
             }
             answer
         })
@@ -251,8 +251,8 @@ impl Blobs {
                 answer => answer,
             };
 
-            if let UpstreamAnswer::NotHere(miss) = answer {
-                failures.insert(view, target.request_key(), Ok(miss));
+            if let UpstreamAnswer::NotHere(miss) = &answer {
+                failures.insert(view, target.request_key(), Ok(miss.clone()));
             }
             Ok(answer)
         });

@@ -249,7 +249,7 @@ impl UpstreamDownload<'_> {
             Ok(UpstreamAnswer::NotHere(not_here)) => {
                 let fault = UpstreamFault::BadAnswer(format!(
                     "began to send the blob, but now responds with {}",
-                    not_here.reason()
+                    not_here.kind.reason()
                 ));
                 Err(self.upstream_failed(fault))
             }

@@ -7,10 +7,11 @@ use roadstead_proto::cache::entry::BlobLocation;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::image::name::RepositoryName;
+use roadstead_proto::records::story::Explanation;
 use roadstead_proto::time::millis;
 use roadstead_proto::wire::{DecodeError, Record};
 use roadstead_rpc::pb::peer::v1 as pb;
-use roadstead_upstream::error::{UpstreamDenial, UpstreamFault, UpstreamMiss};
+use roadstead_upstream::error::{MissKind, UpstreamDenial, UpstreamFault, UpstreamMiss};
 
 use crate::fetch::error::FetchError;
 use crate::fetch::peer::event::{FollowEvent, UpstreamRepository};
@@ -27,13 +28,17 @@ fn parse_upstream_repository(upstream: u64, repository: &str) -> Result<Upstream
 pub(crate) fn not_here_to(not_here: UpstreamMiss, upstream: UpstreamId, repository: &RepositoryName) -> pb::NotHere {
     let upstream = upstream.0;
     let repository = repository.as_str().to_owned();
-    pb::NotHere { reason: not_here.reason().to_owned(), upstream, repository }
+    let explanation = not_here.explanation.as_deref().map(Record::to_message);
+    pb::NotHere { reason: not_here.kind.reason().to_owned(), upstream, repository, explanation }
 }
 
-fn not_here_from(message: &pb::NotHere) -> Result<FollowEvent, DecodeError> {
-    let all = [UpstreamMiss::NotFound, UpstreamMiss::Denied, UpstreamMiss::TokenDenied, UpstreamMiss::Forbidden];
-    let not_here = all.into_iter().find(|not_here| not_here.reason() == message.reason);
-    let not_here = not_here.ok_or(invalid_field("NotHere", "reason"))?;
+fn not_here_from(message: pb::NotHere) -> Result<FollowEvent, DecodeError> {
+    let kinds = [MissKind::NotFound, MissKind::Denied, MissKind::TokenDenied, MissKind::Forbidden];
+    let kind = kinds.into_iter().find(|kind| kind.reason() == message.reason);
+    let not_here = UpstreamMiss {
+        kind: kind.ok_or(invalid_field("NotHere", "reason"))?,
+        explanation: message.explanation.map(Explanation::from_message).transpose()?.map(Box::new),
+    };
     Ok(FollowEvent::NotHere(not_here, parse_upstream_repository(message.upstream, &message.repository)?))
 }
 
@@ -51,7 +56,7 @@ pub(crate) fn failure_to(failure: &FetchError) -> Option<pb::Failed> {
 fn fault_to(fault: &UpstreamFault) -> pb::Failed {
     let status = match fault {
         UpstreamFault::Status { status, .. }
-        | UpstreamFault::CredentialsRefused(status)
+        | UpstreamFault::CredentialsRefused(status, _)
         | UpstreamFault::RedirectTarget(status, _) => Some(u32::from(status.as_u16())),
         UpstreamFault::Denied(denial) => Some(u32::from(denial.status.as_u16())),
         _ => None,
@@ -73,8 +78,13 @@ fn fault_to(fault: &UpstreamFault) -> pb::Failed {
         other => other.to_string(),
     };
 
-    let wait = fault.retry_after();
-    pb::Failed { reason: fault.exact_reason().to_owned(), message, status, retry_after_ms: wait.map(millis) }
+    pb::Failed {
+        reason: fault.exact_reason().to_owned(),
+        message,
+        status,
+        retry_after_ms: fault.retry_after().map(millis),
+        explanation: fault.explanation().map(Record::to_message),
+    }
 }
 
 /// Decodes the upstream failure that another gateway has reported. An unknown reason, as a newer version may send,
@@ -82,16 +92,17 @@ fn fault_to(fault: &UpstreamFault) -> pb::Failed {
 fn fault_from(failed: pb::Failed) -> UpstreamFault {
     let wait = failed.retry_after_ms.map(Duration::from_millis);
     let status = failed.status.and_then(|status| StatusCode::from_u16(u16::try_from(status).ok()?).ok());
+    let explanation = failed.explanation.and_then(|message| Explanation::from_message(message).ok()).map(Box::new);
 
     match (failed.reason.as_str(), status) {
         ("connection", _) => UpstreamFault::Connection(failed.message.into()),
         ("forbidden_address", _) => UpstreamFault::ForbiddenAddress(failed.message),
         ("timeout", _) => UpstreamFault::Timeout(failed.message),
-        ("rate_limited", _) => UpstreamFault::RateLimited { retry_after: wait },
+        ("rate_limited", _) => UpstreamFault::explained(StatusCode::TOO_MANY_REQUESTS, wait, explanation),
         ("server_error" | "unauthorized" | "forbidden" | "status", Some(status)) => {
-            UpstreamFault::Status { status, retry_after: wait }
+            UpstreamFault::explained(status, wait, explanation)
         }
-        ("credentials_refused", Some(status)) => UpstreamFault::CredentialsRefused(status),
+        ("credentials_refused", Some(status)) => UpstreamFault::CredentialsRefused(status, explanation),
         ("credentials_sealed", _) => UpstreamFault::CredentialsSealed(failed.message),
         ("credentials_not_renewed", _) => UpstreamFault::NotRenewed(failed.message),
         ("foreign_realm", _) => UpstreamFault::ForeignRealm(failed.message),
@@ -108,11 +119,11 @@ fn fault_from(failed: pb::Failed) -> UpstreamFault {
         }
         (reason, _) if reason.starts_with("breaker_") => {
             let fault = match failed.message.as_str() {
-                "rate_limited" => UpstreamFault::RateLimited { retry_after: wait },
+                "rate_limited" => UpstreamFault::explained(StatusCode::TOO_MANY_REQUESTS, wait, explanation),
                 "timeout" => UpstreamFault::Timeout("it did not respond a moment ago".to_owned()),
                 "connection" => UpstreamFault::Connection("it failed a moment ago".into()),
-                "credentials_refused" => UpstreamFault::CredentialsRefused(StatusCode::UNAUTHORIZED),
-                _ => UpstreamFault::Status { status: StatusCode::BAD_GATEWAY, retry_after: wait },
+                "credentials_refused" => UpstreamFault::CredentialsRefused(StatusCode::UNAUTHORIZED, explanation),
+                _ => UpstreamFault::explained(StatusCode::BAD_GATEWAY, wait, explanation),
             };
             UpstreamFault::Paused { fault: Box::new(fault), retry_in: wait.unwrap_or_default() }
         }
@@ -131,7 +142,7 @@ pub(crate) fn event_from(message: pb::FollowEvent) -> Result<FollowEvent, Decode
         Pb::Data(bytes) => FollowEvent::Data(bytes),
         Pb::Verified(verified) => FollowEvent::Verified(verified.size),
         Pb::Recorded(recorded) => FollowEvent::Recorded(recorded.location.map(BlobLocation::from_message).transpose()?),
-        Pb::NotHere(not_here) => not_here_from(&not_here)?,
+        Pb::NotHere(not_here) => not_here_from(not_here)?,
         Pb::Failed(failed) => FollowEvent::Failed(fault_from(failed)),
         Pb::Gone(pb::Gone {}) => FollowEvent::Gone,
     })
@@ -139,20 +150,25 @@ pub(crate) fn event_from(message: pb::FollowEvent) -> Result<FollowEvent, Decode
 
 #[cfg(test)]
 mod tests {
+    use roadstead_proto::configuration::registry::GroupId;
+
     use super::*;
 
     #[test]
     fn faults_mean_the_same_at_the_other_end() {
         let wait = Duration::from_secs(7);
+        let explanation = Some(Box::new(Explanation::new(Some(GroupId(2)), "DENIED: the key has expired".to_owned())));
         for fault in [
+            UpstreamFault::explained(StatusCode::BAD_REQUEST, None, explanation.clone()),
+            UpstreamFault::CredentialsRefused(StatusCode::FORBIDDEN, explanation),
             UpstreamFault::Connection("reset".into()),
             UpstreamFault::ForbiddenAddress("127.0.0.1 is closed".to_owned()),
             UpstreamFault::timeout(wait),
-            UpstreamFault::RateLimited { retry_after: Some(wait) },
-            UpstreamFault::RateLimited { retry_after: None },
-            UpstreamFault::Status { status: StatusCode::SERVICE_UNAVAILABLE, retry_after: Some(wait) },
-            UpstreamFault::Status { status: StatusCode::FORBIDDEN, retry_after: None },
-            UpstreamFault::CredentialsRefused(StatusCode::UNAUTHORIZED),
+            UpstreamFault::of_status(StatusCode::TOO_MANY_REQUESTS, Some(wait)),
+            UpstreamFault::of_status(StatusCode::TOO_MANY_REQUESTS, None),
+            UpstreamFault::of_status(StatusCode::SERVICE_UNAVAILABLE, Some(wait)),
+            UpstreamFault::of_status(StatusCode::FORBIDDEN, None),
+            UpstreamFault::CredentialsRefused(StatusCode::UNAUTHORIZED, None),
             UpstreamFault::CredentialsSealed("the key".to_owned()),
             UpstreamFault::ForeignRealm("https://elsewhere".to_owned()),
             UpstreamFault::RedirectTarget(StatusCode::GONE, "cdn.example".to_owned()),
@@ -167,7 +183,7 @@ mod tests {
             assert_eq!(fault_from(fault_to(&fault)), fault);
         }
         let left = UpstreamFault::Paused {
-            fault: Box::new(UpstreamFault::RateLimited { retry_after: Some(wait) }),
+            fault: Box::new(UpstreamFault::of_status(StatusCode::TOO_MANY_REQUESTS, Some(wait))),
             retry_in: wait,
         };
         assert_eq!(fault_from(fault_to(&left)), left);

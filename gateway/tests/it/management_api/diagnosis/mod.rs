@@ -1,5 +1,6 @@
 //! Endpoints that explain pulls.
 
 mod explain;
+mod explanations;
 mod failures;
 mod why;
