@@ -28,9 +28,9 @@ pub enum MissKind {
     Denied,
     /// The token endpoint refused an anonymous pull of this repository.
     TokenDenied,
-    /// The registry accepted the stored credentials, but answered 403 with the code `DENIED`. Many registries answer
-    /// like this for a repository that does not exist, so the next upstream is asked. A cached copy of the image is no
-    /// longer served.
+    /// The registry accepted the stored credentials, but answered 403 with the code `DENIED` or `FORBIDDEN`. Many
+    /// registries answer like this for a repository that does not exist, so the next upstream is asked. A cached copy
+    /// of the image is no longer served.
     Forbidden,
 }
 

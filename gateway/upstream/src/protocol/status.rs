@@ -49,6 +49,9 @@ const UNKNOWN: [&str; 4] = ["NAME_UNKNOWN", "MANIFEST_UNKNOWN", "BLOB_UNKNOWN", 
 const IMPOSSIBLE: [&str; 3] = ["NAME_INVALID", "TAG_INVALID", "DIGEST_INVALID"];
 /// The error codes with which a registry denies access to a repository.
 const NO_ACCESS: [&str; 4] = ["DENIED", "UNAUTHORIZED", "FORBIDDEN", "NAME_INVALID"];
+/// The error codes with which a repository itself says that this account may not read it. Chainguard uses `FORBIDDEN`
+/// for an image that is not in the organisation's catalogue.
+const DENIED: [&str; 2] = ["DENIED", "FORBIDDEN"];
 
 /// An upstream response without the requested content or token, such as an error or an authentication challenge.
 pub(crate) struct StatusResponse {
@@ -154,8 +157,8 @@ impl StatusResponse {
             _ if self.is_impossible_name() => Ok(self.miss(MissKind::NotFound)),
             (StatusCode::UNAUTHORIZED, Some(_)) => Ok(self.miss(MissKind::Denied)),
             (StatusCode::NOT_FOUND, _) if self.retry_after.is_none() => Ok(self.miss(MissKind::NotFound)),
-            (StatusCode::FORBIDDEN, _) if signed_in && self.has_code(&["DENIED"]) => Ok(self.miss(MissKind::Forbidden)),
-            _ if self.may_refuse_password() && self.has_code(&["DENIED"]) => Ok(self.miss(MissKind::Denied)),
+            (StatusCode::FORBIDDEN, _) if signed_in && self.has_code(&DENIED) => Ok(self.miss(MissKind::Forbidden)),
+            _ if self.may_refuse_password() && self.has_code(&DENIED) => Ok(self.miss(MissKind::Denied)),
             _ => Err(self.fault()),
         }
     }
