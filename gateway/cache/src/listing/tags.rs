@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use http::StatusCode;
 use roadstead_access::authorization::Permit;
 use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_base::memory::ttl_cache::TtlCache;
@@ -16,9 +17,9 @@ use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::upstream::CredentialId;
 use roadstead_proto::epoch::Epoch;
 use roadstead_proto::image::name::{RepositoryName, Tag};
-use roadstead_proto::limits;
+use roadstead_proto::{limits, trace};
 use roadstead_upstream::UpstreamClient;
-use roadstead_upstream::error::{UpstreamAnswer, UpstreamFault};
+use roadstead_upstream::error::{MissKind, UpstreamAnswer, UpstreamDenial, UpstreamFault};
 use roadstead_upstream::protocol::deadline::Deadline;
 use roadstead_upstream::requests::list_requests;
 
@@ -54,13 +55,28 @@ impl Lister {
                     Ok(UpstreamAnswer::Here(TagsList { tags, upstream: view.upstream.id, status }))
                 }
                 (UpstreamAnswer::NotHere(miss), _) => {
-                    unless_fetched_before(upstreams, position, miss, self.metadata.has_fetched_from(view, repository))
-                        .await
+                    let was_fetched = || self.metadata.has_fetched_from(view, repository);
+                    if miss.kind != MissKind::NotFound && was_fetched().await.unwrap_or(false) {
+                        trace::step(|| miss.step(&view.upstream.settings.name));
+                        return Err(list_denied(view));
+                    }
+                    unless_fetched_before(upstreams, position, miss, was_fetched()).await
                 }
             }
         })
         .await
     }
+}
+
+/// The error for a repository that exists, but whose tags the upstream's account may not list. Clients such as
+/// `skopeo inspect` carry on after `DENIED`, but fail if the repository is reported as missing.
+fn list_denied(view: &UpstreamView) -> FetchError {
+    let denial = UpstreamDenial {
+        status: StatusCode::FORBIDDEN,
+        code: "DENIED".to_owned(),
+        message: "the upstream's account may not list the tags of this repository".to_owned(),
+    };
+    upstream_fault(view, UpstreamFault::Denied(Box::new(denial)))
 }
 
 fn sorted(mut tags: Vec<Tag>) -> Tags {

@@ -270,7 +270,7 @@ async fn a_list_that_the_password_does_not_open_pauses_no_sign_in() {
     let (_front, gateway) = Front::start(&world, script).await;
     let challenge = Fault::header("www-authenticate", "Basic realm=a").on(Kind::Tags);
     world.upstream().set_faults([Fault::status(401, "UNAUTHORIZED").on(Kind::Tags), challenge]);
-    for (path, status) in [("a/manifests/latest", 200), ("a/tags/list", 404), ("a/manifests/y", 200)] {
+    for (path, status) in [("a/manifests/latest", 200), ("a/tags/list", 403), ("a/manifests/y", 200)] {
         assert_eq!(world.get_url(&gateway.url(path)).await.status.as_u16(), status, "{path}");
     }
 }
@@ -328,4 +328,18 @@ async fn tags_are_listed_by_a_registry_that_refuses_the_page_size() {
     world.upstream().push("a", "x", &image(19));
     world.upstream().set_faults([Fault::status(400, "PAGINATION_NUMBER_INVALID").on(Kind::Tags).times(1)]);
     assert_eq!(world.get("a/tags/list").await.status, StatusCode::OK);
+}
+
+#[tokio::test]
+async fn a_denied_tag_list_does_not_make_a_repository_unknown() {
+    let world = GatewayFixture::start().await;
+    world.upstream().push("pulled", "x", &Image::builder(1).build());
+    world.upstream().set_faults([Fault::status(403, "DENIED").on(Kind::Tags)]);
+    assert_eq!(world.get(&manifest("pulled", "x")).await.status, 200);
+
+    let of_pulled = world.get("pulled/tags/list").await;
+    let of_unknown = world.get("unknown/tags/list").await;
+
+    assert_eq!((of_pulled.status.as_u16(), of_pulled.code().as_str()), (403, "DENIED"));
+    assert_eq!((of_unknown.status.as_u16(), of_unknown.code().as_str()), (404, "NAME_UNKNOWN"));
 }
