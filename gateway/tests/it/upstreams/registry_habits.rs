@@ -2,7 +2,7 @@
 
 use reqwest::StatusCode;
 use roadstead_synthetic::image::Image;
-use roadstead_synthetic::registry::{Auth, Config, Credentials, Effect, Fault, Kind, Profile, TokenAuth};
+use roadstead_synthetic::registry::{Auth, Config, Credentials, Effect, Fault, Kind, Profile, Redirect, TokenAuth};
 use serde_json::json;
 
 use crate::management_api::ManagementWorld;
@@ -342,4 +342,23 @@ async fn a_denied_tag_list_does_not_make_a_repository_unknown() {
 
     assert_eq!((of_pulled.status.as_u16(), of_pulled.code().as_str()), (403, "DENIED"));
     assert_eq!((of_unknown.status.as_u16(), of_unknown.code().as_str()), (404, "NAME_UNKNOWN"));
+}
+
+#[tokio::test]
+async fn the_target_of_a_redirect_can_say_that_a_blob_is_missing() {
+    let image = Image::builder(1).layers(&[10]).build();
+    for (fault, status) in [
+        (Fault::status(404, "BLOB_UNKNOWN"), 404),
+        (Fault::bare_status(404, "<Error><Code>NoSuchKey</Code></Error>"), 404),
+        (Fault::bare_status(404, "blocked"), 502),
+    ] {
+        let config = Config { redirect: Some(Redirect::default()), ..Config::default() };
+        let world = GatewayFixture::with(vec![config], |_| {}).await;
+        world.upstream().push("a", "x", &image);
+        world.upstream().set_faults([fault.clone().on(Kind::CdnGet)]);
+
+        let answer = world.get(&blob("a", image.layers()[0].digest())).await;
+
+        assert_eq!(answer.status, status, "{fault:?}");
+    }
 }

@@ -45,6 +45,8 @@ const STOCK_MESSAGES: [&str; 5] = [
 ];
 /// The error codes with which a registry says that it does not have something.
 const UNKNOWN: [&str; 4] = ["NAME_UNKNOWN", "MANIFEST_UNKNOWN", "BLOB_UNKNOWN", "NOT_FOUND"];
+/// How S3 and Google Cloud Storage, and Azure Blob Storage, say that they do not have an object.
+const MISSING_OBJECT: [&str; 2] = ["<Code>NoSuchKey</Code>", "<Code>BlobNotFound</Code>"];
 /// If a name is invalid at a registry, the registry answers 400 with one of these error codes.
 const IMPOSSIBLE: [&str; 3] = ["NAME_INVALID", "TAG_INVALID", "DIGEST_INVALID"];
 /// The error codes with which a registry denies access to a repository.
@@ -206,6 +208,12 @@ impl StatusResponse {
             && (!self.body.is_page || self.challenge.is_some())
     }
 
+    /// Whether a registry or an object store says that it does not have the content. A bare 404 is not enough, because
+    /// a firewall may have sent it.
+    pub(crate) fn is_missing_object(&self) -> bool {
+        self.status == StatusCode::NOT_FOUND && (self.has_code(&UNKNOWN) || self.body.is_of_missing_object)
+    }
+
     pub(crate) fn is_page(&self) -> bool {
         self.body.is_page
     }
@@ -298,6 +306,8 @@ struct ErrorBody {
     /// Whether the body has the `errors` array of the distribution API, which shows that a registry sent it. An error
     /// code outside that array may also come from a proxy.
     is_of_api: bool,
+    /// Whether the body is the XML error of an object store that does not have the object.
+    is_of_missing_object: bool,
 }
 
 impl ErrorBody {
@@ -305,8 +315,9 @@ impl ErrorBody {
         let Ok(body) = serde_json::from_slice::<Value>(body) else {
             let text = String::from_utf8_lossy(body);
             let is_page = content_type.starts_with("text/html") || text.to_ascii_lowercase().contains("<html");
-            let message = if content_type.starts_with("text/plain") { text.into_owned() } else { String::new() };
-            return Self { codes: Vec::new(), message, is_page, is_of_api: false };
+            let message = if content_type.starts_with("text/plain") { text.to_string() } else { String::new() };
+            let is_of_missing_object = MISSING_OBJECT.iter().any(|code| text.contains(code));
+            return Self { codes: Vec::new(), message, is_page, is_of_api: false, is_of_missing_object };
         };
 
         let errors = body["errors"].as_array().map_or(std::slice::from_ref(&body), Vec::as_slice);
@@ -320,6 +331,7 @@ impl ErrorBody {
             message: errors.iter().find_map(text).unwrap_or_default(),
             is_page: false,
             is_of_api: body["errors"].is_array(),
+            is_of_missing_object: false,
         }
     }
 

@@ -103,6 +103,11 @@ impl<'a> UpstreamRequest<'a> {
         self.path.starts_with("blobs/")
     }
 
+    /// Whether the request continues an interrupted download.
+    fn is_resume(&self) -> bool {
+        self.kind == RequestKind::BlobGet && self.headers.contains_key(RANGE)
+    }
+
     fn is_head_probe(&self) -> bool {
         self.kind == RequestKind::BlobHead
     }
@@ -127,8 +132,7 @@ impl<'a> UpstreamRequest<'a> {
         Box::pin(async move {
             let circuit = if self.is_blob() { Circuit::Blobs } else { Circuit::Manifests };
             let subject = BuildHasherDefault::<DefaultHasher>::new().hash_one((self.repository.as_str(), &self.path));
-            let is_resume = self.kind == RequestKind::BlobGet && self.headers.contains_key(RANGE);
-            let attempt = if is_resume { Attempt::Resume } else { Attempt::First };
+            let attempt = if self.is_resume() { Attempt::Resume } else { Attempt::First };
 
             let name = &view.upstream.settings.name;
             trace::step(|| steps::asked(name));
@@ -472,7 +476,13 @@ impl NextRequest<'_> {
             return Ok(None);
         }
 
-        // The response is final. A broken redirect does not mean that the upstream lacks the content.
+        // The response is final. Some registries, such as registry.k8s.io, redirect the request for any blob, and leave
+        // it to the target to say that the blob is missing.
+        if !self.is_own() && self.original.is_blob() && !self.original.is_resume() && response.is_missing_object() {
+            return Ok(Some(UpstreamMiss::NOT_FOUND));
+        }
+
+        // A broken redirect does not mean that the upstream lacks the content.
         let at_target = || UpstreamFault::RedirectTarget(response.status, host_of(&self.chain.url));
         let is_broken_blob_link = !self.is_own() && self.original.is_blob() && is_broken_link(response.status);
         if is_broken_blob_link || (self.chain.is_redirected() && is_404 && !response.is_from_registry()) {
