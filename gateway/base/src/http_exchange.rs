@@ -100,13 +100,15 @@ pub struct ConnectionError {
     pub text: String,
 }
 
-/// The failures that a connection test tells apart. Pulls treat all kinds alike.
+/// The failures that a connection test or a circuit breaker tells apart. Clients get the same error for all kinds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConnectionErrorKind {
     /// The host name has no address.
     Unresolved,
     /// The server's TLS certificate is not accepted.
     Certificate,
+    /// The server was reached, but the connection was then reset, closed or found dead.
+    Broken,
     Other,
 }
 

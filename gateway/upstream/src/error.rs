@@ -225,6 +225,11 @@ impl UpstreamFault {
         }
     }
 
+    /// Whether the upstream was reached, and the connection then broke.
+    pub(crate) fn is_broken_connection(&self) -> bool {
+        matches!(self, Self::Connection(error) if error.kind == ConnectionErrorKind::Broken)
+    }
+
     /// Whether this error may also be returned to other requests for the same content, without asking the upstream
     /// again. Three kinds of error may not. An overload of this gateway says nothing about the upstream. A request loop
     /// is detected by a header that one client could forge. Pauses, rate limits and refused credentials have their own

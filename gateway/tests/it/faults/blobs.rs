@@ -84,7 +84,7 @@ lines! {
     the_connection_is_dropped_before_the_answer => case("the connection is dropped before the response, once")
         .with_faults([on_get(Effect::Disconnect).times(1)]).requests(gets(2)),
     every_connection_is_dropped => case("every connection is dropped before the response")
-        .with_faults([on_get(Effect::Disconnect)]).expect(ClientResult::Error(502, "UNAVAILABLE")).requests(gets(2)),
+        .with_faults([on_get(Effect::Disconnect)]).expect(ClientResult::Error(502, "UNAVAILABLE")).requests(gets(4)),
     no_answer => case("no response")
         .with_faults([on_get(Effect::Hold)]).short_timeouts()
         .requests([(Kind::BlobGet, 1), (Kind::Ping, 1)]).expect(ClientResult::Error(504, "UNAVAILABLE")),

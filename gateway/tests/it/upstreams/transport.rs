@@ -195,6 +195,42 @@ async fn a_request_is_repeated_if_the_server_closes_its_idle_connection_just_the
 }
 
 #[tokio::test]
+async fn requests_on_a_broken_http2_connection_are_repeated() {
+    const WAITING: u64 = 8;
+    let authority = authority();
+    let transport = Transport { authorities: trusting(&authority), ..to_loopback() };
+    let world = GatewayFixture::with_transport(with_tls(Tls::new(authority)), |_| transport).await;
+    let upstream = world.upstream();
+    let image = pushed(&world);
+    pull(&world, &image).await;
+    let paths: Vec<String> = (0..WAITING).map(|number| manifest(&format!("held{number}"), "x")).collect();
+    for number in 0..WAITING {
+        upstream.push(&format!("held{number}"), "x", &image);
+    }
+    upstream.set_faults([Fault::new(Effect::Hold).on(Kind::ManifestGet).times(WAITING)]);
+
+    let reset = async {
+        upstream.wait_for(|counters| counters.in_flight(Kind::ManifestGet) == WAITING).await;
+        upstream.add_fault(Fault::new(Effect::Disconnect).on(Kind::Tags).times(1));
+        world.get("a/tags/list").await
+    };
+    let (answers, tags) = tokio::join!(join_all(paths.iter().map(|path| world.get(path))), reset);
+
+    assert_eq!(tags.status, 200);
+    assert!(answers.iter().all(|answer| answer.status == 200));
+    assert_eq!(upstream.counters().of_protocol(Kind::ManifestGet, Protocol::Http2), 1 + 2 * WAITING);
+}
+
+#[tokio::test]
+async fn a_manifest_whose_body_breaks_off_is_requested_again() {
+    let world = GatewayFixture::start().await;
+    let image = pushed(&world);
+    world.upstream().set_faults([Fault::new(Effect::Truncate { after: 10 }).on(Kind::ManifestGet).times(1)]);
+
+    assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest());
+}
+
+#[tokio::test]
 async fn the_configured_http_version_is_used() {
     let http1 = Protocol::Http1;
     let http2 = Protocol::Http2;

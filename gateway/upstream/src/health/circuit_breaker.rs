@@ -94,6 +94,8 @@ enum PauseScope {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BreakerPermit {
     generation: u64,
+    /// The breaker's count of broken connections when the request began.
+    breaks: u64,
     probe: bool,
     /// Hash of the requested content. Server errors and timeouts open the breaker only if they occur for more than one
     /// manifest or blob.
@@ -106,6 +108,8 @@ pub struct CircuitBreaker {
     state: BreakerState,
     /// Incremented each time the breaker opens or closes. Results of requests from an earlier generation are ignored.
     generation: u64,
+    /// How many broken connections have been counted as faults.
+    breaks: u64,
     /// How often the breaker has opened since it was last closed. The pause grows with this number.
     openings: u32,
     /// Hashes of the content for which a trial request (probe) has failed since the breaker was last closed.
@@ -191,7 +195,7 @@ impl CircuitBreaker {
             }
         }
 
-        Ok(BreakerPermit { generation: self.generation, probe, subject })
+        Ok(BreakerPermit { generation: self.generation, breaks: self.breaks, probe, subject })
     }
 
     /// Records how a request ended.
@@ -216,6 +220,15 @@ impl CircuitBreaker {
             // expected, and does not change the breaker's state.
             (RequestResult::Fault(_), BreakerState::Open { .. }) => {}
             (RequestResult::Fault(fault), BreakerState::Closed { faults, first_subject, subjects_differ }) => {
+                // Over HTTP/2, one connection carries all requests. Those that were running when it broke fail together,
+                // and count as one fault.
+                if fault.is_broken_connection() {
+                    if admission.breaks != self.breaks {
+                        return;
+                    }
+                    self.breaks += 1;
+                }
+
                 if *faults == 0 {
                     *first_subject = admission.subject;
                 }

@@ -1,6 +1,7 @@
 //! Tests of the circuit breaker.
 
 use proptest::prelude::*;
+use roadstead_base::http_exchange::{ConnectionError, ConnectionErrorKind};
 
 use super::*;
 
@@ -82,6 +83,21 @@ fn faults_of_one_subject_open_the_breaker_only_if_the_connection_failed() {
             breaker.request(7, RequestResult::Fault(fault.clone()), START);
         }
         assert_eq!(breaker.level() == 2, opens, "{fault}");
+    }
+}
+
+#[test]
+fn a_broken_connection_is_one_fault_however_many_requests_it_carried() {
+    let reset = UpstreamFault::Connection(ConnectionError { kind: ConnectionErrorKind::Broken, text: "reset".into() });
+    let mut breaker = CircuitBreaker::default();
+
+    for connection in 1..=limits::BREAKER_FAULTS {
+        let running: Vec<_> = (0..8).map(|subject| breaker.admit(subject, Attempt::First, START).unwrap()).collect();
+        for permit in running {
+            breaker.record(permit, RequestResult::Fault(reset.clone()), START);
+        }
+
+        assert_eq!(breaker.level() == 2, connection == limits::BREAKER_FAULTS, "{connection}");
     }
 }
 

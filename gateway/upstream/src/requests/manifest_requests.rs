@@ -46,7 +46,8 @@ pub struct ManifestHead {
     pub etag: Option<String>,
 }
 
-/// Fetches a manifest, reads it to its end and hashes it.
+/// Fetches a manifest, reads it to its end and hashes it. If the body breaks off, the manifest is requested once more,
+/// as containerd would do.
 pub async fn get(
     client: &UpstreamClient,
     view: &UpstreamView,
@@ -56,6 +57,21 @@ pub async fn get(
     deadline: &Deadline,
 ) -> Result<UpstreamAnswer<FetchedManifest>> {
     let request = build_request(RequestKind::ManifestGet, purpose, repository, reference, deadline);
+    match get_once(client, view, &request, reference, deadline).await {
+        Err(fault) if fault.is_broken_connection() && request.has_found_content() => {
+            get_once(client, view, &request, reference, deadline).await
+        }
+        answer => answer,
+    }
+}
+
+async fn get_once(
+    client: &UpstreamClient,
+    view: &UpstreamView,
+    request: &UpstreamRequest<'_>,
+    reference: &Reference,
+    deadline: &Deadline,
+) -> Result<UpstreamAnswer<FetchedManifest>> {
     let response = match request.send(client, view).await? {
         UpstreamAnswer::Here(response) => response,
         UpstreamAnswer::NotHere(not_here) => return Ok(UpstreamAnswer::NotHere(not_here)),

@@ -108,6 +108,11 @@ impl<'a> UpstreamRequest<'a> {
         self.kind == RequestKind::BlobGet && self.headers.contains_key(RANGE)
     }
 
+    /// Whether the upstream has begun to send the content.
+    pub(super) fn has_found_content(&self) -> bool {
+        self.final_hop.get().is_some()
+    }
+
     fn is_head_probe(&self) -> bool {
         self.kind == RequestKind::BlobHead
     }

@@ -1,17 +1,23 @@
 //! Turns reqwest errors into messages that include the underlying causes and, where possible, advice on how to fix
 //! them.
 
-use std::time::Duration;
-
 use roadstead_base::http_exchange::{ConnectionError, ConnectionErrorKind, ExchangeError, ForbiddenAddress};
 use roadstead_https::{Proxy, plain_error};
 use roadstead_storage::error::{error_chain, with_causes};
 
 use super::private_addresses::Unresolved;
 
-/// Whether the server has closed an HTTP/1.1 connection without sending a complete response.
-pub(super) fn is_closed_unanswered(error: &reqwest::Error) -> bool {
-    error_chain(error).filter_map(|cause| cause.downcast_ref()).any(hyper::Error::is_incomplete_message)
+/// Whether the server was reached, and the connection was then reset, closed or found dead. That happens to healthy
+/// servers too, when a load balancer restarts or a NAT forgets the connection.
+pub(super) fn is_broken(error: &reqwest::Error) -> bool {
+    if error.is_connect() {
+        // The TLS library wraps the error of a handshake that was cut off, so only its text is left.
+        let text = with_causes(error).to_ascii_lowercase();
+        return ["connection reset", "tls handshake eof"].iter().any(|words| text.contains(words));
+    }
+
+    let is_malformed = error_chain(error).filter_map(|cause| cause.downcast_ref()).any(hyper::Error::is_parse);
+    !error.is_builder() && !is_malformed
 }
 
 const SEE_AUTHORITIES: &str =
@@ -66,11 +72,7 @@ fn remedy(error: &(dyn std::error::Error + 'static), text: &str, over_tls: bool)
     (over_tls && is_closed).then_some(SEE_IDENTITY_PERHAPS)
 }
 
-pub(super) fn exchange_error(error: reqwest::Error, timeout: Duration, proxy: Option<&Proxy>) -> ExchangeError {
-    if error.is_timeout() && !error.is_connect() {
-        return ExchangeError::timeout(timeout);
-    }
-
+pub(super) fn exchange_error(error: reqwest::Error, proxy: Option<&Proxy>) -> ExchangeError {
     let connecting = error.is_connect();
     let over_tls = error.is_request() && error.url().is_some_and(|url| url.scheme() == "https");
     if let Some(forbidden) = error_chain(&error).find_map(|cause| cause.downcast_ref::<ForbiddenAddress>()) {
@@ -83,15 +85,18 @@ pub(super) fn exchange_error(error: reqwest::Error, timeout: Duration, proxy: Op
     }
 
     let proxy = if connecting { proxy } else { None };
+    let is_broken = is_broken(&error);
     // The URL is removed from the error, because the URL of a redirect target contains a signature.
-    connection_error(&error.without_url(), over_tls, proxy)
+    let described = connection_error(&error.without_url(), over_tls, proxy);
+    let kind = if is_broken { ConnectionErrorKind::Broken } else { described.kind };
+    ExchangeError::Connection(ConnectionError { kind, ..described })
 }
 
 pub(super) fn connection_error(
     error: &(dyn std::error::Error + 'static),
     over_tls: bool,
     proxy: Option<&Proxy>,
-) -> ExchangeError {
+) -> ConnectionError {
     let original = with_causes(error);
     let mut text = plain_error(&original);
     if let Some(remedy) = remedy(error, &original, over_tls) {
@@ -104,5 +109,5 @@ pub(super) fn connection_error(
     // The text is that of rustls. As in `remedy`, its typed error may have been lost.
     let is_certificate = original.contains("invalid peer certificate");
     let kind = if is_certificate { ConnectionErrorKind::Certificate } else { ConnectionErrorKind::Other };
-    ExchangeError::Connection(ConnectionError { kind, text })
+    ConnectionError { kind, text }
 }

@@ -26,7 +26,7 @@ use roadstead_storage::error::with_causes;
 use url::{Host, Url};
 
 use super::connection_settings::{Certificates, ConnectionSettings, HttpVersion, Transport};
-use super::error::{connection_error, exchange_error, is_closed_unanswered};
+use super::error::{connection_error, exchange_error, is_broken};
 use super::ipv6_tunnel::{TunnelClient, tunnel_client};
 use super::private_addresses::{
     GuardedResolver, NameResolver, NetworkReach, SharedResolver, SystemNames, on_behalf_of,
@@ -80,6 +80,8 @@ pub struct TransportError(String);
 struct Clients {
     small: reqwest::Client,
     bulk: reqwest::Client,
+    /// Opens a new connection for each request. After one connection has broken, the idle ones may be dead too.
+    unpooled: reqwest::Client,
     ipv6_tunnel: Option<TunnelClient>,
 }
 
@@ -188,36 +190,42 @@ impl Clients {
         settings: &ConnectionSettings,
         resolver: &Arc<GuardedResolver>,
     ) -> Result<Self, TransportError> {
-        let build = |http| {
-            build_client(transport, settings, http, resolver).map_err(|error| TransportError(with_causes(&error)))
+        let build = |http, idle_max| {
+            let builder = client_builder(transport, settings, http, resolver).pool_max_idle_per_host(idle_max);
+            builder.build().map_err(|error| TransportError(with_causes(&error)))
         };
-        let small = build(settings.http)?;
-        let bulk = if settings.http == HttpVersion::Auto { build(HttpVersion::Http1)? } else { small.clone() };
+        let bulk_http = if settings.http == HttpVersion::Auto { HttpVersion::Http1 } else { settings.http };
+        let small = build(settings.http, UPSTREAM_CONNECTIONS_IDLE_MAX)?;
+        let bulk =
+            if bulk_http == settings.http { small.clone() } else { build(bulk_http, UPSTREAM_CONNECTIONS_IDLE_MAX)? };
+        let unpooled = build(settings.http, 0)?;
 
         let ipv6_tunnel = Proxies::of_process().https.as_ref().map(|proxy| {
             let authorities = [&transport.authorities, &settings.authorities].into_iter().flatten();
-            let http = if settings.http == HttpVersion::Auto { HttpVersion::Http1 } else { settings.http };
             let mut builder = hyper_util::client::legacy::Builder::new(TokioExecutor::new());
             builder.pool_timer(TokioTimer::new()).pool_idle_timeout(UPSTREAM_CONNECTION_IDLE);
-            tunnel_client(&builder, proxy, roadstead_https::tls_config(authorities, settings.identity.as_ref(), http))
+            tunnel_client(
+                &builder,
+                proxy,
+                roadstead_https::tls_config(authorities, settings.identity.as_ref(), bulk_http),
+            )
         });
-        Ok(Self { small, bulk, ipv6_tunnel })
+        Ok(Self { small, bulk, unpooled, ipv6_tunnel })
     }
 }
 
-fn build_client(
+fn client_builder(
     transport: &Transport,
     settings: &ConnectionSettings,
     http: HttpVersion,
     resolver: &Arc<GuardedResolver>,
-) -> Result<reqwest::Client, reqwest::Error> {
+) -> reqwest::ClientBuilder {
     let authorities = [&transport.authorities, &settings.authorities].into_iter().flatten();
     roadstead_https::client_builder(authorities, settings.identity.as_ref(), http)
         .redirect(reqwest::redirect::Policy::none())
         .dns_resolver(Arc::new(SharedResolver(Arc::clone(resolver))))
         .connect_timeout(limits::HTTP_CONNECT_TIMEOUT)
         .pool_idle_timeout(UPSTREAM_CONNECTION_IDLE)
-        .pool_max_idle_per_host(UPSTREAM_CONNECTIONS_IDLE_MAX)
         .tcp_nodelay(true)
         .tls_info(true)
         .http2_initial_stream_window_size(UPSTREAM_HTTP2_STREAM_WINDOW)
@@ -225,7 +233,20 @@ fn build_client(
         .http2_keep_alive_interval(UPSTREAM_HTTP2_PING_EVERY)
         .http2_keep_alive_timeout(UPSTREAM_HTTP2_PING_TIMEOUT)
         .user_agent(AGENT)
-        .build()
+}
+
+/// Sends a request. If it is a GET or HEAD whose connection breaks before the response, it is repeated once on a new
+/// connection.
+async fn send_or_repeat(
+    client: &reqwest::Client,
+    unpooled: &reqwest::Client,
+    request: reqwest::Request,
+) -> Result<reqwest::Response, reqwest::Error> {
+    let repeat = if request.method().is_safe() { request.try_clone() } else { None };
+    match (client.execute(request).await, repeat) {
+        (Err(error), Some(repeat)) if is_broken(&error) => unpooled.execute(repeat).await,
+        (response, _) => response,
+    }
 }
 
 /// The body of a response, with an idle timeout. A body without a length ends with the connection. Some servers close
@@ -243,7 +264,7 @@ fn body_stream(response: reqwest::Response, idle: Duration) -> impl Stream<Item 
 
     futures::stream::try_unfold(chunks, move |mut chunks| async move {
         let next = tokio::time::timeout(idle, chunks.try_next()).await.map_err(|_| ExchangeError::timeout(idle))?;
-        let chunk = next.map_err(|error| exchange_error(error, idle, None))?;
+        let chunk = next.map_err(|error| exchange_error(error, None))?;
         Ok(chunk.map(|chunk| (chunk, chunks)))
     })
 }
@@ -306,21 +327,17 @@ impl ReqwestExchange {
 
         let needs_tunnel = proxy.is_some() && url.scheme() == "https" && matches!(url.host(), Some(Host::Ipv6(_)));
         let sent = async {
-            let failed = |error| exchange_error(error, timeout, proxy);
+            let failed = |error| exchange_error(error, proxy);
             let tunnel = if needs_tunnel { clients.ipv6_tunnel.as_ref() } else { None };
             let Some(tunnel) = tunnel else {
-                // A server may close an idle connection just as it is reused, so the request is repeated once. Blob
-                // downloads are not repeated here, because they have their own retries.
-                let again = if bulk { None } else { request.try_clone() };
-                let response = match (request.send().await, again) {
-                    (Err(error), Some(again)) if is_closed_unanswered(&error) => again.send().await,
-                    (response, _) => response,
-                };
-                return response.map_err(failed);
+                let request = request.build().map_err(failed)?;
+                return send_or_repeat(client, &clients.unpooled, request).await.map_err(failed);
             };
 
             let request = request.header(USER_AGENT, AGENT).build().and_then(TryInto::try_into).map_err(failed)?;
-            let response = tunnel.request(request).await.map_err(|error| connection_error(&error, true, proxy))?;
+            let response = tunnel.request(request).await;
+            let response =
+                response.map_err(|error| ExchangeError::Connection(connection_error(&error, true, proxy)))?;
             Ok(response.map(reqwest::Body::wrap).into())
         };
         let response =
