@@ -76,10 +76,11 @@ tests:
     interval: 1m
     input_series:
       - { series: 'roadstead_upstream_breaker{group="a", upstream="hub", circuit="blobs"}', values: 2x5 1 2x60 }
+      - { series: 'roadstead_upstream_requests_total{group="a", upstream="limited", outcome="rate_limited"}', values: 0+1x60 }
     promql_expr_test:
       - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
         eval_time: 11m
-        exp_samples: [{ labels: '{alertname="RoadsteadUpstreamFails", severity="warning", group="a", upstream="hub"}', value: 1 }]
+        exp_samples: [{ labels: '{alertname="RoadsteadUpstreamFails", severity="warning", group="a", upstream="hub"}', value: 1 }, { labels: '{alertname="RoadsteadUpstreamFails", severity="warning", group="a", upstream="limited"}', value: 1 }]
 
   - name: RoadsteadUpstreamSlow
     interval: 1m
@@ -264,6 +265,7 @@ tests:
       - { series: 'roadstead_pulls_total{status="404"}', values: 0+20x60 }
       - { series: roadstead_pull_bodies_broken_total, values: 0+1x60 }
       - { series: 'roadstead_upstream_breaker{group="a", upstream="hub", circuit="blobs"}', values: 0x9 2x5 0x50 }
+      - { series: 'roadstead_upstream_requests_total{group="a", upstream="hub", outcome="rate_limited"}', values: 0 1x60 }
       - { series: 'roadstead_upstream_headers_seconds_bucket{group="a", upstream="hub", le="5"}', values: 0+6x60 }
       - { series: 'roadstead_upstream_headers_seconds_bucket{group="a", upstream="hub", le="10"}', values: 0+10x60 }
       - { series: 'roadstead_upstream_headers_seconds_bucket{group="a", upstream="hub", le="+Inf"}', values: 0+10x60 }

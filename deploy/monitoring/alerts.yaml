@@ -60,12 +60,15 @@ groups:
           runbook: docs/fixing/runbook.md#roadsteadpullsfail
       - alert: RoadsteadUpstreamFails
         # The circuit breaker's state is 2 when it is open, and 1 when it is half-open and only allows a probe.
-        expr: max by (cluster, namespace, group, upstream) (roadstead_upstream_breaker) > 0
+        # A rate limit that pauses only some namespaces does not open it.
+        expr: >-
+          max by (cluster, namespace, group, upstream) (roadstead_upstream_breaker) > 0
+          or sum by (cluster, namespace, group, upstream) (rate(roadstead_upstream_requests_total{outcome="rate_limited"}[5m])) > 0
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: "Upstream {{ $labels.group }}/{{ $labels.upstream }} is failing"
-          description: Cached images are still served. Images that are not cached cannot be pulled.
+          description: Cached images are still served. Pulls of images that are not cached may fail.
           runbook: docs/fixing/runbook.md#roadsteadupstreamfails
       - alert: RoadsteadUpstreamSlow
         # The second condition ignores an upstream with a few slow requests and no others.

@@ -127,9 +127,10 @@ impl ErrorResponse {
         Self { header: Some((name, value.into())), ..self }
     }
 
-    /// Adds `Retry-After`, with the default if `delay` is `None`.
+    /// Adds `Retry-After`, with the default if `delay` is `None`. It is rounded up, so that a client does not come back
+    /// before a pause has ended.
     fn retry_after(self, delay: Option<Duration>) -> Self {
-        let seconds = delay.unwrap_or(limits::RETRY_AFTER_DEFAULT).as_secs().max(1);
+        let seconds = delay.unwrap_or(limits::RETRY_AFTER_DEFAULT).as_millis().div_ceil(1000).max(1);
         self.with_header(RETRY_AFTER, seconds.to_string())
     }
 }

@@ -155,10 +155,16 @@ impl UpstreamClient {
         self.exchange.reveals_network(url).await
     }
 
-    /// If the circuit breaker refuses requests now, returns the error for such a request. The refusal is then also
+    /// If downloads from the repository are paused, returns the error for such a request. The refusal is then also
     /// counted in the metrics and statistics.
-    pub fn open_fault(&self, view: &UpstreamView, circuit: Circuit, requester: &Requester) -> Option<UpstreamFault> {
-        let fault = self.breakers.refusal(view, circuit, self.clock.monotonic())?;
+    pub fn open_fault(
+        &self,
+        view: &UpstreamView,
+        circuit: Circuit,
+        repository: &RepositoryName,
+        requester: &Requester,
+    ) -> Option<UpstreamFault> {
+        let fault = self.breakers.refusal(view, circuit, repository, self.clock.monotonic())?;
         self.metrics.request_not_sent(view.upstream.id, circuit.label(), fault.exact_reason());
 
         // No request is sent, but the pull's trace shows one that was sent and failed. Users can read the trace, and
@@ -170,9 +176,9 @@ impl UpstreamClient {
         Some(fault)
     }
 
-    /// Whether the upstream's circuit breaker is closed, which means that requests to it are sent normally.
-    pub fn is_available(&self, view: &UpstreamView, circuit: Circuit) -> bool {
-        self.breakers.is_closed(view, circuit)
+    /// Whether downloads from the repository are sent normally: they are not paused, and would not be trials.
+    pub fn is_available(&self, view: &UpstreamView, circuit: Circuit, repository: &RepositoryName) -> bool {
+        self.breakers.is_available(view, circuit, repository, self.clock.monotonic())
     }
 
     /// What the upstream last reported about its rate limit. `None` if the time window of that report has ended.
@@ -191,9 +197,14 @@ impl UpstreamClient {
         self.rate_budget(view).is_some_and(|budget| budget.answer.remaining == 0)
     }
 
-    /// Whether the circuit breaker refuses requests now.
-    pub fn is_paused(&self, view: &UpstreamView, circuit: Circuit) -> bool {
-        self.breakers.refusal(view, circuit, self.clock.monotonic()).is_some()
+    /// Whether downloads from the repository are paused.
+    pub fn is_paused(&self, view: &UpstreamView, circuit: Circuit, repository: &RepositoryName) -> bool {
+        self.breakers.refusal(view, circuit, repository, self.clock.monotonic()).is_some()
+    }
+
+    /// Whether the upstream or any of its namespaces is paused.
+    pub(super) fn has_pause(&self, view: &UpstreamView, circuit: Circuit) -> bool {
+        self.breakers.has_pause(view, circuit, self.clock.monotonic())
     }
 
     /// Notes a repository that the upstream served before this gateway started. It is used to test the upstream's
@@ -204,9 +215,9 @@ impl UpstreamClient {
         }
     }
 
-    /// Whether downloads are paused because of the upstream's rate limit.
-    pub fn is_rate_limited(&self, view: &UpstreamView) -> bool {
-        let fault = self.breakers.refusal(view, Circuit::Blobs, self.clock.monotonic());
+    /// Whether the repository's blobs are paused because of the upstream's rate limit.
+    pub fn is_rate_limited(&self, view: &UpstreamView, repository: &RepositoryName) -> bool {
+        let fault = self.breakers.refusal(view, Circuit::Blobs, repository, self.clock.monotonic());
         fault.is_some_and(|fault| fault.code() == ErrorCode::ResourceExhausted)
     }
 

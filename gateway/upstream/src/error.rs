@@ -88,6 +88,7 @@ pub enum UpstreamFault {
     /// The upstream responded with 429 Too Many Requests.
     #[error("responded with 429 Too Many Requests")]
     RateLimited {
+        scope: LimitScope,
         /// The wait from `Retry-After`.
         retry_after: Option<Duration>,
         explanation: Option<Box<Explanation>>,
@@ -144,6 +145,16 @@ pub enum UpstreamFault {
     },
 }
 
+/// Which requests a 429 pauses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LimitScope {
+    /// Those of the same kind for the same namespace, at this gateway. The response was for one repository, and the
+    /// registry may well serve others.
+    Namespace,
+    /// All requests to the upstream, at all gateways. The response came from the token endpoint or from `/v2/`.
+    Upstream,
+}
+
 /// The result of work that an upstream can make fail.
 pub type Result<T, E = UpstreamFault> = std::result::Result<T, E>;
 
@@ -178,9 +189,19 @@ impl UpstreamFault {
     /// The fault for an unexpected status.
     pub fn explained(status: StatusCode, retry_after: Option<Duration>, explanation: Option<Box<Explanation>>) -> Self {
         match status {
-            StatusCode::TOO_MANY_REQUESTS => Self::RateLimited { retry_after, explanation },
+            StatusCode::TOO_MANY_REQUESTS => {
+                Self::RateLimited { scope: LimitScope::Namespace, retry_after, explanation }
+            }
             _ => Self::Status { status, retry_after, explanation },
         }
+    }
+
+    /// Marks a 429 as one that concerns the whole upstream. Other faults are unchanged.
+    pub(crate) fn for_whole_upstream(mut self) -> Self {
+        if let Self::RateLimited { scope, .. } = &mut self {
+            *scope = LimitScope::Upstream;
+        }
+        self
     }
 
     pub(super) fn paused(self, retry_in: Duration) -> Self {
@@ -329,7 +350,11 @@ impl UpstreamFault {
         };
 
         let is_paused = matches!(self, Self::Paused { .. }) && !fault.is_unreachable();
-        let pause = if is_paused { " Requests to it are paused." } else { "" };
+        let pause = match fault {
+            _ if !is_paused => "",
+            Self::RateLimited { scope: LimitScope::Namespace, .. } => " Requests for this namespace are paused.",
+            _ => " Requests to it are paused.",
+        };
         Step::failure(cause, format!("Upstream `{upstream}` {text}.{pause}"))
             .with_detail(self.cause())
             .with_explanation(self.explanation())

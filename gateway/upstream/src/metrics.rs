@@ -32,7 +32,7 @@ static DOWNLOADS: Family = Family::new(
 static NOT_SENT: Family = Family::new(
     Counter,
     "roadstead_upstream_left_alone_total",
-    "Requests that Roadstead did not send to an upstream because the upstream's circuit breaker was open, \
+    "Requests that Roadstead did not send to an upstream because the upstream or the image's namespace was paused, \
          by reason",
 )
 .by(&["circuit", "reason"], &[]);

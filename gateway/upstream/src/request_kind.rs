@@ -1,7 +1,7 @@
 //! The kinds of request that are sent to an upstream, and why each is sent.
 
 /// What a request asks an upstream for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum RequestKind {
     ManifestGet,
     ManifestHead,
@@ -20,8 +20,8 @@ pub(crate) enum RequestKind {
 pub enum Purpose {
     /// A request that a pull cannot do without. Its failures count towards opening the circuit breaker.
     Pull,
-    /// A request for a list or a signature. Only a 429 of the registry itself counts for the circuit breaker, because
-    /// these requests often fail even at healthy registries.
+    /// A request for a list or a signature. Only a 429 of the registry itself leads to a pause, because these
+    /// requests often fail even at healthy registries.
     Optional,
     /// A request that may make a download unnecessary, such as a check whether a blob exists. Registries may not
     /// support it, because docker and containerd never send it. So its failures do not count for the circuit breaker,
@@ -42,6 +42,10 @@ impl RequestKind {
             Self::TagsList => "tags_list",
             Self::Referrers => "referrers",
         }
+    }
+
+    pub(crate) fn is_for_blob(self) -> bool {
+        matches!(self, Self::BlobGet | Self::BlobHead | Self::BlobProbe | Self::BlobRange)
     }
 
     /// The purpose that a request of this kind usually has.

@@ -203,7 +203,9 @@ impl RunningDownloads {
                 return Ok(JoinedDownload { download: Arc::clone(download), reader, is_first: false });
             }
 
-            if !has_copy && let Some(fault) = self.client.open_fault(view, Circuit::Blobs, &target.requester) {
+            if !has_copy
+                && let Some(fault) = self.client.open_fault(view, Circuit::Blobs, &target.repository, &target.requester)
+            {
                 return Err(upstream_fault(view, fault));
             }
             if !has_copy && let Some(fault) = self.metadata.failures.repeated_damage(view, &target.entry()) {

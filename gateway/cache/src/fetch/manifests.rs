@@ -233,7 +233,7 @@ impl Manifests {
         Some(manifest)
     }
 
-    /// Prepares a request to an upstream for a manifest. Fails at once if the upstream's circuit breaker is open.
+    /// Prepares a request to an upstream for a manifest. Fails at once if its requests for the repository are paused.
     ///
     /// This acquires a cluster-wide lease on `reference`, so that only one gateway sends the request. If another
     /// gateway holds the lease, this waits a limited time and then continues without the lease, because that gateway
@@ -245,7 +245,9 @@ impl Manifests {
         reference: Reference,
         deadline: &'a Deadline,
     ) -> Result<ManifestRequest<'a>, FetchError> {
-        if let Some(fault) = self.client.open_fault(view, Circuit::Manifests, &deadline.initiator()) {
+        if let Some(fault) =
+            self.client.open_fault(view, Circuit::Manifests, permit.repository(), &deadline.initiator())
+        {
             return Err(upstream_fault(view, fault));
         }
 

@@ -42,7 +42,7 @@ impl HigherUpstreams {
         for (position, view) in permit.registry().upstreams.iter().enumerate() {
             let cached = self.copies.metadata.tag(view, permit.repository(), tag);
             let Some(absence) = absence(permit, view, &cached.get(permit.registry_id())) else { return };
-            if !self.is_due(view, &absence, now) {
+            if !self.is_due(permit, view, &absence, now) {
                 continue;
             }
 
@@ -66,12 +66,12 @@ impl HigherUpstreams {
         }
     }
 
-    fn is_due(&self, view: &UpstreamView, absence: &Absence, now: Timestamp) -> bool {
+    fn is_due(&self, permit: &Permit, view: &UpstreamView, absence: &Absence, now: Timestamp) -> bool {
         let client = &self.copies.client;
         let interval = absence.pause(view.upstream.settings.validity);
         now.since(absence.asked_at) >= interval
             && now.since(absence.asked_at) >= client.stretched(view, interval, absence.asked_at, now)
-            && !client.is_paused(view, Circuit::Manifests)
+            && !client.is_paused(view, Circuit::Manifests, permit.repository())
     }
 
     /// Asks the upstream at `position` whether it has the tag by now, unless another gateway has just asked.
@@ -94,7 +94,7 @@ impl HigherUpstreams {
         };
         let state = &*copies.read(permit, tag).await;
         if let Some(absence) = recorded.iter().find(|absence| absence.upstream == view.upstream.id)
-            && !self.is_due(view, absence, copies.clock.now())
+            && !self.is_due(permit, view, absence, copies.clock.now())
         {
             let (_, cached) = &state.upstreams[position];
             cached.set_absence(permit.registry_id(), *absence, permit.routing());

@@ -89,7 +89,7 @@ impl RefreshAhead {
         let was_tried = self.refreshed.get(name).is_some_and(|confirmed| confirmed == entry.checked_at);
         if was_tried
             || age < due_from(validity, jitter((name, gateway, entry.checked_at)))
-            || self.client.is_paused(view, Circuit::Manifests)
+            || self.client.is_paused(view, Circuit::Manifests, permit.repository())
         {
             return;
         }

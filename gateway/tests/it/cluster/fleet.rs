@@ -7,7 +7,7 @@ use roadstead_proto::configuration::registry::RegionId;
 use roadstead_proto::metadata::Leases as _;
 use roadstead_proto::metadata::fleet::{FleetMember, Registration, Report};
 use roadstead_synthetic::image::Image;
-use roadstead_synthetic::registry::{Effect, Fault, Kind};
+use roadstead_synthetic::registry::{Auth, Effect, Fault, Kind, TokenAuth};
 
 use crate::support::world::{GatewayFixture, OtherGateway, blob, eventually, manifest, read};
 
@@ -42,10 +42,11 @@ async fn report_of(world: &GatewayFixture, name: &str) -> Option<Report> {
 }
 
 #[tokio::test]
-async fn all_gateways_respect_retry_after() {
+async fn all_gateways_respect_the_retry_after_of_a_token_endpoint() {
     let (world, second) = two(&Image::builder(1).build()).await;
     let limited =
-        [Fault::status(429, "TOOMANYREQUESTS").on_manifests(), Fault::header("retry-after", "30").on_manifests()];
+        [Fault::status(429, "TOOMANYREQUESTS").on(Kind::Token), Fault::header("retry-after", "30").on(Kind::Token)];
+    world.upstream().set_auth(Auth::Token(TokenAuth::default()));
     world.upstream().set_faults(limited);
     assert_eq!(world.get(&manifest("a", "cold")).await.status.as_u16(), 429);
     let open = async || second.counted("roadstead_upstream_breaker", "circuit=\"manifests\"").await;

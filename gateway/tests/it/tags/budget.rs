@@ -108,13 +108,13 @@ async fn an_exhausted_budget_extends_validity_until_its_window_ends() {
 
 #[tokio::test]
 async fn after_a_429_no_requests_are_sent_until_retry_after() {
-    // In seconds, as a date (the clock is at 00:16:40), and with 503, once there are several in a row.
+    // In seconds, and as a date (the clock is at 00:16:40).
     for retry_after in ["30", "Thu, 01 Jan 1970 00:17:10 GMT"] {
         let world = GatewayFixture::start().await;
         let image = image(6);
         world.upstream().push("a", "x", &image);
         world.upstream().set_faults(limited(retry_after));
-        for path in [manifest("a", "x"), manifest("a", "y"), manifest("b", image.digest()), "c/tags/list".to_owned()] {
+        for path in [manifest("a", "x"), manifest("a", "y"), manifest("a", image.digest())] {
             let refused = world.get(&path).await;
             assert_eq!((refused.status.as_u16(), refused.header("retry-after")), (429, "30"), "{path}");
             assert_eq!(refused.code(), "TOOMANYREQUESTS");
@@ -122,7 +122,6 @@ async fn after_a_429_no_requests_are_sent_until_retry_after() {
         world.clock.advance(Duration::from_secs(12));
         assert_eq!(world.get(&manifest("a", "z")).await.header("retry-after"), "18");
         assert_eq!(world.upstream().counters().total(), 1, "one question, and no more");
-        assert!(world.counted("roadstead_upstream_breaker", "circuit=\"manifests\"").await);
         assert!(world.counted("roadstead_upstream_left_alone_total", "reason=\"breaker_rate_limited\"").await);
         world.upstream().set_faults([]);
         world.clock.advance(Duration::from_secs(18));
@@ -131,7 +130,7 @@ async fn after_a_429_no_requests_are_sent_until_retry_after() {
 }
 
 #[tokio::test]
-async fn stale_copies_are_served_while_the_circuit_breaker_is_open() {
+async fn stale_copies_are_served_while_their_namespace_is_paused() {
     let world = GatewayFixture::start().await;
     let cold = image(8);
     let image = image(7);
@@ -223,7 +222,7 @@ async fn manifests_and_blobs_have_separate_circuit_breakers() {
 }
 
 #[tokio::test]
-async fn a_running_download_continues_while_the_circuit_breaker_is_open() {
+async fn a_running_download_continues_while_its_namespace_is_paused() {
     let world = GatewayFixture::start().await;
     let large = Image::builder(30).layers(&[2_000_000]).build();
     let small = image(31);
@@ -243,7 +242,7 @@ async fn a_running_download_continues_while_the_circuit_breaker_is_open() {
     assert_eq!(roadstead_synthetic::content::digest_of(&read(body).await.unwrap()), running);
     world.upstream().set_faults([]);
     let open = async || world.get(&blob("a", refused)).await.status.as_u16() == 200;
-    eventually("the circuit breaker has closed", open).await;
+    eventually("the pause has ended", open).await;
 }
 
 #[tokio::test]

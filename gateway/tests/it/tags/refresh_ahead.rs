@@ -136,12 +136,12 @@ async fn row_soon_to_expire_is_not_refreshed_with_unlimited_validity_or_without_
 }
 
 #[tokio::test]
-async fn row_soon_to_expire_is_not_refreshed_while_the_circuit_breaker_is_open() {
+async fn row_soon_to_expire_is_not_refreshed_while_its_namespace_is_paused() {
     let mut world = GatewayFixture::start().await;
     pulled(&world, &image(8)).await;
     world.clock.advance(BEFORE_EXPIRY);
     world.upstream().set_faults([Fault::status(429, "TOOMANYREQUESTS")]);
-    assert_eq!(world.get(&manifest("b", "cold")).await.status.as_u16(), 429);
+    assert_eq!(world.get(&manifest("a", image(9).digest())).await.status.as_u16(), 429);
     assert_eq!(world.get(&manifest("a", "x")).await.header("cache-status"), "roadstead; hit");
     world.stop().await;
     assert_eq!(world.upstream().counters().of(Kind::ManifestHead), 0);

@@ -68,8 +68,9 @@ const EXAMPLES: &[(&str, bool, Script)] = &[
     ("412, 451", false, |_, _| Code(451, "DENIED")),
     ("508", false, |_, _| Code(508, "UNSUPPORTED")),
     ("a signed schema 1", false, |_, _| Text(200, SCHEMA_1)),
-    ("429", false, |_, _| Page(429)),
-    ("429", true, |to, _| if to == Root { Page(429) } else { Code(404, "NAME_UNKNOWN") }),
+    ("429 for a repository", false, |_, _| Page(429)),
+    ("429 from the token", false, |to, _| tokens(to, Page(429), Page(429))),
+    ("429 from the token", true, |to, _| if to == Root { Page(429) } else { Code(404, "NAME_UNKNOWN") }),
     ("5xx", false, |_, _| Page(503)),
     ("no connection", false, |_, _| Disconnect),
     ("no response before the timeout", false, |_, _| Silence),
@@ -116,6 +117,7 @@ async fn deviation(row: &[&str], has_credentials: bool, script: Script, path: &s
         _ if answer.header("retry-after").is_empty() => "refused",
         _ if gateway.counted("roadstead_upstream_credentials_refused", "} 1").await => "a fault of the account",
         _ if gateway.counted("roadstead_upstream_breaker", "} 2").await => "a fault of the upstream",
+        _ if answer.status == 429 => "a fault of the namespace",
         _ => "a fault of the image",
     };
     let mut is_counted = false;

@@ -5,6 +5,7 @@ mod changing_passwords;
 mod error_kinds;
 mod forbidden_addresses;
 mod loops;
+mod rate_limits;
 mod registry_habits;
 mod remembered_answers;
 mod transport;

@@ -1,4 +1,5 @@
-//! Circuit breaker of an upstream. It opens after a 429 and after consecutive faults. It does no I/O, and takes the
+//! Circuit breaker of an upstream. It opens after consecutive faults, and after a 429 that concerns the whole
+//! upstream. Any other 429 pauses [only its namespace](super::namespace_limits). The breaker does no I/O, and takes the
 //! current time as an argument. The diagram shows its three states, and the arrows say what changes the state.
 //!
 //! ```text
@@ -33,12 +34,12 @@ use roadstead_base::memory::ttl_cache::Timed;
 use roadstead_proto::limits;
 use roadstead_proto::time::Monotonic;
 
-use crate::error::UpstreamFault;
+use crate::error::{LimitScope, UpstreamFault};
 
 /// Longest time for which the breaker stays open after failed requests. A registry that recovers is used again within a
 /// minute.
 const BREAKER_PAUSE_MAX: Duration = Duration::from_mins(1);
-/// Longest pause after a 429 without `Retry-After`.
+/// Longest pause of a whole upstream after a 429 without `Retry-After`.
 const BREAKER_RATE_LIMITED_MAX: Duration = Duration::from_mins(5);
 /// How long other requests wait for the result of a half-open breaker's trial request.
 pub(super) const BREAKER_PROBE_WAIT: Duration = Duration::from_secs(1);
@@ -54,7 +55,7 @@ pub fn counts_as_failure(fault: &UpstreamFault) -> bool {
         UpstreamFault::Connection(_)
         | UpstreamFault::ForbiddenAddress(_)
         | UpstreamFault::Timeout(_)
-        | UpstreamFault::RateLimited { .. } => true,
+        | UpstreamFault::RateLimited { scope: LimitScope::Upstream, .. } => true,
         // A healthy registry answers 501 to requests that it does not support.
         UpstreamFault::Status { status, .. } => status.is_server_error() && *status != StatusCode::NOT_IMPLEMENTED,
         _ => false,
@@ -284,7 +285,7 @@ impl CircuitBreaker {
             // since. The comparison allows a margin, because reported times are only accurate to about a second.
             BreakerState::Closed { .. } if until <= self.applied_until.after(BREAKER_PROBE_WAIT) => return,
             BreakerState::Closed { .. } => {
-                let answer = UpstreamFault::of_status(status, None);
+                let answer = UpstreamFault::of_status(status, None).for_whole_upstream();
                 let pause = Timed { answer, at: now, validity: delayed_until.since(now) };
                 self.state = BreakerState::Open { pause, probing: false, scope: PauseScope::All };
                 self.generation += 1;

@@ -12,7 +12,7 @@ fn down() -> UpstreamFault {
 }
 
 fn limited(retry_after: Option<u64>) -> UpstreamFault {
-    UpstreamFault::of_status(StatusCode::TOO_MANY_REQUESTS, retry_after.map(Duration::from_secs))
+    UpstreamFault::of_status(StatusCode::TOO_MANY_REQUESTS, retry_after.map(Duration::from_secs)).for_whole_upstream()
 }
 
 fn status(code: u16) -> UpstreamFault {
@@ -47,6 +47,7 @@ fn which_faults_count() {
         (down(), true),
         (UpstreamFault::timeout(Duration::from_secs(2)), true),
         (limited(None), true),
+        (status(429), false),
         (status(500), true),
         (status(503), true),
         (status(501), false),

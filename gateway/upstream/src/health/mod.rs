@@ -3,5 +3,7 @@
 pub(crate) mod circuit_breaker;
 pub mod cluster_failures;
 mod last_failure;
+mod namespace_limits;
 pub(crate) mod rate_budget;
 pub mod source;
+pub(crate) mod subject;

@@ -3,13 +3,15 @@
 //! A *source* is a registry together with the account that the gateway uses there. Each group (tenant) has its own
 //! state for a source, so that a rate limit reached by one group does not stop another. Each source has one breaker for
 //! blobs and one for everything else. A broken blob store thus does not block manifests, and a rate limit on manifests
-//! does not block blobs.
+//! does not block blobs. Rate limits on [single namespaces](super::namespace_limits) are tracked for each kind of request,
+//! because registries count them differently: Docker Hub limits `GET`s of manifests, but not `HEAD`s.
 //!
 //! Once a second, gateways exchange the rate limits and waits that they have received from upstreams
 //! (`CircuitBreakers::report`, `CircuitBreakers::apply`). A gateway applies such a report like a response of its own.
 //! It does not forward the report, which would otherwise circulate for ever. It ignores the report if the registry
 //! limits by IP address and the reporting gateway has another address.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,6 +23,7 @@ use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::label::Label;
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::configuration::upstream::SourceId;
+use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::fleet::{RetryAfter, SourceStatus};
 use roadstead_proto::time::Monotonic;
@@ -33,9 +36,12 @@ use super::circuit_breaker::{
     Attempt, BREAKER_PROBE_WAIT, BreakerPermit, CircuitBreaker, RequestResult, counts_as_failure,
 };
 use super::last_failure::LastFailure;
+use super::namespace_limits::{Admission, Evidence, NamespaceLimits};
 use super::rate_budget::RateLimitStatus;
-use crate::error::{Result, UpstreamAnswer, UpstreamFault};
+use super::subject::{Subject, namespace_of};
+use crate::error::{LimitScope, Result, UpstreamAnswer, UpstreamFault};
 use crate::metrics::UpstreamMetrics;
+use crate::request_kind::RequestKind;
 
 /// Most upstream accounts in the status report that a gateway sends to the others each second. That is about 100 KiB.
 pub(crate) const REPORTED_SOURCES_MAX: usize = 1000;
@@ -49,6 +55,18 @@ pub enum Circuit {
 }
 
 impl Circuit {
+    pub(crate) fn of(kind: RequestKind) -> Self {
+        if kind.is_for_blob() { Self::Blobs } else { Self::Manifests }
+    }
+
+    /// The kind of request that fetches the content.
+    fn download(self) -> RequestKind {
+        match self {
+            Self::Blobs => RequestKind::BlobGet,
+            Self::Manifests => RequestKind::ManifestGet,
+        }
+    }
+
     /// Label in metrics and logs.
     pub fn label(self) -> &'static str {
         match self {
@@ -75,8 +93,9 @@ struct SourceHealth {
     recovered_at: Option<Monotonic>,
     blobs: CircuitBreaker,
     manifests: CircuitBreaker,
+    namespaces: BTreeMap<RequestKind, NamespaceLimits>,
     last_failure: LastFailure,
-    blob_probe_ended: Arc<Notify>,
+    request_ended: Arc<Notify>,
 }
 
 impl SourceHealth {
@@ -91,6 +110,17 @@ impl SourceHealth {
             Circuit::Blobs => &mut self.blobs,
             Circuit::Manifests => &mut self.manifests,
         }
+    }
+
+    fn namespaces(&mut self, kind: RequestKind) -> &mut NamespaceLimits {
+        self.namespaces.entry(kind).or_default()
+    }
+
+    /// Whether a request waits for the result of a running trial instead of being refused. A client asks for several
+    /// layers at once, so without this wait the first pull after a pause would fail.
+    fn waits_for_trial(&mut self, kind: RequestKind, repository: &RepositoryName, now: Monotonic) -> bool {
+        (kind.is_for_blob() && self.blobs.is_probing())
+            || self.namespaces(kind).is_on_trial(namespace_of(repository), now)
     }
 }
 
@@ -110,12 +140,14 @@ pub(crate) struct CircuitBreakers {
     metrics: UpstreamMetrics,
 }
 
-/// A request that the circuit breaker has let through. It counts as abandoned if it is dropped without
+/// A request that has been let through. It counts as abandoned if it is dropped without
 /// [`RequestGuard::finish`].
 pub(crate) struct RequestGuard {
     health: SharedHealth,
-    circuit: Circuit,
-    admission: Option<BreakerPermit>,
+    subject: Subject,
+    /// `None` once the result has been recorded.
+    permit: Option<BreakerPermit>,
+    admission: Admission,
     upstream: UpstreamId,
     label: Arc<Label>,
     metrics: UpstreamMetrics,
@@ -126,93 +158,120 @@ impl CircuitBreakers {
         Self { sources: Cache::new(limits::SOURCES_IN_MEMORY), stagger, metrics }
     }
 
-    /// Asks the upstream's circuit breaker whether a request may be sent. The returned guard records how the request
-    /// ends.
-    pub(crate) fn admit(
-        &self,
-        view: &UpstreamView,
-        circuit: Circuit,
-        subject: u64,
-        attempt: Attempt,
-        now: Monotonic,
-    ) -> Result<RequestGuard> {
+    /// Decides whether a request may be sent. The returned guard records how the request ends.
+    ///
+    /// # Errors
+    /// If the request's namespace or the whole upstream is paused.
+    fn admit(&self, view: &UpstreamView, subject: &Subject, attempt: Attempt, now: Monotonic) -> Result<RequestGuard> {
+        let circuit = Circuit::of(subject.kind);
+        let namespace = namespace_of(&subject.repository);
         let health = self.sources.get_or_default(&key(view));
-        let admission = {
-            let mut locked = health.lock();
-            if !locked.upstreams.contains(&view.upstream.id) {
-                locked.upstreams.push(view.upstream.id);
-            }
+        let mut locked = health.lock();
+        if !locked.upstreams.contains(&view.upstream.id) {
+            locked.upstreams.push(view.upstream.id);
+        }
 
-            let breaker = locked.breaker(circuit);
-            let before = breaker.level();
-            let admission = breaker.admit(subject, attempt, now);
-            if breaker.level() != before {
-                self.metrics.breaker(view.upstream.id, circuit.label(), breaker.level());
-            }
-            admission
+        if attempt == Attempt::First
+            && let Some(fault) = locked.namespaces(subject.kind).refusal(namespace, now)
+        {
+            return Err(fault);
+        }
+
+        let breaker = locked.breaker(circuit);
+        let before = breaker.level();
+        let permit = breaker.admit(subject.content, attempt, now)?;
+        if breaker.level() != before {
+            self.metrics.breaker(view.upstream.id, circuit.label(), breaker.level());
+        }
+
+        let admission = match attempt {
+            Attempt::First => locked.namespaces(subject.kind).admit(namespace, now),
+            Attempt::Resume => Admission::Normal,
         };
+        drop(locked);
 
         Ok(RequestGuard {
             health,
-            circuit,
-            admission: Some(admission?),
+            subject: subject.clone(),
+            permit: Some(permit),
+            admission,
             upstream: view.upstream.id,
             label: Arc::clone(&view.label),
             metrics: self.metrics.clone(),
         })
     }
 
-    /// Asks the circuit breaker whether a request may be sent. While another request probes the half-open breaker, a
-    /// request for a blob waits up to [`BREAKER_PROBE_WAIT`] for the result. A client asks for several layers at once,
-    /// so without this wait the first pull after an outage would fail.
-    pub(crate) async fn admit_after_probe(
+    /// Decides whether a request may be sent. If a running trial request is about to decide that, this waits up to
+    /// [`BREAKER_PROBE_WAIT`] for its result.
+    pub(crate) async fn admit_after_trial(
         &self,
         view: &UpstreamView,
-        circuit: Circuit,
-        subject: u64,
+        subject: &Subject,
         attempt: Attempt,
         clock: &dyn Clock,
     ) -> Result<RequestGuard> {
-        let admit = || self.admit(view, circuit, subject, attempt, clock.monotonic());
+        let admit = || self.admit(view, subject, attempt, clock.monotonic());
         let until = Instant::now() + BREAKER_PROBE_WAIT;
         loop {
             let admitted = admit();
-            if admitted.is_ok() || circuit != Circuit::Blobs {
+            if admitted.is_ok() {
                 return admitted;
             }
 
-            // If the half-open breaker's trial request has just ended, the breaker may have closed, so it is asked
-            // again.
-            let Some(ended) = self.blob_probe(view) else { return admit() };
+            // A trial may have just ended the pause, so the request is considered again.
+            let Some(ended) = self.running_trial(view, subject, clock.monotonic()) else { return admit() };
             if timeout_at(until, ended).await.is_err() {
                 return admitted;
             }
         }
     }
 
-    /// If the circuit breaker for blobs is half-open, returns a future that resolves when its trial request ends.
-    fn blob_probe(&self, view: &UpstreamView) -> Option<OwnedNotified> {
-        let health = self.sources.get(&key(view))?;
-        let locked = health.lock();
-        locked.blobs.is_probing().then(|| Arc::clone(&locked.blob_probe_ended).notified_owned())
-    }
-
-    /// Whether the circuit breaker is closed.
-    pub(crate) fn is_closed(&self, view: &UpstreamView, circuit: Circuit) -> bool {
-        self.sources.get(&key(view)).is_none_or(|health| health.lock().breaker(circuit).level() == 0)
-    }
-
-    /// The error with which the circuit breaker would refuse a request now, if any. This call does not change the
-    /// breaker's state.
-    pub(crate) fn refusal(&self, view: &UpstreamView, circuit: Circuit, now: Monotonic) -> Option<UpstreamFault> {
+    /// If a request should wait for a running trial, returns a future that resolves when that may have ended.
+    fn running_trial(&self, view: &UpstreamView, subject: &Subject, now: Monotonic) -> Option<OwnedNotified> {
         let health = self.sources.get(&key(view))?;
         let mut locked = health.lock();
-        let would_wait = circuit == Circuit::Blobs && locked.blobs.is_probing();
-        if would_wait {
+        let waits = locked.waits_for_trial(subject.kind, &subject.repository, now);
+        waits.then(|| Arc::clone(&locked.request_ended).notified_owned())
+    }
+
+    /// Whether the circuit breaker is closed, and the repository's namespace is not limited.
+    pub(crate) fn is_available(
+        &self,
+        view: &UpstreamView,
+        circuit: Circuit,
+        repository: &RepositoryName,
+        now: Monotonic,
+    ) -> bool {
+        let Some(health) = self.sources.get(&key(view)) else { return true };
+        let mut locked = health.lock();
+        locked.breaker(circuit).level() == 0
+            && !locked.namespaces(circuit.download()).is_limited(namespace_of(repository), now)
+    }
+
+    /// Whether the upstream or any of its namespaces is paused.
+    pub(crate) fn has_pause(&self, view: &UpstreamView, circuit: Circuit, now: Monotonic) -> bool {
+        let Some(health) = self.sources.get(&key(view)) else { return false };
+        let mut locked = health.lock();
+        locked.breaker(circuit).refusal(now).is_some() || locked.namespaces(circuit.download()).has_pause(now)
+    }
+
+    /// The error with which a download from the repository would be refused now, if any. This call starts no trial.
+    pub(crate) fn refusal(
+        &self,
+        view: &UpstreamView,
+        circuit: Circuit,
+        repository: &RepositoryName,
+        now: Monotonic,
+    ) -> Option<UpstreamFault> {
+        let health = self.sources.get(&key(view))?;
+        let mut locked = health.lock();
+        let kind = circuit.download();
+        if locked.waits_for_trial(kind, repository, now) {
             return None;
         }
 
-        locked.breaker(circuit).refusal(now)
+        let of_namespace = locked.namespaces(kind).refusal(namespace_of(repository), now);
+        of_namespace.or_else(|| locked.breaker(circuit).refusal(now))
     }
 
     /// Records the remaining rate limit from the `ratelimit-*` headers of a response.
@@ -377,40 +436,73 @@ impl CircuitBreakers {
 impl RequestGuard {
     /// Records how the request ended.
     pub(crate) fn finish<T>(mut self, answer: &Result<UpstreamAnswer<T>>, now: Monotonic) {
-        self.health.lock().last_failure.record(self.circuit.label(), answer.as_ref().err(), now);
+        self.health.lock().last_failure.record(Circuit::of(self.subject.kind).label(), answer.as_ref().err(), now);
 
+        let evidence = match answer {
+            Ok(UpstreamAnswer::Here(_)) => Evidence::Served,
+            Err(fault @ UpstreamFault::RateLimited { scope: LimitScope::Namespace, .. }) => {
+                Evidence::Refused(fault.clone())
+            }
+            _ => Evidence::Inconclusive,
+        };
         let result = match answer {
             Err(fault) if counts_as_failure(fault) => RequestResult::Fault(fault.clone()),
             _ => RequestResult::Answered,
         };
-        self.end(result, now);
+        self.end(result, evidence, now);
     }
 
-    fn end(&mut self, result: RequestResult, now: Monotonic) {
-        let Some(admission) = self.admission.take() else { return };
+    fn end(&mut self, result: RequestResult, evidence: Evidence, now: Monotonic) {
+        let Some(permit) = self.permit.take() else { return };
 
+        let mut health = self.health.lock();
+        self.record_in_namespace(health.namespaces(self.subject.kind), evidence, now);
+        self.record_in_breaker(&mut health, permit, result, now);
+        health.request_ended.notify_waiters();
+    }
+
+    fn record_in_namespace(&self, limits: &mut NamespaceLimits, evidence: Evidence, now: Monotonic) {
+        let Subject { kind, repository, .. } = &self.subject;
+        let namespace = namespace_of(repository);
         let upstream = &self.label;
-        let circuit = self.circuit.label();
-        let (before, after) = {
-            let mut locked = self.health.lock();
-            let breaker = locked.breaker(self.circuit);
-            let before = breaker.level();
-            breaker.record(admission, result.clone(), now);
-            let after = breaker.level();
+        let request = kind.label();
 
-            if before != 0 && after == 0 {
-                locked.recovered_at = Some(now);
+        match &evidence {
+            Evidence::Refused(fault) if !limits.is_limited(namespace, now) => {
+                let fault = fault.detail();
+                warn!(%upstream, %repository, request, fault, "rate limit reached: requests for this namespace are paused");
             }
-            if !locked.blobs.is_probing() {
-                locked.blob_probe_ended.notify_waiters();
+            Evidence::Served if limits.is_limited(namespace, now) => {
+                info!(%upstream, %repository, request, "the rate limit of this namespace has ended");
             }
-            (before, after)
-        };
+            _ => {}
+        }
+        limits.record(namespace, self.admission, evidence, now);
+    }
+
+    fn record_in_breaker(
+        &self,
+        health: &mut SourceHealth,
+        permit: BreakerPermit,
+        result: RequestResult,
+        now: Monotonic,
+    ) {
+        let circuit = Circuit::of(self.subject.kind);
+        let breaker = health.breaker(circuit);
+        let before = breaker.level();
+        breaker.record(permit, result.clone(), now);
+        let after = breaker.level();
 
         if before == after {
             return;
         }
 
+        if after == 0 {
+            health.recovered_at = Some(now);
+        }
+
+        let upstream = &self.label;
+        let circuit = circuit.label();
         self.metrics.breaker(self.upstream, circuit, after);
         match result {
             RequestResult::Fault(fault) => {
@@ -426,7 +518,7 @@ impl RequestGuard {
 impl Drop for RequestGuard {
     fn drop(&mut self) {
         // The time is a dummy value, because it is read only for failed requests, and not for abandoned ones.
-        self.end(RequestResult::Abandoned, Monotonic(0));
+        self.end(RequestResult::Abandoned, Evidence::Inconclusive, Monotonic(0));
     }
 }
 

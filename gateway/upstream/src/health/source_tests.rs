@@ -32,6 +32,19 @@ fn view() -> UpstreamView {
     UpstreamView::new(upstream, Arc::default(), UpstreamCredentials::Anonymous)
 }
 
+fn repository() -> RepositoryName {
+    "library/alpine".parse().unwrap()
+}
+
+fn manifest() -> Subject {
+    Subject::new(RequestKind::ManifestGet, &repository(), "manifests/latest")
+}
+
+/// A 429 from the token endpoint.
+fn general_limit(retry_after: Option<Duration>) -> UpstreamFault {
+    UpstreamFault::of_status(StatusCode::TOO_MANY_REQUESTS, retry_after).for_whole_upstream()
+}
+
 fn at(seconds: u64) -> Monotonic {
     NOW.after(Duration::from_secs(seconds))
 }
@@ -58,14 +71,14 @@ fn wait_status(seconds: u64) -> SourceStatus {
 
 impl CircuitBreakers {
     fn receive_429(&self, retry_after: u64, now: Monotonic) {
-        let guard = self.admit(&view(), Circuit::Manifests, 1, Attempt::First, now).unwrap();
+        let guard = self.admit(&view(), &manifest(), Attempt::First, now).unwrap();
         let retry_after = Some(Duration::from_secs(retry_after));
-        guard.finish::<()>(&Err(UpstreamFault::of_status(StatusCode::TOO_MANY_REQUESTS, retry_after)), now);
+        guard.finish::<()>(&Err(general_limit(retry_after)), now);
     }
 
     /// The effective validity of a tag with one hour, and the remaining waits for manifests and for blobs.
     fn effects(&self, now: Monotonic) -> (Duration, Option<Duration>, Option<Duration>) {
-        let waits = |circuit| self.refusal(&view(), circuit, now).and_then(|fault| fault.retry_after());
+        let waits = |circuit| self.refusal(&view(), circuit, &repository(), now).and_then(|fault| fault.retry_after());
         (self.stretched(&view(), HOUR, now, now), waits(Circuit::Manifests), waits(Circuit::Blobs))
     }
 }
@@ -80,10 +93,10 @@ fn a_gateway_applies_the_rate_budget_and_the_wait_that_another_one_reports() {
     let until_the_window_ends = 6 * HOUR - Duration::from_secs(10);
     assert_eq!(other.effects(at(10)), (until_the_window_ends, Some(Duration::from_secs(51) + STAGGER), None));
     assert!(
-        other.refusal(&view(), Circuit::Manifests, at(63)).is_some(),
+        other.refusal(&view(), Circuit::Manifests, &repository(), at(63)).is_some(),
         "the gateway that received the 429 probes first"
     );
-    assert!(other.refusal(&view(), Circuit::Manifests, at(64)).is_none());
+    assert!(other.refusal(&view(), Circuit::Manifests, &repository(), at(64)).is_none());
     assert_eq!(other.report(at(10)), [], "received reports are not passed on");
 }
 
@@ -129,7 +142,7 @@ fn a_gateways_own_report_changes_nothing_when_it_comes_back() {
     breakers.apply(&report, at(2), at(2));
     assert_eq!((breakers.effects(at(2)), breakers.report(at(2))), (before, report.clone()));
     // A resumed request succeeds and closes the breaker. The earlier report comes back after that.
-    let guard = breakers.admit(&view(), Circuit::Manifests, 1, Attempt::Resume, at(3)).unwrap();
+    let guard = breakers.admit(&view(), &manifest(), Attempt::Resume, at(3)).unwrap();
     guard.finish(&Ok(UpstreamAnswer::Here(())), at(3));
     breakers.apply(&report, at(2), at(4));
     assert_eq!(breakers.effects(at(4)).1, None);
@@ -139,7 +152,7 @@ fn a_gateways_own_report_changes_nothing_when_it_comes_back() {
 fn a_repeated_report_does_not_open_a_breaker_that_a_response_closed() {
     let breakers = breakers();
     breakers.apply(&[wait_status(30)], NOW, NOW);
-    let guard = breakers.admit(&view(), Circuit::Manifests, 1, Attempt::Resume, at(1)).unwrap();
+    let guard = breakers.admit(&view(), &manifest(), Attempt::Resume, at(1)).unwrap();
     guard.finish(&Ok(UpstreamAnswer::Here(())), at(1));
     // The latency differs, so the same wait seems to end slightly later.
     let again = NOW.after(Duration::from_millis(300));
@@ -155,7 +168,8 @@ fn a_reported_wait_keeps_its_status_and_its_circuit() {
     let wait = RetryAfter { left: Duration::from_secs(50), status: 503 };
     let blobs = SourceStatus { blobs: Some(wait), manifests: None, ..wait_status(0) };
     breakers.apply(&[blobs], NOW, NOW);
-    let Some(UpstreamFault::Paused { fault, .. }) = breakers.refusal(&view(), Circuit::Blobs, at(1)) else {
+    let Some(UpstreamFault::Paused { fault, .. }) = breakers.refusal(&view(), Circuit::Blobs, &repository(), at(1))
+    else {
         panic!("the breaker is closed")
     };
     assert_eq!(*fault, UpstreamFault::of_status(StatusCode::SERVICE_UNAVAILABLE, None));
@@ -168,14 +182,14 @@ fn the_limit_of_one_group_does_not_affect_another() {
     let one = view();
     let mut other = view();
     other.upstream.group = GroupId(2);
-    let limited = UpstreamFault::of_status(StatusCode::TOO_MANY_REQUESTS, Some(HOUR));
-    let guard = breakers.admit(&one, Circuit::Manifests, 0, Attempt::First, NOW).unwrap();
+    let limited = general_limit(Some(HOUR));
+    let guard = breakers.admit(&one, &manifest(), Attempt::First, NOW).unwrap();
     guard.finish(&Err::<UpstreamAnswer<()>, _>(limited), NOW);
-    assert!(breakers.refusal(&one, Circuit::Manifests, at(1)).is_some());
-    assert!(breakers.refusal(&other, Circuit::Manifests, at(1)).is_none());
+    assert!(breakers.refusal(&one, Circuit::Manifests, &repository(), at(1)).is_some());
+    assert!(breakers.refusal(&other, Circuit::Manifests, &repository(), at(1)).is_none());
     // A wait that another gateway reports for the first group does not affect the other group either.
     breakers.apply(&[wait_status(60)], at(2), at(2));
-    assert!(breakers.refusal(&other, Circuit::Manifests, at(3)).is_none());
+    assert!(breakers.refusal(&other, Circuit::Manifests, &repository(), at(3)).is_none());
 }
 
 fn source_status() -> impl Strategy<Value = SourceStatus> {
@@ -230,21 +244,24 @@ proptest! {
         let breakers = breakers();
         breakers.apply(&[wait_status(seconds.into())], NOW, NOW);
         let end = NOW.after(limits::BREAKER_RETRY_AFTER_MAX + STAGGER);
-        prop_assert!(breakers.refusal(&view(), Circuit::Manifests, end).is_none());
+        prop_assert!(breakers.refusal(&view(), Circuit::Manifests, &repository(), end).is_none());
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn requests_for_blobs_wait_for_the_result_of_a_probe() {
+async fn requests_for_blobs_wait_for_the_result_of_a_trial() {
+    assert_blobs_wait_after(general_limit(None)).await;
+    assert_blobs_wait_after(UpstreamFault::of_status(StatusCode::TOO_MANY_REQUESTS, None)).await;
+}
+
+async fn assert_blobs_wait_after(limit: UpstreamFault) {
     let breakers = breakers();
     let view = view();
     let clock = ManualClock::at(Timestamp(0));
-    let request = |blob| breakers.admit_after_probe(&view, Circuit::Blobs, blob, Attempt::First, &clock);
-    request(0)
-        .await
-        .unwrap()
-        .finish::<()>(&Err(UpstreamFault::of_status(StatusCode::TOO_MANY_REQUESTS, None)), clock.monotonic());
-    clock.advance(HOUR);
+    let blobs = ["a", "b", "c", "d"].map(|path| Subject::new(RequestKind::BlobGet, &repository(), path));
+    let request = |blob: usize| breakers.admit_after_trial(&view, &blobs[blob], Attempt::First, &clock);
+    request(0).await.unwrap().finish::<()>(&Err(limit), clock.monotonic());
+    clock.advance(Duration::from_mins(1));
 
     let abandoned = request(1).await.unwrap();
     assert!(request(2).await.is_err(), "the wait is limited");

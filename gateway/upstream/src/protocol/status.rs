@@ -61,6 +61,7 @@ pub(crate) struct StatusResponse {
     pub(crate) challenge: Option<Challenge>,
     retry_after: Option<Duration>,
     has_api_version: bool,
+    responder: Responder,
     body: ErrorBody,
     /// `None` if the response has no message, or one that must not be shown.
     pub(crate) explanation: Option<Box<Explanation>>,
@@ -131,7 +132,7 @@ impl StatusResponse {
             Responder::Registry(_) if !body.is_of_api && !has_api_version => body.explanation(None),
             Responder::Registry(owner) | Responder::TokenEndpoint(owner) => body.explanation(Some(owner)),
         };
-        Self { status, challenge, retry_after, has_api_version, body, explanation }
+        Self { status, challenge, retry_after, has_api_version, responder, body, explanation }
     }
 
     fn miss(&self, kind: MissKind) -> UpstreamMiss {
@@ -144,7 +145,8 @@ impl StatusResponse {
     }
 
     fn unexpected_status(&self) -> UpstreamFault {
-        UpstreamFault::explained(self.status, self.retry_after, self.explanation.clone())
+        let fault = UpstreamFault::explained(self.status, self.retry_after, self.explanation.clone());
+        if matches!(self.responder, Responder::TokenEndpoint(_)) { fault.for_whole_upstream() } else { fault }
     }
 
     /// Classifies the error response to a manifest, blob or list request as "not found or no access" (`Ok`) or as a
@@ -187,7 +189,7 @@ impl StatusResponse {
             _ if sent_password && self.may_refuse_password() => Err(self.credentials_refused()),
             (StatusCode::UNAUTHORIZED, Some(_)) => Ok(self.challenge),
             // A 412 or 451 for `/v2/` is an ordinary fault and not a policy denial, because the request names no image.
-            _ if !self.status.is_success() => Err(self.unexpected_status()),
+            _ if !self.status.is_success() => Err(self.unexpected_status().for_whole_upstream()),
             _ if self.body.is_page && !self.has_api_version => Err(web_page()),
             _ => Ok(None),
         }

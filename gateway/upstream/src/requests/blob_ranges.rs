@@ -133,7 +133,7 @@ impl RangeSource<ExchangeError> for BlobRanges {
     fn allows_parallel(&self) -> bool {
         let Self { client, view, .. } = self;
         let is_limit_near =
-            self.is_at_registry() && (client.is_rate_budget_low(view) || client.is_paused(view, Circuit::Blobs));
+            self.is_at_registry() && (client.is_rate_budget_low(view) || client.has_pause(view, Circuit::Blobs));
         !is_limit_near && client.without_ranges.get(&view.source).is_none()
     }
 }

@@ -137,7 +137,7 @@ pub async fn probe(client: &UpstreamClient, view: &UpstreamView, deadline: &Dead
 
 /// Requests `/v2/` without credentials, for the `Date` of the response. An upstream that has asked for a pause gets no request.
 pub async fn ask_for_time(client: &UpstreamClient, view: &UpstreamView) {
-    if !client.is_paused(view, Circuit::Manifests) {
+    if !client.has_pause(view, Circuit::Manifests) {
         let deadline = deadline(client, view.upstream.group);
         drop(tokio::time::timeout(deadline.remaining(), ping(client, view, None, &deadline)).await);
     }

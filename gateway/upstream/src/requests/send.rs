@@ -1,7 +1,6 @@
 //! One request for content: authenticates by challenge, follows redirects and reads the response.
 
 use std::convert::Infallible;
-use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -29,6 +28,7 @@ use crate::client::{Hop, UpstreamClient};
 use crate::error::{MissKind, Result, UpstreamAnswer, UpstreamFault, UpstreamMiss};
 use crate::health::circuit_breaker::Attempt;
 use crate::health::source::Circuit;
+use crate::health::subject::Subject;
 use crate::protocol::challenge::Challenge;
 use crate::protocol::deadline::Deadline;
 use crate::protocol::deadline::slow_proxy_wait::SlowProxyWait;
@@ -100,7 +100,7 @@ impl<'a> UpstreamRequest<'a> {
     }
 
     fn is_blob(&self) -> bool {
-        self.path.starts_with("blobs/")
+        self.kind.is_for_blob()
     }
 
     /// Whether the request continues an interrupted download.
@@ -135,13 +135,13 @@ impl<'a> UpstreamRequest<'a> {
         view: &'s UpstreamView,
     ) -> BoxFuture<'s, RequestResult> {
         Box::pin(async move {
-            let circuit = if self.is_blob() { Circuit::Blobs } else { Circuit::Manifests };
-            let subject = BuildHasherDefault::<DefaultHasher>::new().hash_one((self.repository.as_str(), &self.path));
+            let circuit = Circuit::of(self.kind);
+            let subject = Subject::new(self.kind, self.repository, &self.path);
             let attempt = if self.is_resume() { Attempt::Resume } else { Attempt::First };
 
             let name = &view.upstream.settings.name;
             trace::step(|| steps::asked(name));
-            let admitted = client.breakers.admit_after_probe(view, circuit, subject, attempt, &*client.clock).await;
+            let admitted = client.breakers.admit_after_trial(view, &subject, attempt, &*client.clock).await;
             let counter = client.counter(view, &self.deadline.initiator());
             let breaker_guard = admitted.inspect_err(|fault| {
                 client.metrics.request_not_sent(view.upstream.id, circuit.label(), fault.exact_reason());

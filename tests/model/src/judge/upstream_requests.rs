@@ -17,8 +17,8 @@ pub(super) const PROMISES: &[TrafficPromise] = &[
     },
     Promise {
         name: "left alone",
-        quote: "If an upstream tells one gateway to wait, with a 429 response or a `Retry-After` header, \
-                all gateways pause their requests",
+        quote: "If a request for a repository gets 429, the gateway pauses such requests for that namespace only … \
+                The pause lasts as long as `Retry-After` says",
         check: left_alone,
     },
     Promise {
@@ -57,14 +57,25 @@ fn remembered<'a>(
     before.iter().rev().take_while(move |earlier| earlier.at > from).filter(|earlier| earlier.registry == said.registry)
 }
 
+/// Each gateway pauses by itself, so a request may be refused once for each gateway during a wait.
 fn left_alone(history: &History, said: &Statement, tolerance: Seconds) -> Option<bool> {
-    // Blobs have a breaker of their own, which does not stop running downloads.
-    let counts = |said: &Statement| !matches!(said.target, None | Some(Target::Blob(_)));
-    only_if(counts(said))?;
-    Some(!remembered(history, said, tolerance).any(|earlier| {
-        matches!(earlier.meaning, Meaning::Fault(Fault::RateLimited(wait))
-            if counts(earlier) && (SPREAD + tolerance..wait - tolerance).contains(&(said.at - earlier.at)))
-    }))
+    // Running downloads of blobs are not paused.
+    only_if(!matches!(said.target, None | Some(Target::Blob(_))))?;
+
+    let mut gateways = 0;
+    let mut later = said.at;
+    for earlier in remembered(history, said, tolerance) {
+        let Meaning::Fault(Fault::RateLimited(wait)) = earlier.meaning else { continue };
+        let is_same =
+            (earlier.repository, earlier.target, &earlier.method) == (said.repository, said.target, &said.method);
+        // Refusals that are close together may be those of one gateway's concurrent requests.
+        let is_distinct = later - earlier.at >= SPREAD + tolerance;
+        if is_same && is_distinct && said.at - earlier.at < wait - tolerance {
+            gateways += 1;
+            later = earlier.at;
+        }
+    }
+    Some(gateways < GATEWAYS)
 }
 
 fn failed_sign_ins(history: &History, said: &Statement, tolerance: Seconds) -> Option<bool> {

@@ -28,7 +28,7 @@ pub(super) async fn stalled(download: &Download, client: &UpstreamClient, limit:
         // slow clients because it cannot buffer on disk, or for a rate limit to end, or for the upstream to prepare the
         // blob.
         let is_waiting = download.spool.is_unbacked()
-            || client.is_rate_limited(&download.target.view)
+            || client.is_rate_limited(&download.target.view, &download.target.repository)
             || download.is_being_prepared.load(Ordering::Relaxed);
         let is_stuck = last == Some(progress) && !is_waiting;
         checks = if is_stuck { checks + 1 } else { 0 };

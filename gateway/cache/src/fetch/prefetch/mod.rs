@@ -276,7 +276,8 @@ impl Prefetcher {
         }
 
         // Prefetches are skipped while an upstream is failing. Only client requests test whether it has recovered.
-        if !client.is_available(view, Circuit::Blobs) || self.is_paused(PrefetchPause::Upstream(view.upstream.id), now)
+        if !client.is_available(view, Circuit::Blobs, &target.repository)
+            || self.is_paused(PrefetchPause::Upstream(view.upstream.id), now)
         {
             return PrefetchOutcome::Failed("upstream_failing");
         }
@@ -358,10 +359,8 @@ impl Prefetcher {
     fn pause_after_failure(&self, view: &UpstreamView, failure: &FetchError) {
         match failure {
             FetchError::Spool(_) => self.pause(PrefetchPause::Store(view.pulling_group()), limits::REFETCH_PAUSE),
-            FetchError::Upstream { fault, .. } => {
-                let pause = fault.retry_after().unwrap_or_default().max(limits::FAULT_TTL);
-                self.pause(PrefetchPause::Upstream(view.upstream.id), pause);
-            }
+            // A longer wait that the upstream has asked for is kept by its client, for the namespaces that it concerns.
+            FetchError::Upstream { .. } => self.pause(PrefetchPause::Upstream(view.upstream.id), limits::FAULT_TTL),
             _ => {}
         }
     }
