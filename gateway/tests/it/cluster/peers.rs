@@ -284,9 +284,10 @@ async fn a_failed_download_fails_for_all_followers() {
     let image = Image::builder(3).layers(&[SIZE]).build();
     world.upstream().push("a", "x", &image);
     let digest = layer(&image).digest();
-    world
-        .upstream()
-        .set_faults([Fault::new(Effect::Hold).on(Kind::BlobGet), Fault::bare_status(503, "busy").on(Kind::BlobGet)]);
+    world.upstream().set_faults([
+        Fault::new(Effect::Hold).on(Kind::BlobGet).times(1),
+        Fault::bare_status(503, "busy").on(Kind::BlobGet),
+    ]);
     let path = blob("a", digest);
     let url = second.url(&path);
     let fails = async {
@@ -301,7 +302,7 @@ async fn a_failed_download_fails_for_all_followers() {
     };
     let (one, other, ()) = tokio::join!(world.get(&path), world.get_url(&url), fails);
     assert_eq!((one.status.as_u16(), other.status.as_u16()), (502, 502), "{one:?} {other:?}");
-    assert_eq!(world.upstream().counters().blob_gets(digest), 1);
+    assert_eq!(world.upstream().counters().blob_gets(digest), 3, "one download, with two repeats");
 }
 
 #[tokio::test]

@@ -91,11 +91,13 @@ lines! {
     no_answer_after_the_manifest => case("no response")
         .with_faults([on_get(Effect::Hold)]).short_timeouts().pull(Pull::LayerOfManifest)
         .requests([(Kind::BlobGet, 1), (Kind::Ping, 1)]).expect(ClientResult::Interrupted),
-    a_server_error => case("500").with_faults([status(500, "UNKNOWN")]).expect(ClientResult::Error(502, "UNAVAILABLE")),
+    a_server_error => case("500").with_faults([status(500, "UNKNOWN")]).expect(ClientResult::Error(502, "UNAVAILABLE"))
+        .requests(gets(3)),
     an_outage_in_the_middle => case("503 twice when the download is resumed")
         .with_faults([on_get(Effect::Truncate { after: MISSED }).times(1), status(503, "UNAVAILABLE").skip(1).times(2)])
         .requests(gets(4)).sending_at_most(100),
-    too_many_requests => case("429").with_faults([status(429, "TOOMANYREQUESTS")]).expect(ClientResult::Error(429, "TOOMANYREQUESTS")),
+    too_many_requests => case("429").with_faults([status(429, "TOOMANYREQUESTS")]).expect(ClientResult::Error(429, "TOOMANYREQUESTS"))
+        .requests(gets(5)),
     too_many_requests_in_the_middle => case("429 with `Retry-After: 1` when the download is resumed, once")
         .with_faults([
             on_get(Effect::Truncate { after: MISSED }).times(1),

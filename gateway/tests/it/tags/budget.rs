@@ -158,13 +158,13 @@ async fn consecutive_faults_open_the_circuit_breaker_and_one_probe_closes_it() {
     }
     let refused = world.get(&manifest("a", "x")).await;
     assert_eq!((refused.status.as_u16(), refused.header("retry-after")), (502, "5"));
-    assert_eq!(world.upstream().counters().total(), 5);
+    assert_eq!(world.upstream().counters().total(), 7, "only the first request is repeated");
 
     world.clock.advance(Duration::from_secs(5));
     world.upstream().set_faults([Fault::new(Effect::Hold).on(Kind::ManifestGet)]);
     let path = manifest("a", "x");
     let others = async {
-        world.upstream().wait_for(|counters| counters.total() == 6).await;
+        world.upstream().wait_for(|counters| counters.total() == 8).await;
         for number in 0..5 {
             let refused = world.get(&manifest("a", &format!("v{number}"))).await;
             assert_eq!((refused.status.as_u16(), refused.header("retry-after")), (502, "1"), "one asks for all");
@@ -211,7 +211,7 @@ async fn manifests_and_blobs_have_separate_circuit_breakers() {
     for image in &images {
         assert_eq!(world.get(&blob("a", image.layers()[0].digest())).await.status.as_u16(), 502);
     }
-    assert_eq!(world.upstream().counters().of(Kind::BlobGet), 5, "left alone after five");
+    assert_eq!(world.upstream().counters().of(Kind::BlobGet), 7, "left alone after five faults and two repeats");
     assert_eq!(world.get(&manifest("a", "v0")).await.digest(), images[0].digest());
 
     world.clock.advance(Duration::from_secs(60));
@@ -235,7 +235,7 @@ async fn a_running_download_continues_while_its_namespace_is_paused() {
     let body = world.begin(&blob("a", running)).await;
     assert_eq!(world.get(&blob("a", refused)).await.status.as_u16(), 429);
     assert_eq!(world.get(&blob("a", refused)).await.status.as_u16(), 429);
-    assert_eq!(world.upstream().counters().blob_gets(refused), 1, "left alone");
+    assert_eq!(world.upstream().counters().blob_gets(refused), 5, "left alone after four repeats");
     // The connection of the running download breaks, and the gateway requests the rest.
     world.upstream().stop().await;
     world.upstream().resume().await.unwrap();

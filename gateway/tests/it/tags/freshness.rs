@@ -234,7 +234,7 @@ async fn a_failed_revalidation_is_not_repeated_for_each_pull() {
     for _ in 0..5 {
         assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest());
     }
-    assert_eq!(world.upstream().counters().of(Kind::ManifestHead), 1);
+    assert_eq!(world.upstream().counters().of(Kind::ManifestHead), 3, "one request and its two repeats");
 }
 
 #[tokio::test]

@@ -155,6 +155,11 @@ impl CircuitBreaker {
         }
     }
 
+    /// Whether the breaker is closed, and the last request did not fail.
+    pub fn is_healthy(&self) -> bool {
+        matches!(self.state, BreakerState::Closed { faults: 0, .. })
+    }
+
     /// Whether the breaker is half-open: one request is testing the upstream.
     pub fn is_probing(&self) -> bool {
         matches!(self.state, BreakerState::Open { probing: true, .. })

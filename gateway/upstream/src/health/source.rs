@@ -148,6 +148,8 @@ pub(crate) struct RequestGuard {
     /// `None` once the result has been recorded.
     permit: Option<BreakerPermit>,
     admission: Admission,
+    /// Whether the upstream seemed to work when the request began. A refusal is then probably a passing one.
+    pub(crate) expects_success: bool,
     upstream: UpstreamId,
     label: Arc<Label>,
     metrics: UpstreamMetrics,
@@ -178,6 +180,7 @@ impl CircuitBreakers {
         }
 
         let breaker = locked.breaker(circuit);
+        let is_healthy = breaker.is_healthy();
         let before = breaker.level();
         let permit = breaker.admit(subject.content, attempt, now)?;
         if breaker.level() != before {
@@ -195,6 +198,7 @@ impl CircuitBreakers {
             subject: subject.clone(),
             permit: Some(permit),
             admission,
+            expects_success: is_healthy && admission == Admission::Normal,
             upstream: view.upstream.id,
             label: Arc::clone(&view.label),
             metrics: self.metrics.clone(),

@@ -6,5 +6,6 @@ pub mod connection_test;
 pub mod list_requests;
 pub mod manifest_requests;
 pub mod referrers_index;
+mod repeats;
 mod send;
 pub(crate) mod sign_in;

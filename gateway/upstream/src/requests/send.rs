@@ -19,8 +19,9 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::trace;
 use tokio::sync::Notify;
-use tracing::info;
+use tracing::{debug, info};
 
+use super::repeats::pause_before_repeat;
 use super::sign_in::{SignIn, ping};
 use crate::authentication::credential_guard::UpstreamAccount;
 use crate::authentication::token::Authorization;
@@ -149,10 +150,20 @@ impl<'a> UpstreamRequest<'a> {
                 trace::step(|| fault.step(name));
             })?;
 
+            // A download that resumes has its own retries.
+            let may_repeat = breaker_guard.expects_success && attempt == Attempt::First;
+            let exchange = async {
+                if may_repeat {
+                    self.exchange_with_repeats(client, view).await
+                } else {
+                    self.exchange(client, view).await
+                }
+            };
+
             let used_before = self.deadline.used();
             // The deadline is enforced here, around the whole exchange including any wait for a token. The token
             // request itself has a separate time limit, because other requests may share it.
-            let mut exchange = pin!(self.deadline.limit(self.exchange(client, view)));
+            let mut exchange = pin!(self.deadline.limit(exchange));
             let (answer, breaker_guard) = tokio::select! {
                 biased;
                 () = self.is_preparing.notified() => {
@@ -220,6 +231,37 @@ impl<'a> UpstreamRequest<'a> {
             upstream = %view.label, repository = %self.repository, path = self.path, reason = miss.kind.reason(),
             explanation = &*explanation.text, "an upstream does not have the content, or denies access to it"
         );
+    }
+
+    /// Sends the request, and [repeats](super::repeats) it after a refusal that may be over in a moment.
+    async fn exchange_with_repeats(&self, client: &UpstreamClient, view: &UpstreamView) -> RequestResult {
+        let used_before = self.deadline.used();
+        let mut repeats = 0;
+        let mut paused = Duration::ZERO;
+        loop {
+            let fault = match self.exchange(client, view).await {
+                // Only a fault that can lead to a pause is repeated. Otherwise nothing would ever stop the repeats.
+                Err(fault) if self.counts_against_upstream(&fault) => fault,
+                answer => return answer,
+            };
+
+            let Some(pause) = pause_before_repeat(&fault, repeats, paused) else { return Err(fault) };
+
+            // A repeat begins in the first half of the available time, so that a refusal does not turn into a timeout.
+            let elapsed = self.deadline.used().saturating_sub(used_before);
+            let is_late = elapsed + pause * 2 > self.deadline.remaining();
+            let is_lasting = matches!(fault, UpstreamFault::RateLimited { .. })
+                && self.kind == RequestKind::ManifestGet
+                && client.is_rate_budget_used_up(view);
+            if is_late || is_lasting {
+                return Err(fault);
+            }
+
+            debug!(upstream = %view.label, fault = fault.detail(), ?pause, "repeating a refused request");
+            tokio::time::sleep(pause).await;
+            repeats += 1;
+            paused += pause;
+        }
     }
 
     /// Sends the request, and follows redirects and answers authentication challenges until a response is final.
