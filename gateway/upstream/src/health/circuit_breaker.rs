@@ -13,7 +13,8 @@
 //! Only faults of the upstream itself count ([`counts_as_failure`]). A miss, a refusal or an invalid body shows that
 //! the upstream is reachable. The subject of a request is the content that it asks for. If a probe fails for the same
 //! subject as an earlier probe, the next pause applies only to the subjects of failed probes. Otherwise every probe
-//! could be for the same popular but broken image, and the breaker would never close.
+//! could be for the same popular but broken image, and the breaker would never close. Likewise, if all the faults
+//! were in one repository and the upstream was reachable, the breaker pauses only that repository.
 //!
 //! Gateways share only the waits that an upstream requested, by a 429 or by a `Retry-After` that opened the breaker of
 //! one gateway. Such a wait opens the breakers of all gateways ([`CircuitBreaker::apply_report`]). Fault counts stay
@@ -31,9 +32,11 @@ use std::time::Duration;
 
 use http::StatusCode;
 use roadstead_base::memory::ttl_cache::Timed;
+use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::limits;
 use roadstead_proto::time::Monotonic;
 
+use super::subject::Subject;
 use crate::error::{LimitScope, UpstreamFault};
 
 /// Longest time for which the breaker stays open after failed requests. A registry that recovers is used again within a
@@ -83,24 +86,31 @@ pub enum Attempt {
 }
 
 /// Which requests an open circuit breaker refuses.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 enum PauseScope {
     All,
+    /// Only this repository has failed. Requests for others are sent as usual, and the first result shows whether the
+    /// upstream works.
+    Repository(RepositoryName),
     /// The breaker refuses only the manifests and blobs that have already failed as its trial request (probe). A
     /// request for any other content may be sent at once, as the next probe.
     FailedProbes,
 }
 
+impl PauseScope {
+    fn excludes(&self, repository: &RepositoryName) -> bool {
+        matches!(self, Self::Repository(paused) if paused != repository)
+    }
+}
+
 /// The circuit breaker's permission to send one request. It is handed back with the request's result.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub struct BreakerPermit {
     generation: u64,
     /// The breaker's count of broken connections when the request began.
     breaks: u64,
     probe: bool,
-    /// Hash of the requested content. Server errors and timeouts open the breaker only if they occur for more than one
-    /// manifest or blob.
-    subject: u64,
+    subject: Subject,
 }
 
 /// The circuit breaker of an upstream. It stops requests for a while after a 429, or after consecutive failures.
@@ -125,23 +135,54 @@ pub struct CircuitBreaker {
 
 #[derive(Debug, Clone)]
 enum BreakerState {
-    Closed {
-        faults: u32,
-        /// Hash of the content that the first of the consecutive failed requests asked for.
-        first_subject: u64,
-        /// Whether the consecutive failed requests asked for more than one manifest or blob.
-        subjects_differ: bool,
-    },
-    Open {
-        pause: Timed<UpstreamFault>,
-        probing: bool,
-        scope: PauseScope,
-    },
+    Closed(Option<Streak>),
+    Open { pause: Timed<UpstreamFault>, probing: bool, scope: PauseScope },
 }
 
 impl Default for BreakerState {
     fn default() -> Self {
-        Self::Closed { faults: 0, first_subject: 0, subjects_differ: false }
+        Self::Closed(None)
+    }
+}
+
+/// Consecutive failed requests, and what they have in common.
+#[derive(Debug, Clone)]
+struct Streak {
+    faults: u32,
+    first: Subject,
+    contents_differ: bool,
+    repositories_differ: bool,
+}
+
+impl Streak {
+    fn new(first: Subject) -> Self {
+        Self { faults: 0, first, contents_differ: false, repositories_differ: false }
+    }
+
+    /// Adds a fault, and returns the requests to pause, if any. One broken manifest or blob pauses nothing.
+    fn add(&mut self, subject: &Subject, fault: &UpstreamFault) -> Option<PauseScope> {
+        self.faults += 1;
+        self.contents_differ |= subject.content != self.first.content;
+        self.repositories_differ |= subject.repository != self.first.repository;
+
+        if matches!(fault, UpstreamFault::RateLimited { .. }) {
+            Some(PauseScope::All)
+        } else if self.faults < limits::BREAKER_FAULTS {
+            None
+        } else if self.repositories_differ || concerns_all(fault) {
+            Some(PauseScope::All)
+        } else {
+            self.contents_differ.then(|| PauseScope::Repository(subject.repository.clone()))
+        }
+    }
+}
+
+/// Whether a fault cannot have been caused by the requested content.
+fn concerns_all(fault: &UpstreamFault) -> bool {
+    match fault {
+        UpstreamFault::Connection(_) => !fault.is_broken_connection(),
+        UpstreamFault::ForbiddenAddress(_) | UpstreamFault::RateLimited { .. } => true,
+        _ => false,
     }
 }
 
@@ -149,7 +190,7 @@ impl CircuitBreaker {
     /// The breaker's state as a number for the metrics: 0 closed, 1 half-open, 2 open.
     pub fn level(&self) -> u64 {
         match self.state {
-            BreakerState::Closed { .. } => 0,
+            BreakerState::Closed(_) => 0,
             BreakerState::Open { probing: true, .. } => 1,
             BreakerState::Open { probing: false, .. } => 2,
         }
@@ -157,7 +198,7 @@ impl CircuitBreaker {
 
     /// Whether the breaker is closed, and the last request did not fail.
     pub fn is_healthy(&self) -> bool {
-        matches!(self.state, BreakerState::Closed { faults: 0, .. })
+        matches!(self.state, BreakerState::Closed(None))
     }
 
     /// Whether the breaker is half-open: one request is testing the upstream.
@@ -165,16 +206,24 @@ impl CircuitBreaker {
         matches!(self.state, BreakerState::Open { probing: true, .. })
     }
 
-    /// The fault with which every request would be refused now, if there is one.
-    pub fn refusal(&self, now: Monotonic) -> Option<UpstreamFault> {
-        self.refusal_of(None, now)
+    /// Whether the breaker refuses any requests now.
+    pub fn is_paused(&self, now: Monotonic) -> bool {
+        matches!(&self.state, BreakerState::Open { pause, probing, .. } if *probing || pause.is_valid(now))
     }
 
-    fn refusal_of(&self, subject: Option<u64>, now: Monotonic) -> Option<UpstreamFault> {
-        let BreakerState::Open { pause, probing, scope } = &self.state else { return None };
+    /// The fault with which every request for a repository would be refused now, if there is one.
+    pub fn refusal(&self, repository: &RepositoryName, now: Monotonic) -> Option<UpstreamFault> {
+        self.refusal_of(repository, None, now)
+    }
 
-        let has_failed_before = subject.is_some_and(|subject| self.failed_probes.contains(&subject));
-        let is_paused = pause.is_valid(now) && (has_failed_before || *scope == PauseScope::All);
+    fn refusal_of(&self, repository: &RepositoryName, content: Option<u64>, now: Monotonic) -> Option<UpstreamFault> {
+        let BreakerState::Open { pause, probing, scope } = &self.state else { return None };
+        if scope.excludes(repository) {
+            return None;
+        }
+
+        let has_failed_before = content.is_some_and(|content| self.failed_probes.contains(&content));
+        let is_paused = pause.is_valid(now) && (has_failed_before || *scope != PauseScope::FailedProbes);
         if !*probing && !is_paused {
             return None;
         }
@@ -185,23 +234,30 @@ impl CircuitBreaker {
         Some(pause.answer.clone().paused(retry_in))
     }
 
-    /// Decides whether a request may be sent. `subject` is a hash of the content that it asks for.
+    /// Decides whether a request may be sent.
     ///
     /// # Errors
     /// While the breaker is open, and while another request probes.
-    pub fn admit(&mut self, subject: u64, attempt: Attempt, now: Monotonic) -> Result<BreakerPermit, UpstreamFault> {
+    pub fn admit(
+        &mut self,
+        subject: &Subject,
+        attempt: Attempt,
+        now: Monotonic,
+    ) -> Result<BreakerPermit, UpstreamFault> {
         let mut probe = false;
         if attempt == Attempt::First {
-            if let Some(refused) = self.refusal_of(Some(subject), now) {
+            if let Some(refused) = self.refusal_of(&subject.repository, Some(subject.content), now) {
                 return Err(refused);
             }
-            if let BreakerState::Open { probing, .. } = &mut self.state {
+            if let BreakerState::Open { probing, scope, .. } = &mut self.state
+                && !scope.excludes(&subject.repository)
+            {
                 *probing = true;
                 probe = true;
             }
         }
 
-        Ok(BreakerPermit { generation: self.generation, breaks: self.breaks, probe, subject })
+        Ok(BreakerPermit { generation: self.generation, breaks: self.breaks, probe, subject: subject.clone() })
     }
 
     /// Records how a request ended.
@@ -211,8 +267,7 @@ impl CircuitBreaker {
         }
 
         match (result, &mut self.state) {
-            (RequestResult::Answered, BreakerState::Closed { faults: 0, .. }) => {}
-            (RequestResult::Answered, BreakerState::Closed { .. }) => self.state = BreakerState::default(),
+            (RequestResult::Answered, BreakerState::Closed(streak)) => *streak = None,
             (RequestResult::Answered, BreakerState::Open { .. }) => {
                 *self = Self { generation: self.generation + 1, applied_until: self.applied_until, ..Self::default() };
             }
@@ -220,12 +275,17 @@ impl CircuitBreaker {
             (RequestResult::Abandoned, BreakerState::Open { probing, .. }) if admission.probe => *probing = false,
             (RequestResult::Abandoned, _) => {}
             (RequestResult::Fault(fault), BreakerState::Open { .. }) if admission.probe => {
-                self.record_failed_probe(admission.subject, fault, now);
+                self.record_failed_probe(&admission.subject, fault, now);
+            }
+            (RequestResult::Fault(fault), BreakerState::Open { scope, .. })
+                if scope.excludes(&admission.subject.repository) =>
+            {
+                self.open(fault, PauseScope::All, now);
             }
             // While the breaker is open, a request is sent only to resume a download. The failure of such a request is
             // expected, and does not change the breaker's state.
             (RequestResult::Fault(_), BreakerState::Open { .. }) => {}
-            (RequestResult::Fault(fault), BreakerState::Closed { faults, first_subject, subjects_differ }) => {
+            (RequestResult::Fault(fault), BreakerState::Closed(streak)) => {
                 // Over HTTP/2, one connection carries all requests. Those that were running when it broke fail together,
                 // and count as one fault.
                 if fault.is_broken_connection() {
@@ -235,28 +295,27 @@ impl CircuitBreaker {
                     self.breaks += 1;
                 }
 
-                if *faults == 0 {
-                    *first_subject = admission.subject;
-                }
-                *faults += 1;
-                *subjects_differ |= *first_subject != admission.subject;
-
-                let is_unreachable = matches!(fault, UpstreamFault::Connection(_) | UpstreamFault::ForbiddenAddress(_));
-                let is_threshold_reached = *faults >= limits::BREAKER_FAULTS && (*subjects_differ || is_unreachable);
-                if is_threshold_reached || matches!(fault, UpstreamFault::RateLimited { .. }) {
-                    self.open(fault, PauseScope::All, now);
+                let streak = streak.get_or_insert_with(|| Streak::new(admission.subject.clone()));
+                if let Some(scope) = streak.add(&admission.subject, &fault) {
+                    self.open(fault, scope, now);
                 }
             }
         }
     }
 
     /// Opens the breaker again after the trial request for `subject` has failed.
-    fn record_failed_probe(&mut self, subject: u64, fault: UpstreamFault, now: Monotonic) {
+    fn record_failed_probe(&mut self, subject: &Subject, fault: UpstreamFault, now: Monotonic) {
+        if let BreakerState::Open { scope: scope @ PauseScope::Repository(_), .. } = &self.state
+            && !concerns_all(&fault)
+        {
+            return self.open(fault, scope.clone(), now);
+        }
+
         let may_be_caused_by_subject =
             fault.retry_after().is_none() && matches!(fault, UpstreamFault::Status { .. } | UpstreamFault::Timeout(_));
-        let has_failed_before = self.failed_probes.contains(&subject);
+        let has_failed_before = self.failed_probes.contains(&subject.content);
         if !has_failed_before && self.failed_probes.len() < FAILED_PROBES_MAX {
-            self.failed_probes.push(subject);
+            self.failed_probes.push(subject.content);
         }
 
         let scope =
@@ -288,8 +347,8 @@ impl CircuitBreaker {
             }
             // This is a repeated report of a wait that the breaker has already applied, and the upstream has recovered
             // since. The comparison allows a margin, because reported times are only accurate to about a second.
-            BreakerState::Closed { .. } if until <= self.applied_until.after(BREAKER_PROBE_WAIT) => return,
-            BreakerState::Closed { .. } => {
+            BreakerState::Closed(_) if until <= self.applied_until.after(BREAKER_PROBE_WAIT) => return,
+            BreakerState::Closed(_) => {
                 let answer = UpstreamFault::of_status(status, None).for_whole_upstream();
                 let pause = Timed { answer, at: now, validity: delayed_until.since(now) };
                 self.state = BreakerState::Open { pause, probing: false, scope: PauseScope::All };
@@ -322,6 +381,7 @@ impl CircuitBreaker {
         let mut until = now.after(pause);
 
         self.requested_wait = match &fault {
+            _ if matches!(scope, PauseScope::Repository(_)) => None,
             UpstreamFault::RateLimited { .. } => Some((until, StatusCode::TOO_MANY_REQUESTS)),
             UpstreamFault::Status { status, retry_after: Some(_), .. } => Some((until, *status)),
             _ => None,
@@ -338,11 +398,10 @@ impl CircuitBreaker {
         // If the upstream has demanded a wait (429 or `Retry-After`), the breaker refuses requests for all content
         // until that wait ends.
         let scope = if self.applied_until <= now { scope } else { PauseScope::All };
+        // The next pause does not get longer if this one blocks only the content of failed probes.
+        self.openings += u32::from(scope != PauseScope::FailedProbes);
         self.state = BreakerState::Open { pause, probing: false, scope };
         self.generation += 1;
-        // The breaker's next pause gets longer only if this pause blocks all requests, and not just those for certain
-        // content.
-        self.openings += u32::from(scope == PauseScope::All);
     }
 }
 

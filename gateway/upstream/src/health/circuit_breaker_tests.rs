@@ -4,6 +4,7 @@ use proptest::prelude::*;
 use roadstead_base::http_exchange::{ConnectionError, ConnectionErrorKind};
 
 use super::*;
+use crate::request_kind::RequestKind;
 
 const START: Monotonic = Monotonic(1_000_000);
 
@@ -23,9 +24,22 @@ fn at(seconds: u64) -> Monotonic {
     START.after(Duration::from_secs(seconds))
 }
 
+/// A manifest in a repository of its own.
+fn image(number: u64) -> Subject {
+    tag(&format!("repository{number}"), 0)
+}
+
+fn tag(repository: &str, number: u64) -> Subject {
+    Subject::new(RequestKind::ManifestGet, &repository.parse().unwrap(), &format!("manifests/{number}"))
+}
+
 impl CircuitBreaker {
+    fn refuses_all(&self, now: Monotonic) -> bool {
+        self.refusal(&"any".parse().unwrap(), now).is_some()
+    }
+
     fn request(&mut self, subject: u64, result: RequestResult, now: Monotonic) {
-        let admission = self.admit(subject, Attempt::First, now).unwrap();
+        let admission = self.admit(&image(subject), Attempt::First, now).unwrap();
         self.record(admission, result, now);
     }
 
@@ -93,7 +107,9 @@ fn a_broken_connection_is_one_fault_however_many_requests_it_carried() {
     let mut breaker = CircuitBreaker::default();
 
     for connection in 1..=limits::BREAKER_FAULTS {
-        let running: Vec<_> = (0..8).map(|subject| breaker.admit(subject, Attempt::First, START).unwrap()).collect();
+        let first = u64::from(connection) * 8;
+        let running: Vec<_> =
+            (first..first + 8).map(|subject| breaker.admit(&image(subject), Attempt::First, START).unwrap()).collect();
         for permit in running {
             breaker.record(permit, RequestResult::Fault(reset.clone()), START);
         }
@@ -103,9 +119,31 @@ fn a_broken_connection_is_one_fault_however_many_requests_it_carried() {
 }
 
 #[test]
+fn faults_in_one_repository_pause_only_that_repository() {
+    let mut breaker = CircuitBreaker::default();
+    let fail = |breaker: &mut CircuitBreaker, subject: Subject, now| {
+        let permit = breaker.admit(&subject, Attempt::First, now).unwrap();
+        breaker.record(permit, RequestResult::Fault(status(500)), now);
+    };
+
+    for number in 0..u64::from(limits::BREAKER_FAULTS) {
+        fail(&mut breaker, tag("broken", number), START);
+    }
+    assert!(breaker.admit(&tag("broken", 9), Attempt::First, at(4)).is_err());
+    assert!(!breaker.refuses_all(at(4)));
+
+    fail(&mut breaker, tag("broken", 9), at(5));
+    assert!(breaker.admit(&tag("broken", 10), Attempt::First, at(14)).is_err(), "the pause has doubled");
+    assert!(!breaker.refuses_all(at(14)));
+
+    fail(&mut breaker, image(1), at(14));
+    assert!(breaker.refuses_all(at(14)), "a second repository shows that the upstream is down");
+}
+
+#[test]
 fn an_open_breaker_returns_the_fault_and_the_remaining_time() {
     let mut breaker = CircuitBreaker::opened_by(&limited(Some(30)));
-    let refused = breaker.admit(1, Attempt::First, at(12)).unwrap_err();
+    let refused = breaker.admit(&image(1), Attempt::First, at(12)).unwrap_err();
     assert_eq!(refused, limited(Some(30)).paused(Duration::from_secs(18)));
 }
 
@@ -123,9 +161,9 @@ fn the_pause_follows_retry_after_or_doubles_up_to_a_limit() {
         let mut now = START;
         for seconds in seconds {
             let pause = Duration::from_secs(seconds);
-            assert!(breaker.refusal(Monotonic(now.after(pause).0 - 1)).is_some(), "{fault}: before {seconds}");
+            assert!(breaker.refuses_all(Monotonic(now.after(pause).0 - 1)), "{fault}: before {seconds}");
             now = now.after(pause);
-            assert!(breaker.refusal(now).is_none(), "{fault}: after {seconds}");
+            assert!(!breaker.refuses_all(now), "{fault}: after {seconds}");
             breaker.request(1, RequestResult::Fault(fault.clone()), now);
         }
     }
@@ -135,9 +173,9 @@ fn the_pause_follows_retry_after_or_doubles_up_to_a_limit() {
 fn a_broken_image_that_wins_the_probes_does_not_keep_the_breaker_open() {
     let mut breaker = CircuitBreaker::opened_by(&status(503));
     breaker.request(7, RequestResult::Fault(status(500)), at(5));
-    assert!(breaker.admit(8, Attempt::First, at(6)).is_err(), "the outage may continue");
+    assert!(breaker.admit(&image(8), Attempt::First, at(6)).is_err(), "the outage may continue");
     breaker.request(7, RequestResult::Fault(status(500)), at(15));
-    assert!(breaker.admit(7, Attempt::First, at(16)).is_err());
+    assert!(breaker.admit(&image(7), Attempt::First, at(16)).is_err());
     breaker.request(8, RequestResult::Answered, at(16));
     assert_eq!(breaker.level(), 0);
 }
@@ -145,12 +183,12 @@ fn a_broken_image_that_wins_the_probes_does_not_keep_the_breaker_open() {
 #[test]
 fn a_half_open_breaker_admits_one_probe() {
     let mut breaker = CircuitBreaker::opened_by(&down());
-    let probe = breaker.admit(1, Attempt::First, at(5)).unwrap();
+    let probe = breaker.admit(&image(1), Attempt::First, at(5)).unwrap();
     assert_eq!(breaker.level(), 1);
-    let refused = breaker.admit(2, Attempt::First, at(5)).unwrap_err();
+    let refused = breaker.admit(&image(2), Attempt::First, at(5)).unwrap_err();
     assert_eq!(refused.retry_after(), Some(BREAKER_PROBE_WAIT), "the probe ends soon");
     breaker.record(probe, RequestResult::Abandoned, at(5));
-    let probe = breaker.admit(2, Attempt::First, at(5)).unwrap();
+    let probe = breaker.admit(&image(2), Attempt::First, at(5)).unwrap();
     breaker.record(probe, RequestResult::Answered, at(6));
     assert_eq!(breaker.level(), 0);
     breaker.request(3, RequestResult::Fault(down()), at(6));
@@ -160,7 +198,7 @@ fn a_half_open_breaker_admits_one_probe() {
 #[test]
 fn results_of_requests_from_before_the_opening_are_ignored() {
     let mut breaker = CircuitBreaker::default();
-    let early = breaker.admit(1, Attempt::First, START).unwrap();
+    let early = breaker.admit(&image(1), Attempt::First, START).unwrap();
     breaker.request(2, RequestResult::Fault(limited(Some(60))), START);
     breaker.record(early, RequestResult::Answered, at(1));
     assert_eq!(breaker.level(), 2);
@@ -169,10 +207,10 @@ fn results_of_requests_from_before_the_opening_are_ignored() {
 #[test]
 fn resumed_downloads_are_never_refused_and_their_success_closes_the_breaker() {
     let mut breaker = CircuitBreaker::opened_by(&down());
-    let resumed = breaker.admit(1, Attempt::Resume, at(1)).unwrap();
+    let resumed = breaker.admit(&image(1), Attempt::Resume, at(1)).unwrap();
     breaker.record(resumed, RequestResult::Fault(down()), at(1));
-    assert!(breaker.refusal(at(5)).is_none(), "its failure does not extend the pause");
-    let resumed = breaker.admit(1, Attempt::Resume, at(2)).unwrap();
+    assert!(!breaker.refuses_all(at(5)), "its failure does not extend the pause");
+    let resumed = breaker.admit(&image(1), Attempt::Resume, at(2)).unwrap();
     breaker.record(resumed, RequestResult::Answered, at(2));
     assert_eq!(breaker.level(), 0);
 }
@@ -182,7 +220,7 @@ fn a_recovery_ends_only_an_earlier_pause_that_the_upstream_did_not_request() {
     for (fault, recovered_at, ends) in [(down(), 1, true), (down(), 0, false), (limited(Some(30)), 1, false)] {
         let mut breaker = CircuitBreaker::opened_by(&fault);
         breaker.apply_recovery(at(recovered_at));
-        assert_eq!(breaker.refusal(at(2)).is_none(), ends, "{fault}");
+        assert_eq!(!breaker.refuses_all(at(2)), ends, "{fault}");
     }
 }
 
@@ -195,7 +233,7 @@ proptest! {
         for (action, subject, seconds) in steps {
             now = now.after(Duration::from_secs(seconds));
             let attempt = if action == 5 { Attempt::Resume } else { Attempt::First };
-            let Ok(admission) = breaker.admit(subject, attempt, now) else { continue };
+            let Ok(admission) = breaker.admit(&image(subject), attempt, now) else { continue };
             let result = match action {
                 0 => RequestResult::Answered,
                 1 => RequestResult::Abandoned,
@@ -203,7 +241,7 @@ proptest! {
                 _ => RequestResult::Fault(down()),
             };
             breaker.record(admission, result, now);
-            prop_assert!(breaker.refusal(now.after(limits::BREAKER_RETRY_AFTER_MAX)).is_none());
+            prop_assert!(!breaker.refuses_all(now.after(limits::BREAKER_RETRY_AFTER_MAX)));
         }
     }
 }

@@ -182,7 +182,7 @@ impl CircuitBreakers {
         let breaker = locked.breaker(circuit);
         let is_healthy = breaker.is_healthy();
         let before = breaker.level();
-        let permit = breaker.admit(subject.content, attempt, now)?;
+        let permit = breaker.admit(subject, attempt, now)?;
         if breaker.level() != before {
             self.metrics.breaker(view.upstream.id, circuit.label(), breaker.level());
         }
@@ -256,7 +256,7 @@ impl CircuitBreakers {
     pub(crate) fn has_pause(&self, view: &UpstreamView, circuit: Circuit, now: Monotonic) -> bool {
         let Some(health) = self.sources.get(&key(view)) else { return false };
         let mut locked = health.lock();
-        locked.breaker(circuit).refusal(now).is_some() || locked.namespaces(circuit.download()).has_pause(now)
+        locked.breaker(circuit).is_paused(now) || locked.namespaces(circuit.download()).has_pause(now)
     }
 
     /// The error with which a download from the repository would be refused now, if any. This call starts no trial.
@@ -275,7 +275,7 @@ impl CircuitBreakers {
         }
 
         let of_namespace = locked.namespaces(kind).refusal(namespace_of(repository), now);
-        of_namespace.or_else(|| locked.breaker(circuit).refusal(now))
+        of_namespace.or_else(|| locked.breaker(circuit).refusal(repository, now))
     }
 
     /// Records the remaining rate limit from the `ratelimit-*` headers of a response.
@@ -322,7 +322,7 @@ impl CircuitBreakers {
         self.sources.iter().filter_map(move |entry| {
             let ((group, source), health) = &*entry;
             let locked = health.lock();
-            let is_paused = locked.blobs.refusal(now).is_some() || locked.manifests.refusal(now).is_some();
+            let is_paused = locked.blobs.is_paused(now) || locked.manifests.is_paused(now);
             let failure = locked.last_failure.latest().filter(|failure| is_paused || failure.is_valid(now))?;
             Some((*group, source.clone(), failure.at, failure.answer.clone()))
         })
@@ -511,7 +511,8 @@ impl RequestGuard {
         match result {
             RequestResult::Fault(fault) => {
                 let fault = fault.detail();
-                warn!(%upstream, circuit, fault, "circuit breaker opened: requests to the upstream are paused");
+                let repository = &self.subject.repository;
+                warn!(%upstream, circuit, %repository, fault, "circuit breaker opened: requests to the upstream are paused");
             }
             RequestResult::Answered => info!(%upstream, circuit, "circuit breaker closed: the upstream responds again"),
             RequestResult::Abandoned => info!(%upstream, circuit, "the probe was abandoned: the next request probes"),
