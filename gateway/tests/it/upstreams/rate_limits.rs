@@ -1,0 +1,125 @@
+//! A refusal pauses only what caused it, and a passing one does not reach the client.
+
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{Config, Fault, Kind, Profile, RateLimit};
+
+use crate::support::world::{GatewayFixture, blob, manifest};
+
+fn image(seed: u64) -> Image {
+    Image::builder(seed).layers(&[10]).build()
+}
+
+fn too_many() -> Fault {
+    Fault::status(429, "TOOMANYREQUESTS")
+}
+
+/// A gateway in front of a Docker Hub whose pull limit is used up.
+async fn without_pulls_left() -> GatewayFixture {
+    let config = Config { rate_limit: Some(RateLimit::used_up()), ..Profile::DockerHub.config() };
+    GatewayFixture::with(vec![config], |_| {}).await
+}
+
+#[tokio::test]
+async fn exempt_namespaces_are_served_while_fifty_clients_retry_five_hundred_limited_ones() {
+    const NAMESPACES: u64 = 500;
+    const CLIENTS: u64 = 50;
+    const ROUNDS: u64 = 4;
+    let world = without_pulls_left().await;
+    let exempt = format!("{}/app", Profile::EXEMPT_NAMESPACE);
+    let limited: Vec<String> = (0..NAMESPACES).map(|number| format!("team{number}/app")).collect();
+    let limited_image = image(0);
+    for repository in &limited {
+        world.upstream().push(repository, "x", &limited_image);
+    }
+    let gets = || world.upstream().counters().of(Kind::ManifestGet);
+
+    let mut gets_by_round = Vec::new();
+    for round in 1..=ROUNDS {
+        let before = gets();
+        let retries = futures::stream::iter(&limited).for_each_concurrent(CLIENTS as usize, async |repository| {
+            assert_eq!(world.get(&manifest(repository, "x")).await.status, 429);
+        });
+        retries.await;
+        gets_by_round.push(gets() - before);
+
+        let tag = round.to_string();
+        world.upstream().push(&exempt, &tag, &image(round));
+        assert_eq!(world.get(&manifest(&exempt, &tag)).await.digest(), image(round).digest());
+        world.clock.advance(Duration::from_secs(5));
+    }
+
+    // Each namespace is asked once, and each client's first request may also get a challenge. Trials are rationed as
+    // soon as one of them has been refused.
+    assert!(gets_by_round[0] <= NAMESPACES + CLIENTS, "{gets_by_round:?}");
+    assert!(gets_by_round[1] <= CLIENTS, "{gets_by_round:?}");
+    assert_eq!(gets_by_round[2..], [1, 1]);
+}
+
+#[tokio::test]
+async fn a_passing_refusal_does_not_reach_the_client() {
+    let image = image(1);
+    for fault in [too_many(), Fault::status(503, "UNAVAILABLE"), Fault::bare_status(502, "<html>")] {
+        for kind in [Kind::Token, Kind::ManifestGet, Kind::BlobGet, Kind::CdnGet] {
+            let world = GatewayFixture::with(vec![Profile::Ghcr.config()], |_| {}).await;
+            world.upstream().push("a/b", "x", &image);
+            world.upstream().set_faults([fault.clone().on(kind).times(2)]);
+
+            assert_eq!(world.get(&manifest("a/b", "x")).await.status, 200, "{kind:?} {fault:?}");
+            assert_eq!(world.get(&blob("a/b", image.layers()[0].digest())).await.status, 200, "{kind:?} {fault:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_namespace_is_paused_only_at_one_gateway_and_for_one_kind_of_request() {
+    let world = GatewayFixture::start().await;
+    let second = world.second_gateway().await;
+    for repository in ["limited/a", "limited/b", "listed/a"] {
+        world.upstream().push(repository, "x", &image(1));
+    }
+    world.upstream().set_faults([too_many(), Fault::header("retry-after", "30")]);
+    assert_eq!(world.get(&manifest("limited/a", "x")).await.status, 429);
+    assert_eq!(world.get("listed/a/tags/list").await.status, 429);
+    world.upstream().set_faults([]);
+
+    assert_eq!(world.get(&manifest("limited/b", "x")).await.status, 429);
+    assert_eq!(world.get("listed/a/tags/list").await.status, 429);
+    assert_eq!(world.get(&manifest("listed/a", "x")).await.status, 200);
+    assert_eq!(world.get_url(&second.url(&manifest("limited/b", "x"))).await.status, 200);
+}
+
+#[tokio::test]
+async fn a_successful_head_request_does_not_end_a_limit_on_pulls() {
+    let world = GatewayFixture::start().await;
+    world.upstream().push("library/a", "cached", &image(1));
+    world.upstream().push("library/a", "new", &image(2));
+    assert_eq!(world.get(&manifest("library/a", "cached")).await.status, 200);
+    world.upstream().set_faults([too_many().on(Kind::ManifestGet)]);
+    assert_eq!(world.get(&manifest("library/a", "new")).await.status, 429);
+    world.upstream().reset_counters();
+
+    for _ in 0..60 {
+        world.clock.advance(Duration::from_secs(1));
+        assert_eq!(world.get(&manifest("library/a", "new")).await.status, 429);
+    }
+
+    let counters = world.upstream().counters();
+    assert_eq!((counters.of(Kind::ManifestHead), counters.of(Kind::ManifestGet)), (6, 6));
+}
+
+#[tokio::test]
+async fn a_broken_repository_does_not_pause_the_others() {
+    let world = GatewayFixture::start().await;
+    world.upstream().push("a/healthy", "x", &image(1));
+    world.upstream().set_faults([Fault::status(500, "UNKNOWN").in_repository("a/broken")]);
+
+    for tag in 0..10 {
+        assert_eq!(world.get(&manifest("a/broken", &tag.to_string())).await.status, 502);
+    }
+
+    assert!(world.counted("roadstead_upstream_left_alone_total", "} 5").await);
+    assert_eq!(world.get(&manifest("a/healthy", "x")).await.status, 200);
+}
