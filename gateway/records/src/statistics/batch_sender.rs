@@ -25,7 +25,7 @@ pub(crate) trait Buffer: Send + 'static {
     const INTERVAL: Duration;
     /// The shortest time between two sends.
     const PAUSE: Duration = Duration::ZERO;
-    /// The time from a failed send to the next attempt.
+    /// The time from a failed send to the next attempt, unless [`BatchSender::send_soon`] asks for it earlier.
     const RETRY_PAUSE: Duration = Self::INTERVAL;
 
     /// Whether the buffered items should be sent now, without waiting for `INTERVAL` to pass.
@@ -74,7 +74,7 @@ impl<B: Buffer> BatchSender<B> {
         !self.unconfirmed.lock().is_empty()
     }
 
-    /// Makes [`Self::run`] send without waiting for the interval.
+    /// Makes [`Self::run`] send without waiting for the interval, or for the pause after a failed send.
     pub fn send_soon(&self) {
         self.due.notify_one();
     }
@@ -138,7 +138,7 @@ impl<B: Buffer> BatchSender<B> {
 
     async fn until_next_send(&self, has_succeeded: bool) {
         if !has_succeeded {
-            sleep(B::RETRY_PAUSE).await;
+            let _ = timeout(B::RETRY_PAUSE, self.due.notified()).await;
             return;
         }
 
@@ -187,5 +187,34 @@ mod tests {
         assert_eq!(groups().await, 0);
         assert!(sender.send().await && sender.send().await);
         assert_eq!(groups().await, 2);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_failed_send_is_retried_after_a_pause_or_on_request() {
+        const MOMENT: Duration = Duration::from_secs(1);
+        let meta = Arc::new(InMemoryMeta::new(Arc::new(ManualClock::at(Timestamp(0)))));
+        let sender = Arc::new(BatchSender::new(Arc::clone(&meta) as _, Vec::new()));
+        let running = Arc::clone(&sender);
+        tokio::spawn(async move { running.run(&CancellationToken::new()).await });
+
+        let fail_to_send = async |path| {
+            meta.set_outage(true);
+            sender.with_buffer(|paths| paths.push(path));
+            sender.send_soon();
+            sleep(MOMENT).await;
+
+            meta.set_outage(false);
+            sleep(MOMENT).await;
+            assert!(sender.has_unconfirmed(), "a retry may count twice, so it does not follow at once");
+        };
+
+        fail_to_send("a").await;
+        sleep(<Vec<&str>>::RETRY_PAUSE).await;
+        assert!(!sender.has_unconfirmed(), "the pause is over");
+
+        fail_to_send("b").await;
+        sender.send_soon();
+        sleep(MOMENT).await;
+        assert!(!sender.has_unconfirmed(), "the request ends the pause");
     }
 }

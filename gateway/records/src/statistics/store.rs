@@ -89,6 +89,7 @@ impl Statistics {
         })
     }
 
+    /// Sends the buffered counts in the background without waiting for the minute to pass, even after a failed send.
     pub fn send_soon(&self) {
         self.sender.send_soon();
     }
