@@ -121,6 +121,22 @@ impl Cluster {
         self.office.world.meta.content(&query, Consistency::Local).await.unwrap().location.is_some()
     }
 
+    /// Waits until both gateways have written to the metadata what they have fetched or revalidated for clients.
+    async fn until_all_recorded(&self) {
+        eventually("both gateways have recorded their results", async || {
+            self.office.world.counted("roadstead_unrecorded", " 0").await
+                && self.second.counted("roadstead_unrecorded", " 0").await
+        })
+        .await;
+    }
+
+    async fn explain(&self, gateway: Gateway, team: Team, repository: Repository) -> Value {
+        let query = format!("explain?registry_id=1&image={}:{TAG}&team=token:{}", repository.name(), team.token());
+        let answer = self.api(gateway, &query).await;
+        assert_eq!(answer.status, 200, "{answer:?}");
+        serde_json::from_slice(&answer.body).unwrap()
+    }
+
     /// Waits until both gateways accept tokens and know all changes so far. Changes arrive in order, and `explain`
     /// waits for the latest change of the configuration.
     pub(super) async fn synchronize(&self) {
@@ -219,18 +235,9 @@ impl Cluster {
             let gateway = self.random.pick(&Gateway::ALL);
             self.pull_image(gateway, team, repository).await;
 
-            // `explain` asks no upstream, so it can only predict a tag that has been resolved.
-            eventually("the tag is recorded", async || self.recorded(repository).await.is_some()).await;
-            let query = format!("explain?registry_id=1&image={}:{TAG}&team=token:{}", repository.name(), team.token());
-            let mut explained = Value::Null;
-            // A tag whose image was evicted has an entry already, but its new download is recorded in the background.
-            eventually("`explain` has a prediction", async || {
-                let answer = self.api(gateway, &query).await;
-                assert_eq!(answer.status, 200, "{answer:?}");
-                explained = serde_json::from_slice(&answer.body).unwrap();
-                !explained["refused"].is_null() || !explained["digest"].is_null()
-            })
-            .await;
+            // `explain` asks no upstream, so it can only predict a tag that has been resolved and recorded.
+            self.until_all_recorded().await;
+            let explained = self.explain(gateway, team, repository).await;
 
             let predicted = explained["refused"].is_null().then(|| explained["digest"].as_str().unwrap_or("nothing"));
             let prediction =
@@ -358,7 +365,13 @@ impl Cluster {
 
 /// The operator, and the passage of time.
 impl Cluster {
+    /// Lets time pass. A record that was still being written would get the later time, and keep its tag fresh.
     pub(super) async fn wait(&mut self, time: Duration) {
+        self.until_all_recorded().await;
+        self.advance_clock(time).await;
+    }
+
+    async fn advance_clock(&mut self, time: Duration) {
         self.log(&format!("{} hours pass", time.as_secs() / 3600));
         self.office.world.clock.advance(time);
         self.synchronize().await;
@@ -420,12 +433,30 @@ impl Cluster {
         }
 
         self.log("evict everything");
+        self.until_all_recorded().await;
         self.office.evict_all().await;
         for (repository, digest) in fallbacks {
             let is_cached = self.is_cached(repository, &digest).await;
             invariants::eviction_spares_a_fallback(&mut self.ledger, &digest, is_cached);
         }
+
+        self.until_eviction_is_noticed().await;
         self.synchronize().await;
+    }
+
+    /// A gateway learns of evicted objects only at its next check of the store. Until then it serves their manifests
+    /// from memory, so a pull would not bring an evicted tag back into the cache.
+    async fn until_eviction_is_noticed(&self) {
+        for gateway in Gateway::ALL {
+            for repository in Repository::PROTECTED {
+                eventually("the gateway has noticed the eviction", async || {
+                    let Some(current) = self.recorded(repository).await else { return true };
+                    self.is_cached(repository, &current).await
+                        || self.explain(gateway, Team::Shop, repository).await["upstreams"][0]["evicted"] == true
+                })
+                .await;
+            }
+        }
     }
 
     pub(super) async fn sweep(&mut self) {
@@ -445,11 +476,19 @@ impl Cluster {
         }
     }
 
-    /// Ends an outage, and waits until both gateways have noticed.
+    /// Begins an outage. Earlier pulls are recorded first, because a write that is under way does not carry its age.
+    pub(super) async fn begin_outage(&mut self) {
+        self.until_all_recorded().await;
+        self.log("the metadata fails");
+        self.office.world.meta.set_outage(true);
+    }
+
+    /// Ends an outage, and waits until both gateways have noticed, and have recorded what they fetched during it.
     pub(super) async fn end_outage(&mut self) {
         self.log("the outage ends");
         self.office.world.meta.set_outage(false);
-        self.wait(NIGHT).await;
+        // The records from the outage are written before or after the jump. They carry their age.
+        self.advance_clock(NIGHT).await;
 
         for gateway in Gateway::ALL {
             for repository in Repository::PROTECTED {
@@ -459,5 +498,6 @@ impl Cluster {
                 .await;
             }
         }
+        self.until_all_recorded().await;
     }
 }

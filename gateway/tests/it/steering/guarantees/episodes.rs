@@ -285,8 +285,7 @@ async fn outage(cluster: &mut Cluster) {
 
     cluster.flush_usage().await;
     cluster.restart_main().await;
-    cluster.log("the metadata fails");
-    cluster.office.world.meta.set_outage(true);
+    cluster.begin_outage().await;
 
     for before in served_before {
         let Some(expected) = &before.served else { continue };
