@@ -7,6 +7,7 @@
 
 mod clients;
 mod cluster;
+mod differential;
 mod disks;
 mod gitea;
 mod gitlab;

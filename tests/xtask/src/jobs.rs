@@ -135,6 +135,11 @@ pub const JOBS: &[Job] = &[
         long_e2e!("test(real_processes_keep)"),
     ]),
     job("long-faults", Long, "a blob of 2 GB, and half an hour of evictions", &[TOOLS, BUILD_RELEASE, long_e2e!("test(/^disks::/)")]),
+    job("long-differential", Long, "direct pulls compared with pulls through Roadstead, for each fault with each profile", &[
+        TOOLS,
+        BUILD_RELEASE,
+        long_e2e!("test(/^differential::/)"),
+    ]),
     job("long-cluster", Long, "the trials with more clients, larger images and 200 kills", &[
         TOOLS,
         BUILD_RELEASE,

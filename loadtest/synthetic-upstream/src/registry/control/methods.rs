@@ -93,6 +93,11 @@ impl Server {
         self.faults.add(fault);
     }
 
+    /// How often one of the active faults has affected a request. Quirks are not counted.
+    pub fn faults_applied(&self) -> u64 {
+        self.faults.applied()
+    }
+
     /// Changes how fast bodies are sent, including those in progress.
     pub fn set_bandwidth(&self, bandwidth: Bandwidth) {
         self.bandwidth.set(bandwidth);

@@ -125,6 +125,13 @@ impl ActiveFaults {
         self.faults.lock().push((fault, 0));
     }
 
+    /// How often a fault has affected a request.
+    pub(crate) fn applied(&self) -> u64 {
+        let applied =
+            |(fault, matched): &(Fault, u64)| matched.saturating_sub(fault.skip).min(fault.times.unwrap_or(u64::MAX));
+        self.faults.lock().iter().map(applied).sum()
+    }
+
     /// Adds the effects of the faults that apply to this request to `plan`. Each matching fault counts the request, for
     /// its `skip` and `times`.
     pub(crate) fn add_to(&self, plan: &mut Plan, kind: Kind, repository: Option<&str>, reference: Option<&str>) {
@@ -158,6 +165,7 @@ mod tests {
         let faults = ActiveFaults::new(vec![Fault::new(Effect::Chunked).on(Kind::BlobGet).skip(1).times(2)]);
         let affected: Vec<bool> = (0..5).map(|_| faults.plan(Kind::BlobGet, None, None).chunked).collect();
         assert_eq!(affected, [false, true, true, false, false]);
+        assert_eq!(faults.applied(), 2);
         assert!(!faults.plan(Kind::Ping, None, None).chunked);
     }
 
