@@ -31,6 +31,8 @@ lines! {
         [on_get(Effect::Corrupt { at: 10 }), on_get(Effect::OmitDigest)]).pull(Pull::Digest).expect(BAD_GATEWAY),
     a_manifest_is_cut_short => tag("the body is shorter than its `Content-Length`", [on_get(Effect::Truncate { after: 10 })])
         .expect(BAD_GATEWAY).requests([(Kind::ManifestGet, 2)]),
+    a_manifest_has_a_wrong_length => tag("`Content-Length` is too large, but the body matches its digest",
+        [on_get(Effect::WrongLength { by: 1 })]).expect(ClientResult::Complete).stored(),
     a_manifest_is_endless => tag("the body continues past its end and never stops", [on_get(Effect::Endless)])
         .expect(BAD_GATEWAY),
     a_page_instead_of_a_manifest => tag("200 and an HTML page instead of the manifest", [on_get(Effect::Garbage)])

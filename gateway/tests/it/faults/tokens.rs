@@ -60,6 +60,8 @@ lines! {
     the_challenge_names_another_scope => tag("the challenge has a placeholder as its scope", [])
         .with_registry(registry(TokenAuth { challenge_scope: Some("repository:user/image:pull".into()), ..TokenAuth::default() }))
         .expect(ClientResult::Complete).stored().requests([(Kind::ManifestGet, 2), (Kind::Token, 1)]),
+    the_token_has_a_wrong_length => tag("`Content-Length` is too large, but the token response is complete", [at_endpoint(Effect::WrongLength { by: 1 })])
+        .expect(ClientResult::Complete).stored().requests([(Kind::ManifestGet, 2), (Kind::Token, 1)]),
     only_access_token_is_present => tag("the response has `access_token` only, and no lifetime", [])
         .with_registry(registry(TokenAuth { field: TokenField::AccessToken, expires_in: None, ..TokenAuth::default() }))
         .expect(ClientResult::Complete).stored().requests([(Kind::ManifestGet, 2), (Kind::Token, 1)]),

@@ -31,7 +31,7 @@ use crate::protocol::challenge::{Challenge, SentChallenge};
 use crate::protocol::deadline::Deadline;
 use crate::protocol::error_context;
 use crate::protocol::redirect_url::{self, RedirectChain, is_redirect};
-use crate::protocol::response_body::read_body;
+use crate::protocol::response_body::read_verifiable_body;
 use crate::protocol::status::{Responder, StatusResponse};
 
 /// Lifetime of a token if the response names none (token specification).
@@ -365,7 +365,9 @@ impl TokenFetch {
             return Ok(Err(refusal));
         }
 
-        let body = deadline.limit(read_body(response, buffer, ANSWER_MAX_BYTES, "token")).await??;
+        let read =
+            read_verifiable_body(response, buffer, ANSWER_MAX_BYTES, "token", |body| parse_response(body).is_ok());
+        let body = deadline.limit(read).await??;
         parse_response(&body).map(Ok)
     }
 

@@ -67,7 +67,19 @@ impl Drop for TrackedBody {
 
 /// Reads a body of at most `max` bytes and checks it against `Content-Length`. `content` is what error messages call
 /// the body, such as "token".
-pub(crate) async fn read_body(mut response: HttpResponse, mut body: Buffer, max: u64, content: &str) -> Result<Bytes> {
+pub(crate) async fn read_body(response: HttpResponse, body: Buffer, max: u64, content: &str) -> Result<Bytes> {
+    read_verifiable_body(response, body, max, content, |_| false).await
+}
+
+/// Like [`read_body`], but accepts a response that breaks off if `is_complete` shows that nothing is missing.
+/// containerd accepts such a response too, because it reads no further than the end of the content.
+pub(crate) async fn read_verifiable_body(
+    mut response: HttpResponse,
+    mut body: Buffer,
+    max: u64,
+    content: &str,
+    is_complete: impl FnOnce(&[u8]) -> bool,
+) -> Result<Bytes> {
     // A compressed body is refused. The request did not allow compression, and a compressed manifest would have a
     // different digest.
     if header(&response.headers, &CONTENT_ENCODING).is_some_and(|encoding| !encoding.eq_ignore_ascii_case("identity")) {
@@ -78,7 +90,13 @@ pub(crate) async fn read_body(mut response: HttpResponse, mut body: Buffer, max:
 
     let expected_length = content_length(&response.headers);
     while let Some(chunk) = response.body.next().await {
-        let chunk = chunk.map_err(transport_fault)?;
+        let chunk = match chunk {
+            Ok(chunk) => chunk,
+            Err(error) => {
+                let bytes = body.into_bytes();
+                return if is_complete(&bytes) { Ok(bytes) } else { Err(transport_fault(error)) };
+            }
+        };
         if body.len() as u64 + chunk.len() as u64 > max {
             return Err(UpstreamFault::BadAnswer(format!("the {content} is larger than {max} bytes")));
         }

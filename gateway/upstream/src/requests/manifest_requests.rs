@@ -16,7 +16,7 @@ use crate::client::UpstreamClient;
 use crate::error::{Result, UpstreamAnswer, UpstreamDenial, UpstreamFault, UpstreamMiss};
 use crate::protocol::deadline::Deadline;
 use crate::protocol::headers::header;
-use crate::protocol::response_body::read_body;
+use crate::protocol::response_body::read_verifiable_body;
 use crate::protocol::status::is_head_inconclusive;
 use crate::request_kind::{Purpose, RequestKind};
 
@@ -85,7 +85,9 @@ async fn get_once(
     let etag = etag(&response.headers);
     let content_type = header(&response.headers, &CONTENT_TYPE).and_then(|text| text.parse().ok());
 
-    let read = read_body(response, client.buffer(view), limits::MANIFEST_MAX_BYTES, "manifest");
+    let known_digest = reference.digest().or(stated_digest.as_ref());
+    let is_complete = |bytes: &[u8]| known_digest.is_some_and(|known| Digest::of(known.algorithm(), bytes) == *known);
+    let read = read_verifiable_body(response, client.buffer(view), limits::MANIFEST_MAX_BYTES, "manifest", is_complete);
     let bytes = tokio::time::timeout(deadline.remaining(), read).await.map_err(|_| deadline.over())??;
     client.metrics.received(view.upstream.id, bytes.len() as u64);
     if manifest::is_signed_schema_1(&bytes) {
@@ -106,8 +108,7 @@ async fn get_once(
 
     // The digest is computed with the algorithm that the request or the registry used. Revalidation compares it with
     // the registry's digest, so the algorithms must match.
-    let named_digest = reference.digest().or(stated_digest.as_ref());
-    let algorithm = named_digest.map_or(Algorithm::Sha256, Digest::algorithm);
+    let algorithm = known_digest.map_or(Algorithm::Sha256, Digest::algorithm);
     let digest = Digest::of(algorithm, &bytes);
     if let Some(expected) = reference.digest()
         && digest != *expected
