@@ -13,7 +13,7 @@ pub struct FollowRequest {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FollowEvent {
-    #[prost(oneof = "follow_event::Event", tags = "1, 2, 3, 4, 5, 6, 7")]
+    #[prost(oneof = "follow_event::Event", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
     pub event: ::core::option::Option<follow_event::Event>,
 }
 /// Nested message and enum types in `FollowEvent`.
@@ -34,7 +34,18 @@ pub mod follow_event {
         Failed(super::Failed),
         #[prost(message, tag = "7")]
         Gone(super::Gone),
+        #[prost(message, tag = "8")]
+        Leading(super::Leading),
     }
+}
+/// The called gateway downloads the blob from this repository. It is the first event, and does not wait for the
+/// upstream.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Leading {
+    #[prost(uint64, tag = "1")]
+    pub upstream: u64,
+    #[prost(string, tag = "2")]
+    pub repository: ::prost::alloc::string::String,
 }
 /// The upstream has begun to send the blob. The download grants access to the blob only in the repository named here.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -30,6 +30,10 @@ const SPOOL_STANDSTILL: Duration = Duration::from_secs(30);
 /// than a healthy upstream takes to send its next bytes, and shorter than a connection timeout.
 const TAKEOVER_AFTER: Duration = Duration::from_secs(3);
 
+/// How long a client waits for another repository's download that makes almost no progress. This is longer than a
+/// takeover by another gateway takes, and shorter than the time after which clients give up.
+const SLOW_DOWNLOAD_WAIT: Duration = Duration::from_secs(10);
+
 /// An unreferenced object is deleted once it is this old. No download takes this long, so the object of a running
 /// download is not mistaken for the leftover of a crash.
 const UNKNOWN_AFTER: Duration = Duration::from_hours(24);
@@ -127,6 +131,8 @@ pub struct Timeouts {
     /// Gateways that need the same blob wait for one gateway to download it. If that download receives nothing for this
     /// long, the waiting gateways ask the upstream themselves.
     pub takeover: Duration,
+    /// If a download makes almost no progress for this long, the clients of other repositories leave it.
+    pub slow_download: Duration,
     /// First pause before a broken body is resumed; doubles after each attempt without progress.
     pub resume_pause: Duration,
     /// Longest pause before a broken body is resumed, unless the upstream requests a longer one.
@@ -142,6 +148,7 @@ impl Default for Timeouts {
             headers: HEADER_DEADLINE,
             standstill: SPOOL_STANDSTILL,
             takeover: TAKEOVER_AFTER,
+            slow_download: SLOW_DOWNLOAD_WAIT,
             resume_pause: limits::RESUME_BACKOFF,
             resume_pause_max: limits::RESUME_BACKOFF_MAX,
         }

@@ -1,9 +1,11 @@
 //! Where the bytes of a blob come from.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::stream::BoxStream;
+use futures::StreamExt as _;
+use futures::stream::{BoxStream, unfold};
 use roadstead_base::config::Timeouts;
 use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_metadata::snapshot::UpstreamView;
@@ -16,7 +18,7 @@ use roadstead_upstream::error::{UpstreamAnswer, UpstreamFault};
 
 use super::blob_target::BlobTarget;
 use super::error::{FetchError, upstream_fault};
-use super::in_flight::{Download, DownloadState};
+use super::in_flight::{Download, DownloadState, ReadLimit};
 use super::spool::SpoolReader;
 use crate::metadata_cache::AccessibleContent;
 use crate::stored_objects::{StoredObjects, StoredRead};
@@ -80,9 +82,47 @@ pub struct BlobSource {
 pub(super) enum ByteOrigin {
     /// A stored object. It is not deleted before the last clone of this value is dropped.
     Stored(BlobLocation, Arc<StoredRead>),
-    /// A running download. Also holds this client's reader of the download's buffer, and the size that was announced to
-    /// the client.
-    Download(Arc<Download>, Arc<SpoolReader>, Option<u64>),
+    Download(DownloadRead),
+}
+
+/// One client's use of a running download.
+#[derive(Clone)]
+pub(super) struct DownloadRead {
+    pub(super) download: Arc<Download>,
+    /// What the client has requested. The download may have been started for another repository.
+    pub(super) target: Arc<BlobTarget>,
+    reader: Arc<SpoolReader>,
+    /// The size that was announced to the client.
+    promised: Option<u64>,
+}
+
+impl DownloadRead {
+    /// Streams the bytes of `range`, however slowly they arrive.
+    pub(super) fn bytes(&self, range: Range<u64>) -> BlobBytes {
+        let bytes = self.download.stream(Arc::clone(&self.reader), range, ReadLimit::Released(self.promised));
+        bytes.map(|item| item.map_err(BodyFailure::from)).boxed()
+    }
+
+    /// Streams the bytes of `range`, but fails instead of waiting for another repository's download that is too slow.
+    pub(super) fn bytes_unless_too_slow(self, range: Range<u64>) -> BlobBytes {
+        let items = unfold((self.bytes(range), self), |(mut bytes, read)| async move {
+            let item = tokio::select! {
+                biased;
+                item = bytes.next() => item?,
+                () = read.download.too_slow_for(&read.target) => Err(FetchError::TooSlow.into()),
+            };
+            Some((item, (bytes, read)))
+        });
+        items.boxed()
+    }
+
+    /// Whether the client's own repository may still deliver the blob after `failure`.
+    pub(super) fn can_be_replaced_after(&self, failure: &BodyFailure) -> bool {
+        match failure {
+            BodyFailure::Download(FetchError::Spool(_)) | BodyFailure::Storage(_) | BodyFailure::AccessEnded => false,
+            BodyFailure::Download(_) => self.download.is_foreign_to(&self.target),
+        }
+    }
 }
 
 impl BlobSource {
@@ -139,18 +179,15 @@ impl BlobSource {
         // come from the upstream or from another region's bucket.
         let counts_as_first = is_first || !download.target.is_of(upstream, &target.repository);
         let status = download.cache_status(counts_as_first);
-        Ok(UpstreamAnswer::Here(Self {
-            upstream,
-            size,
-            status,
-            origin: ByteOrigin::Download(download, Arc::new(reader), size),
-        }))
+        let read =
+            DownloadRead { download, target: Arc::new(target.clone()), reader: Arc::new(reader), promised: size };
+        Ok(UpstreamAnswer::Here(Self { upstream, size, status, origin: ByteOrigin::Download(read) }))
     }
 
     /// Sets the size to announce to the client, if the bytes come from a download whose size is unknown. If this size
     /// turns out to be wrong, the response body fails.
     pub fn promise_size(&mut self, size: u64) {
-        if let ByteOrigin::Download(_, _, promised @ None) = &mut self.origin {
+        if let ByteOrigin::Download(DownloadRead { promised: promised @ None, .. }) = &mut self.origin {
             *promised = Some(size);
             self.size = Some(size);
         }
@@ -159,7 +196,7 @@ impl BlobSource {
     pub(super) fn digest(&self) -> Digest {
         match &self.origin {
             ByteOrigin::Stored(location, _) => location.key.digest,
-            ByteOrigin::Download(download, ..) => download.digest(),
+            ByteOrigin::Download(read) => read.download.digest(),
         }
     }
 
@@ -168,13 +205,13 @@ impl BlobSource {
     pub(super) fn kept_object(&self) -> Option<ObjectKey> {
         match &self.origin {
             ByteOrigin::Stored(location, _) => Some(location.key),
-            ByteOrigin::Download(download, ..) => download.spool.kept_object(),
+            ByteOrigin::Download(read) => read.download.spool.kept_object(),
         }
     }
 
     /// Whether this source is a download that was stopped because another gateway has stored the blob in the meantime.
     pub(super) fn is_stored_meanwhile(&self) -> bool {
-        matches!(&self.origin, ByteOrigin::Download(download, ..) if download.is_already_stored())
+        matches!(&self.origin, ByteOrigin::Download(read) if read.download.is_already_stored())
     }
 
     /// The stored object, if the bytes come from one.
@@ -185,17 +222,12 @@ impl BlobSource {
         }
     }
 
-    /// Waits until the blob is stored, without reading it, and returns whether storing succeeded. Meanwhile, `received`
-    /// is called with the number of downloaded bytes.
-    pub async fn until_stored(self, received: impl Fn(u64)) -> bool {
+    /// The download, and what the client has requested from it. The client's reader is dropped, because a download that
+    /// is buffered only in memory would wait for it.
+    pub(super) fn into_download(self) -> Option<(Arc<Download>, Arc<BlobTarget>)> {
         match self.origin {
-            ByteOrigin::Stored(..) => true,
-            ByteOrigin::Download(download, reader, _) => {
-                // This function never reads the bytes, so its reader is dropped. A download that is buffered only in
-                // memory would otherwise wait for that reader.
-                drop(reader);
-                download.until_stored(received).await
-            }
+            ByteOrigin::Stored(..) => None,
+            ByteOrigin::Download(read) => Some((read.download, read.target)),
         }
     }
 }

@@ -64,4 +64,13 @@ impl BlobTarget {
         }
         source
     }
+
+    /// Like [`Self::source`], but only requests for the same repository of the same upstream have the same value. Their
+    /// download has its own lease, so it can run and be stored while another repository's download holds the usual one.
+    pub(super) fn repository_source(&self) -> SourceId {
+        let mut source = self.source();
+        let base = format!("{}#{}/{}", source.base.as_str(), self.view.upstream.id.0, self.repository);
+        source.base = RegistryBaseUrl::from_stored(base);
+        source
+    }
 }

@@ -5,6 +5,9 @@
 //! the store fails, or because it was deleted while this gateway had no contact to the metadata. It also changes its
 //! source if the registry no longer uses the upstream that the bytes came from, or if the source was closed because the
 //! client stalled. Closing it ensures that a stalled client does not keep a deleted object or a temporary file alive.
+//!
+//! Finally, a body leaves another repository's download if that is too slow or fails. The bytes that it has sent were
+//! never verified, so it continues only if the new source has the same bytes.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -27,7 +30,7 @@ use roadstead_proto::trace;
 use tokio::time::Instant;
 use tracing::warn;
 
-use super::blob_bytes::{BlobBytes, BlobSource, BodyFailure, ByteOrigin};
+use super::blob_bytes::{BlobBytes, BlobSource, BodyFailure, ByteOrigin, DownloadRead};
 use super::blobs::Blobs;
 use super::error::FetchError;
 use crate::stored_objects::{ClientRead, SlowClientLimit};
@@ -47,6 +50,8 @@ pub struct ClientBody {
     /// The ranges that are still to be sent.
     ranges: VecDeque<Range<u64>>,
     source: Arc<ReleasableSource>,
+    /// The smallest range that covers all bytes sent from the current source.
+    sent: Option<Range<u64>>,
     /// The upstream whose cached copy or download is being read.
     upstream: UpstreamId,
     /// The objects that could not be read to their end.
@@ -70,10 +75,10 @@ impl ClientBody {
             {
                 source.status = CacheStatus::Disk;
             }
-            (ByteOrigin::Download(download, ..), [range]) => {
+            (ByteOrigin::Download(read), [range]) => {
                 if let Some(far_ranges) = &blobs.far_ranges
                     && let Some(permit) = permit.current()
-                    && let Some(bytes) = Box::pin(far_ranges.read(permit, &source, download, range)).await
+                    && let Some(bytes) = Box::pin(far_ranges.read(permit, &source, &read.download, range)).await
                 {
                     return Ok((source, futures::stream::iter([Ok(bytes)]).boxed()));
                 }
@@ -86,7 +91,8 @@ impl ClientBody {
         let ranges = VecDeque::from(ranges);
         let blobs = Arc::clone(blobs);
         let releasable = Arc::new(ReleasableSource::new());
-        let mut body = Self { blobs, permit, digest, ranges, source: releasable, upstream, unreadable: Vec::new() };
+        let mut body =
+            Self { blobs, permit, digest, ranges, source: releasable, sent: None, upstream, unreadable: Vec::new() };
 
         let source = body.continue_from(Some(source), None).await?;
         body.blobs.objects.add_client(Arc::downgrade(&body.source) as _);
@@ -117,7 +123,12 @@ impl ClientBody {
 
             let failure = match item {
                 SourceItem::Bytes(Some(Ok(piece))) => {
-                    self.ranges.front_mut()?.start += piece.len() as u64;
+                    let range = self.ranges.front_mut()?;
+                    let start = range.start;
+                    range.start += piece.len() as u64;
+
+                    let sent = self.sent.get_or_insert(start..start);
+                    *sent = sent.start.min(start)..sent.end.max(range.start);
                     return Some(Ok(piece));
                 }
                 SourceItem::Bytes(None) => return None,
@@ -147,7 +158,16 @@ impl ClientBody {
         if let Some(failure) = &failure
             && source.take_if(|source| source.is_stored_meanwhile()).is_none()
         {
-            let Some(object) = source.take().and_then(|source| source.object()) else { return Err(failure.clone()) };
+            let Some(failed) = source.take() else { return Err(failure.clone()) };
+            if let ByteOrigin::Download(read) = &failed.origin
+                && read.can_be_replaced_after(failure)
+            {
+                // Boxed, because the future is large and few bodies need it.
+                let is_replaced = Box::pin(self.replace(read, failed.size)).await;
+                return if is_replaced { Ok(()) } else { Err(failure.clone()) };
+            }
+
+            let Some(object) = failed.object() else { return Err(failure.clone()) };
             warn!(%object, error = %failure, "failed to read a stored object completely; continuing from another \
                  source");
             trace::step(|| steps::unreadable(failure));
@@ -158,6 +178,29 @@ impl ClientBody {
             Ok(_) => Ok(()),
             Err(_) => Err(failure.unwrap_or(BodyFailure::Download(FetchError::Abandoned))),
         }
+    }
+
+    /// Leaves another repository's download, and continues from the client's own repository. `size` is the size that
+    /// was announced to the client. Returns false if the body cannot be completed.
+    async fn replace(&mut self, left: &DownloadRead, size: Option<u64>) -> bool {
+        self.blobs.downloads.leave(&left.target);
+        let Some(permit) = self.permit.current() else { return false };
+        let Ok(mut source) = self.blobs.find(permit, &self.digest, &[]).await else { return false };
+
+        if let Some(size) = size {
+            source.promise_size(size);
+            if source.size != Some(size) {
+                return false;
+            }
+        }
+        if let Some(sent) = self.sent.clone() {
+            let Ok(bytes) = self.blobs.reader.read(source.clone(), sent.clone()).await else { return false };
+            if !begin_alike(left.bytes(sent.clone()), bytes, sent.end - sent.start).await {
+                return false;
+            }
+        }
+
+        self.continue_from(Some(source), None).await.is_ok()
     }
 
     /// Opens `source`, or first looks the blob up if `source` is `None`. If a stored object is unreadable, this retries
@@ -176,6 +219,7 @@ impl ClientBody {
             let found = match source.take() {
                 Some(source) => source,
                 None => {
+                    self.sent = None;
                     let permit = self.permit.current().ok_or(FetchError::Abandoned)?;
                     let unreadable = if unreadable.is_some() { &self.unreadable[..] } else { &[] };
                     // Boxed, because the future of `find` is large and few bodies need it.
@@ -192,6 +236,27 @@ impl ClientBody {
             }
         }
     }
+}
+
+/// Whether both streams deliver the same first `length` bytes.
+async fn begin_alike(mut one: BlobBytes, mut other: BlobBytes, mut length: u64) -> bool {
+    let mut of_one = Bytes::new();
+    let mut of_other = Bytes::new();
+    while length > 0 {
+        for (piece, bytes) in [(&mut of_one, &mut one), (&mut of_other, &mut other)] {
+            if piece.is_empty() {
+                let Some(Ok(next)) = bytes.next().await else { return false };
+                *piece = next;
+            }
+        }
+
+        let common = of_one.len().min(of_other.len());
+        if of_one.split_to(common) != of_other.split_to(common) {
+            return false;
+        }
+        length = length.saturating_sub(common as u64);
+    }
+    true
 }
 
 /// A stored object or a download, with the open stream of its bytes.

@@ -7,40 +7,39 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use roadstead_base::headers::loop_detection;
 use roadstead_base::telemetry::steps;
-use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::upstream::SourceId;
 use roadstead_proto::epoch::FencingToken;
 use roadstead_proto::image::digest::Digest;
-use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::trace::{self, Span, SpanKind};
 use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::health::source::Circuit;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use tracing::info;
 
 use super::blob_target::BlobTarget;
 use super::coordinator::{Coordination, Coordinator, CoordinatorState};
 use super::error::{FetchError, upstream_fault};
+use super::in_flight::Download;
 use super::in_flight::priority::DownloadPriority;
-use super::in_flight::{AdmittedReader, Download};
 use super::spool::{SpoolError, SpoolReader, SpoolSpace};
 use crate::metadata_cache::MetadataCache;
 
 /// The clients that share a download.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum SharedBy {
-    /// The clients of all gateways in the region share the download. Only this kind of download takes the cluster-wide
-    /// lease and is written to the object store.
+    /// The clients of all gateways in the region share the download.
     Region,
-    /// Only the clients of this gateway share the download. Used when the object store fails to read the stored blob.
+    /// Only the clients of this gateway share the download, which takes no lease and is not stored. Used when the
+    /// object store fails to read the stored blob.
     Gateway,
-    /// Only the clients of one repository on this gateway share the download. Used when the blob is already being
-    /// downloaded for another repository, and this repository may not read that download.
+    /// Only the region's clients of one repository share the download. Used when the blob is already being downloaded
+    /// for another repository, and this repository may not read that download or has left it.
     Repository,
 }
 
-/// Identifies a running download. The upstream and repository are set only for [`SharedBy::Repository`].
-type DownloadKey = (SourceId, Digest, Option<(UpstreamId, RepositoryName)>);
+/// Identifies a running download.
+type DownloadKey = (SourceId, Digest);
 
 /// Starts downloads and keeps the running ones.
 pub struct RunningDownloads {
@@ -86,11 +85,11 @@ impl Drop for DownloadGuard {
 }
 
 fn key(target: &BlobTarget, shared_by: SharedBy) -> DownloadKey {
-    let repository = match shared_by {
-        SharedBy::Repository => Some((target.view.upstream.id, target.repository.clone())),
-        SharedBy::Region | SharedBy::Gateway => None,
+    let source = match shared_by {
+        SharedBy::Repository => target.repository_source(),
+        SharedBy::Region | SharedBy::Gateway => target.source(),
     };
-    (target.source(), target.digest, repository)
+    (source, target.digest)
 }
 
 impl RunningDownloads {
@@ -130,19 +129,25 @@ impl RunningDownloads {
 
     /// The running download of `digest` from `source` (a remote registry and the account used there), if there is one.
     pub(super) fn find(&self, source: &SourceId, digest: &Digest) -> Option<Arc<Download>> {
-        self.running.lock().get(&(source.clone(), *digest, None)).cloned()
+        self.running.lock().get(&(source.clone(), *digest)).cloned()
     }
 
     /// Removes `download` from the map of running downloads. A newer download of the same blob is left in the map.
     pub(super) fn remove(&self, download: &Arc<Download>) {
         let mut running = self.running.lock();
-        let (_, _, own_repository) = key(&download.target, SharedBy::Repository);
-        for repository in [None, own_repository] {
-            let key = (download.source.clone(), download.digest(), repository);
-            if running.get(&key).is_some_and(|current| Arc::ptr_eq(current, download)) {
-                running.remove(&key);
-            }
+        let key = (download.source.clone(), download.digest());
+        if running.get(&key).is_some_and(|current| Arc::ptr_eq(current, download)) {
+            running.remove(&key);
         }
+    }
+
+    /// Notes that a client of `target` has left another repository's download, which was too slow or has failed. For a
+    /// while, its repository then downloads the blob separately. Otherwise the other repository could capture each
+    /// retry by starting a new download first.
+    pub(super) fn leave(&self, target: &BlobTarget) {
+        info!(digest = %target.digest, upstream = %target.view.label, repository = %target.repository,
+            "another repository's download of a blob is too slow or has failed; downloading it separately");
+        self.metadata.failures.download_left(target.entry());
     }
 
     /// Starts a prefetch. `None` if the blob is already downloading.
@@ -179,9 +184,12 @@ impl RunningDownloads {
         has_copy: bool,
     ) -> Result<JoinedDownload, FetchError> {
         let view = &target.view;
-        let key = key(target, shared_by);
+        let own_key = key(target, SharedBy::Repository);
+        let has_left = self.metadata.failures.has_left_download(&target.entry());
         let (joined, state) = {
             let mut running = self.running.lock();
+            let is_separate = shared_by == SharedBy::Region && (has_left || running.contains_key(&own_key));
+            let key = if is_separate { own_key } else { key(target, shared_by) };
             let current = running.get(&key);
             if let Some(download) = current
                 && download.spool.has_beginning()
@@ -216,7 +224,7 @@ impl RunningDownloads {
             // Only one download of a blob can hold the lease (the exclusive right to download and store the blob). So
             // the new download does not ask for it if another one is running here (`current`). That happens when this
             // request could not join the other download, for example because its first bytes were already discarded.
-            let asks_for_lease = current.is_none() && shared_by == SharedBy::Region;
+            let asks_for_lease = current.is_none() && shared_by != SharedBy::Gateway;
             let state = if asks_for_lease {
                 CoordinatorState::AcquireLease(None)
             } else {
@@ -224,6 +232,7 @@ impl RunningDownloads {
             };
             let download = Arc::new(Download::new(
                 target.clone(),
+                key.0.clone(),
                 self.metadata.generation(),
                 self.space.spool(target.requester.group),
                 priority,
@@ -234,12 +243,12 @@ impl RunningDownloads {
             (JoinedDownload { download, reader: Some(reader), is_first: true }, state)
         };
 
-        self.spawn_task(&joined, state, shared_by);
+        self.spawn_task(&joined, state);
         Ok(joined)
     }
 
     /// Spawns the task that runs a new download from `state` to its end.
-    fn spawn_task(self: &Arc<Self>, joined: &JoinedDownload, state: CoordinatorState, shared_by: SharedBy) {
+    fn spawn_task(self: &Arc<Self>, joined: &JoinedDownload, state: CoordinatorState) {
         let download = Arc::clone(&joined.download);
         let draining = self.coordinator.draining().clone();
         let abandoned_prefetch = async move {
@@ -261,12 +270,6 @@ impl RunningDownloads {
                 () = guard.downloads.aborted.cancelled() => {}
             }
             span.end(guard.download.failure());
-
-            if shared_by == SharedBy::Repository {
-                // A download that was aborted at shutdown has proven nothing, so it has to count as failed.
-                guard.download.abandon();
-                guard.downloads.record_access(&guard.download).await;
-            }
         })));
     }
 
@@ -277,26 +280,6 @@ impl RunningDownloads {
         if download.priority.is_prefetch() {
             running.retain(|_, other| !Arc::ptr_eq(other, download));
             download.priority.abandoned.cancel();
-        }
-    }
-
-    /// Records in the metadata that the repository of `download` may use a blob that was stored for another repository.
-    /// The finished download proves that this repository contains the blob too. The bytes are not stored a second time.
-    async fn record_access(&self, download: &Download) {
-        let Some(began) = download.began() else { return };
-        if download.has_no_bytes() {
-            return;
-        }
-
-        let reader = AdmittedReader { target: download.target.clone(), began };
-        // Another download may still be storing the blob. If so, this repository's right to use the blob is recorded
-        // when that download ends. Otherwise it is recorded now.
-        let must_record_now = match self.find(&download.source, &download.digest()) {
-            Some(shared) => shared.admit(reader.clone()),
-            None => true,
-        };
-        if must_record_now {
-            self.coordinator.access().record(&reader).await;
         }
     }
 }

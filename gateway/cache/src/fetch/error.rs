@@ -71,6 +71,9 @@ pub enum FetchError {
     /// Another gateway is fetching the content and did not finish in time.
     #[error("another gateway is still fetching it")]
     Elsewhere,
+    /// The request shares another repository's download, which makes almost no progress.
+    #[error("the download is making almost no progress")]
+    TooSlow,
     /// A task ended without a result.
     #[error("the work was abandoned")]
     Abandoned,
@@ -112,7 +115,7 @@ impl FetchError {
             Self::FactsUnavailable | Self::TooManyDigests(_) => {
                 Step::failure(Cause::Gateway, format!("The gateway cannot decide whether to serve it: {self}."))
             }
-            Self::Unconfirmed { .. } | Self::Elsewhere | Self::Abandoned => {
+            Self::Unconfirmed { .. } | Self::Elsewhere | Self::TooSlow | Self::Abandoned => {
                 Step::failure(Cause::Gateway, format!("The gateway cannot fetch it: {self}."))
             }
         }

@@ -120,14 +120,16 @@ async fn send_events(
     }
     let reader = download.spool.attach()?;
 
+    let upstream = target.view.upstream.id.0;
+    let repository = target.repository.as_str().to_owned();
+    send(Pb::Leading(pb::Leading { upstream, repository: repository.clone() })).await.ok()?;
+
     let state = tokio::select! {
         state = download.answered() => state,
         () = follower.dismissed() => return None,
     };
     match state {
         DownloadState::Receiving { .. } | DownloadState::Verified { .. } => {
-            let upstream = target.view.upstream.id.0;
-            let repository = target.repository.as_str().to_owned();
             let began = download.began().unwrap_or_default().0;
             send(Pb::Opened(pb::Opened { size: download.size(), upstream, repository, began })).await.ok()?;
         }

@@ -71,6 +71,8 @@ pub struct RecentFailures {
     /// map.
     has_deleted_images: AtomicBool,
     downloads: TtlCache<EntryRef, Monotonic>,
+    /// Blobs whose clients have recently left another repository's download.
+    left_downloads: TtlCache<EntryRef, ()>,
     /// Blobs that recently arrived with a wrong digest or size. Such a blob is not downloaded again until a pause has
     /// passed. The value holds the length of the pause (as an index into `DAMAGE_PAUSES`), its start, and the error
     /// message.
@@ -94,6 +96,7 @@ impl RecentFailures {
             has_deleted_images: AtomicBool::new(false),
             silent_objects: TtlCache::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock)),
             damaged: TtlCache::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock)),
+            left_downloads: TtlCache::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock)),
             downloads: TtlCache::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock)),
             clock,
         }
@@ -108,6 +111,16 @@ impl RecentFailures {
     /// Remembers that the download of a blob has failed.
     pub fn download_failed(&self, blob: EntryRef) {
         self.downloads.insert(blob, self.clock.monotonic(), FAILED_DOWNLOAD_TTL);
+    }
+
+    /// Remembers that a client of `blob` has left another repository's download.
+    pub fn download_left(&self, blob: EntryRef) {
+        self.left_downloads.insert(blob, (), FAILED_DOWNLOAD_TTL);
+    }
+
+    /// Whether a client of `blob` has recently left another repository's download.
+    pub fn has_left_download(&self, blob: &EntryRef) -> bool {
+        self.left_downloads.get(blob).is_some()
     }
 
     /// Remembers that a blob has arrived damaged.

@@ -443,7 +443,7 @@ impl WarmUp {
 
             let source = within_rate_limit(|| self.blobs.find(permit, digest, &[]), |_| None).await?;
             let upstream = source.upstream;
-            if source.until_stored(&received).await {
+            if self.blobs.until_stored(source, &received).await {
                 // Records a use of the blob. If a prefetch has stored it, it would otherwise be evicted first, as never
                 // used.
                 self.record_use(permit, upstream, Reference::Digest(*digest));

@@ -7,5 +7,6 @@ mod jobs;
 pub(crate) mod rules;
 mod shared_upstreams;
 mod sign_in;
+mod slow_downloads;
 mod tenants;
 mod tokens;

@@ -158,7 +158,7 @@ impl GatewayFixture {
             mirror: Some(RegistryId(1)),
             transport: to_loopback(),
             names: Arc::new(SystemNames),
-            timeouts: Timeouts { stale: STALE, takeover: TIMEOUT, ..Timeouts::default() },
+            timeouts: Timeouts { stale: STALE, takeover: TIMEOUT, slow_download: TIMEOUT, ..Timeouts::default() },
             keys: KEY.to_owned(),
             as_hub: false,
             store: None,

@@ -23,8 +23,10 @@ use super::blob_target::BlobTarget;
 use super::content_access::{ContentAccessChecker, ReuseDecision};
 use super::downloads::{JoinedDownload, RunningDownloads, SharedBy};
 use super::error::FetchError;
+use super::in_flight::Download;
 use super::in_flight::priority::DownloadPriority;
 use super::other_regions::Regions;
+use super::spool::SpoolReader;
 use crate::fetch::fallthrough::{NamedBy, ask_in_order};
 use crate::metadata_cache::{AccessibleContent, DigestLookup, MetadataCache};
 use crate::stored_objects::StoredObjects;
@@ -34,7 +36,7 @@ use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_base::telemetry::steps;
 use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_upstream::UpstreamClient;
-use roadstead_upstream::error::UpstreamAnswer;
+use roadstead_upstream::error::{UpstreamAnswer, UpstreamMiss};
 use roadstead_upstream::protocol::deadline::Deadline;
 use roadstead_upstream::requests::blob_requests::{POSSIBLE_MANIFEST_MAX_BYTES, probe};
 
@@ -53,6 +55,17 @@ pub struct Blobs {
     pub regions: Arc<Regions>,
     pub objects: Arc<StoredObjects>,
     pub timeouts: Timeouts,
+}
+
+/// The result of attaching a request to a download.
+enum Attachment {
+    Answered(Result<UpstreamAnswer<BlobSource>, FetchError>),
+    /// The request's own repository does not have the blob.
+    NotHere(UpstreamMiss),
+    /// The request's repository needs its own download.
+    MustDownload,
+    /// The download is buffered only in memory, and has discarded its first bytes.
+    TooLate,
 }
 
 fn is_blob(content: &AccessibleContent) -> bool {
@@ -161,39 +174,48 @@ impl Blobs {
         }
 
         let bypasses_store = shared_by == SharedBy::Gateway;
+        let mut foreign_failures = 0;
         for _ in 0..JOIN_ATTEMPTS {
-            let joined = self.downloads.join_or_start(
+            let JoinedDownload { download, reader, is_first } = self.downloads.join_or_start(
                 target,
                 DownloadPriority::client(),
                 shared_by,
                 looked_up.unreadable,
                 has_copy,
             )?;
-            if shared_by == SharedBy::Repository {
-                joined.download.began_at(looked_up.revision);
-            }
 
-            match self.access.admit(target, looked_up, &joined.download).await {
-                ReuseDecision::NotHere(not_here) => return Ok(UpstreamAnswer::NotHere(not_here)),
-                ReuseDecision::Admitted => {}
-                ReuseDecision::MustDownload => {
+            let attachment = tokio::select! {
+                biased;
+                () = download.too_slow_for(target) => {
+                    self.downloads.leave(target);
+                    Attachment::MustDownload
+                }
+                attachment = self.attach(target, looked_up, &download, reader, is_first) => attachment,
+            };
+            let answer = match attachment {
+                Attachment::Answered(answer) => answer,
+                Attachment::NotHere(not_here) => return Ok(UpstreamAnswer::NotHere(not_here)),
+                Attachment::TooLate => continue,
+                Attachment::MustDownload => {
                     shared_by = SharedBy::Repository;
                     continue;
                 }
-            }
+            };
 
-            let JoinedDownload { download, reader, is_first } = joined;
-            // A download that is buffered only in memory may have discarded its first bytes by now. This client then
-            // cannot join it, and the loop tries again.
-            let Some(reader) = reader.or_else(|| download.spool.attach()) else { continue };
-            let attached = (Arc::clone(&download), reader);
-            let answer = BlobSource::of_download(&self.objects, target, attached, is_first, self.timeouts).await;
-            let is_for_other_repository = !download.target.is_of(view.upstream.id, &target.repository);
+            let is_foreign_failure = match &answer {
+                Ok(UpstreamAnswer::Here(_)) => false,
+                Ok(UpstreamAnswer::NotHere(_)) => !download.target.is_of(view.upstream.id, &target.repository),
+                Err(_) => download.is_foreign_to(target),
+            };
             match answer {
-                // The joined download was started for another repository. Its miss or failure does not apply to this
-                // repository, so the loop starts a new download.
-                Ok(UpstreamAnswer::NotHere(_)) | Err(_) if is_for_other_repository => {
+                // The miss or failure of another repository does not apply to this one, so the loop starts a new
+                // download. The last attempt is not shared, so that other repositories cannot use up all attempts.
+                _ if is_foreign_failure => {
                     self.downloads.remove(&download);
+                    foreign_failures += 1;
+                    if foreign_failures == JOIN_ATTEMPTS - 1 {
+                        shared_by = SharedBy::Repository;
+                    }
                 }
                 Ok(UpstreamAnswer::Here(source)) if bypasses_store && source.object().is_some() => {
                     self.downloads.remove(&download)
@@ -209,6 +231,48 @@ impl Blobs {
             }
         }
         Err(FetchError::Abandoned)
+    }
+
+    /// Attaches a request to a download that it has joined, if its repository may read the download. Then waits for the
+    /// upstream's answer.
+    async fn attach(
+        &self,
+        target: &BlobTarget,
+        looked_up: &DigestLookup,
+        download: &Arc<Download>,
+        reader: Option<SpoolReader>,
+        is_first: bool,
+    ) -> Attachment {
+        match self.access.admit(target, looked_up, download).await {
+            ReuseDecision::Admitted => {}
+            ReuseDecision::MustDownload => return Attachment::MustDownload,
+            ReuseDecision::NotHere(not_here) => return Attachment::NotHere(not_here),
+        }
+
+        let Some(reader) = reader.or_else(|| download.spool.attach()) else { return Attachment::TooLate };
+        let attached = (Arc::clone(download), reader);
+        Attachment::Answered(BlobSource::of_download(&self.objects, target, attached, is_first, self.timeouts).await)
+    }
+
+    /// Waits until the blob of `source` is stored, without reading it, and returns whether storing succeeded.
+    /// Meanwhile, `received` is called with the number of downloaded bytes.
+    pub async fn until_stored(&self, source: BlobSource, received: impl Fn(u64)) -> bool {
+        let Some((download, target)) = source.into_download() else { return true };
+        let has_left = tokio::select! {
+            biased;
+            is_stored = download.until_stored(received) => {
+                if is_stored {
+                    return true;
+                }
+                download.has_no_bytes() && download.is_foreign_to(&target)
+            }
+            () = download.too_slow_for(&target) => true,
+        };
+
+        if has_left {
+            self.downloads.leave(&target);
+        }
+        false
     }
 
     /// The size that a GET of the blob would report. It comes from the cache, from a probe of the upstream, or else

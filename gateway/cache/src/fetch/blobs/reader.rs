@@ -14,7 +14,6 @@ use roadstead_storage::error::StorageError;
 use tracing::warn;
 
 use crate::fetch::blob_bytes::{BlobBytes, BlobSource, BodyFailure, ByteOrigin};
-use crate::fetch::in_flight::ReadLimit;
 use crate::metadata_cache::MetadataCache;
 use crate::stored_objects::{StoredObjects, StoredRead};
 
@@ -31,10 +30,7 @@ impl BlobReader {
         let began = tokio::time::Instant::now();
         match source.origin {
             ByteOrigin::Stored(location, _) if self.metadata.failures.is_silent(&location.key) => Err(location.key),
-            ByteOrigin::Download(download, reader, promised) => {
-                let bytes = download.stream(reader, range, ReadLimit::Released(promised));
-                Ok(bytes.map(|item| item.map_err(BodyFailure::from)).boxed())
-            }
+            ByteOrigin::Download(read) => Ok(read.bytes_unless_too_slow(range)),
             ByteOrigin::Stored(location, read) => match self.store.get(&location.key, location.size, range).await {
                 Ok(bytes) => Ok(self.watched(location.key, bytes, read)),
                 Err(error) => {

@@ -109,6 +109,13 @@ impl Follower {
         while let Some(event) = self.next_event(&mut events, writer).await? {
             let is_receiving = writer.is_open() && !writer.is_verified();
             match event {
+                FollowEvent::Leading((upstream, repository)) => {
+                    if !target.is_of(upstream, &repository) {
+                        download.set_foreign(true);
+                    } else if !writer.is_open() {
+                        download.set_foreign(false);
+                    }
+                }
                 FollowEvent::Opened { size, from, began } => {
                     match self.may_read(target, &from, size, writer.is_open()).await {
                         ReuseDecision::Admitted => {}

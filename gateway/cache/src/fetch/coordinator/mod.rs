@@ -29,10 +29,10 @@ pub use self::follower::Follower;
 use self::handover::LeaderChanges;
 pub use self::leader::Leader;
 pub use self::lease::LeaseAcquirer;
+use self::stalled_download::watch_speed;
 pub(super) use self::state::{Coordination, CoordinatorState};
 use self::store_reader::read_from_store;
-use super::content_access::ContentAccessChecker;
-use super::download_limits::DownloadLimits;
+use super::download_limits::{DownloadLimits, DownloadSlot};
 use super::in_flight::verifying_writer::VerifyingWriter;
 use super::in_flight::{Download, Followable};
 
@@ -55,14 +55,20 @@ impl Coordinator {
         &self.leader.draining
     }
 
-    pub(super) fn access(&self) -> &ContentAccessChecker {
-        &self.leader.access
+    /// Runs a download from `state` to its end.
+    pub(super) async fn run(&self, download: &Download, state: CoordinatorState) {
+        // The wait for a slot does not make a download too slow, because a second download would have to wait too.
+        let slot = self.limits.lead(&download.requesters, &download.target.view.source).await;
+        tokio::select! {
+            biased;
+            () = self.run_states(download, state, slot) => {}
+            never = watch_speed(download, self.leader.timeouts.slow_download) => match never {},
+        }
     }
 
-    /// Runs a download from `state` to its end.
-    pub(super) async fn run(&self, download: &Download, mut state: CoordinatorState) {
+    async fn run_states(&self, download: &Download, mut state: CoordinatorState, slot: DownloadSlot) {
         let source = &download.target.view.source;
-        let mut slot = Some(self.limits.lead(&download.requesters, source).await);
+        let mut slot = Some(slot);
         let mut writer = VerifyingWriter::new(download, self.leader.disk.as_ref(), self.leader.timeouts.standstill);
         let mut changes = LeaderChanges::default();
 
@@ -75,6 +81,9 @@ impl Coordinator {
                 CoordinatorState::Lead(coordination) => {
                     if slot.is_none() {
                         slot = Some(self.limits.lead(&download.requesters, source).await);
+                    }
+                    if !writer.is_open() {
+                        download.set_foreign(false);
                     }
                     let followable = if coordination.lease().is_some() { Followable::Yes } else { Followable::No };
                     download.set_followable(followable);

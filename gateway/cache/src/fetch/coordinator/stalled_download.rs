@@ -1,5 +1,7 @@
-//! When a download counts as stalled, so that another gateway takes it over.
+//! When a download counts as stalled, so that another gateway takes it over, and when it counts as too slow, so that
+//! the clients of other repositories leave it.
 
+use std::convert::Infallible;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -11,6 +13,10 @@ use crate::fetch::in_flight::Download;
 /// A download counts as stalled after this many consecutive checks without progress. The checks are spread evenly over
 /// the stall timeout.
 const STALL_CHECKS: u32 = 6;
+
+/// A download is too slow if it receives less than this within `Timeouts::slow_download`, which is 10 KiB/s. The rate
+/// is far below that of any usable connection, because a second download would only add to the load of a slow one.
+const PROGRESS_MIN_BYTES: u64 = 100 * 1024;
 
 /// Completes when a download has made no progress for `limit`, provided that other gateways are streaming it from this
 /// gateway. One of those gateways can then take over, and may have a better connection to the upstream.
@@ -40,5 +46,26 @@ pub(super) async fn stalled(download: &Download, client: &UpstreamClient, limit:
         }
 
         tokio::time::sleep(limit / STALL_CHECKS).await;
+    }
+}
+
+/// Marks `download` as too slow whenever it has made almost no progress for `limit`.
+///
+/// Unlike for a stall, no reason excuses a pause. Whoever controls the responses for one repository can imitate a rate
+/// limit or a slow proxy, and neither need apply to another repository.
+pub(super) async fn watch_speed(download: &Download, limit: Duration) -> Infallible {
+    let mut counted_from = 0;
+    let mut checks = 0;
+    loop {
+        tokio::time::sleep(limit / STALL_CHECKS).await;
+
+        let (received, ..) = download.transferred();
+        if received >= counted_from + PROGRESS_MIN_BYTES {
+            counted_from = received;
+            checks = 0;
+        } else {
+            checks += 1;
+        }
+        download.set_too_slow(checks >= STALL_CHECKS);
     }
 }

@@ -45,7 +45,7 @@ use tracing::warn;
 pub(super) use self::admitted_readers::AdmittedReader;
 use self::admitted_readers::AdmittedReaders;
 use self::priority::DownloadPriority;
-use self::progress::DownloadProgress;
+use self::progress::{DownloadProgress, Supply};
 pub(super) use self::progress::{DownloadState, Followable, ReadLimit, StorageResult};
 use super::blob_target::BlobTarget;
 use super::error::FetchError;
@@ -80,6 +80,7 @@ impl Drop for FollowerGuard {
 pub(super) struct Download {
     /// The request that started the download.
     pub(super) target: BlobTarget,
+    /// With the digest, this identifies the download and its lease.
     pub(super) source: SourceId,
     /// The value of the in-memory cache's invalidation counter when the blob was requested. It is used to detect that
     /// the cache was cleared during the download. The result is then not added to that cache.
@@ -88,6 +89,7 @@ pub(super) struct Download {
     pub(super) spool: Arc<Spool>,
     progress: watch::Sender<DownloadProgress>,
     followable: watch::Sender<Followable>,
+    supply: watch::Sender<Supply>,
     storage_result: watch::Sender<StorageResult>,
     /// The revision of the metadata when any gateway first asked the upstream for the blob, or `u64::MAX` before that.
     /// It is used to detect that the cache was cleared during the download. The blob is then not recorded in the
@@ -121,6 +123,7 @@ pub(super) struct Download {
 impl Download {
     pub(super) fn new(
         target: BlobTarget,
+        source: SourceId,
         generation: CacheGeneration,
         spool: Spool,
         priority: DownloadPriority,
@@ -129,13 +132,14 @@ impl Download {
         let progress = DownloadProgress { state: DownloadState::Pending, received: 0, released: 0 };
         Self {
             requesters: Requesters::new(target.requester.clone()),
-            source: target.source(),
+            source,
             target,
             generation,
             priority,
             spool: Arc::new(spool),
             progress: watch::Sender::new(progress),
             followable: watch::Sender::new(Followable::Undecided),
+            supply: watch::Sender::default(),
             storage_result: watch::Sender::new(StorageResult::Undecided),
             began: AtomicU64::new(u64::MAX),
             replaces: Mutex::new(replaces),
@@ -234,6 +238,32 @@ impl Download {
         (self.progress.borrow().received, self.relayed.load(Ordering::Relaxed), self.repeated.load(Ordering::Relaxed))
     }
 
+    /// Sets whether the download is making almost no progress. A download that has ended is never too slow.
+    pub(super) fn set_too_slow(&self, is_too_slow: bool) {
+        let is_too_slow = is_too_slow && self.progress.borrow().state.is_running();
+        self.supply.send_if_modified(|supply| std::mem::replace(&mut supply.is_too_slow, is_too_slow) != is_too_slow);
+    }
+
+    /// Sets whether the download relies on another repository than the one that it was started for.
+    pub(super) fn set_foreign(&self, is_foreign: bool) {
+        self.supply.send_if_modified(|supply| std::mem::replace(&mut supply.is_foreign, is_foreign) != is_foreign);
+    }
+
+    /// Whether the download relies on another repository than that of `target`. Its failure then says nothing about the
+    /// repository of `target`.
+    pub(super) fn is_foreign_to(&self, target: &BlobTarget) -> bool {
+        self.supply.borrow().is_foreign || !self.target.is_of(target.view.upstream.id, &target.repository)
+    }
+
+    /// Completes when the clients of `target` should leave: the download is too slow, and relies on another repository.
+    /// Clients never leave a download from their own repository, so two slow repositories cannot displace each other.
+    pub(super) async fn too_slow_for(&self, target: &BlobTarget) {
+        let is_own = self.target.is_of(target.view.upstream.id, &target.repository);
+        let mut supply = self.supply.subscribe();
+        // The error is ignored: `wait_for` fails only if the sender is dropped, and `self` owns the sender.
+        drop(supply.wait_for(|supply| supply.is_too_slow && (supply.is_foreign || !is_own)).await);
+    }
+
     /// Counts the bytes of a range that is fetched directly from the upstream. Returns the total for this download.
     pub(super) fn add_passed_through(&self, bytes: u64) -> u64 {
         self.passed_through.fetch_add(bytes, Ordering::Relaxed) + bytes
@@ -301,6 +331,10 @@ impl Download {
             }
             progress.state = state;
         });
+
+        if !self.progress.borrow().state.is_running() {
+            self.set_too_slow(false);
+        }
     }
 
     pub(super) fn fail(&self, failure: FetchError) {
@@ -323,7 +357,7 @@ impl Download {
         });
 
         self.progress.send_if_modified(|progress| {
-            let is_running = matches!(progress.state, DownloadState::Pending | DownloadState::Receiving { .. });
+            let is_running = progress.state.is_running();
             if is_running {
                 progress.state = DownloadState::Failed(FetchError::Abandoned);
             }
@@ -415,9 +449,9 @@ impl Download {
     }
 
     /// Describes the mismatch if the download failed because the upstream sent bytes that do not match the digest. This
-    /// includes bytes that another gateway has relayed.
+    /// includes bytes that another gateway has relayed from the same repository.
     pub(super) fn damage(&self) -> Option<String> {
-        if self.copied().is_some() {
+        if self.copied().is_some() || self.is_foreign_to(&self.target) {
             return None;
         }
 

@@ -46,6 +46,16 @@ pub(crate) enum Followable {
     No,
 }
 
+/// What decides whether a client keeps waiting for a download.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Supply {
+    /// The download is making almost no progress.
+    pub(super) is_too_slow: bool,
+    /// The download relies on another repository than the one that it was started for. Another gateway is downloading
+    /// the blob from that repository, or has supplied the first bytes from it.
+    pub(super) is_foreign: bool,
+}
+
 /// How far a reader may read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ReadLimit {
@@ -70,6 +80,10 @@ pub(super) struct DownloadProgress {
 }
 
 impl DownloadState {
+    pub(super) fn is_running(&self) -> bool {
+        matches!(self, Self::Pending | Self::Receiving { .. })
+    }
+
     pub(super) fn size(&self) -> Option<u64> {
         match self {
             Self::Receiving { size } => *size,

@@ -14,6 +14,8 @@ pub(crate) type UpstreamRepository = (UpstreamId, RepositoryName);
 /// A message that a gateway receives while it reads a blob from another gateway's running download.
 #[derive(Debug)]
 pub(crate) enum FollowEvent {
+    /// The other gateway downloads the blob from this upstream and repository, which may not have answered yet.
+    Leading(UpstreamRepository),
     /// The upstream has answered.
     Opened {
         /// The size stated by the upstream.

@@ -134,6 +134,7 @@ fn fault_from(failed: pb::Failed) -> UpstreamFault {
 pub(crate) fn event_from(message: pb::FollowEvent) -> Result<FollowEvent, DecodeError> {
     use pb::follow_event::Event as Pb;
     Ok(match message.event.ok_or(invalid_field("FollowEvent", "event"))? {
+        Pb::Leading(leading) => FollowEvent::Leading(parse_upstream_repository(leading.upstream, &leading.repository)?),
         Pb::Opened(opened) => FollowEvent::Opened {
             size: opened.size,
             from: parse_upstream_repository(opened.upstream, &opened.repository)?,
