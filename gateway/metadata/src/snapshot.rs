@@ -226,6 +226,15 @@ impl RegistryView {
         }
     }
 
+    /// The name `library/NAME` to suggest if `repository`, a name without a host, was not found. `None` unless the name
+    /// is one word, and the suggestion would be sent to an upstream that may have Docker Hub's images.
+    pub fn suggested_official_name(self: &Arc<Self>, repository: &RepositoryName) -> Option<RepositoryName> {
+        let official = repository.official()?;
+        let upstreams = &self.search(&official).upstreams;
+        let may_exist = upstreams.iter().any(|view| view.may_mirror_hub() && !view.policy.excludes(&official));
+        may_exist.then_some(official)
+    }
+
     /// The upstreams that stand for the host of the name `host/path`, and the repository that they are asked for.
     /// `None` if no upstream stands for it.
     pub fn for_host(&self, host: &str, path: &RepositoryName) -> Option<(&Arc<Self>, RepositoryName)> {
@@ -387,6 +396,9 @@ impl Snapshot {
     }
 }
 
+/// The only well-known public registry that mirrors Docker Hub under the same names.
+const GOOGLE_HUB_MIRROR: &str = "mirror.gcr.io";
+
 impl UpstreamView {
     /// Builds the view of an upstream for the group (tenant) that owns it.
     pub fn new(upstream: Upstream, label: Arc<Label>, sign_in: UpstreamCredentials) -> Self {
@@ -398,6 +410,15 @@ impl UpstreamView {
     /// Whether the upstream stands for Docker Hub.
     pub fn is_hub(&self) -> bool {
         *self.host == *HUB
+    }
+
+    /// Whether the upstream stands for Docker Hub, or could be a mirror of it whose settings do not say so.
+    fn may_mirror_hub(&self) -> bool {
+        let settings = &self.upstream.settings;
+        let is_other_registry = settings.stands_for.is_some()
+            || !settings.owns.patterns().is_empty()
+            || settings.namespaces().any(|host| host.is_public() && host.as_str() != GOOGLE_HUB_MIRROR);
+        self.is_hub() || !is_other_registry
     }
 
     /// The full name of a repository at this upstream, such as `docker.io/library/python`.

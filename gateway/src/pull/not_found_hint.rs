@@ -97,12 +97,12 @@ fn hint(snapshot: &Snapshot, candidates: &Candidates, candidate: &Candidate) -> 
     };
     let upstreams = || considered.upstreams.iter().map(|view| (view, &view.upstream.settings));
 
-    // Only the docker client expands `alpine` to `library/alpine`. An upstream without `stands_for` may mirror Docker Hub.
-    let may_have_hub = upstreams().any(|(view, settings)| {
-        view.is_hub() || (settings.stands_for.is_none() && settings.owns.patterns().is_empty())
-    });
-    if may_have_hub && repository.has_one_segment() {
-        return Some(format!("Docker Hub's official images are under library/: did you mean library/{repository}?"));
+    // Only the docker client expands `alpine` to `library/alpine`. If the request names Docker Hub as its host, the
+    // name has already been expanded.
+    if request.host.is_none()
+        && let Some(official) = candidates.registry.suggested_official_name(repository)
+    {
+        return Some(format!("Docker Hub's official images are under library/: did you mean {official}?"));
     }
 
     if let Some((_, owner)) = upstreams().find(|(view, _)| view.policy.excludes(repository)) {

@@ -278,7 +278,10 @@ impl WarmUp {
         };
         let (candidate, result) = self.resolver.candidates.run(candidates, Recheck::Now, attempt).await;
 
-        let official = if candidates.request.host.is_none() { candidate.permit.repository().official() } else { None };
+        let official = match candidates.request.host {
+            Some(_) => None,
+            None => candidates.registry.suggested_official_name(candidate.permit.repository()),
+        };
         result.map(|served| (candidate, served)).map_err(|error| match error {
             ServeError::Refused(denial) => WarmUpError::Denied(denial),
             ServeError::Fetch(FetchError::NotFound) if let Some(denial) = &candidates.denial => {

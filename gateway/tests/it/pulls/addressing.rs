@@ -7,6 +7,7 @@ use roadstead_proto::metadata::command::Command;
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Config, Fault, Kind};
 
+use crate::management_api::ManagementWorld;
 use crate::support::world::{Answer, GatewayFixture, blob, eventually, manifest};
 
 /// Two upstreams with different images under the same name. The second one is called `second.example`.
@@ -172,5 +173,36 @@ async fn a_missing_name_of_one_word_at_a_mirror_points_to_library() {
                 .await;
         let message = world.get(&manifest("redis", "7")).await.message();
         assert_eq!(message.contains("Docker Hub's official images are under library/"), has_hint, "{message}");
+    }
+}
+
+#[tokio::test]
+async fn library_is_suggested_only_without_a_host_and_if_an_upstream_may_mirror_docker_hub() {
+    for (name, host_only, has_hint) in [
+        ("mirror.example", false, true),
+        ("mirror.example", true, false),
+        ("mirror.gcr.io", false, true),
+        ("registry.k8s.io", false, false),
+    ] {
+        let world = GatewayFixture::with(vec![Config::default()], |settings| {
+            settings[0].name = name.to_owned();
+            settings[0].host_only = host_only;
+        });
+        let office = ManagementWorld::over(world.await).await;
+
+        for (path, has_hint) in [
+            (manifest("pause", "3"), has_hint),
+            (manifest(&format!("{name}/pause"), "3"), false),
+            (format!("{}?ns={name}", manifest("pause", "3")), false),
+            (format!("{name}/pause/tags/list"), false),
+        ] {
+            let answer = office.world.get(&path).await;
+            assert_eq!(answer.status, StatusCode::NOT_FOUND, "{name}: {path}");
+            assert_eq!(answer.message().contains("library/"), has_hint, "{name}: {path}: {}", answer.message());
+        }
+
+        let images = serde_json::json!({ "images": ["pause:3"] });
+        let warmed = office.maintainer().post("/api/v1/registries/1/warm_up", images).await.body.to_string();
+        assert_eq!(warmed.contains("library/pause"), has_hint, "{name}: {warmed}");
     }
 }
