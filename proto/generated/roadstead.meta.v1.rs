@@ -1712,7 +1712,7 @@ pub struct Counts {
     /// The time until the response headers or the fault, summed over `upstream_requests`.
     #[prost(uint64, tag = "11")]
     pub response_micros: u64,
-    /// Successful GET requests for manifests to upstreams, which count against the pull limit of Docker Hub.
+    /// Manifests other than indexes that upstreams have sent. They count against the pull limit of Docker Hub.
     #[prost(uint64, tag = "12")]
     pub manifest_downloads: u64,
     /// How often clients resolved a tag or checked a digest, whether or not a download followed. Only in the series of

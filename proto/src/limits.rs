@@ -235,7 +235,7 @@ pub const FAULT_TTL: Duration = Duration::from_secs(5);
 /// requests for random names, new answers evict older ones.
 pub const NEGATIVE_ANSWERS_MAX: u64 = 10_000;
 /// The window of Docker Hub's pull limit. It is assumed if the rate limit headers of an upstream state none.
-pub const RATE_WINDOW_DEFAULT: Duration = Duration::from_hours(6);
+pub const RATE_WINDOW_DEFAULT: Duration = Duration::from_hours(1);
 /// Upper limit for the `Retry-After` and the rate limit window that an upstream reports. Without it, one absurd value
 /// could pause requests to the upstream forever, or keep its cached tags from being revalidated.
 pub const RATE_WINDOW_MAX: Duration = Duration::from_hours(24);

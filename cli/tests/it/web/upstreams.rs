@@ -33,6 +33,7 @@ async fn a_pull_limit_that_runs_low_is_a_problem_on_the_overview() {
         let page = admin.open(address).await;
         assert!(page.html.contains("38 of 200"), "{address}: {}", page.html);
     }
+    assert!(admin.open("/ui/upstreams/1").await.html.contains("Pulls since "));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,6 +1,6 @@
 //! The rate limit that an upstream reports. As it runs out, cached tags stay valid for longer. This module does no I/O.
 //!
-//! Docker Hub sends `ratelimit-limit: 100;w=21600`, `ratelimit-remaining: 20;w=21600` and `docker-ratelimit-source`
+//! Docker Hub sends `ratelimit-limit: 100;w=3600`, `ratelimit-remaining: 20;w=3600` and `docker-ratelimit-source`
 //! with responses to GET and HEAD of manifests. Without these headers no limit is assumed: paid accounts have none. The
 //! graph shows the factor for a tag's validity (vertical) against the remaining share of the limit (horizontal).
 //!
@@ -22,7 +22,7 @@ use roadstead_proto::metadata::fleet::RateReading;
 use roadstead_proto::time::Monotonic;
 
 /// Cached tags stay fresh for longer once less than this percentage of the rate limit is left. Of Docker Hub's 100
-/// requests in six hours, that leaves 25 for images that are not cached.
+/// pulls an hour, that leaves 25 for images that are not cached.
 const BUDGET_LOW_PERCENT: u64 = 25;
 /// As the upstream's rate limit runs low, cached tags stay fresh for longer, by at most this factor: one day becomes
 /// four. Once the limit is used up, they instead stay fresh until its time window ends.

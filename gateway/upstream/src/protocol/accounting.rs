@@ -9,13 +9,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::{BoxStream, Stream};
+use http::header::CONTENT_TYPE;
 use roadstead_base::http_exchange::{ExchangeError, HttpResponse};
 use roadstead_base::limits::concurrency::{ClientKey, Requester};
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
+use roadstead_proto::image::media_type::{DOCKER_LIST, MediaType, OCI_INDEX};
 use roadstead_proto::records::statistics::{Counts, HalfHour, Series, StatisticsRow, account_label};
 use tokio::time::Instant;
 
+use super::headers::header;
 use super::status::is_head_inconclusive;
 use crate::error::{UpstreamAnswer, UpstreamFault};
 use crate::request_kind::{Purpose, RequestKind};
@@ -65,7 +68,8 @@ impl RequestCounter {
         self.add_total(request_counts(kind, answer.as_ref().err(), waited));
         let Ok(UpstreamAnswer::Here(response)) = answer else { return };
 
-        if kind == RequestKind::ManifestGet {
+        // Docker Hub counts one pull for each platform's image, and none for the index that lists them.
+        if kind == RequestKind::ManifestGet && !is_index(response) {
             let download = Counts { manifest_downloads: 1, ..Counts::default() };
             self.add_total(download);
             self.add(Series::Accounts, account_name(&self.client), download);
@@ -104,6 +108,11 @@ impl RequestCounter {
             ..StatisticsRow::default()
         });
     }
+}
+
+fn is_index(response: &HttpResponse) -> bool {
+    let media_type = header(&response.headers, &CONTENT_TYPE).and_then(|text| text.parse::<MediaType>().ok());
+    media_type.is_some_and(|media_type| matches!(media_type.essence(), OCI_INDEX | DOCKER_LIST))
 }
 
 fn request_counts(kind: RequestKind, fault: Option<&UpstreamFault>, waited: Duration) -> Counts {

@@ -12,7 +12,8 @@ pub const DEFAULT_PRICE_PER_GB: f64 = 0.05;
 /// The time range and the filters of a traffic report.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct TrafficFilter {
-    /// Start: a date or a time. Default: 30 days before `to`; for pull limits, 6 hours.
+    /// Start: a date or a time. Default: 30 days before `to`; for pull limits, the window that the upstream
+    /// reports, or else 1 hour.
     #[schemars(length(max = TIME_MAX))]
     pub from: Option<String>,
     /// End: a date (inclusive) or a time. Default: now.
@@ -127,7 +128,7 @@ pub struct TrafficPeriod {
     pub upstream_faults: u64,
     /// Requests that were not sent, because the upstream was paused after faults.
     pub paused_requests: u64,
-    /// Manifests that upstreams sent. They count against pull limits.
+    /// Manifests that upstreams sent, not counting indexes. They count against pull limits.
     pub manifest_downloads: u64,
     /// The mean time until an upstream sent its response headers or failed; null without requests.
     pub mean_response_seconds: Option<f64>,
@@ -194,7 +195,7 @@ pub struct ManifestDownloads {
     /// Who caused the downloads: `token:ci`, `job:group/project`, `anonymous`, or `background` for warm-ups and
     /// refreshes. Null for other groups, and if too many accounts were active on one day to record each separately.
     pub principal: Option<String>,
-    /// Manifests that the upstream sent.
+    /// Manifests that the upstream sent, not counting indexes.
     pub manifest_downloads: u64,
 }
 

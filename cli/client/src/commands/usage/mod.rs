@@ -33,7 +33,7 @@ pub enum Command {
         #[command(flatten)]
         filter: FilterFlags,
     },
-    /// Show who caused manifest downloads in the last 6 hours; these count against an upstream's pull limit
+    /// Show who has used an upstream's pull limit in the window that it reports, or else in the last hour
     PullLimit(FilterFlags),
 }
 

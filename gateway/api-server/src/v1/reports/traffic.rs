@@ -5,6 +5,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use roadstead_access::authorization::RuleRefusal;
 use roadstead_api::{
@@ -64,7 +65,7 @@ async fn pull_limit(call: ReportCall, filter: TrafficFilter) -> Result<Reply, Ap
     let selected = totals_query(&call, &configuration, &filter).await?;
     let mut totals = StatisticsQuery { by_registry: false, ..selected };
     if filter.from.is_none() {
-        totals.from = Timestamp(totals.to).before(limits::RATE_WINDOW_DEFAULT).0;
+        totals.from = Timestamp(totals.to).before(pull_limit_window(&call, &filter)).0;
     }
 
     let by_account = StatisticsQuery { series: Series::Accounts.into(), by_account: true, ..totals.clone() };
@@ -85,6 +86,19 @@ async fn pull_limit(call: ReportCall, filter: TrafficFilter) -> Result<Reply, Ap
 
     accounts.sort_by_key(|account| Reverse(account.manifest_downloads));
     Reply::json(&PullLimitUse { span, accounts })
+}
+
+/// The time window in which the selected upstreams count pulls. If they report different ones, it is the longest.
+fn pull_limit_window(call: &ReportCall, filter: &TrafficFilter) -> Duration {
+    let snapshot = call.snapshot();
+    let registries = snapshot.registries.values().filter(|view| {
+        call.caller.can_see(view.registry.group) && filter.registry_id.is_none_or(|id| id == view.registry.id.0)
+    });
+    let upstreams = registries.flat_map(|view| &view.upstreams);
+    let selected = upstreams.filter(|view| filter.upstream_id.is_none_or(|id| id == view.upstream.id.0));
+
+    let windows = selected.filter_map(|view| Some(call.services.client.rate_budget(view)?.validity));
+    windows.max().unwrap_or(limits::RATE_WINDOW_DEFAULT)
 }
 
 /// For each upstream of the group `owner`, adds up the manifests that other groups have downloaded from it.

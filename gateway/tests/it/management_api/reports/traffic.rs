@@ -9,6 +9,7 @@ use roadstead_proto::configuration::rule::Rules;
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::Command;
 use roadstead_synthetic::image::Image;
+use roadstead_synthetic::index::Index;
 use roadstead_synthetic::registry::{self, Fault};
 use serde_json::{Value, json};
 
@@ -164,9 +165,31 @@ async fn the_owner_of_a_shared_upstream_sees_other_groups_as_one_sum() {
     assert_eq!(accounts(office.admin()).await, json!([guest, owner]));
     assert_eq!(accounts(office.reader()).await, json!([unnamed, owner]));
     assert_eq!(accounts(office.other_maintainer()).await, json!([guest]));
-    office.world.clock.advance(7 * HOUR);
+    office.world.clock.advance(2 * HOUR);
     office.world.restart().await;
-    assert_eq!(accounts(office.admin()).await, json!([]), "the default is the last six hours");
+    assert_eq!(accounts(office.admin()).await, json!([]), "the default is the last hour");
+}
+
+#[tokio::test]
+async fn the_pull_limit_report_counts_each_platform_once_within_the_window_of_the_upstream() {
+    let office = ManagementWorld::open().await;
+    let window = [("ratelimit-limit", "100;w=21600"), ("ratelimit-remaining", "90;w=21600")];
+    office.world.upstream().set_faults(window.map(|(name, value)| Fault::header(name, value).on_manifests()));
+    let index = Index::of_platforms(1, &[("linux", "amd64"), ("linux", "arm64")], &[10]);
+    office.world.upstream().push("a", "x", &index);
+    let pulls = async || {
+        office.admin().get("/api/v1/traffic/pull_limit").await.body["accounts"][0]["manifest_downloads"].as_u64()
+    };
+
+    assert_eq!(office.world.get(&manifest("a", "x")).await.status, 200);
+    for (count, image) in (1..).zip(index.images()) {
+        assert_eq!(office.world.get(&manifest("a", image.digest())).await.status, 200);
+        assert_eq!(pulls().await, Some(count));
+    }
+
+    office.world.clock.advance(3 * HOUR);
+    // After such a jump, tokens are accepted again only when the gateway has heard from the metadata.
+    eventually("the report covers six hours", async || pulls().await == Some(2)).await;
 }
 
 #[tokio::test]

@@ -17,6 +17,8 @@ pub struct PullLimitSection {
     /// The accounts whose manifest downloads have used the upstream's rate limit. Empty if the statistics cannot be
     /// read.
     accounts: Vec<ManifestDownloads>,
+    /// The start of the period that `accounts` covers.
+    since: String,
 }
 
 html_safe!(PullLimitSection);
@@ -27,8 +29,9 @@ impl PullLimitSection {
         let left = PullsLeft::new(upstream.pull_limit.as_ref()?, visit.clock);
         let filter = TrafficFilter { upstream_id: Some(upstream.common.id), ..TrafficFilter::default() };
         let used = visit.api.call(v1::SHOW_PULL_LIMIT_USE.fields(&filter)).await;
+        let since = used.as_ref().map(|used| visit.clock.text(&used.span.from)).unwrap_or_default();
         let mut accounts = used.map(|used| used.accounts).unwrap_or_default();
         accounts.truncate(ACCOUNTS_SHOWN);
-        Some(Self { left, accounts })
+        Some(Self { left, accounts, since })
     }
 }
