@@ -103,7 +103,7 @@ fn uncommented(example: &str) -> Table {
 fn the_examples_show_every_key_of_a_list() {
     for example in [SERVE, GATEWAY] {
         let table = uncommented(example);
-        for (list, keys) in [("upstream", 21), ("upstream_connection", 6)] {
+        for (list, keys) in [("upstream", 21), ("upstream_connection", 7)] {
             let first = table[list].as_array().unwrap()[0].as_table().unwrap();
             assert_eq!(first.len(), keys, "{first:?}");
         }
@@ -305,6 +305,8 @@ To allow or deny individual images from an upstream, use [`filters`](rules.md#up
     const CONNECTION_DETAILS: &str = r#"
 With `http = "auto"`, Roadstead downloads each layer over its own HTTP/1.1 connection, and uses HTTP/2 for all other
 requests if the host supports it. With `"1.1"` or `"2"`, it uses that version for every request.
+
+Before you set `private_blob_redirects`, read [Private endpoints for layers](connections.md#private-endpoints-for-layers).
 "#;
 
     /// The options of a role. Its example file has the tables of the keys; another test compares that file with the options.

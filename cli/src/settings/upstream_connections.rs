@@ -1,6 +1,7 @@
-//! Reads and validates the `[[upstream_connection]]` tables of the configuration file. Each sets the certificates or
-//! the HTTP version for connections to one upstream host.
+//! Reads and validates the `[[upstream_connection]]` tables of the configuration file. Each sets the certificates,
+//! the HTTP version or the allowed addresses for connections to one upstream host.
 
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, anyhow, bail};
@@ -28,6 +29,8 @@ pub(crate) struct ConnectionTable {
     /// The IDs of the groups (tenants) whose upstreams may use the client certificate.
     client_certificate_groups: Option<Vec<u64>>,
     http: Option<Http>,
+    /// Whether the host may resolve to a private address when a blob download is redirected to it.
+    private_blob_redirects: Option<bool>,
 }
 
 /// The HTTP version to use with an upstream host, as it is written in the configuration file. Converted to
@@ -60,11 +63,26 @@ pub(crate) fn read(tables: &[ConnectionTable]) -> Result<Vec<OriginConnection>> 
 }
 
 fn read_one(host: ConnectionHost, table: &ConnectionTable) -> Result<OriginConnection> {
-    let ConnectionTable { host: _, ca, client_certificate, client_key, client_certificate_groups, http } = table;
-    if ca.is_none() && client_certificate.is_none() && client_key.is_none() && http.is_none() {
+    let ConnectionTable {
+        host: _,
+        ca,
+        client_certificate,
+        client_key,
+        client_certificate_groups,
+        http,
+        private_blob_redirects,
+    } = table;
+    let has_certificates = ca.is_some() || client_certificate.is_some() || client_key.is_some();
+    if !has_certificates && http.is_none() && private_blob_redirects.is_none() {
         bail!(
-            "[[upstream_connection]] `{host}` sets nothing; add `ca`, `client_certificate` with `client_key`, or `http`"
+            "[[upstream_connection]] `{host}` sets nothing; add `ca`, `client_certificate` with `client_key`, `http`, \
+             or `private_blob_redirects`"
         );
+    }
+
+    let private_blob_redirects = private_blob_redirects.unwrap_or(false);
+    if private_blob_redirects {
+        check_private_host(&host)?;
     }
 
     let authorities = match ca {
@@ -93,7 +111,29 @@ fn read_one(host: ConnectionHost, table: &ConnectionTable) -> Result<OriginConne
         Some(Http::Http2) => HttpVersion::Http2,
     };
     let groups = client_certificate_groups.as_deref().unwrap_or(&[FIRST_GROUP]).iter().copied().map(GroupId).collect();
-    Ok(OriginConnection { host, groups, settings: ConnectionSettings { authorities, identity, http } })
+    let settings = ConnectionSettings { authorities, identity, http, private_blob_redirects };
+    Ok(OriginConnection { host, groups, settings })
+}
+
+/// Refuses hosts for `private_blob_redirects` that cannot work, or that would expose more than one bucket.
+fn check_private_host(host: &ConnectionHost) -> Result<()> {
+    let name = host.name().trim_end_matches('.');
+    if name.contains('*') || name.parse::<IpAddr>().is_ok() || name.starts_with('[') {
+        bail!("[[upstream_connection]] `{host}` needs an exact host name for private_blob_redirects");
+    }
+
+    // At these hosts the path selects the bucket, so a redirect could read any bucket that trusts the private network.
+    let is_at_aws = name.ends_with(".amazonaws.com") || name.ends_with(".amazonaws.com.cn");
+    let is_s3_label = |label: &str| label == "s3" || label.starts_with("s3-");
+    let has_no_bucket =
+        name.split_once('.').is_some_and(|(first, rest)| is_s3_label(first) && !rest.split('.').any(is_s3_label));
+    if is_at_aws && has_no_bucket {
+        bail!(
+            "[[upstream_connection]] `{host}` serves all S3 buckets, including yours; private_blob_redirects needs the \
+             host of one bucket, such as BUCKET.{name}"
+        );
+    }
+    Ok(())
 }
 
 fn read_identity(host: &ConnectionHost, certificate: &Path, key: &Path) -> Result<ClientIdentity> {

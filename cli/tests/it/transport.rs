@@ -88,6 +88,9 @@ async fn invalid_connection_settings_are_refused_with_key_and_file() {
         ("host = 'a'\nclient_key = 'a.key'", &["`a` has client_key but no client_certificate"]),
         ("host = 'a'\nclient_certificate = 'a.pem'\nclient_key = 'other.key'", &["client_key of", "does not belong"]),
         ("host = 'a'\nhttp = '1.1'\n[[upstream_connection]]\nhost = 'A:443'\nhttp = '2'", &["two", "`a:443`"]),
+        ("host = '*.s3.amazonaws.com'\nprivate_blob_redirects = true", &["needs an exact host name"]),
+        ("host = '10.0.0.1'\nprivate_blob_redirects = true", &["needs an exact host name"]),
+        ("host = 's3.dualstack.us-east-1.amazonaws.com'\nprivate_blob_redirects = true", &["all S3 buckets"]),
         ("host = 'a'\nhttp = 2", &["line 3"]),
     ] {
         let file = world.write("serve.toml", &format!("[[upstream_connection]]\n{text}"));

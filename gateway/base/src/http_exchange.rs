@@ -28,7 +28,7 @@ pub struct HttpRequest {
     /// Time limit for the headers of the response.
     pub timeout: Duration,
     /// Whether the response is the content of a blob. The transport may use other connections for it than for small
-    /// responses.
+    /// responses, and may let a redirect reach a host with a private address.
     pub bulk: bool,
     /// The server that caused this request, by a redirect or by naming a token realm. `None` for a request to the
     /// upstream itself.
@@ -155,26 +155,34 @@ pub struct ReferredBy(pub Option<IpAddr>);
 
 /// An address that the network policy forbids for upstreams.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{address} is not an allowed upstream address ({description}); {}", advice(*.is_led, .network))]
+#[error("{address} is not an allowed upstream address ({description}); {}", advice(*.remedy, .network))]
 pub struct ForbiddenAddress {
     pub address: IpAddr,
     pub description: &'static str,
     pub network: IpNet,
-    pub is_led: bool,
+    pub remedy: AddressRemedy,
 }
 
-fn advice(is_led: bool, network: &IpNet) -> String {
-    if is_led {
-        return "an upstream outside that network may not use it as a redirect target or token realm".to_owned();
-    }
-    format!("the gateway's operator can allow it with --allow-upstream-network {network}")
+/// The setting that would allow a forbidden address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AddressRemedy {
+    AllowNetwork,
+    /// A blob download was redirected to a private address, by a server outside that network.
+    AllowBlobRedirects,
+    /// Any other redirect or token realm from outside the network. Allowing the network would not help.
+    None,
 }
 
-impl ForbiddenAddress {
-    /// Notes that the forbidden address came from a redirect or a token realm, sent by a server outside the forbidden
-    /// network. The error message normally advises allowing that network. It leaves the advice out in this case,
-    /// because the address would still be refused.
-    pub fn led(self) -> Self {
-        Self { is_led: true, ..self }
+fn advice(remedy: AddressRemedy, network: &IpNet) -> String {
+    match remedy {
+        AddressRemedy::AllowNetwork => {
+            format!("the gateway's operator can allow it with --allow-upstream-network {network}")
+        }
+        AddressRemedy::AllowBlobRedirects => "the gateway's operator can allow layer downloads from this host with \
+                                              `private_blob_redirects = true` in an [[upstream_connection]]"
+            .to_owned(),
+        AddressRemedy::None => {
+            "an upstream outside that network may not use it as a redirect target or token realm".to_owned()
+        }
     }
 }

@@ -18,6 +18,7 @@ mod metric_names;
 mod monitoring;
 mod object_stores;
 mod pictures;
+mod private_endpoints;
 mod provider;
 mod random_histories;
 mod renovate;

@@ -49,6 +49,11 @@ pub(super) fn routes() -> Vec<Route> {
 const NOWHERE: &str = "the host is unknown, or its address is not allowed for upstreams; the gateway's operator can \
                        allow its network with --allow-upstream-network";
 
+/// Like [`NOWHERE`], for the host to which layers are redirected. Allowing its network would not help there.
+const LAYERS_NOWHERE: &str = "the host is unknown, or its address is not allowed for redirects; if it is a private \
+                              endpoint, the gateway's operator can set `private_blob_redirects = true` in an \
+                              [[upstream_connection]] for it";
+
 /// The result for every failure that is not an HTTP response, if the caller must not learn which ports are open. See
 /// [`is_answer`].
 const NO_REGISTRY: &str =
@@ -64,6 +69,10 @@ fn test_result<T>(tested: &Result<T, TestFailure>) -> ConnectionTest {
 
     let (code, cause) = (failure_code(fault), describe_fault(fault));
     match at {
+        FailedHost::Layers(host) if is_unresolvable_or_forbidden(fault) => {
+            let reason = format!("the sign-in works, but layers cannot be downloaded from {host}: {LAYERS_NOWHERE}");
+            failed(Code::LayersUnreachable, &reason)
+        }
         FailedHost::Layers(host) => {
             let reason = format!(
                 "the sign-in works, but layers cannot be downloaded from {host}, which the firewall or proxy must \

@@ -8,9 +8,11 @@ use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
 use reqwest::Method;
+use roadstead_base::http_exchange::{AddressRemedy, ExchangeError, HttpExchange as _, HttpRequest, ReferredBy};
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{self, Auth, Fault, Kind, TokenAuth};
-use roadstead_upstream::transport::connection_settings::Transport;
+use roadstead_upstream::ReqwestExchange;
+use roadstead_upstream::transport::connection_settings::{ConnectionSettings, OriginConnection, Transport};
 use roadstead_upstream::transport::private_addresses::{NameResolver, NetworkPolicy};
 use serde_json::json;
 
@@ -240,4 +242,49 @@ async fn a_redirect_to_the_same_name_is_checked_too() {
     world.upstream().set_faults([Fault::redirect_to(&itself).on(Kind::BlobGet)]);
     assert_eq!(world.get(&blob("a", image.layers()[0].digest())).await.status.as_u16(), 502);
     assert!(blocked_requests(&world).await > 0);
+}
+
+/// The end-to-end tests cover the downloads that the setting allows, because they can add a private address.
+#[tokio::test]
+async fn private_blob_redirects_allow_nothing_else_and_are_recommended_only_where_they_help() {
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let names = Arc::new(FakeDns::default());
+    let settings = ConnectionSettings { private_blob_redirects: true, ..ConnectionSettings::default() };
+    let connections = vec![OriginConnection { host: "named.example".parse().unwrap(), settings, groups: Vec::new() }];
+    let transport = Transport { connections, ..Transport::default() };
+    let exchange = ReqwestExchange::resolving(&transport, Arc::clone(&names) as Arc<_>).unwrap();
+
+    let redirected = Some(ReferredBy(Some([8, 8, 8, 8].into())));
+    for (host, address, is_blob, referred_by, remedy) in [
+        ("other.example", "10.1.2.3", true, redirected, AddressRemedy::AllowBlobRedirects),
+        ("a.named.example", "10.1.2.3", true, redirected, AddressRemedy::AllowBlobRedirects),
+        ("named.example:8080", "10.1.2.3", true, redirected, AddressRemedy::AllowBlobRedirects),
+        ("10.1.2.3", "10.1.2.3", true, redirected, AddressRemedy::None),
+        ("other.example", "127.0.0.1", true, redirected, AddressRemedy::None),
+        ("named.example", "10.1.2.3", false, redirected, AddressRemedy::None),
+        ("named.example", "10.1.2.3", true, None, AddressRemedy::AllowNetwork),
+        ("named.example", "127.0.0.1", true, redirected, AddressRemedy::None),
+        ("named.example", "::ffff:127.0.0.1", true, redirected, AddressRemedy::None),
+        ("named.example", "169.254.169.254", true, redirected, AddressRemedy::None),
+        ("named.example", "fd00:ec2::254", true, redirected, AddressRemedy::None),
+        ("named.example", "100.100.100.200", true, redirected, AddressRemedy::None),
+        ("named.example", "168.63.129.16", true, redirected, AddressRemedy::None),
+    ] {
+        names.set_address(host.split(':').next().unwrap(), address);
+        let request = HttpRequest {
+            method: Method::GET,
+            url: format!("http://{host}/layer").parse().unwrap(),
+            headers: http::HeaderMap::new(),
+            body: None,
+            timeout: std::time::Duration::from_secs(60),
+            bulk: is_blob,
+            referred_by,
+            group: None,
+            ca: None,
+        };
+
+        let sent = exchange.send(request).await;
+        let Err(ExchangeError::Forbidden(forbidden)) = sent else { panic!("{host} at {address}: {sent:?}") };
+        assert_eq!(forbidden.remedy, remedy, "{host} at {address}");
+    }
 }

@@ -10,6 +10,9 @@
 //! networks for upstreams. A redirect or token realm may lead into such a network only if it comes from a server in
 //! that network. Behind an HTTP proxy, only IP addresses in URLs are checked here, because the proxy resolves names.
 //!
+//! There is one exception, for storage behind a private endpoint. The operator can name hosts to which any server may
+//! redirect a blob download, even if they have an address in [`ENDPOINT_NETWORKS`].
+//!
 //! Users can test the connection to an upstream. The result does not distinguish a forbidden name from an unknown one,
 //! because that would let users map the internal DNS. In an allowed private network, neither the message nor the
 //! duration of the test shows whether a port is open.
@@ -24,7 +27,7 @@ use async_trait::async_trait;
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use roadstead_base::http_exchange::{
-    ConnectionError, ConnectionErrorKind, ExchangeError, ForbiddenAddress, ReferredBy,
+    AddressRemedy, ConnectionError, ConnectionErrorKind, ExchangeError, ForbiddenAddress, ReferredBy,
 };
 use roadstead_base::limits::concurrency::ConcurrencyLimits;
 use roadstead_proto::configuration::registry::GroupId;
@@ -63,6 +66,39 @@ const CLOSED: [(&str, &str); 27] = [
     ("2001::/32", "a tunnel"),
     ("5f00::/16", "for segment routing"),
 ];
+
+/// The private networks in which a host that the operator has named may receive redirected blob downloads. These are
+/// the networks of RFC 1918. `100.64.0.0/10` and `fc00::/7` are left out, because clouds have metadata services there.
+const ENDPOINT_NETWORKS: [IpNet; 3] = [
+    IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(10, 0, 0, 0), 8)),
+    IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(172, 16, 0, 0), 12)),
+    IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(192, 168, 0, 0), 16)),
+];
+
+/// The kind of a request whose URL another server has supplied.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Referral {
+    /// A blob download that was redirected to a host with `private_blob_redirects`.
+    BlobAtPrivateHost,
+    /// A blob download that was redirected to any other host name.
+    Blob,
+    /// Any other redirect, or a token realm.
+    Other,
+}
+
+impl Referral {
+    /// Replaces the advice in the error of such a request with advice that helps.
+    pub(super) fn advise(self, error: ExchangeError) -> ExchangeError {
+        let ExchangeError::Forbidden(forbidden) = error else { return error };
+        let could_be_endpoint = NetworkPolicy::opening(ENDPOINT_NETWORKS.into()).check(forbidden.address).is_ok();
+        let remedy = if self == Self::Blob && could_be_endpoint {
+            AddressRemedy::AllowBlobRedirects
+        } else {
+            AddressRemedy::None
+        };
+        ForbiddenAddress { remedy, ..forbidden }.into()
+    }
+}
 
 /// Decides which IP addresses the gateway may connect to for an upstream. It allows all public addresses, and the
 /// private networks that the operator has listed.
@@ -161,7 +197,8 @@ impl NetworkPolicy {
         let candidates = [Some(address), embedded(address)].into_iter().flatten();
         for candidate in candidates.filter(|candidate| !is_open(*candidate)) {
             if let Some(description) = closed(candidate) {
-                return Err(ForbiddenAddress { address, description, network: candidate.into(), is_led: false });
+                let remedy = AddressRemedy::AllowNetwork;
+                return Err(ForbiddenAddress { address, description, network: candidate.into(), remedy });
             }
         }
         Ok(())
@@ -283,6 +320,7 @@ impl GuardedResolver {
 
     /// Returns the networks that a request may reach when the server `referred_by` has supplied its URL, in a redirect
     /// or as a token realm. These are all public networks, and the allowed private networks that contain that server.
+    /// For [`Referral::BlobAtPrivateHost`], they also include [`ENDPOINT_NETWORKS`].
     /// `target` is the URL, and whether the request goes through a proxy.
     ///
     /// # Errors
@@ -291,18 +329,23 @@ impl GuardedResolver {
     pub(super) async fn reach(
         &self,
         referred_by: ReferredBy,
+        referral: Referral,
         target: (&Url, bool),
     ) -> Result<NetworkReach, ExchangeError> {
         let server = referred_by.0.map(|address| address.to_canonical());
         let contains_server = |network: &&IpNet| server.is_some_and(|address| network.contains(&address));
-        let reach = NetworkReach::Within(self.policy.opened().iter().filter(contains_server).copied().collect());
+        let mut networks: Vec<IpNet> = self.policy.opened().iter().filter(contains_server).copied().collect();
+        if referral == Referral::BlobAtPrivateHost {
+            networks.extend(ENDPOINT_NETWORKS);
+        }
+        let reach = NetworkReach::Within(networks.into());
 
         let (url, _) = target;
         let policy = reach.policy(&self.policy);
-        policy.check_url(url).map_err(ForbiddenAddress::led)?;
+        policy.check_url(url)?;
         if !self.policy.opened().is_empty() {
             let addresses = self.resolve_url(target).await.map_err(|error| Unresolved(error).exchange_error())?;
-            allowed(&policy, addresses).map_err(ForbiddenAddress::led)?;
+            allowed(&policy, addresses)?;
         }
         Ok(reach)
     }

@@ -29,7 +29,7 @@ use super::connection_settings::{Certificates, ConnectionSettings, HttpVersion, 
 use super::error::{connection_error, exchange_error, is_broken};
 use super::ipv6_tunnel::{TunnelClient, tunnel_client};
 use super::private_addresses::{
-    GuardedResolver, NameResolver, NetworkReach, SharedResolver, SystemNames, on_behalf_of,
+    GuardedResolver, NameResolver, NetworkReach, Referral, SharedResolver, SystemNames, on_behalf_of,
 };
 
 /// How long an idle connection to an upstream is kept, as in Go's HTTP client. This is safely below the four minutes
@@ -82,6 +82,9 @@ struct Clients {
     bulk: reqwest::Client,
     /// Opens a new connection for each request. After one connection has broken, the idle ones may be dead too.
     unpooled: reqwest::Client,
+    /// For redirected blob downloads, if the origin has `private_blob_redirects`. Its connections may lead to a private
+    /// address, so no other request may find them in its pool.
+    private_blobs: Option<reqwest::Client>,
     ipv6_tunnel: Option<TunnelClient>,
 }
 
@@ -199,6 +202,8 @@ impl Clients {
         let bulk =
             if bulk_http == settings.http { small.clone() } else { build(bulk_http, UPSTREAM_CONNECTIONS_IDLE_MAX)? };
         let unpooled = build(settings.http, 0)?;
+        let private_blobs =
+            if settings.private_blob_redirects { Some(build(bulk_http, UPSTREAM_CONNECTIONS_IDLE_MAX)?) } else { None };
 
         let ipv6_tunnel = Proxies::of_process().https.as_ref().map(|proxy| {
             let authorities = [&transport.authorities, &settings.authorities].into_iter().flatten();
@@ -210,7 +215,7 @@ impl Clients {
                 roadstead_https::tls_config(authorities, settings.identity.as_ref(), bulk_http),
             )
         });
-        Ok(Self { small, bulk, unpooled, ipv6_tunnel })
+        Ok(Self { small, bulk, unpooled, private_blobs, ipv6_tunnel })
     }
 }
 
@@ -285,13 +290,31 @@ impl HttpExchange for ReqwestExchange {
     }
 
     async fn send(&self, request: HttpRequest) -> Result<HttpResponse, ExchangeError> {
-        on_behalf_of(request.group, self.exchange(request)).await
+        let referral = self.referral(&request);
+        let response = on_behalf_of(request.group, self.exchange(request, referral)).await;
+        match referral {
+            Some(referral) => response.map_err(|error| referral.advise(error)),
+            None => response,
+        }
     }
 }
 
 impl ReqwestExchange {
-    async fn exchange(&self, request: HttpRequest) -> Result<HttpResponse, ExchangeError> {
+    /// `None` if the request does not follow a redirect or a token realm.
+    fn referral(&self, request: &HttpRequest) -> Option<Referral> {
+        request.referred_by?;
+        if !request.bulk || request.url.domain().is_none() {
+            return Some(Referral::Other);
+        }
+
+        let configured = self.transport.connections.iter().find(|connection| connection.host.is_host_of(&request.url));
+        let is_private_host = configured.is_some_and(|connection| connection.settings.private_blob_redirects);
+        Some(if is_private_host { Referral::BlobAtPrivateHost } else { Referral::Blob })
+    }
+
+    async fn exchange(&self, request: HttpRequest, referral: Option<Referral>) -> Result<HttpResponse, ExchangeError> {
         let HttpRequest { method, url, mut headers, body: content, timeout, bulk, referred_by, group, ca } = request;
+        let is_at_private_host = referral == Some(Referral::BlobAtPrivateHost);
         self.resolver.admit(&url).await?;
         if let Some(group) = group
             && self.transport.connections.iter().any(|connection| connection.refuses(&url, group))
@@ -301,9 +324,11 @@ impl ReqwestExchange {
         }
 
         let proxy = Proxies::of_process().for_url(&url);
-        let reach = match referred_by {
+        let reach = match referred_by.zip(referral) {
             None => NetworkReach::of_caller(),
-            Some(referred_by) => self.resolver.reach(referred_by, (&url, proxy.is_some())).await?,
+            Some((referred_by, referral)) => {
+                self.resolver.reach(referred_by, referral, (&url, proxy.is_some())).await?
+            }
         };
 
         let configured = self.transport.connections.iter().position(|connection| connection.host.is_host_of(&url));
@@ -315,7 +340,11 @@ impl ReqwestExchange {
             (None, Some(index)) => &self.configured[index],
             (None, None) => &self.default_clients,
         };
-        let client = if bulk || !is_kept { &clients.bulk } else { &clients.small };
+        let client = match &clients.private_blobs {
+            Some(client) if is_at_private_host => client,
+            _ if bulk || !is_kept => &clients.bulk,
+            _ => &clients.small,
+        };
 
         if !is_kept {
             headers.insert(CONNECTION, HeaderValue::from_static("close"));
@@ -345,7 +374,10 @@ impl ReqwestExchange {
 
         let status = response.status();
         let headers = response.headers().clone();
-        let remote = if proxy.is_none() { response.remote_addr().map(|address| address.ip()) } else { None };
+        // A private host is reached from outside its network. Its address is withheld, so that its own redirects and
+        // token realms cannot lead further into that network.
+        let has_address = proxy.is_none() && !is_at_private_host;
+        let remote = if has_address { response.remote_addr().map(|address| address.ip()) } else { None };
         let certificate = response.extensions().get().and_then(TlsInfo::peer_certificate).map(Box::from);
         Ok(HttpResponse {
             status,

@@ -81,6 +81,8 @@ pub struct ConnectionSettings {
     pub identity: Option<ClientIdentity>,
     /// The version of HTTP. With `Auto`, blobs use HTTP/1.1, so that each has a connection and thereby a TCP window of its own.
     pub http: HttpVersion,
+    /// Whether the origin's name may resolve to a private address when a blob download is redirected to it.
+    pub private_blob_redirects: bool,
 }
 
 /// A host with an optional port. Without a port, it matches ports 443 and 80.
@@ -97,6 +99,11 @@ pub struct ConnectionHost {
 pub struct ConnectionHostError;
 
 impl ConnectionHost {
+    /// The host without its port.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
     /// The ports that this host matches: the configured port, or 443 and 80 if there is none.
     pub fn ports(&self) -> impl Iterator<Item = u16> + use<> {
         let (configured, defaults) = match self.port {
