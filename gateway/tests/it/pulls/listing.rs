@@ -1,5 +1,6 @@
 //! Lists: the tags of a repository, and the referrers of a manifest.
 
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use reqwest::{Method, StatusCode};
@@ -12,6 +13,7 @@ use roadstead_synthetic::image::{Image, Manifest};
 use roadstead_synthetic::registry::{Config, Effect, Fault, Kind};
 use serde_json::Value;
 
+use crate::support::front::{Front, Reply, To};
 use crate::support::world::{Answer, GatewayFixture, blob, eventually, manifest};
 
 const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
@@ -133,6 +135,29 @@ async fn the_first_upstream_with_the_repository_provides_the_tags() {
     world.upstreams[0].set_faults([Fault::status(500, "UNKNOWN").on(Kind::Tags)]);
     let fault = world.get("other/tags/list").await;
     assert_eq!(fault.status, StatusCode::BAD_GATEWAY, "a fault is no 'not here'");
+}
+
+#[tokio::test]
+async fn a_tag_list_with_details_of_manifests_may_be_larger_than_the_memory_for_responses() {
+    static LIST: OnceLock<String> = OnceLock::new();
+    let details = |number: usize| {
+        format!(
+            r#""sha256:{number:064x}":{{"imageSizeBytes":"12345678","layerId":"","mediaType":"{OCI_INDEX}",
+            "tag":["v{number}"],"timeCreatedMs":"1700000000000","timeUploadedMs":"1700000000000"}}"#
+        )
+    };
+    let manifests = (0..140_000).map(details).collect::<Vec<_>>().join(",");
+    let tags = tag_numbers(1000);
+    let list =
+        format!(r#"{{"child":[],"manifest":{{{manifests}}},"name":"a/b","tags":{}}}"#, Value::from(tags.clone()));
+    assert!(list.len() > 32 * 1024 * 1024);
+
+    let world = GatewayFixture::start().await;
+    let (_, gateway) =
+        Front::start(&world, |to, _| if to == To::Repository { Reply::Text(200, LIST.wait()) } else { Reply::Pass })
+            .await;
+    LIST.set(list).unwrap();
+    assert_eq!(tags_of(&world.get_url(&gateway.url("a/b/tags/list")).await), tags);
 }
 
 #[tokio::test]

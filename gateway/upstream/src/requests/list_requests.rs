@@ -20,12 +20,13 @@ use serde::de::IgnoredAny;
 use super::manifest_requests::{self, FetchedManifest};
 use super::referrers_index;
 use super::send::UpstreamRequest;
+use super::tag_list_filter::TagListFilter;
 use crate::client::UpstreamClient;
 use crate::error::{MissKind, Result, UpstreamAnswer, UpstreamFault, UpstreamMiss};
 use crate::protocol::deadline::Deadline;
 use crate::protocol::headers::header;
 use crate::protocol::link_header;
-use crate::protocol::response_body::read_body;
+use crate::protocol::response_body::read_filtered;
 use crate::protocol::status::web_page;
 use crate::request_kind::{Purpose, RequestKind};
 
@@ -37,6 +38,8 @@ const TAGS_MAX: usize = 200_000;
 const LISTING_PAGES_MAX: usize = 200;
 /// Largest list, all pages together. 100,000 tags of 40 characters are 4 MiB.
 const LISTING_MAX_BYTES: u64 = 8 * 1024 * 1024;
+/// Largest tag list, including the parts that [`TagListFilter`] drops. At Google, this is about 500,000 manifests.
+const UNFILTERED_TAGS_MAX_BYTES: u64 = 128 * 1024 * 1024;
 
 #[derive(Deserialize)]
 struct TagPage<'a> {
@@ -96,6 +99,7 @@ pub async fn tags(
 ) -> Result<UpstreamAnswer<Vec<Tag>>> {
     let mut tags = Vec::new();
     let mut total_bytes = 0;
+    let mut unfiltered_bytes = 0;
     let mut visited = VisitedPages::default();
     let mut query = Some(visited.visit(format!("n={}", TAGS_PAGE))?);
 
@@ -116,11 +120,28 @@ pub async fn tags(
         };
 
         let next = link_header::next(&response.headers).map_err(bad_link)?;
-        let body = read_page(response, client.buffer(view), &mut total_bytes, deadline).await?;
-        tags.extend(read_tags(&body, tags.len())?);
+        let filter = tag_page_filter(&mut unfiltered_bytes);
+        let body = read_page(response, client.buffer(view), &mut total_bytes, deadline, filter).await?;
+
+        // This runs outside the async worker threads, because it may parse megabytes of JSON.
+        let earlier_tags = tags.len();
+        let page = offload(move || read_tags(&body, earlier_tags)).await;
+        tags.extend(page.map_err(|_| UpstreamFault::bad_answer("the tag list could not be parsed"))??);
 
         let Some(next) = next else { return Ok(UpstreamAnswer::Here(tags)) };
         query = Some(visited.visit(next)?);
+    }
+}
+
+/// The filter for one page of a tag list. `unfiltered_bytes` counts the bytes of all pages, and is limited.
+fn tag_page_filter(unfiltered_bytes: &mut u64) -> impl FnMut(Bytes) -> Result<Bytes> {
+    let mut filter = TagListFilter::default();
+    move |chunk| {
+        *unfiltered_bytes += chunk.len() as u64;
+        if *unfiltered_bytes > UNFILTERED_TAGS_MAX_BYTES {
+            return Err(UpstreamFault::BadAnswer(format!("the list is larger than {UNFILTERED_TAGS_MAX_BYTES} bytes")));
+        }
+        Ok(filter.apply(&chunk).into())
     }
 }
 
@@ -199,7 +220,7 @@ async fn referrers_by_api(
         };
 
         let next = link_header::next(&response.headers).map_err(bad_link)?;
-        let body = read_page(response, client.buffer(view), &mut total_bytes, deadline).await?;
+        let body = read_page(response, client.buffer(view), &mut total_bytes, deadline, Ok).await?;
         pages.push(body);
 
         let Some(next) = next else { return Ok(pages) };
@@ -229,13 +250,14 @@ async fn read_page(
     buffer: Buffer,
     total_bytes: &mut u64,
     deadline: &Deadline,
+    filter: impl FnMut(Bytes) -> Result<Bytes>,
 ) -> Result<Bytes> {
     if response.status != StatusCode::OK {
         return Err(UpstreamFault::of_status(response.status, None));
     }
 
     let bytes_left = LISTING_MAX_BYTES - *total_bytes;
-    let read = tokio::time::timeout(deadline.remaining(), read_body(response, buffer, bytes_left, "list"));
+    let read = tokio::time::timeout(deadline.remaining(), read_filtered(response, buffer, bytes_left, "list", filter));
     let body = read.await.map_err(|_| deadline.over())??;
     *total_bytes += body.len() as u64;
     Ok(body)

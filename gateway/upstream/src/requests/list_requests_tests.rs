@@ -40,6 +40,14 @@ fn the_number_of_tags_and_pages_is_limited() {
     assert!(visited.visit("one more".to_owned()).is_err());
 }
 
+#[test]
+fn the_dropped_parts_of_a_list_are_limited_too() {
+    let mut unfiltered_bytes = UNFILTERED_TAGS_MAX_BYTES - 20;
+    let mut filter = tag_page_filter(&mut unfiltered_bytes);
+    assert!(filter(Bytes::from_static(br#"{"manifest":{"a":"#)).is_ok());
+    assert!(filter(Bytes::from_static(b"1234")).is_err());
+}
+
 proptest! {
     /// The result has the valid tags in their order, and nothing else.
     #[test]

@@ -9,3 +9,4 @@ pub mod referrers_index;
 mod repeats;
 mod send;
 pub(crate) mod sign_in;
+mod tag_list_filter;
