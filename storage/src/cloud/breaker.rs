@@ -68,6 +68,11 @@ impl Breaker {
         Some(format!("requests to the bucket are paused after an earlier fault: {cause}"))
     }
 
+    /// Whether the bucket has passed its start-up checks.
+    pub(super) fn is_checked(&self) -> bool {
+        self.state.lock().unchecked.is_none()
+    }
+
     /// Whether any request has failed in transit, by a timeout or with a server error.
     pub(crate) fn has_failed(&self) -> bool {
         self.state.lock().has_failed

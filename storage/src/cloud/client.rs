@@ -18,6 +18,7 @@ use roadstead_proto::limits;
 
 use super::breaker::Breaker;
 use super::connector::Connector;
+use super::throttling::Throttling;
 use super::timeouts::{BACKGROUND_TIMEOUT, Limited, READ_TIMEOUT};
 use crate::config::{Azure, Cloud, Gcs, S3, S3Credentials, Service};
 use crate::error::Cause;
@@ -100,8 +101,10 @@ fn assemble<S: ObjectStore + MultipartStore + Signer>(
     http: &Arc<dyn HttpConnector>,
     build: impl Fn(Connection<'_>) -> Result<S, ClientError>,
 ) -> Result<Client, ClientError> {
+    let throttling = Arc::new(Throttling::default());
     let store = |endpoint: Option<&str>, breaker: Option<&Arc<Breaker>>, retry_window| {
-        let connector = Limited { inner: Arc::clone(http), breaker: breaker.cloned() };
+        let connector =
+            Limited { inner: Arc::clone(http), breaker: breaker.cloned(), throttling: Arc::clone(&throttling) };
         let store = build(Connection { endpoint, connector, retry_window })?;
         Ok::<_, ClientError>(Arc::new(PrefixStore::new(store, cloud.prefix.as_str())))
     };

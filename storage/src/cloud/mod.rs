@@ -9,6 +9,7 @@ pub mod capabilities;
 pub(crate) mod client;
 mod connector;
 mod http;
+mod throttling;
 mod timeouts;
 
 pub use self::aws_identity::aws_from_environment;

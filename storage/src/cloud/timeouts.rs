@@ -18,6 +18,7 @@ use reqwest::{Method, StatusCode};
 use tokio::time::{Instant, Sleep, sleep, timeout};
 
 use super::breaker::Breaker;
+use super::throttling::{self, THROTTLING_WAIT, Throttling, is_throttled};
 use crate::error::with_causes;
 
 /// Longest time without data while an object is read, before or within the response. It is short because a pull is
@@ -45,7 +46,7 @@ fn time_limit(request: &HttpRequest) -> Duration {
 
     if query.contains("comp=blocklist") || (method == Method::POST && query.contains("uploadId=")) {
         BACKGROUND_TIMEOUT + Duration::from_secs(length / PART_LIST_BYTES_PER_SECOND)
-    } else if method == Method::PUT || method == Method::POST {
+    } else if is_write(request) {
         WRITE_TIMEOUT + Duration::from_secs(length / WRITE_SPEED_MIN)
     } else if method.is_safe() && query.is_empty() {
         READ_TIMEOUT
@@ -54,26 +55,69 @@ fn time_limit(request: &HttpRequest) -> Duration {
     }
 }
 
-/// Wraps an HTTP connector, or a client created by it. Adds time limits to each request, and optionally a circuit
-/// breaker.
+/// Wraps an HTTP connector, or a client created by it. Adds time limits to each request, retries of throttled
+/// writes, and optionally a circuit breaker.
 #[derive(Debug, Clone)]
 pub(super) struct Limited<T> {
     pub(super) inner: T,
     pub(super) breaker: Option<Arc<Breaker>>,
+    pub(super) throttling: Arc<Throttling>,
 }
 
 impl HttpConnector for Limited<Arc<dyn HttpConnector>> {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        Ok(HttpClient::new(Limited { inner: self.inner.connect(options)?, breaker: self.breaker.clone() }))
+        let inner = self.inner.connect(options)?;
+        Ok(HttpClient::new(Limited { inner, breaker: self.breaker.clone(), throttling: Arc::clone(&self.throttling) }))
+    }
+}
+
+fn is_write(request: &HttpRequest) -> bool {
+    request.method() == Method::PUT || request.method() == Method::POST
+}
+
+impl Limited<HttpClient> {
+    /// The error message for `request` if the circuit breaker refuses it. Throttled reads open the breaker too, but a
+    /// write can afford to wait until the throttling ends.
+    fn refusal(&self, request: &HttpRequest) -> Option<String> {
+        let breaker = self.breaker.as_ref()?;
+        if is_write(request) && breaker.is_checked() && self.throttling.is_temporary() {
+            return None;
+        }
+        breaker.refusal()
+    }
+
+    /// Sends a request, and repeats it while it is a write that the bucket throttles. `limit` applies to each attempt.
+    async fn send(&self, request: &HttpRequest, limit: Duration) -> Result<HttpResponse, HttpError> {
+        let began = Instant::now();
+        let mut retries = 0;
+        loop {
+            let attempt = async {
+                let mut response = self.inner.execute(request.clone()).await?;
+                let is_throttled = is_throttled(&mut response).await?;
+                Ok((response, is_throttled))
+            };
+            let (response, is_throttled) = timeout(limit, attempt).await.unwrap_or_else(|_| Err(silence(limit)))?;
+
+            if is_throttled {
+                self.throttling.refused();
+            } else if is_write(request) && response.status().is_success() {
+                self.throttling.written();
+            }
+
+            let may_wait = is_write(request) && began.elapsed() < THROTTLING_WAIT && self.throttling.is_temporary();
+            if !is_throttled || !may_wait {
+                return Ok(response);
+            }
+            sleep(throttling::pause(retries)).await;
+            retries += 1;
+        }
     }
 }
 
 #[async_trait]
 impl HttpService for Limited<HttpClient> {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        if let Some(breaker) = &self.breaker
-            && let Some(refusal) = breaker.refusal()
-        {
+        if let Some(refusal) = self.refusal(&request) {
             // The circuit breaker is open, so the request must fail without retries. `object_store` does not retry
             // errors of the kind `Unknown`.
             return Err(HttpError::new_boxed(HttpErrorKind::Unknown, refusal.into()));
@@ -82,7 +126,7 @@ impl HttpService for Limited<HttpClient> {
         let limit = time_limit(&request);
         let is_read = request.method().is_safe();
         let sent_at = Instant::now();
-        let response = timeout(limit, self.inner.execute(request)).await.unwrap_or_else(|_| Err(silence(limit)));
+        let response = self.send(&request, limit).await;
 
         if let Some(breaker) = &self.breaker {
             match &response {

@@ -27,6 +27,8 @@ enum Behaviour {
     /// Objects arrive byte by byte.
     BodiesTrickle,
     Answers(StatusCode),
+    /// All requests get `503 SlowDown`.
+    Throttles,
 }
 
 /// A bucket that has the sample under every key.
@@ -99,6 +101,10 @@ impl HttpService for Bucket {
                 *response.body_mut() = HttpResponseBody::new(body);
             }
             Behaviour::Answers(status) => *response.status_mut() = status,
+            Behaviour::Throttles => {
+                *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
+                *response.body_mut() = Bytes::from_static(b"<Error><Code>SlowDown</Code></Error>").into();
+            }
             _ => {}
         }
         Ok(response)
@@ -194,6 +200,55 @@ async fn requests_are_not_retried_while_all_of_them_fail() {
     assert!(with_causes(&error).contains("503"), "{}", with_causes(&error));
     bucket.set(Behaviour::Works);
     assert!(recovery(&tier).await <= 1);
+}
+
+/// Writes the sample, which must fail. Returns how long that took.
+async fn failed_write(tier: &ObjectTier) -> Duration {
+    let began = Instant::now();
+    assert!(tier.put(&sample().key, sample().body()).await.is_err());
+    began.elapsed()
+}
+
+/// More than the ordinary retries of a request, and of the clean-up after it, can take.
+const ORDINARY_RETRIES: Duration = Duration::from_secs(2);
+
+#[tokio::test(start_paused = true)]
+async fn a_write_waits_for_throttling_to_end_and_reads_do_not() {
+    for has_opened_breaker in [false, true] {
+        for behaviour in [Behaviour::Throttles, Behaviour::Answers(StatusCode::TOO_MANY_REQUESTS)] {
+            let (bucket, tier) = tier_over(behaviour).await;
+            if has_opened_breaker {
+                for _ in 0..3 {
+                    assert!(failed_read(&tier).await < ORDINARY_RETRIES.as_secs());
+                }
+            }
+
+            let recover = async {
+                sleep(Duration::from_secs(20)).await;
+                bucket.set(Behaviour::Works);
+            };
+            let sample = sample();
+            let (written, ()) = tokio::join!(tier.put(&sample.key, sample.body()), recover);
+            assert!(written.is_ok(), "{behaviour:?}, {has_opened_breaker}: {written:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn writes_do_not_wait_for_a_bucket_that_is_down() {
+    let (_, tier) = tier_over(Behaviour::Answers(StatusCode::SERVICE_UNAVAILABLE)).await;
+    assert!(failed_write(&tier).await < ORDINARY_RETRIES);
+
+    // Throttling that does not end is an outage too.
+    let (bucket, tier) = tier_over(Behaviour::Throttles).await;
+    assert!((THROTTLING_WAIT..THROTTLING_WAIT + 3 * ORDINARY_RETRIES).contains(&failed_write(&tier).await));
+    assert!(failed_write(&tier).await < ORDINARY_RETRIES);
+
+    // After a successful write, the next throttling is waited for again.
+    bucket.set(Behaviour::Works);
+    tier.put(&sample().key, sample().body()).await.unwrap();
+    bucket.set(Behaviour::Throttles);
+    assert!(failed_write(&tier).await >= THROTTLING_WAIT);
 }
 
 #[test]
