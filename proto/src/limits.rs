@@ -214,6 +214,8 @@ pub const RESUME_BACKOFF_MAX: Duration = Duration::from_secs(5);
 
 /// The default time for which a cached tag is fresh, as in GitLab's virtual registry.
 pub const TAG_VALIDITY_DEFAULT: Duration = Duration::from_hours(24);
+/// The default TTL of a new upstream that owns names. Pipelines pull these tags right after they have pushed them.
+pub const OWNED_TAG_VALIDITY_DEFAULT: Duration = Duration::from_secs(1);
 
 /// With fewer days left, a certificate or a token is reported as expiring soon.
 pub const EXPIRY_WARNING_DAYS: i64 = 30;

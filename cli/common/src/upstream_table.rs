@@ -13,6 +13,7 @@ use roadstead_api::schema::without_unknown_keys;
 use roadstead_api::spec::{Field, FieldKind, upstream_settings};
 use roadstead_api::{KnownRegistry, Rule, UpstreamSpec};
 use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::configuration::upstream::UpstreamUrl;
 use roadstead_proto::limits;
 use serde::de::{DeserializeSeed, Error as _, IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -186,7 +187,8 @@ impl<'de> DeserializeSeed<'de> for ValueOf {
 
 impl From<&KnownRegistry> for UpstreamTable {
     fn from(known: &KnownRegistry) -> Self {
-        let settings = known.host_only.then(|| ("host_only".to_owned(), true.into())).into_iter().collect();
+        let is_docker_hub = known.url.parse::<UpstreamUrl>().is_ok_and(|url| url.is_docker_hub());
+        let settings = toml::Table::from_iter([("host_only".to_owned(), (!is_docker_hub).into())]);
         Self { name: known.name.to_owned(), url: known.url.to_owned(), settings, ..Self::default() }
     }
 }

@@ -93,9 +93,10 @@ pub(crate) struct PullOptions {
     pub(crate) allow_upstream_networks: Vec<Network>,
 
     /// How long Roadstead serves a cached tag before it asks the upstream again, such as `30m` or `7d`; 0 means
-    /// forever. Applies only to the upstreams that the server creates when it first starts [default: 24h]
+    /// forever. Applies only to the upstreams that the server creates when it first starts [default: 24h, or 1s for an
+    /// upstream that owns names]
     #[arg(long, value_name = "DURATION")]
-    pub(crate) cache_validity: DurationText,
+    pub(crate) cache_validity: Option<DurationText>,
 
     /// How long the server keeps accepting connections after SIGTERM, while /readyz reports 503 [default: 0s, or 3s for
     /// a gateway]
@@ -220,7 +221,7 @@ impl Default for PullOptions {
             upstream_ca: None,
             auth_file_dir: None,
             allow_upstream_networks: Vec::new(),
-            cache_validity: DurationText(limits::TAG_VALIDITY_DEFAULT),
+            cache_validity: None,
             drain_delay: None,
             drain_timeout: DurationText(Duration::from_mins(1)),
             min_free_space: SizeText(limits::MIN_FREE_SPACE_DEFAULT),

@@ -260,6 +260,27 @@ Each `[[upstream]]` table defines one upstream. You can use these tables in two 
   upstreams at any time, and in any group.";
 
     const UPSTREAM_DETAILS: &str = r#"
+### Defaults of a new upstream
+
+The defaults of four settings depend on the rest of the upstream. The server chooses them, so they are the same in the
+configuration file, the command line, the web interface, `roadstead apply`, Terraform and `/api/v1`.
+
+| Setting | Default |
+|---|---|
+| `cache_validity` | 1 second if the upstream `owns` names and `stands_for` names no other registry. Otherwise 24 hours. |
+| `auth` | `file` if `auth_file` is set. `aws` at a private ECR address, unless the user name is `AWS`. The cloud's method at a cloud's address, if `auth_as` is set or the upstream is named `gar` or `acr`. Otherwise `password`. |
+| `host_only` | On for the registries of the clouds, and for well-known public registries other than Docker Hub. Off in a server's configuration, whose list is the lookup order. |
+| `hardened` | On for `dhi.io`. |
+
+Without a password, a cloud's method uses the gateway's own identity. Roadstead chooses that only for an admin, or for
+an upstream in the server's configuration file.
+
+A value that you set always takes precedence. Defaults apply only when an upstream is created. For example, if you add
+`owns` to an existing upstream, its TTL stays as it is.
+
+The GitLab-compatible API does not use these defaults. Its upstreams get a TTL of 24 hours and `auth = "password"`, and
+the other two settings are off.
+
 ### Upstream credentials
 
 For most private registries, set `username`, and either `password_file` or `password_env`. Roadstead reads the password

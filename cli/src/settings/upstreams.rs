@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
-use roadstead_api::spec::{self};
-use roadstead_api::{KNOWN_REGISTRIES, check_auth};
+use roadstead_api::spec::{self, FieldError};
+use roadstead_api::{KNOWN_REGISTRIES, UpstreamDefaults, check_auth};
 use roadstead_cli_common::own_secrets;
 use roadstead_cli_common::upstream_table::{UpstreamTable, parse_password};
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::token::Role;
-use roadstead_proto::configuration::upstream::{UpstreamSettings, UpstreamUrlError};
+use roadstead_proto::configuration::upstream::{UpstreamSettings, UpstreamUrl, UpstreamUrlError};
 use roadstead_proto::limits;
 
 use super::secret_reference::{SecretReference, Variable};
@@ -26,6 +26,8 @@ pub(crate) struct InitialUpstream {
     /// the encryption key is not yet available, so the credentials are in a separate field.
     pub(crate) settings: UpstreamSettings,
     pub(crate) credentials: Option<UpstreamPassword>,
+    /// What `settings` has for those of these settings that the configuration omits.
+    pub(crate) defaults: UpstreamDefaults,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,10 +36,10 @@ pub(crate) struct UpstreamPassword {
     pub(crate) password: Secret,
 }
 
-/// Validates the upstreams. `validity` is the tag TTL for upstreams that set none themselves.
+/// Validates the upstreams. `validity`, if given, is the TTL for upstreams that set none themselves.
 pub(crate) fn resolve(
     tables: &[UpstreamTable],
-    validity: Duration,
+    validity: Option<Duration>,
     variable: Variable<'_>,
 ) -> Result<Vec<InitialUpstream>> {
     if tables.len() > limits::UPSTREAMS_PER_REGISTRY {
@@ -62,7 +64,7 @@ pub(crate) fn resolve(
 fn resolve_one(
     number: usize,
     table: &UpstreamTable,
-    validity: Duration,
+    validity: Option<Duration>,
     variable: Variable<'_>,
 ) -> Result<InitialUpstream> {
     let name = table.name.trim().to_owned();
@@ -75,7 +77,7 @@ fn resolve_one(
         );
     }
 
-    let url = table.url.parse().map_err(|source| match source {
+    table.url.parse::<UpstreamUrl>().map_err(|source| match source {
         UpstreamUrlError::Extra => anyhow!(
             "the url of upstream `{name}` must not contain credentials, a query or a fragment; set `username`, and \
              `password_file` or `password_env`, in the configuration file"
@@ -95,14 +97,25 @@ fn resolve_one(
 
     let credentials = credentials(&name, table, variable)?;
     let mut spec = table.settings()?;
+    spec.common.name = Some(name.clone());
+    spec.common.connection.url = Some(table.url.clone());
     spec.common.connection.username.clone_from(&table.username);
-    let mut settings = UpstreamSettings { validity, ..UpstreamSettings::new(&*name, url) };
+    let common_validity = if spec.cache_validity_seconds.is_none() { validity } else { None };
 
     // The settings are validated with the admin role, because they come from the operator who starts the server.
-    spec.apply(&mut settings, Role::Admin)
-        .and_then(|()| check_auth(None, &settings, Role::Admin))
-        .map_err(|reason| anyhow!("upstream `{name}`: {reason}"))?;
-    Ok(InitialUpstream { settings, credentials })
+    let invalid = |reason: FieldError| anyhow!("upstream `{name}`: {reason}");
+    let defaults = UpstreamDefaults::of(&spec, Role::Admin).map_err(invalid)?;
+
+    // The operator has listed these upstreams as the lookup order, so none is taken out of it unasked. Otherwise a server
+    // with `--upstream quay=https://quay.io` would have no upstream for names without a host.
+    let defaults = UpstreamDefaults { host_only: false, ..defaults };
+    spec.host_only.get_or_insert(defaults.host_only);
+
+    let mut settings = spec.with_defaults(Role::Admin).new_settings(Role::Admin).map_err(invalid)?;
+    settings.validity = common_validity.unwrap_or(settings.validity);
+    check_auth(None, &settings, Role::Admin).map_err(invalid)?;
+
+    Ok(InitialUpstream { settings, credentials, defaults })
 }
 
 pub(super) fn own_secret_error(name: &str) -> anyhow::Error {

@@ -8,13 +8,13 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 
 fn flags(texts: &[&str]) -> Result<Vec<InitialUpstream>> {
     let tables: Vec<UpstreamTable> = texts.iter().map(|text| text.parse().unwrap()).collect();
-    resolve(&tables, DAY, &|_| None)
+    resolve(&tables, Some(DAY), &|_| None)
 }
 
 fn in_file(text: &str) -> Result<InitialUpstream> {
     let table: UpstreamTable = toml::from_str(&format!("name = 'hub'\nurl = 'https://hub.example'\n{text}")).unwrap();
     let variable = |name: &str| (name == "HUB_PASSWORD").then(|| "hunter2".into());
-    Ok(resolve(&[table], DAY, &variable)?.remove(0))
+    Ok(resolve(&[table], None, &variable)?.remove(0))
 }
 
 #[test]
@@ -27,7 +27,7 @@ fn flags_keep_their_order_and_take_the_common_validity() {
 
 #[test]
 fn the_default_upstreams_are_valid() {
-    let upstreams = resolve(&defaults(), DAY, &|_| None).unwrap();
+    let upstreams = resolve(&defaults(), None, &|_| None).unwrap();
     let names: Vec<&str> = upstreams.iter().map(|upstream| upstream.settings.name.as_str()).collect();
     assert_eq!(names, ["docker-hub", "mcr", "quay", "ghcr", "kubernetes"]);
     assert!(upstreams[0].settings.url.is_docker_hub());

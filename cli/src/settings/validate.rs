@@ -113,7 +113,7 @@ pub(crate) fn resolve(mut options: PullOptions, role: RoleDefaults, variable: Va
     }
 
     let settings = Settings {
-        upstreams: upstreams::resolve(&options.upstreams, options.cache_validity.0, variable)?,
+        upstreams: upstreams::resolve(&options.upstreams, options.cache_validity.map(|validity| validity.0), variable)?,
         has_configured_upstreams,
         public_url: options.public_url.clone().map(public_url).transpose()?,
         transport: read_transport(&options)?,
@@ -129,7 +129,7 @@ pub(crate) fn resolve(mut options: PullOptions, role: RoleDefaults, variable: Va
         options,
     };
 
-    for InitialUpstream { settings: UpstreamSettings { name, url, .. }, credentials } in &settings.upstreams {
+    for InitialUpstream { settings: UpstreamSettings { name, url, .. }, credentials, .. } in &settings.upstreams {
         let allowed = settings.transport.network.check_url(&url.api(""));
         allowed.map_err(|source| anyhow!("upstream `{name}` cannot be used: {source}"))?;
 

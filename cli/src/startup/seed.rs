@@ -1,11 +1,12 @@
 //! The initial group, registry and upstreams. The first start creates them from the settings, and later starts warn if
 //! the settings differ from what is stored.
 
+use roadstead_api::UpstreamDefaults;
 use roadstead_base::secrets::encryption::{Keyring, SealError};
 use roadstead_proto::cache::object::DEFAULT_GROUP;
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::Registry;
-use roadstead_proto::configuration::upstream::{Upstream, UpstreamSettings};
+use roadstead_proto::configuration::upstream::{Auth, Upstream, UpstreamSettings};
 use roadstead_proto::metadata::command::Bootstrap;
 
 use crate::settings::Settings;
@@ -66,7 +67,15 @@ pub(crate) fn difference(configured: &[InitialUpstream], stored: &[&Upstream], k
 /// The names of the settings that are configured with another value than the default and the stored one.
 fn ignored_keys(upstream: &InitialUpstream, stored: &Upstream, keyring: &Keyring) -> Vec<&'static str> {
     let (configured, stored) = (&upstream.settings, &stored.settings);
-    let default = UpstreamSettings::new(&*configured.name, configured.url.clone());
+    let UpstreamDefaults { auth, validity, host_only, hardened } = upstream.defaults;
+    let default = UpstreamSettings {
+        auth: Auth { method: auth, ..Auth::default() },
+        validity,
+        host_only,
+        hardened,
+        ..UpstreamSettings::new(&*configured.name, configured.url.clone())
+    };
+
     let mut keys = Vec::new();
     if configured.url != stored.url {
         keys.push("url");

@@ -42,7 +42,7 @@ fn line(attribute: &Attribute) -> String {
 fn sections(attributes: &[Attribute], heading: fn(&str) -> String) -> String {
     let section_of = |attribute: &Attribute| match attribute.source {
         Source::Required => "Required",
-        Source::Optional(_) | Source::WriteOnly => "Optional",
+        Source::Optional(_) | Source::OptionalComputed | Source::WriteOnly => "Optional",
         Source::Computed => "Read-Only",
     };
     let mut text = String::new();

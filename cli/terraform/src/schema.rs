@@ -63,6 +63,9 @@ pub(super) enum Source {
     /// Optional, with this default. An omitted attribute is reset to the default, so that a manual change on the server
     /// shows as drift.
     Optional(Value),
+    /// Optional, with a default that the server chooses when it creates the object. An omitted attribute keeps the value
+    /// that it has on the server.
+    OptionalComputed,
     /// An optional, write-only attribute such as a password. Terraform stores its value neither in plans nor in the
     /// state.
     WriteOnly,
@@ -122,7 +125,13 @@ impl From<&'static Field> for Attribute {
             FieldKind::Objects(fields) => Type::Objects(fields.iter().map(Self::from).collect()),
         };
 
-        let source = if field.is_required { Source::Required } else { Source::Optional(field.default.clone()) };
+        let source = if field.is_required {
+            Source::Required
+        } else if field.has_dependent_default {
+            Source::OptionalComputed
+        } else {
+            Source::Optional(field.default.clone())
+        };
         Self { field: Some(field), ..Self::new(&field.name, value_type, source, &field.description) }
     }
 }
@@ -232,6 +241,9 @@ impl Attribute {
         if !self.default_value().is_null() {
             sentences.push(format!("Default: `{}`.", self.default_value()));
         }
+        if self.source == Source::OptionalComputed {
+            sentences.push("If omitted, an existing resource keeps its value.".to_owned());
+        }
         if self.replaces {
             sentences.push("Changing this forces a new resource.".to_owned());
         }
@@ -260,10 +272,11 @@ impl Attribute {
             description: self.full_description(),
             description_kind: MARKDOWN,
             required: self.source == Source::Required,
-            optional: matches!(self.source, Source::Optional(_) | Source::WriteOnly),
+            optional: matches!(self.source, Source::Optional(_) | Source::OptionalComputed | Source::WriteOnly),
             // An attribute with a default is declared as computed, because Terraform lets a provider fill in an omitted
             // value only for computed attributes.
-            computed: self.source == Source::Computed || !self.default_value().is_null(),
+            computed: matches!(self.source, Source::Computed | Source::OptionalComputed)
+                || !self.default_value().is_null(),
             sensitive: self.is_sensitive,
             write_only: self.source == Source::WriteOnly,
         }

@@ -40,7 +40,8 @@ pub(super) fn plan(schema: &Schema, prior: Option<&Object>, config: &Values) -> 
             (Source::Computed, Some(prior)) if inputs_are_unchanged(attribute, prior, &values.known) => {
                 field(prior, name)
             }
-            (Source::Computed, _) => {
+            (Source::OptionalComputed, Some(prior)) if !config.has(name) => field(prior, name),
+            (Source::Computed | Source::OptionalComputed, _) if !config.has(name) => {
                 values.insert_unknown(name);
                 continue;
             }
@@ -82,7 +83,9 @@ pub(super) fn settings(schema: &Schema, planned: &Object, config: &Object) -> Ob
         let values = match attribute.source {
             Source::Computed => return None,
             Source::WriteOnly => config,
-            Source::Required | Source::Optional(_) => planned,
+            // The server chooses or keeps an omitted value. Sending it back could approve another person's change.
+            Source::OptionalComputed if field(config, attribute.name).is_null() => config,
+            Source::Required | Source::Optional(_) | Source::OptionalComputed => planned,
         };
         Some((attribute.name.to_owned(), field(values, attribute.name).clone()))
     };
@@ -99,7 +102,11 @@ impl State {
     /// Terraform requires all values that were known in the plan to stay the same.
     pub(super) fn applied(self, schema: &Schema, planned: &Object, actual: &Object) -> Self {
         let mut attributes = select(&schema.attributes, planned);
-        let computed = reported(schema, actual).filter(|(attribute, _)| attribute.source == Source::Computed);
+        let computed = reported(schema, actual).filter(|(attribute, _)| match attribute.source {
+            Source::Computed => true,
+            Source::OptionalComputed => field(planned, attribute.name).is_null(),
+            Source::Required | Source::Optional(_) | Source::WriteOnly => false,
+        });
         attributes.extend(computed.map(|(attribute, value)| (attribute.name.to_owned(), value)));
         Self { attributes, ..self }
     }

@@ -47,11 +47,14 @@ pub fn plain_upstream_settings() -> impl Iterator<Item = &'static Field> {
 
 /// The settings of a resource.
 pub trait Spec: DeserializeOwned + JsonSchema {
+    /// The fields whose defaults depend on other fields or on the caller. The server chooses them at creation.
+    const DEPENDENT_DEFAULTS: &[&str] = &[];
+
     /// A minimal valid specification as JSON: exactly the required fields, with any valid values.
     fn example() -> Value;
 
     /// Validates the fields, and returns them as the server would report a new resource: normalised, and with all
-    /// defaults.
+    /// fixed defaults.
     fn stored(&self) -> Result<Value, FieldError>;
 }
 
@@ -137,8 +140,10 @@ pub struct Field {
     pub description: String,
     pub kind: FieldKind,
     pub is_required: bool,
-    /// The value that a new resource gets if the request omits this field.
+    /// The value that a new resource gets if the request omits this field. Null if `has_dependent_default` is set.
     pub default: Value,
+    /// Whether the field is one of [`Spec::DEPENDENT_DEFAULTS`]. A client must omit it unless the user has set it.
+    pub has_dependent_default: bool,
     stored: fn(&str, &Value) -> Result<Value, String>,
 }
 
@@ -187,7 +192,8 @@ fn fields_of<S: Spec>() -> Vec<Field> {
     for field in &mut fields {
         field.stored = stored_value::<S>;
         field.is_required = example.get(&field.name).is_some();
-        if !field.is_required && !defaults[&field.name].is_null() {
+        field.has_dependent_default = S::DEPENDENT_DEFAULTS.contains(&field.name.as_str());
+        if !field.is_required && !field.has_dependent_default && !defaults[&field.name].is_null() {
             field.default = defaults[&field.name].clone();
             if let Some(start) = field.description.find(" Default: ") {
                 field.description.truncate(start);
@@ -217,6 +223,7 @@ fn properties(schema: &Value) -> Vec<Field> {
         kind: kind(name, schema),
         is_required: !has_type(schema, "null"),
         default: Value::Null,
+        has_dependent_default: false,
         stored: |_, value| Ok(value.clone()),
     };
     let mut fields: Vec<Field> = schema["properties"].as_object().into_iter().flatten().map(field).collect();
@@ -313,7 +320,9 @@ mod tests {
         ];
         for field in specs.into_iter().flat_map(|all| all.iter()) {
             assert!(!field.description.is_empty(), "{}", field.name);
-            assert!(field.is_required || field.stored(&field.default).as_ref() == Ok(&field.default), "{}", field.name);
+            if !field.is_required && !field.has_dependent_default {
+                assert_eq!(field.stored(&field.default).as_ref(), Ok(&field.default), "{}", field.name);
+            }
         }
     }
 

@@ -2,7 +2,7 @@
 //! allow and deny filters.
 
 use async_trait::async_trait;
-use roadstead_api::{UpstreamSpec, spec, v1, v4};
+use roadstead_api::{spec, v1, v4};
 use serde_json::json;
 
 use crate::failure::Failure;
@@ -97,15 +97,9 @@ impl Resource for Upstream {
     }
 
     fn check_plan(&self, prior: Option<&Object>, planned: &Values, config: &Values) -> Result<(), Failure> {
-        let spec = serde_json::from_value::<UpstreamSpec>(config.known.clone().into()).unwrap_or_default();
-        if prior.is_none() && !config.has("host_only") && spec.with_default_host_only().host_only.is_some() {
-            let reason = "must be set for a public registry; with false, it is also asked for names without its host";
-            return Err(Failure::invalid("host_only", reason));
-        }
-
         // The password is not validated while the URL or a credential attribute is still unknown. Terraform plans again
         // once the values are known.
-        if BOUND_TO_PASSWORD.iter().any(|name| planned.unknown.contains_key(*name)) {
+        if BOUND_TO_PASSWORD.iter().any(|name| config.unknown.contains_key(*name)) {
             return Ok(());
         }
         if config.has("password_wo") && !has_username(&planned.known) {
@@ -174,29 +168,35 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
+    use crate::state;
+
+    fn block(attributes: &Value) -> Values {
+        let mut known =
+            Object::from_iter([("name".to_owned(), json!("new")), ("url".to_owned(), json!("https://a.example"))]);
+        known.extend(attributes.as_object().unwrap().clone());
+        Values { known, ..Values::default() }
+    }
 
     #[test]
-    fn a_new_upstream_at_a_public_registry_must_set_host_only() {
-        let block = |url: &str, host_only: Option<bool>| {
-            let mut known: Object =
-                attributes().iter().map(|attribute| (attribute.name.to_owned(), Value::Null)).collect();
-            let set = json!({ "group_id": "1", "name": "new", "url": url, "host_only": host_only });
-            known.extend(set.as_object().unwrap().clone());
-            Values { known, ..Values::default() }
-        };
-        let create = |block: Values| Upstream.check_plan(None, &block, &block);
+    fn an_omitted_ttl_is_left_to_the_server_and_then_kept() {
+        const TTL: &str = "cache_validity_seconds";
+        let schema = Upstream.schema();
+        let config = block(&json!({ "owns": ["acme/**"] }));
 
-        let unset = block("https://quay.io", None);
-        let refused = create(unset.clone()).unwrap_err().to_string();
-        assert!(refused.starts_with("host_only must be set for a public registry"), "{refused}");
-        assert_eq!(Upstream.check_plan(Some(&unset.known), &unset, &unset), Ok(()), "an existing upstream");
-        for (url, host_only) in [
-            ("https://quay.io", Some(true)),
-            ("https://quay.io", Some(false)),
-            ("https://registry-1.docker.io", None),
-            ("https://registry.example", None),
-        ] {
-            assert_eq!(create(block(url, host_only)), Ok(()), "{url}");
-        }
+        let creation = state::plan(&schema, None, &config).values;
+        assert!(creation.unknown.contains_key(TTL));
+        assert_eq!(fields(None, &state::settings(&schema, &creation.known, &config.known))[TTL], Value::Null);
+
+        let created = state::State::default().applied(&schema, &creation.known, &block(&json!({ TTL: 1 })).known);
+        let update = state::plan(&schema, Some(&created.attributes), &block(&json!({ "owns": [] }))).values;
+        assert_eq!(update.known[TTL], 1);
+    }
+
+    #[test]
+    fn the_password_of_a_new_upstream_is_checked_although_its_sign_in_is_not_known_yet() {
+        let config = block(&json!({ "username": "me" }));
+        let planned = state::plan(&Upstream.schema(), None, &config).values;
+        let refused = Upstream.check_plan(None, &planned, &config).unwrap_err().to_string();
+        assert!(refused.starts_with("password_wo is missing"), "{refused}");
     }
 }

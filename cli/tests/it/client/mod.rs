@@ -20,5 +20,6 @@ mod rules;
 mod sign_in;
 mod teams;
 mod tokens;
+mod upstream_defaults;
 mod usage;
 mod verbs;

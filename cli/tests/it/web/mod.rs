@@ -73,7 +73,7 @@ impl Visitor {
         self.request(Method::POST, target).header(ORIGIN, &self.url).body(body)
     }
 
-    async fn open(&self, target: &str) -> Page {
+    pub(crate) async fn open(&self, target: &str) -> Page {
         Page::of(self.request(Method::GET, target)).await
     }
 

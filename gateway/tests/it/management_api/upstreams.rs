@@ -452,3 +452,31 @@ async fn only_the_gitlab_api_accepts_a_name_twice_in_a_group() {
     assert_eq!(admin.post("/api/v1/upstreams", unlinked(2)).await.status, 201);
     assert_eq!(admin.post(&v4("registries/1/upstreams"), linked).await.status, 201);
 }
+
+#[tokio::test]
+async fn the_identity_of_the_gateway_is_a_default_only_for_an_admin_and_not_in_the_api_of_gitlab() {
+    let office = ManagementWorld::open().await;
+    for (account, client, path, expected) in [
+        (1, office.admin(), "/api/v1/registries/1/upstreams", "aws"),
+        (2, office.maintainer(), "/api/v1/registries/1/upstreams", "password"),
+        (3, office.admin(), "/api/v4/virtual_registries/container/registries/1/upstreams", "password"),
+    ] {
+        let url = format!("https://{account:012}.dkr.ecr.eu-west-1.amazonaws.com");
+        let id = client.post(path, json!({ "name": format!("ecr-{account}"), "url": url })).await.id();
+        assert_eq!(office.admin().get(&format!("/api/v1/upstreams/{id}")).await.body["auth"], expected, "{url}");
+    }
+}
+
+#[tokio::test]
+async fn the_api_of_gitlab_does_not_report_the_ttl_of_owned_names_as_forever() {
+    let office = ManagementWorld::open().await;
+    let fields = json!({ "name": "own", "url": "http://127.0.0.1:1", "owns": ["acme/**"] });
+    let created = office.maintainer().post("/api/v1/registries/1/upstreams", fields).await;
+    assert_eq!(created.body["cache_validity_seconds"], 1);
+
+    let path = v4(&format!("upstreams/{}", created.id()));
+    assert_eq!(office.maintainer().get(&path).await.body["cache_validity_hours"], 1);
+    assert_eq!(office.maintainer().patch(&path, json!({ "description": "changed" })).await.status, 200);
+    let stored = office.maintainer().get(&format!("/api/v1/upstreams/{}", created.id())).await;
+    assert_eq!(stored.body["cache_validity_seconds"], 1);
+}

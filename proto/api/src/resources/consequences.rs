@@ -63,6 +63,7 @@ impl UpstreamSpec {
     pub fn has_account(&self) -> bool {
         self.common.connection.username.as_ref().is_some_and(|name| !name.is_empty())
             || self.auth.auth.is_some_and(|method| method != AuthMethod::Password)
+            || self.auth.auth_file.as_ref().is_some_and(|file| !file.is_empty())
     }
 
     /// Whether an update with these fields gives `stored` an account that it did not have at this address.

@@ -19,16 +19,13 @@ pub struct KnownRegistry {
     pub credentials: Option<[&'static str; 3]>,
     /// The label of the form field for `auth_as`, which names the cloud role or service account to act as.
     pub acts_as: Option<&'static str>,
-    /// Whether names must have the host. Strangers can register names at public registries, so only Docker Hub is
-    /// asked for names without one.
-    pub host_only: bool,
     /// Whether the registry serves hardened images. Such registries require an account.
     pub hardened: bool,
 }
 
 const fn public(name: &'static str, label: &'static str, url: &'static str) -> KnownRegistry {
     let auth = AuthMethod::Password;
-    KnownRegistry { name, label, url, auth, credentials: None, acts_as: None, host_only: true, hardened: false }
+    KnownRegistry { name, label, url, auth, credentials: None, acts_as: None, hardened: false }
 }
 
 const PRIVATE: &str = "Only for private images.";
@@ -39,7 +36,6 @@ const OR_MACHINE: &str =
 pub const KNOWN_REGISTRIES: &[KnownRegistry] = &[
     KnownRegistry {
         credentials: Some(["Docker ID", "Access token", "Optional. Signed-in accounts have a higher pull limit."]),
-        host_only: false,
         ..public("docker-hub", "Docker Hub", "https://registry-1.docker.io")
     },
     public("mcr", "Microsoft (mcr.microsoft.com)", "https://mcr.microsoft.com"),
@@ -81,11 +77,12 @@ impl KnownRegistry {
     /// Finds a known registry by its name or its host.
     pub fn find(text: &str) -> Option<&'static Self> {
         let url = format!("https://{text}").parse::<UpstreamUrl>().ok();
-        let is_at = |known: &Self| match (&url, known.url.parse::<UpstreamUrl>()) {
-            (Some(url), Ok(known_url)) => url.is_same_address(&known_url),
-            _ => false,
-        };
-        KNOWN_REGISTRIES.iter().find(|known| known.name == text || !known.is_cloud() && is_at(known))
+        let is_at_host = |known: &Self| !known.is_cloud() && url.as_ref().is_some_and(|url| known.is_at(url));
+        KNOWN_REGISTRIES.iter().find(|known| known.name == text || is_at_host(known))
+    }
+
+    pub(super) fn is_at(&self, url: &UpstreamUrl) -> bool {
+        self.url.parse::<UpstreamUrl>().is_ok_and(|own| url.is_same_address(&own))
     }
 
     pub fn is_cloud(&self) -> bool {

@@ -32,7 +32,9 @@ names! {
 pub struct AuthFields {
     /// Where the upstream's password comes from: stored with the upstream (`password`), read from a `file`, or obtained
     /// from `aws`, `google` or `azure`. For a cloud provider, the user name and password are its access keys. Without
-    /// them, the machine's identity is used, which requires the admin role. Default: `password`.
+    /// them, the machine's identity is used, which requires the admin role. Default for a new upstream: `file` if
+    /// `auth_file` is set; the cloud's method for a private ECR address, or for a cloud's address with `auth_as` or the
+    /// name `gar` or `acr`; otherwise `password`. The machine's identity is a default only for an admin.
     pub auth: Option<AuthMethod>,
     /// The role to assume (`aws`), the service account to impersonate (`google`), the client ID of a managed identity
     /// (`azure`), or the user name (`file`). An empty string removes it.

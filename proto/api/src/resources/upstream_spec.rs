@@ -12,7 +12,6 @@ use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::configuration::rule::OwnedImages;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::token::Role;
-use roadstead_proto::configuration::upstream::is_public_or_cloud;
 use roadstead_proto::configuration::upstream::{Upstream, UpstreamSettings, UpstreamUrl};
 use roadstead_proto::epoch::Epoch;
 use roadstead_proto::image::namespace::Namespace;
@@ -22,7 +21,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::{AuthFields, FullUpstream, GroupName, OnError, OnNotFound, Rule};
+use super::{AuthFields, FullUpstream, GroupName, OnError, OnNotFound, Rule, UpstreamDefaults};
 use crate::schema::LINE;
 use crate::spec::{self, FieldError, Spec, invalid};
 
@@ -69,7 +68,8 @@ pub struct UpstreamSpec {
     pub common: UpstreamFields,
     #[serde(flatten)]
     pub auth: AuthFields,
-    /// The TTL: how long a tag stays fresh; 0 means forever. Default: `cache_validity_hours`, which it overrides.
+    /// The TTL: how long a tag stays fresh; 0 means forever. Default for a new upstream: 1 second if it `owns` names
+    /// and does not stand for another registry, otherwise 24 hours.
     pub cache_validity_seconds: Option<i64>,
     /// How much longer a tag is served while the upstream fails. Default: 7 days.
     pub stale_if_error_seconds: Option<i64>,
@@ -82,7 +82,7 @@ pub struct UpstreamSpec {
     #[schemars(length(max = limits::NAME_MAX))]
     pub stands_for: Option<String>,
     /// Whether the upstream is used only for pulls that include its host, such as `PREFIX/ghcr.io/org/app`.
-    /// Default: true for a new upstream at a well-known public registry other than Docker Hub, otherwise false.
+    /// Default for a new upstream: true at a cloud's registry or a well-known public one other than Docker Hub.
     pub host_only: Option<bool>,
     /// A token endpoint host on another domain that may receive the credentials. An empty string removes it. Unless an
     /// admin makes the change, a new host clears the stored credentials, as a new URL does.
@@ -91,7 +91,8 @@ pub struct UpstreamSpec {
     /// Patterns of the images that only this upstream may serve, such as `platform/**`; at most 50. If there are any,
     /// the upstream serves no other images.
     pub owns: Option<Vec<String>>,
-    /// Whether the upstream's images count as hardened in the adoption report. Default: false.
+    /// Whether the upstream's images count as hardened in the adoption report. Default for a new upstream: true at
+    /// `dhi.io`.
     pub hardened: Option<bool>,
     /// Manual mappings from images to their hardened equivalents at this upstream, such as `golang:* = golang:1.25-dev`
     /// or `library/foo = none`; at most 200. The first match wins.
@@ -179,11 +180,20 @@ impl UpstreamSpec {
         Ok(())
     }
 
+    /// Validates the fields, and returns the settings of a new upstream with exactly these, without credentials. See
+    /// [`Self::with_defaults`] for the defaults that depend on other settings.
+    pub fn new_settings(&self, by: Role) -> Result<UpstreamSettings, FieldError> {
+        let url = self.common.connection.parsed_url()?.ok_or_else(|| invalid("url")("is missing"))?;
+        let mut settings = UpstreamSettings::new("", url);
+        self.apply(&mut settings, by)?;
+        Ok(settings)
+    }
+
     /// Finds an upstream of `group` with the same address and account. If there is one, the server refuses to create
-    /// this upstream.
-    pub fn duplicate_in<'a>(&self, all: &'a [FullUpstream], group: u64) -> Option<&'a FullUpstream> {
+    /// this upstream for a caller with the role `by`.
+    pub fn duplicate_in<'a>(&self, all: &'a [FullUpstream], group: u64, by: Role) -> Option<&'a FullUpstream> {
         let Ok(Some(url)) = self.common.connection.parsed_url() else { return None };
-        let new = self.stored().ok()?;
+        let new = self.clone().with_defaults(by).stored().ok()?;
 
         all.iter().filter(|existing| existing.common.group_id == group).find(|existing| {
             let reported = json!(existing);
@@ -192,35 +202,19 @@ impl UpstreamSpec {
         })
     }
 
-    /// The settings that decide which names the new upstream is asked for. `None` if the fields are invalid.
-    pub fn naming(&self) -> Option<UpstreamSettings> {
-        let stored = self.stored().ok()?;
-        let upstream: FullUpstream = serde_json::from_value(stored).ok()?;
-        upstream.naming()
-    }
-
-    /// Keeps a new public registry out of the search in order, unless `host_only` says otherwise.
-    #[must_use]
-    pub fn with_default_host_only(mut self) -> Self {
-        if let Some(new) = self.naming()
-            && !new.is_docker_hub()
-            && new.namespaces().any(|host| is_public_or_cloud(&host))
-        {
-            self.host_only.get_or_insert(true);
-        }
-        self
-    }
-
     /// The names of the settings that would be lost if the upstream `existing` were reused instead of creating this
-    /// one. A setting is listed if its value here is neither the default nor the value in `existing`.
+    /// one. A setting is listed if its value here is neither a default nor the value in `existing`.
     pub fn differences(&self, existing: &FullUpstream) -> Vec<&'static str> {
         let new = self.stored().unwrap_or_default();
+        let given = json!(self);
         let reported = json!(existing);
 
         let mut lost = Vec::new();
         for field in spec::upstream_settings() {
             let value = &new[&field.name];
-            if *value != field.default && *value != reported[&field.name] {
+            let is_default =
+                if field.has_dependent_default { given[&field.name].is_null() } else { *value == field.default };
+            if !is_default && *value != reported[&field.name] {
                 lost.push(field.key());
             }
         }
@@ -237,15 +231,14 @@ impl UpstreamSpec {
 }
 
 impl Spec for UpstreamSpec {
+    const DEPENDENT_DEFAULTS: &[&str] = UpstreamDefaults::FIELDS;
+
     fn example() -> Value {
         json!({ "name": "example", "url": "https://registry.example" })
     }
 
     fn stored(&self) -> Result<Value, FieldError> {
-        let connection = &self.common.connection;
-        let url = connection.parsed_url()?.ok_or_else(|| invalid("url")("is missing"))?;
-        let mut settings = UpstreamSettings::new("", url);
-        self.apply(&mut settings, Role::Admin)?;
+        let settings = self.new_settings(Role::Admin)?;
 
         let at = Timestamp(0);
         let upstream = Upstream {
@@ -258,7 +251,7 @@ impl Spec for UpstreamSpec {
         };
 
         let mut stored = FullUpstream::from(&upstream);
-        stored.common.username = connection.username.clone().filter(|username| !username.is_empty());
+        stored.common.username = self.common.connection.username.clone().filter(|username| !username.is_empty());
         Ok(json!(stored))
     }
 }

@@ -99,9 +99,9 @@ impl Code {
             if stored["username"].is_string() {
                 written["password_wo"] = json!("a\nkey".repeat(3000));
             }
-            // The provider has no default for a public registry.
-            if stored["stands_for"] == "quay.io" {
-                written["host_only"] = stored["host_only"].clone();
+            // If these are omitted, their values depend on the upstream's past. `lifecycle` tests that.
+            for attribute in ["cache_validity_seconds", "host_only", "hardened"] {
+                written[attribute] = stored[attribute].clone();
             }
             // Otherwise the provider refuses to delete an upstream that owns names while a registry uses it.
             written["lifecycle"] = json!({ "create_before_destroy": stored["owns"] != json!([]) });

@@ -100,3 +100,45 @@ fn the_pull_prefix_follows_the_name_and_a_chosen_prefix() {
     world.edit("  upstream_ids", "  prefix = \"own\"\n  upstream_ids");
     assert_contains(&world.apply(), "prefix = \"own\"");
 }
+
+#[test]
+fn the_server_chooses_the_defaults_of_an_upstream_when_it_is_created_or_replaced() {
+    let world = TerraformFixture::start();
+    world.write(
+        r#"
+resource "roadstead_upstream" "own" {
+  group_id = 1
+  name = "own"
+  url = "https://123456789012.dkr.ecr.eu-west-1.amazonaws.com"
+  owns = ["team/**"]
+}
+resource "roadstead_upstream" "chosen" {
+  group_id = 1
+  name = "chosen"
+  url = "https://210987654321.dkr.ecr.eu-west-1.amazonaws.com"
+  owns = ["other/**"]
+  auth = "password"
+  cache_validity_seconds = 86400
+  host_only = false
+}
+"#,
+    );
+    let settings = |name: &str| {
+        let upstream = world.named("upstreams", name);
+        json!([upstream["auth"], upstream["cache_validity_seconds"], upstream["host_only"]])
+    };
+    world.apply();
+    assert_eq!(settings("own"), json!(["aws", 1, true]));
+    assert_eq!(settings("chosen"), json!(["password", 86_400, false]));
+
+    world.edit(r#"owns = ["team/**"]"#, "");
+    world.edit("cache_validity_seconds = 86400", "");
+    assert_contains(&world.apply(), "0 added, 1 changed, 0 destroyed");
+    assert_eq!(settings("own"), json!(["aws", 1, true]));
+    assert_eq!(settings("chosen"), json!(["password", 86_400, false]));
+
+    world.terraform("apply -auto-approve -replace roadstead_upstream.own -replace roadstead_upstream.chosen");
+    world.terraform("plan -detailed-exitcode");
+    assert_eq!(settings("own"), json!(["aws", 86_400, true]));
+    assert_eq!(settings("chosen"), json!(["password", 1, false]));
+}

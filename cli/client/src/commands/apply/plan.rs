@@ -8,6 +8,7 @@
 use anyhow::{Result, anyhow, bail};
 use roadstead_api::{AuthMethod, FullRegistryFields, FullUpstream, RegistryFields};
 use roadstead_cli_common::text_forms::shown;
+use roadstead_proto::configuration::token::Role;
 use roadstead_proto::text::abbreviated;
 
 use super::diff::{ObjectDiff, settings};
@@ -428,10 +429,13 @@ impl Planner<'_> {
     /// credentials. Upstreams that the file declares are not considered.
     fn undeclared_duplicate(&self, desired: &file::Upstream) -> Option<&FullUpstream> {
         let group = self.actual.group(&desired.group)?;
+        let role = if self.actual.confined_to.is_some() { Role::Maintainer } else { Role::Admin };
+        let auth = desired.all_fields().with_defaults(role).auth.auth.unwrap_or_default();
+
         self.actual.upstreams.iter().find(|other| {
             (other.group(), &other.common.url) == (group, &desired.url)
                 && other.common.username.is_none()
-                && [other.auth, desired.settings.auth.auth.unwrap_or_default()] == [AuthMethod::default(); 2]
+                && [other.auth, auth] == [AuthMethod::default(); 2]
                 && self.new_upstream(&desired.group, other.name()).is_none()
         })
     }

@@ -1,4 +1,4 @@
-//! `roadstead upstream create`: fills in the settings of well-known registries, and reuses an identical upstream if the
+//! `roadstead upstream create`: fills in the URL of well-known registries, and reuses an identical upstream if the
 //! group already has one.
 
 use anyhow::{Context as _, bail};
@@ -33,17 +33,14 @@ pub(super) fn long_about() -> String {
     )
 }
 
-/// Fills in the URL, the authentication method and other defaults that follow from the upstream's name or URL.
+/// Fills in the URL that follows from the upstream's name. The server chooses the defaults of all other settings.
 pub(super) fn complete(mut fields: UpstreamSpec) -> Result<UpstreamSpec, InputError> {
     let name = fields.common.name.clone().unwrap_or_default();
     let known = KnownRegistry::find(&name);
     let connection = &mut fields.common.connection;
     connection.url = Some(match (connection.url.take(), known) {
         (Some(url), _) => url,
-        (None, Some(known)) if !known.is_cloud() => {
-            fields.hardened.get_or_insert(known.hardened);
-            known.url.to_owned()
-        }
+        (None, Some(known)) if !known.is_cloud() => known.url.to_owned(),
         (None, None) if Namespace::host(&name).is_ok() => format!("https://{name}"),
         (None, _) => {
             return Err(InputError::Invalid(format!(
@@ -54,20 +51,11 @@ pub(super) fn complete(mut fields: UpstreamSpec) -> Result<UpstreamSpec, InputEr
         }
     });
 
-    // If the upstream is a cloud provider's registry, the server can sign in with its own cloud identity instead of a
-    // password. For private ECR this is the default, because ECR has no anonymous access. The exception is the user
-    // name `AWS`, which comes with a password. Other clouds allow anonymous access, so there the identity is used only
-    // if the user sets `--auth-as` or gives the name of a well-known registry.
     let url = connection.parsed_url().ok().flatten();
-    let cloud = url.as_ref().and_then(AuthMethod::of_cloud_at).filter(|cloud| match cloud {
-        AuthMethod::Aws => connection.username.as_deref() != Some("AWS"),
-        _ => known.is_some() || fields.auth.auth_as.is_some(),
-    });
-    let file = fields.auth.auth_file.as_ref().map(|_| AuthMethod::File);
-    fields.auth.auth = fields.auth.auth.or(file.or(cloud).map(Into::into));
-
+    let cloud = url.as_ref().and_then(AuthMethod::of_cloud_at);
     if let Some(known) = known
         && known.is_cloud()
+        && cloud != Some(known.auth.into())
         && fields.auth.auth.is_none()
         && !fields.has_account()
     {
@@ -77,7 +65,7 @@ pub(super) fn complete(mut fields: UpstreamSpec) -> Result<UpstreamSpec, InputEr
             known.label, known.url
         )));
     }
-    Ok(fields.with_default_host_only())
+    Ok(fields)
 }
 
 /// Runs `roadstead upstream create`. Returns the new or reused upstream, and notes for the user to print below it.
@@ -101,16 +89,11 @@ pub(super) async fn run(
     let group = registry.common.group_id;
     let all = api.list("list upstreams", v1::LIST_UPSTREAMS.unfiltered()).await?;
 
-    let by_host = fields.naming().filter(|new| new.needs_host()).map(|new| {
-        let host = new.namespaces().next().map(|host| host.without_port().to_owned()).unwrap_or_default();
-        format!("\nIt serves the image names that begin with {}/{host}/.\n", registry.pull_prefix)
-    });
-
     let connection = &fields.common.connection;
     let lacks_account = |known: &&KnownRegistry| {
         known.hardened
             && connection.url.as_deref() == Some(known.url)
-            && connection.username.is_none()
+            && !fields.has_account()
             && fields.auth.auth.is_none()
     };
     let existing = if let Some(known) = KNOWN_REGISTRIES.iter().find(lacks_account) {
@@ -122,12 +105,14 @@ pub(super) async fn run(
         let is_duplicate = |error: &ApiError| error.is_refused_with(ApiErrorCode::DuplicateUpstream);
         match acceptance.call(api, "create the upstream", v1::CREATE_UPSTREAM.id(registry.id()).fields(fields)).await {
             Err(error) if error.downcast_ref::<ApiError>().is_some_and(is_duplicate) => {
-                fields.duplicate_in(&all, group).ok_or(error)?
+                let caller = api.call("find the token's role", v1::WHOAMI).await?;
+                fields.duplicate_in(&all, group, caller.role.into()).ok_or(error)?
             }
             created => {
                 let created = created?;
                 let tested = test_password(api, &created, no_test).await?;
-                return Ok((created, format!("{joined}{}{tested}", by_host.unwrap_or_default())));
+                let by_host = host_note(&created, &registry.pull_prefix).unwrap_or_default();
+                return Ok((created, format!("{joined}{by_host}{tested}")));
             }
         }
     };
@@ -154,6 +139,13 @@ pub(super) async fn run(
          cache.\n{joined}"
     );
     Ok((reused, note))
+}
+
+/// Says which image names an upstream serves, if they have to include its host.
+fn host_note(upstream: &FullUpstream, pull_prefix: &str) -> Option<String> {
+    let naming = upstream.naming().filter(|naming| naming.needs_host())?;
+    let host = naming.namespaces().next()?;
+    Some(format!("\nIt serves the image names that begin with {pull_prefix}/{}/.\n", host.without_port()))
 }
 
 /// Tests the connection of a newly created upstream that has a password, and deletes the upstream if the test fails.

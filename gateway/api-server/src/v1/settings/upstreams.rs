@@ -149,7 +149,7 @@ async fn update(call: SettingsCall, fields: UpstreamSpec) -> Result<Reply, ApiEr
 /// Creates the upstream and its rules in one step, so that it never serves an image before the rules apply.
 async fn create(call: SettingsCall, fields: UpstreamSpec) -> Result<Reply, ApiError> {
     let registry = call.registry_in_path().await?;
-    let settings = new_settings(&call, fields.with_default_host_only()).await?;
+    let settings = new_settings(&call, fields.with_defaults(call.caller.role)).await?;
     let configuration = call.configuration().await?;
     check_new_name(&configuration, registry.group, &settings)?;
 
@@ -160,7 +160,7 @@ async fn create(call: SettingsCall, fields: UpstreamSpec) -> Result<Reply, ApiEr
 async fn create_unlinked(call: SettingsCall, fields: UnlinkedUpstreamFields) -> Result<Reply, ApiError> {
     let group = find_group(&call.configuration().await?, &fields.group_id)?.id;
     call.authorise(group)?;
-    let settings = new_settings(&call, fields.settings.with_default_host_only()).await?;
+    let settings = new_settings(&call, fields.settings.with_defaults(call.caller.role)).await?;
     let configuration = call.configuration().await?;
     check_new_name(&configuration, group, &settings)?;
 

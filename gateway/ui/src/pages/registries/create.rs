@@ -101,11 +101,6 @@ async fn add_public_upstream(
     let is_taken = existing.iter().any(|upstream| upstream.common.name == public.name);
     let name = if is_taken { public.url.trim_start_matches("https://") } else { public.name };
     let common = UpstreamFields { connection, name: Some(name.to_owned()), ..UpstreamFields::default() };
-    let fields = UpstreamSpec {
-        common,
-        hardened: Some(public.hardened),
-        host_only: Some(public.host_only),
-        ..UpstreamSpec::default()
-    };
+    let fields = UpstreamSpec { common, ..UpstreamSpec::default() };
     visit.api.call(v1::CREATE_UPSTREAM.id(registry_id).fields(&fields)).await.map(drop)
 }

@@ -61,7 +61,8 @@ pub async fn submit(visit: Visit, Path(id): Path<u64>) -> Result {
 
     if form.text("action") != "force" {
         let endpoint = v4::TEST_NEW_UPSTREAM.id(GroupName::Id(registry.common.group_id));
-        let test = TestResult::run(&visit, endpoint, &settings::connection(form, None)).await?;
+        let auth = settings::auth_of_new(form, visit.caller.role.into());
+        let test = TestResult::run(&visit, endpoint, &settings::connection(form, None), auth).await?;
         if visit.is_partial() {
             return test.update();
         }
@@ -94,7 +95,7 @@ async fn create(visit: &Visit, registry: &FullRegistry) -> Result<String> {
     };
 
     let all = visit.upstreams().await?;
-    let existing = fields.duplicate_in(&all, registry.common.group_id).ok_or(duplicate)?;
+    let existing = fields.duplicate_in(&all, registry.common.group_id, visit.caller.role.into()).ok_or(duplicate)?;
     let upstream_id = existing.common.id;
     let name = &existing.common.name;
     let differences = fields.differences(existing).join(", ");

@@ -5,7 +5,8 @@ use axum::response::{Html, IntoResponse as _};
 use http::StatusCode;
 use roadstead_api::endpoints::Endpoint;
 use roadstead_api::{
-    ConnectionDetails, ConnectionFailureCode as Code, ConnectionFields, ConnectionTest, ConnectionTestFields, v4,
+    AuthFields, ConnectionDetails, ConnectionFailureCode as Code, ConnectionFields, ConnectionTest,
+    ConnectionTestFields, v4,
 };
 
 use crate::components::{Badge, Form, Prose, Sign};
@@ -60,14 +61,10 @@ impl TestResult {
         visit: &Visit,
         endpoint: Endpoint<(), ConnectionTestFields, ConnectionTest>,
         connection: &ConnectionFields,
+        auth: AuthFields,
     ) -> Result<Self> {
         let token_host = Some(visit.form.text("token_host").to_owned());
-        let fields = ConnectionTestFields {
-            connection: connection.clone(),
-            token_host,
-            auth: super::settings::auth(&visit.form),
-            details: Some(true),
-        };
+        let fields = ConnectionTestFields { connection: connection.clone(), token_host, auth, details: Some(true) };
         let test = match visit.api.call(endpoint.fields(&fields)).await {
             Ok(test) => test,
             Err(error) => return Ok(Self { refusal: Form::refused(&visit.form, error)?.error, ..Self::default() }),

@@ -153,7 +153,7 @@ async fn submit(visit: Visit, Path(id): Path<u64>) -> Result {
     let action = form.text("action");
 
     if action == "test" || visit.is_partial() || (action == "save" && connection != Default::default()) {
-        let test = TestResult::run(&visit, v4::TEST_UPSTREAM.id(id), &connection).await?;
+        let test = TestResult::run(&visit, v4::TEST_UPSTREAM.id(id), &connection, settings::auth(&visit.form)).await?;
         if visit.is_partial() {
             return test.update();
         }

@@ -1,8 +1,13 @@
 //! Converts an upstream to the values of its form, and a submitted form to the fields of an API request. Does no I/O.
 
+use std::borrow::Borrow;
+
 use roadstead_api::spec::{Field, FieldKind, plain_upstream_settings};
-use roadstead_api::{AuthFields, ConnectionFields, FullUpstream, KNOWN_REGISTRIES, KnownRegistry, UpstreamSpec};
+use roadstead_api::{
+    AuthFields, ConnectionFields, FullUpstream, KNOWN_REGISTRIES, KnownRegistry, UpstreamFields, UpstreamSpec,
+};
 use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::configuration::token::Role;
 use roadstead_proto::time::{DAY, HOUR};
 use serde_json::{Map, Value, json};
 
@@ -19,6 +24,9 @@ pub const ON_NOT_FOUND: &[(&str, &str)] = &[
     ("stale", "Serve it for 24 more hours – jobs keep running"),
     ("gone", "Stop serving it – deletions take effect immediately"),
 ];
+
+/// The options of a setting that is on or off. A checkbox could not leave the choice to the server.
+pub const SWITCH: &[(&str, &str)] = &[("true", "Yes"), ("false", "No")];
 
 pub const AUTH: &[(&str, &str)] = &[
     ("password", "The username and password above"),
@@ -49,7 +57,15 @@ pub fn defaults() -> Fields {
 pub fn defaults_of(known: &KnownRegistry) -> Fields {
     let url = if known.is_cloud() { "" } else { known.url };
     let values = defaults().with("kind", known.name).with("name", known.name).with("url", url);
-    values.with("auth", known.auth).with("host_only", known.host_only).with("hardened", known.hardened)
+    // Choosing a cloud's registry is choosing its sign-in, and the form then asks for that cloud's keys.
+    if known.is_cloud() { values.with("auth", known.auth) } else { values }
+}
+
+/// The options of a setting whose default depends on others. For a new upstream, the first one leaves it to the server.
+pub fn or_automatic(options: &[(impl ToString, impl ToString)], is_new: impl Borrow<bool>) -> Vec<(String, String)> {
+    let automatic = is_new.borrow().then(|| (String::new(), "Automatic".to_owned()));
+    let options = options.iter().map(|(value, label)| (value.to_string(), label.to_string()));
+    automatic.into_iter().chain(options).collect()
 }
 
 /// The well-known upstream registry, such as Docker Hub or Amazon ECR, that the form was filled in for.
@@ -71,6 +87,13 @@ pub fn auth(form: &Fields) -> AuthFields {
     }
 }
 
+/// The sign-in that the server would store if a caller with the role `by` created the upstream in the form.
+pub fn auth_of_new(form: &Fields, by: Role) -> AuthFields {
+    let name = form.optional("name");
+    let common = UpstreamFields { connection: connection(form, None), name, ..UpstreamFields::default() };
+    UpstreamSpec { common, auth: auth(form), ..UpstreamSpec::default() }.with_defaults(by).auth
+}
+
 pub fn values(upstream: &FullUpstream) -> Fields {
     let reported = json!(upstream);
     let values = Fields::of("name", &upstream.common.name)
@@ -82,6 +105,7 @@ pub fn values(upstream: &FullUpstream) -> Fields {
 
 fn text(field: &Field, value: &Value) -> String {
     match field.requested(value) {
+        Value::Null => String::new(),
         Value::String(text) => text,
         Value::Array(texts) => {
             let separator = if field.name == OWNS { ", " } else { "\n" };
@@ -99,12 +123,21 @@ pub fn password_hint(is_stored: bool) -> &'static str {
     }
 }
 
+pub fn validity_hint(is_new: impl Borrow<bool>) -> &'static str {
+    if *is_new.borrow() {
+        "After this time, Roadstead asks the upstream whether the tag has moved. Automatic is 1 second for an upstream \
+         with reserved names, unless it is a mirror, and otherwise 24 hours."
+    } else {
+        "After this time, Roadstead asks the upstream whether the tag has moved. That request does not count as a pull."
+    }
+}
+
 /// The options of the duration field `name`: common durations, the field's current value, and 0 seconds. The argument
 /// `zero` is the label for 0 seconds.
 pub fn durations(form: &Form, name: &str, zero: &str) -> Vec<(u64, String)> {
     let mut seconds: Vec<u64> = [HOUR, DAY, 7 * DAY, 30 * DAY].iter().map(|span| span.as_secs()).collect();
     seconds.extend(form.values.parsed::<u64>(name).filter(|own| *own > 0));
-    seconds.extend([60, 300]);
+    seconds.extend([1, 60, 300]);
     seconds.sort_unstable();
     seconds.dedup();
     seconds.into_iter().map(|seconds| (seconds, format::span(seconds))).chain([(0, zero.to_owned())]).collect()
@@ -145,8 +178,12 @@ pub fn fields(form: &Fields, stored: Option<&FullUpstream>) -> Result<UpstreamSp
     let mut changes = Map::new();
     for field in plain_upstream_settings() {
         let name = &field.name;
+        if stored.is_none() && field.has_dependent_default && !form.has(name) {
+            continue;
+        }
+
         let value = match &field.kind {
-            FieldKind::Bool => json!(form.has(name)),
+            FieldKind::Bool => json!(form.text(name) == "true"),
             FieldKind::Number | FieldKind::Seconds => {
                 json!(form.parsed::<i64>(name).ok_or_else(|| PageError::field(name, "is not a number"))?)
             }

@@ -1,0 +1,225 @@
+//! Every interface creates the same upstream from the same input, and none applies a default later.
+
+use roadstead_testkit::Roadstead;
+use serde_json::{Map, Value, json};
+
+use super::console::Console;
+use crate::web::Visitor;
+use crate::world::ServerFixture;
+
+const DAY: u64 = 86_400;
+
+/// What the user gives, and the `auth`, TTL, `host_only` and `hardened` that the upstream gets.
+fn cases() -> Vec<(Map<String, Value>, Value)> {
+    let ecr = |account: u8| format!("https://{account:012}.dkr.ecr.eu-west-1.amazonaws.com");
+    let cases = [
+        ("plain", "https://plain.example".to_owned(), json!({}), json!(["password", DAY, false, false])),
+        ("own", "https://own.example".to_owned(), json!({ "owns": ["own/**"] }), json!(["password", 1, false, false])),
+        (
+            "chosen",
+            "https://chosen.example".to_owned(),
+            json!({ "owns": ["chosen/**"], "cache_validity_seconds": DAY }),
+            json!(["password", DAY, false, false]),
+        ),
+        (
+            "mirror",
+            "https://mirror.example".to_owned(),
+            json!({ "owns": ["mirrored/**"], "stands_for": "other.example" }),
+            json!(["password", DAY, false, false]),
+        ),
+        ("public", "https://quay.io".to_owned(), json!({}), json!(["password", DAY, true, false])),
+        (
+            "searched",
+            "https://ghcr.io".to_owned(),
+            json!({ "host_only": false }),
+            json!(["password", DAY, false, false]),
+        ),
+        ("machine", ecr(1), json!({}), json!(["aws", DAY, true, false])),
+        ("basic", ecr(2), json!({ "auth": "password" }), json!(["password", DAY, true, false])),
+        ("login", ecr(3), json!({ "username": "AWS" }), json!(["password", DAY, true, false])),
+        ("keys", ecr(4), json!({ "username": "AKIAEXAMPLE" }), json!(["aws", DAY, true, false])),
+        ("catalogue", "https://dhi.io".to_owned(), json!({ "username": "me" }), json!(["password", DAY, true, true])),
+    ];
+
+    let complete = |(name, url, mut given, expected): (&str, String, Value, Value)| {
+        given["name"] = json!(name);
+        given["url"] = json!(url);
+        (given.as_object().unwrap().clone(), expected)
+    };
+    cases.into_iter().map(complete).collect()
+}
+
+/// A value as it is typed into a flag or a form.
+fn typed(value: &Value) -> String {
+    match value {
+        Value::String(text) => text.clone(),
+        Value::Array(items) => typed(&items[0]),
+        other => other.to_string(),
+    }
+}
+
+/// All cases as `[[upstream]]` tables.
+fn tables() -> String {
+    let mut lines = Vec::new();
+    for (given, _) in cases() {
+        lines.push("[[upstream]]".to_owned());
+        for (name, value) in &given {
+            lines.push(match name.as_str() {
+                "cache_validity_seconds" => format!("cache_validity = '{value}s'"),
+                "username" => format!("username = {value}\npassword_file = 'password'"),
+                _ => format!("{name} = {value}"),
+            });
+        }
+    }
+    lines.join("\n")
+}
+
+/// Starts a server that reaches no registry and no cloud: it has keys of its own, and its proxy refuses connections.
+fn start(world: ServerFixture, args: &[&str]) -> Console {
+    world.write("password", "hunter2");
+    let mut serve = world.serve(args);
+    serve.env("HTTPS_PROXY", "http://127.0.0.1:1").env("AWS_ACCESS_KEY_ID", "id").env("AWS_SECRET_ACCESS_KEY", "key");
+    Console { roadstead: Roadstead::start(serve), world }
+}
+
+async fn empty_server() -> Console {
+    let world = ServerFixture::new().await;
+    let upstream = world.upstream_arg();
+    start(world, &["--upstream", &upstream])
+}
+
+async fn configured_server() -> Console {
+    let world = ServerFixture::new().await;
+    let file = world.write("serve.toml", &tables());
+    start(world, &["--config", &file])
+}
+
+fn chosen(console: &Console, given: &Map<String, Value>) -> Value {
+    let stored = console.json(&["upstream", "show", &typed(&given["name"])]);
+    json!(["auth", "cache_validity_seconds", "host_only", "hardened"].map(|name| &stored[name]))
+}
+
+#[track_caller]
+fn assert_as_expected(console: &Console) {
+    for (given, expected) in cases() {
+        assert_eq!(chosen(console, &given), expected, "{given:?}");
+    }
+}
+
+/// The values that a browser submits for the drop-down lists of a form that the user has not touched.
+fn untouched_lists(html: &str) -> Vec<(String, String)> {
+    let after = |text: &str, start: &str| text.split_once(start).unwrap().1.split_once('"').unwrap().0.to_owned();
+
+    let mut values = Vec::new();
+    for rest in html.split("<select").skip(1) {
+        let (list, _) = rest.split_once("</select>").unwrap();
+        let options: Vec<_> = list.split("<option").skip(1).collect();
+        let shown = options.iter().find(|option| option.contains("\" selected>")).unwrap_or(&options[0]);
+        values.push((after(list, " name=\""), after(shown, "value=\"")));
+    }
+    values
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn through_the_api() {
+    let console = empty_server().await;
+    for (mut given, _) in cases() {
+        given.insert("group_id".to_owned(), json!(1));
+        if given.contains_key("username") {
+            given.insert("password".to_owned(), json!("hunter2"));
+        }
+
+        let request = console.world.client.post(format!("{}/api/v1/upstreams", console.roadstead.url));
+        let request = request.bearer_auth(console.world.admin_token()).header("content-type", "application/json");
+        let response = request.body(json!(given).to_string()).send().await.unwrap();
+        assert_eq!(response.status(), 201, "{}", response.text().await.unwrap());
+    }
+    assert_as_expected(&console);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn through_the_command() {
+    let console = empty_server().await;
+    for (given, _) in cases() {
+        let mut words =
+            vec![format!("upstream create {} {} --no-test --yes", typed(&given["name"]), typed(&given["url"]))];
+        for (name, value) in &given {
+            match name.as_str() {
+                "name" | "url" => {}
+                "cache_validity_seconds" => words.push(format!("--cache-validity {value}s")),
+                "username" => words.push(format!("--username {} --password-file password", typed(value))),
+                _ => words.push(format!("--{} {}", name.replace('_', "-"), typed(value))),
+            }
+        }
+        console.does(&words.join(" ").split(' ').collect::<Vec<_>>());
+    }
+    assert_as_expected(&console);
+
+    // The same command finds the upstream again, although only the server has chosen its sign-in.
+    let url = typed(&console.json(&["upstream", "show", "machine"])["url"]);
+    assert!(console.does(&["upstream", "create", "machine", &url]).contains("already has this upstream"));
+
+    console.does(&["upstream", "update", "plain", "--owns", "plain/**", "--yes"]);
+    console.does(&["upstream", "update", "own", "--owns", "", "--yes"]);
+    console.does(&["upstream", "update", "basic", "--description", "changed"]);
+    assert_as_expected(&console);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn through_the_form() {
+    let console = empty_server().await;
+    let admin = Visitor::admin(&console.world, &console.roadstead).await;
+    let untouched = untouched_lists(&admin.open("/ui/registries/1/add").await.html);
+    assert!(untouched.iter().any(|(name, _)| name == "cache_validity_seconds"), "{untouched:?}");
+
+    for (given, _) in cases() {
+        let entered: Vec<_> = given.iter().map(|(name, value)| (name.clone(), typed(value))).collect();
+        let kept = untouched.iter().filter(|(name, _)| !given.contains_key(name));
+        let mut form: Vec<_> = kept.chain(&entered).map(|(name, value)| (name.as_str(), value.as_str())).collect();
+        form.extend([("action", "force"), ("accept_hazards", "all")]);
+        if given.contains_key("username") {
+            form.push(("password", "hunter2"));
+        }
+
+        let page = admin.send("/ui/registries/1/add", &form).await;
+        assert_eq!(page.status, 303, "{given:?}: {}", page.html);
+    }
+    assert_as_expected(&console);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn through_apply_and_export() {
+    let console = empty_server().await;
+    console.world.write("declared.toml", &tables());
+    console.does(&["apply", "-f", "declared.toml", "--yes"]);
+    assert_as_expected(&console);
+
+    console.world.write("exported.toml", &console.does(&["export"]));
+    console.does(&["upstream", "update", "plain", "--description", "changed"]);
+    assert!(console.does(&["apply", "-f", "exported.toml"]).starts_with("~ upstream default/plain: description"));
+    for file in ["declared.toml", "exported.toml"] {
+        assert!(!console.does(&["apply", "-f", file]).contains("upstream default/"), "{file}");
+    }
+
+    // A key that the file omits keeps its value, whatever its default is.
+    console.does(&["upstream", "update", "own", "--cache-validity", "5m"]);
+    assert!(!console.does(&["apply", "-f", "declared.toml"]).contains("upstream default/"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn through_the_configuration_file() {
+    let console = configured_server().await;
+    for (given, mut expected) in cases() {
+        // The file lists the lookup order, so `host_only` is off unless it is set.
+        expected[2] = json!(false);
+        assert_eq!(chosen(&console, &given), expected, "{given:?}");
+    }
+
+    // The file does not set this TTL, so the change is no difference from the file.
+    console.does(&["upstream", "update", "own", "--cache-validity", "5m"]);
+    console.roadstead.stop();
+    let console = start(console.world, &["--config", "serve.toml"]);
+    assert_eq!(console.json(&["upstream", "show", "own"])["cache_validity_seconds"], 300);
+    let printed = console.roadstead.printed_so_far();
+    assert!(!printed.contains("differ from the stored ones"), "{printed}");
+}
