@@ -21,11 +21,11 @@ pub struct Absence {
 
 impl Absence {
     /// How long to wait before the upstream is asked for the missing tag again. The pause starts at [`ABSENCE_MIN`],
-    /// and doubles with each further negative answer, up to the upstream's TTL for tags (`validity`).
+    /// and doubles with each further negative answer, but never exceeds the upstream's TTL for tags (`validity`).
     pub fn pause(&self, validity: Duration) -> Duration {
         let longest = if validity.is_zero() { limits::TAG_VALIDITY_DEFAULT } else { validity };
         let doubled = ABSENCE_MIN.saturating_mul(1 << self.times.saturating_sub(1).min(20));
-        doubled.min(longest).max(ABSENCE_MIN)
+        doubled.min(longest)
     }
 }
 
@@ -38,6 +38,7 @@ mod tests {
         let hour = Duration::from_secs(3600);
         for (times, validity, seconds) in [
             (1, hour, 5),
+            (1, Duration::from_secs(2), 2),
             (2, hour, 10),
             (3, hour, 20),
             (30, hour, 3600),
@@ -47,7 +48,5 @@ mod tests {
             let absence = Absence { upstream: UpstreamId(1), asked_at: Timestamp(7), times };
             assert_eq!(absence.pause(validity), Duration::from_secs(seconds), "{times} times, {validity:?}");
         }
-        let absence = Absence { upstream: UpstreamId(1), asked_at: Timestamp(0), times: 1 };
-        assert_eq!(absence.pause(Duration::from_secs(2)), ABSENCE_MIN, "however short the validity is");
     }
 }

@@ -167,7 +167,7 @@ impl ListCache {
                 let answer = list_requests::tags(&client, &view, repository, &deadline).await;
                 let answer = answer.map(|answer| answer.map(sorted)).map_err(|fault| upstream_fault(&view, fault));
                 match &answer {
-                    Ok(answer) => cached.insert(list, (answer.clone(), credential), validity(answer)),
+                    Ok(answer) => cached.insert(list, (answer.clone(), credential), validity(&view, answer)),
                     Err(error) if error.applies_to_others() => {
                         if error.denial().is_some() {
                             cached.remove(&list);
@@ -208,10 +208,10 @@ impl ListCache {
     }
 }
 
-fn validity(answer: &UpstreamAnswer<Tags>) -> Duration {
+fn validity(view: &UpstreamView, answer: &UpstreamAnswer<Tags>) -> Duration {
     match answer {
         UpstreamAnswer::Here(_) => limits::LIST_VALIDITY,
-        UpstreamAnswer::NotHere(_) => limits::NOT_HERE_TTL,
+        UpstreamAnswer::NotHere(_) => view.upstream.settings.not_here_ttl(),
     }
 }
 

@@ -198,7 +198,7 @@ impl RecentFailures {
             self.report_deletion(&key.entry);
         }
 
-        let validity = if failure.is_ok() { limits::NOT_HERE_TTL } else { limits::FAULT_TTL };
+        let validity = if failure.is_ok() { view.upstream.settings.not_here_ttl() } else { limits::FAULT_TTL };
         self.entries.insert(key, (account(view), failure), validity);
     }
 

@@ -217,6 +217,12 @@ impl CachedCopies {
             let (validity, _) = view.upstream.settings.lifetime(tag);
             if let Some(absence) = absence(permit, view, &answers) {
                 let age = now.age_of(absence.asked_at)?;
+                // The upstream's "not found" expires with its own TTL, even if the serving upstream has a longer one.
+                let ttl = view.upstream.settings.validity;
+                if !ttl.is_zero() && age >= ttl && age >= self.client.stretched(view, ttl, absence.asked_at, now) {
+                    return None;
+                }
+
                 oldest = oldest.max(age);
                 is_recheck_due |= age >= absence.pause(validity);
                 continue;

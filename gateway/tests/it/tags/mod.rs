@@ -6,4 +6,5 @@ mod copies;
 mod epochs;
 mod freshness;
 mod refresh_ahead;
+mod short_ttl;
 mod upstream_lookup;

@@ -9,7 +9,6 @@ use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::upstream::SourceId;
 use roadstead_proto::image::name::RepositoryName;
-use roadstead_proto::limits;
 
 use crate::authentication::credential_guard::UpstreamAccount;
 use crate::authentication::token::Authorization;
@@ -175,7 +174,8 @@ impl SignIn<'_> {
         token.cached_at.is_some_and(|at| match status {
             // A 404 usually means that the image does not exist, so a new token is not fetched for every 404.
             StatusCode::NOT_FOUND => {
-                token.answers.is_hidden || self.client.clock.monotonic().since(at) >= limits::NOT_HERE_TTL
+                token.answers.is_hidden
+                    || self.client.clock.monotonic().since(at) >= self.view.upstream.settings.not_here_ttl()
             }
             _ => matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN),
         })

@@ -157,6 +157,12 @@ impl UpstreamSettings {
         }
     }
 
+    /// How long the upstream's "not found" is cached. A pushed image must not stay missing for longer than a moved tag
+    /// stays outdated.
+    pub fn not_here_ttl(&self) -> Duration {
+        if self.validity.is_zero() { limits::NOT_HERE_TTL } else { self.validity.min(limits::NOT_HERE_TTL) }
+    }
+
     /// The registry hosts whose images this upstream serves. These are the mirrored registry (`stands_for`), the
     /// upstream's name if it is a host name, and the host of its URL.
     pub fn namespaces(&self) -> impl Iterator<Item = Namespace> + use<> {

@@ -1,0 +1,88 @@
+//! Tags that the company pushes, at an upstream with a TTL of one second.
+
+use std::time::Duration;
+
+use roadstead_proto::configuration::registry::UpstreamId;
+use roadstead_proto::configuration::upstream::UpstreamSettings;
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{Config, Kind};
+use serde_json::json;
+
+use crate::management_api::ManagementWorld;
+use crate::support::world::{GatewayFixture, eventually, manifest};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn image(seed: u64) -> Image {
+    Image::builder(seed).layers(&[10]).build()
+}
+
+fn with_ttl(seconds: u64) -> impl FnOnce(&mut [UpstreamSettings]) {
+    move |settings| settings[0].validity = Duration::from_secs(seconds)
+}
+
+#[tokio::test]
+async fn a_pipeline_gets_the_image_that_it_pushed_two_seconds_ago() {
+    let office = ManagementWorld::open().await;
+    let world = &office.world;
+    let origin = roadstead_synthetic::registry::Upstream::start(Config::default()).await.unwrap();
+    let fields = json!({ "name": "own", "url": origin.url(), "owns": ["acme/**"] });
+    let own = UpstreamId(office.maintainer().post("/api/v1/registries/1/upstreams", fields).await.id());
+    let other = world.second_gateway().await;
+    let path = manifest("acme/app", "new");
+    let urls = [world.url(&path), other.url(&path)];
+
+    for url in &urls {
+        let was_asked = origin.counters().of(Kind::ManifestGet) + 1;
+        eventually("the gateway asks the new upstream", async || {
+            assert_eq!(world.get_url(url).await.status, 404);
+            origin.counters().of(Kind::ManifestGet) == was_asked
+        })
+        .await;
+    }
+
+    for pushed in [image(1), image(2)] {
+        origin.push("acme/app", "new", &pushed);
+        world.clock.advance(2 * SECOND);
+        for url in &urls {
+            assert_eq!(world.get_url(url).await.digest(), pushed.digest(), "{url}");
+            world.tag_recorded_at(own, "acme/app", "new").await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn nothing_is_missing_for_longer_than_the_ttl_or_ten_seconds() {
+    for (ttl, remembered) in [(1, 1), (4, 4), (3600, 10), (0, 10)] {
+        let world = GatewayFixture::with(vec![Config::default()], with_ttl(ttl)).await;
+        let pushed = image(1);
+        let paths = [manifest("a", "x"), manifest("b", pushed.digest()), "c/tags/list".to_owned()];
+        let assert_status = async |status: u16| {
+            for path in &paths {
+                assert_eq!(world.get(path).await.status, status, "{path} with a TTL of {ttl} s");
+            }
+        };
+
+        assert_status(404).await;
+        for repository in ["a", "b", "c"] {
+            world.upstream().push(repository, "x", &pushed);
+        }
+        world.clock.advance(Duration::from_secs(remembered) - Duration::from_millis(1));
+        assert_status(404).await;
+        world.clock.advance(Duration::from_millis(1));
+        assert_status(200).await;
+    }
+}
+
+#[tokio::test]
+async fn a_higher_upstream_takes_a_tag_over_after_its_own_ttl() {
+    let world = GatewayFixture::with(vec![Config::default(), Config::default()], with_ttl(1)).await;
+    let (public, own) = (image(1), image(2));
+    world.upstreams[1].push("a", "x", &public);
+    assert_eq!(world.get(&manifest("a", "x")).await.digest(), public.digest());
+    world.tag_recorded_at(UpstreamId(2), "a", "x").await;
+
+    world.upstreams[0].push("a", "x", &own);
+    world.clock.advance(SECOND);
+    assert_eq!(world.get(&manifest("a", "x")).await.digest(), own.digest());
+}
