@@ -216,6 +216,8 @@ pub const RESUME_BACKOFF_MAX: Duration = Duration::from_secs(5);
 pub const TAG_VALIDITY_DEFAULT: Duration = Duration::from_hours(24);
 /// The default TTL of a new upstream that owns names. Pipelines pull these tags right after they have pushed them.
 pub const OWNED_TAG_VALIDITY_DEFAULT: Duration = Duration::from_secs(1);
+/// A TTL up to this length is short: it ends about as soon as other gateways could learn of a confirmation.
+pub const SHORT_TAG_VALIDITY_MAX: Duration = Duration::from_secs(2);
 
 /// With fewer days left, a certificate or a token is reported as expiring soon.
 pub const EXPIRY_WARNING_DAYS: i64 = 30;

@@ -235,6 +235,12 @@ impl UpstreamClient {
     /// How long to wait after `since` before the upstream is asked again. This is `pause`, extended if the upstream's
     /// rate limit is nearly used up.
     pub fn stretched(&self, view: &UpstreamView, pause: Duration, since: Timestamp, now: Timestamp) -> Duration {
+        // A short TTL is for tags that are pulled right after a push. Extending it would serve the previous image as if
+        // it were current, for hours if the limit is used up.
+        if pause <= limits::SHORT_TAG_VALIDITY_MAX {
+            return pause;
+        }
+
         let monotonic = self.clock.monotonic();
         self.breakers.stretched(view, pause, monotonic.before(now.since(since)), monotonic)
     }

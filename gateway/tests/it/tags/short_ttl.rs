@@ -5,7 +5,7 @@ use std::time::Duration;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::upstream::UpstreamSettings;
 use roadstead_synthetic::image::Image;
-use roadstead_synthetic::registry::{Config, Kind};
+use roadstead_synthetic::registry::{Config, Fault, Kind};
 use serde_json::json;
 
 use crate::management_api::ManagementWorld;
@@ -85,4 +85,20 @@ async fn a_higher_upstream_takes_a_tag_over_after_its_own_ttl() {
     world.upstreams[0].push("a", "x", &own);
     world.clock.advance(SECOND);
     assert_eq!(world.get(&manifest("a", "x")).await.digest(), own.digest());
+}
+
+#[tokio::test]
+async fn a_low_rate_limit_does_not_hide_a_push() {
+    for remaining in ["1;w=21600", "0;w=21600"] {
+        let world = GatewayFixture::with(vec![Config::default()], with_ttl(1)).await;
+        let headers = [("ratelimit-limit", "100;w=21600"), ("ratelimit-remaining", remaining)];
+        world.upstream().set_faults(headers.map(|(name, value)| Fault::header(name, value).on_manifests()));
+
+        for pushed in [image(1), image(2)] {
+            world.upstream().push("a", "x", &pushed);
+            world.clock.advance(2 * SECOND);
+            assert_eq!(world.get(&manifest("a", "x")).await.digest(), pushed.digest(), "{remaining}");
+            world.tag_recorded("a", "x").await;
+        }
+    }
 }
