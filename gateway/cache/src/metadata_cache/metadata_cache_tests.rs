@@ -112,3 +112,25 @@ fn an_eviction_drops_only_its_own_rows_also_if_they_arrive_late() {
     insert(cache.generation());
     assert_eq!(cached(), [true, true]);
 }
+
+#[test]
+fn a_confirmation_that_was_not_shared_never_outranks_another_digest() {
+    let cache = metadata_cache();
+    let view = view();
+    let tag = cache.tag(&view, &"a".parse().unwrap(), &"x".parse().unwrap());
+    let ago = |seconds| NOW.before(std::time::Duration::from_secs(seconds));
+    let answer = |content: &[u8], at| TagEntry::confirmed(None, Digest::sha256(content), view.upstream.epoch, at);
+    let latest = || tag.entry().map(|entry| (entry.digest, entry.checked_at)).unwrap();
+    let (old, new) = (answer(b"old", ago(9)), answer(b"new", ago(3)));
+    let is_announced = true;
+
+    tag.set_entry(old.clone());
+    assert!(tag.reconfirm(&old, ago(1)));
+    tag.merge_entry(answer(b"old", ago(5)), is_announced, NOW);
+    assert_eq!(latest(), (old.digest, ago(1)), "a record of the same digest does not age the tag");
+
+    tag.merge_entry(new.clone(), is_announced, NOW);
+    assert_eq!(latest(), (new.digest, ago(3)));
+    assert!(!tag.reconfirm(&old, NOW), "the response was on its way while the tag moved");
+    assert_eq!(latest(), (new.digest, ago(3)));
+}

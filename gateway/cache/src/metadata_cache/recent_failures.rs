@@ -209,6 +209,12 @@ impl RecentFailures {
         (asked_with == account(view)).then_some(failure)
     }
 
+    /// The upstream's last answer to a request if that was "not found", even if it has expired.
+    pub(crate) fn last_miss(&self, view: &UpstreamView, key: &RequestKey) -> Option<UpstreamMiss> {
+        let (asked_with, failure) = self.entries.last(key)?.answer;
+        if asked_with == account(view) { failure.ok() } else { None }
+    }
+
     /// Forgets the remembered "not found" or failure for a tag, so that its upstream is asked again.
     pub fn forget_tag(&self, entry: &EntryRef) {
         self.entries.remove(&RequestKey::of_tag(entry.clone()));

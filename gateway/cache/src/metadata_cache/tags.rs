@@ -27,6 +27,10 @@ pub struct CachedTag(Arc<RwLock<SharedTag>>);
 #[derive(Debug, Default)]
 struct SharedTag {
     entry: Option<TagEntry>,
+    /// When the upstream last confirmed `entry` to this gateway alone. It is kept apart from `entry.checked_at`, which
+    /// orders the answers that gateways share. Otherwise a slow confirmation of the old digest could outrank the
+    /// announcement of a new one.
+    reconfirmed_at: Option<Timestamp>,
     is_recorded: bool,
     /// Whether the metadata has answered for this tag, with or without an entry.
     is_read: bool,
@@ -37,6 +41,21 @@ struct SharedTag {
     /// upstreams would then not be asked for the signature.
     missing: Option<Epoch>,
     registries: BTreeMap<RegistryId, InRegistry>,
+}
+
+impl SharedTag {
+    fn latest_entry(&self) -> Option<TagEntry> {
+        let mut entry = self.entry.clone()?;
+        if let Some(reconfirmed_at) = self.reconfirmed_at {
+            entry.checked_at = entry.checked_at.max(reconfirmed_at);
+        }
+        Some(entry)
+    }
+
+    fn has_answer_of(&self, other: &TagEntry) -> bool {
+        let answer = |entry: &TagEntry| (entry.digest, entry.upstream_epoch, entry.gone_since);
+        self.entry.as_ref().is_some_and(|entry| answer(entry) == answer(other))
+    }
 }
 
 /// Several registries can use the same upstream. This is the per-registry part of a tag's state at that upstream. The
@@ -62,7 +81,7 @@ pub struct TagAnswers {
 
 impl CachedTag {
     pub fn entry(&self) -> Option<TagEntry> {
-        self.0.read().entry.clone()
+        self.0.read().latest_entry()
     }
 
     /// Whether the metadata has an entry for this tag, so that other gateways may be serving it.
@@ -94,12 +113,29 @@ impl CachedTag {
     pub fn get(&self, registry: RegistryId) -> TagAnswers {
         let shared = self.0.read();
         let InRegistry { absence, served } = shared.registries.get(&registry).copied().unwrap_or_default();
-        TagAnswers { entry: shared.entry.clone(), absence, served }
+        TagAnswers { entry: shared.latest_entry(), absence, served }
     }
 
     /// Caches the answer for this tag that the upstream has just given to this gateway.
     pub fn set_entry(&self, entry: TagEntry) {
         self.replace_entry(entry, |new, known| new.upstream_epoch >= known.upstream_epoch);
+        self.0.write().reconfirmed_at = None;
+    }
+
+    /// Notes that the upstream has just confirmed `entry`, and that no other gateway is told. Returns false, and changes
+    /// nothing, if the tag has changed since `entry` was read.
+    pub(crate) fn reconfirm(&self, entry: &TagEntry, now: Timestamp) -> bool {
+        let mut shared = self.0.write();
+        let is_unchanged = shared.has_answer_of(entry);
+        if is_unchanged {
+            shared.reconfirmed_at = Some(now);
+        }
+        is_unchanged
+    }
+
+    /// The time of the last answer that was shared with the other gateways.
+    pub(crate) fn shared_at(&self) -> Option<Timestamp> {
+        Some(self.0.read().entry.as_ref()?.checked_at)
     }
 
     /// Notes that the upstream has just confirmed a digest of the tag's history.
@@ -147,6 +183,9 @@ impl CachedTag {
         if entry.is_missing() {
             answers.missing = Some(entry.upstream_epoch);
         } else if answers.entry.as_ref().is_none_or(|known| is_later(&entry, known)) {
+            if !answers.has_answer_of(&entry) {
+                answers.reconfirmed_at = None;
+            }
             answers.entry = Some(entry);
         }
     }

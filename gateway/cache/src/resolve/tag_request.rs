@@ -1,5 +1,9 @@
 //! Asks one upstream for a tag, with the cheapest request that gives a correct answer. Gateways coordinate, so that
 //! only one of them asks an upstream for a given tag at a time.
+//!
+//! Coordinating takes two writes to the metadata, and the pull waits for the first. With a short TTL, that would be two
+//! writes per second for every tag in use. Each gateway then first asks on its own whether the answer is still the
+//! same. Only a new answer needs the lease, which orders it among those of the other gateways.
 
 use std::time::Duration;
 
@@ -7,12 +11,15 @@ use roadstead_access::authorization::Permit;
 use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_proto::cache::entry::TagEntry;
 use roadstead_proto::cache::lease::TagOutcome;
+use roadstead_proto::configuration::upstream::UpstreamSettings;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::Reference;
+use roadstead_proto::limits;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::time::Timestamp;
 use roadstead_upstream::error::{MissKind, UpstreamAnswer, UpstreamFault};
 use roadstead_upstream::protocol::deadline::Deadline;
+use roadstead_upstream::requests::manifest_requests;
 use tracing::info;
 
 use super::freshness::{CachedCopies, CachedCopy, TagState, is_usable};
@@ -21,6 +28,9 @@ use crate::fetch::error::{FetchError, upstream_fault};
 use crate::fetch::manifests::ManifestRequest;
 use crate::fetch::record::Supersedes;
 use crate::metadata_cache::RequestKey;
+
+/// With a short TTL, an unchanged answer is written to the metadata this often.
+const UNCHANGED_RECORDED_EVERY: Duration = Duration::from_mins(5);
 
 pub(super) type TagResult = Result<UpstreamAnswer<Resolved>, FetchError>;
 
@@ -101,7 +111,68 @@ impl TagRequest<'_> {
         answer
     }
 
+    /// Whether the upstream has a short TTL, and its previous answer need not be recorded again if it is unchanged.
+    fn may_ask_alone(&self) -> bool {
+        let (view, cached) = &self.state.upstreams[self.position];
+        let Some(interval) = recording_interval(&view.upstream.settings) else { return false };
+        // A list of referrers cannot be requested by HEAD.
+        if self.state.tag.is_referrers() {
+            return false;
+        }
+
+        match cached.shared_at() {
+            Some(shared_at) => self.copies.clock.now().age_of(shared_at).is_some_and(|age| age < interval),
+            None => self.copies.metadata.failures.last_miss(view, &self.key()).is_some(),
+        }
+    }
+
+    /// Sends a HEAD request without the lease, and writes nothing to the metadata. `None` if the answer may be new, so
+    /// that the upstream has to be asked again under the lease.
+    async fn ask_alone(&self, deadline: &Deadline) -> Option<TagResult> {
+        let Self { copies, permit, state, position, .. } = *self;
+        let (view, cached) = &state.upstreams[position];
+        let reference = Reference::Tag(state.tag.clone());
+        let answer = manifest_requests::head(&copies.client, view, permit.repository(), &reference, deadline).await;
+
+        let served = cached.entry().filter(|entry| entry.gone_since.is_none());
+        match answer.map_err(|fault| upstream_fault(view, fault)) {
+            Ok(UpstreamAnswer::Here(head)) => {
+                let entry = served?;
+                if head.digest != Some(entry.digest) || entry.upstream_epoch != view.upstream.epoch {
+                    return None;
+                }
+
+                let now = copies.clock.now();
+                let copy = copies.load(permit, state, view, TagEntry { checked_at: now, ..entry }).await?;
+                if !cached.reconfirm(&copy.entry, now) {
+                    return None;
+                }
+                copies.metadata.failures.forget_tag(&self.key().entry);
+                Some(Ok(UpstreamAnswer::Here(copy.resolved(CacheStatus::Revalidated, now))))
+            }
+            Ok(UpstreamAnswer::NotHere(miss)) => {
+                let last_miss = copies.metadata.failures.last_miss(view, &self.key());
+                let is_unchanged = served.is_none() && last_miss.is_some_and(|last| last.kind == miss.kind);
+                is_unchanged.then_some(Ok(UpstreamAnswer::NotHere(miss)))
+            }
+            // A denial has to be recorded.
+            Err(error) if error.denial().is_some() || self.may_retry_with_get(&error) => None,
+            Err(error) => Some(Err(error)),
+        }
+    }
+
+    /// Some upstreams do not support HEAD. Without a cached copy, a HEAD was only meant to avoid a GET.
+    fn may_retry_with_get(&self, error: &FetchError) -> bool {
+        self.state.copy.is_none() && error.is_fault() && !error.is_temporary()
+    }
+
     async fn send(&self, deadline: &Deadline) -> TagResult {
+        if self.may_ask_alone()
+            && let Some(answer) = Box::pin(self.ask_alone(deadline)).await
+        {
+            return answer;
+        }
+
         let Self { copies: CachedCopies { metadata, manifests, .. }, permit, state, position, .. } = *self;
         let upstream @ (view, cached) = &state.upstreams[position];
         let mut request = manifests.request(permit, view, Reference::Tag(state.tag.clone()), deadline).await?;
@@ -146,11 +217,7 @@ impl TagRequest<'_> {
         let head = match request.head().await {
             Ok(UpstreamAnswer::Here(head)) => head,
             Ok(UpstreamAnswer::NotHere(miss)) => return Ok(UpstreamAnswer::NotHere(miss)),
-            // Some upstreams do not support HEAD. Without a cached copy, the HEAD was only meant to avoid a GET, so the
-            // GET is sent now.
-            Err(error) if self.state.copy.is_none() && error.is_fault() && !error.is_temporary() => {
-                return self.get(request).await;
-            }
+            Err(error) if self.may_retry_with_get(&error) => return self.get(request).await,
             Err(error) => return Err(error),
         };
 
@@ -255,4 +322,17 @@ impl TagRequest<'_> {
         cached.set_entry(entry);
         request.record(TagOutcome::NotHere { forbidden, registry: None });
     }
+}
+
+/// How often an unchanged answer is written to the metadata. `None` if the TTL is not short, so that every answer is.
+///
+/// Other gateways count `stale_if_error` from the recorded time, so the interval takes at most a tenth of that.
+fn recording_interval(settings: &UpstreamSettings) -> Option<Duration> {
+    if settings.validity.is_zero() || settings.validity > limits::SHORT_TAG_VALIDITY_MAX {
+        return None;
+    }
+    if settings.stale_if_error.is_zero() {
+        return Some(UNCHANGED_RECORDED_EVERY);
+    }
+    Some(UNCHANGED_RECORDED_EVERY.min(settings.stale_if_error / 10))
 }

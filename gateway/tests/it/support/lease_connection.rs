@@ -1,5 +1,6 @@
 //! The connection of one gateway to the leases. Tests can record and delay its calls.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ pub(crate) struct LeaseConnection {
     is_silent: watch::Sender<bool>,
     granted: Mutex<Vec<FencingToken>>,
     completed: Mutex<Vec<FencingToken>>,
+    writes: AtomicUsize,
 }
 
 impl LeaseConnection {
@@ -26,7 +28,7 @@ impl LeaseConnection {
         let granted = Mutex::default();
         let completed = Mutex::default();
         let is_silent = watch::Sender::new(false);
-        Arc::new(Self { meta: Arc::clone(&world.meta), is_silent, granted, completed })
+        Arc::new(Self { meta: Arc::clone(&world.meta), is_silent, granted, completed, writes: AtomicUsize::new(0) })
     }
 
     /// While it is silent, heartbeats are held, so the gateway does not learn that its session has ended.
@@ -42,6 +44,11 @@ impl LeaseConnection {
     /// The fencing tokens of all completions, whether they succeeded or not.
     pub(crate) fn completed(&self) -> Vec<FencingToken> {
         self.completed.lock().unwrap().clone()
+    }
+
+    /// How often a lease was requested, completed or released. Each is an entry in the Raft log.
+    pub(crate) fn writes(&self) -> usize {
+        self.writes.load(Ordering::SeqCst)
     }
 }
 
@@ -61,6 +68,7 @@ impl Leases for LeaseConnection {
     }
 
     async fn acquire(&self, request: AcquireRequest) -> Result<Acquired, MetaError> {
+        self.writes.fetch_add(1, Ordering::SeqCst);
         let is_of_a_blob = matches!(request.key, LeaseKey::Blob { .. });
         let acquired = self.meta.acquire(request).await?;
         if let (Acquired::Granted(token), true) = (&acquired, is_of_a_blob) {
@@ -70,11 +78,13 @@ impl Leases for LeaseConnection {
     }
 
     async fn complete(&self, completion: Completion) -> Result<CompletionResult, MetaError> {
+        self.writes.fetch_add(1, Ordering::SeqCst);
         self.completed.lock().unwrap().push(completion.token);
         self.meta.complete(completion).await
     }
 
     async fn release(&self, key: &LeaseKey, token: FencingToken) -> Result<(), MetaError> {
+        self.writes.fetch_add(1, Ordering::SeqCst);
         self.meta.release(key, token).await
     }
 

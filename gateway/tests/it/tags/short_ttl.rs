@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use roadstead_proto::configuration::registry::UpstreamId;
-use roadstead_proto::configuration::upstream::UpstreamSettings;
+use roadstead_proto::configuration::upstream::{OnNotFound, UpstreamSettings};
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Config, Fault, Kind};
 use serde_json::json;
 
 use crate::management_api::ManagementWorld;
+use crate::support::lease_connection::LeaseConnection;
 use crate::support::world::{GatewayFixture, eventually, manifest};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -101,4 +102,78 @@ async fn a_low_rate_limit_does_not_hide_a_push() {
             world.tag_recorded("a", "x").await;
         }
     }
+}
+
+/// Pulls `a:x` from a gateway once a second, and expects this status.
+async fn pull_every_second(world: &GatewayFixture, url: &str, seconds: u64, status: u16) {
+    for _ in 0..seconds {
+        world.clock.advance(SECOND);
+        assert_eq!(world.get_url(url).await.status, status);
+    }
+}
+
+#[tokio::test]
+async fn an_unchanged_tag_costs_two_writes_in_five_minutes() {
+    let world = GatewayFixture::with(vec![Config::default()], with_ttl(1)).await;
+    world.upstream().push("a", "x", &image(1));
+    assert_eq!(world.get(&manifest("a", "x")).await.status, 200);
+    world.tag_recorded("a", "x").await;
+    let leases = LeaseConnection::of(&world);
+    let distant = world.gateway_over(&leases, "distant").await;
+    let url = distant.url(&manifest("a", "x"));
+
+    pull_every_second(&world, &url, 299, 200).await;
+    assert_eq!(leases.writes(), 0);
+    assert_eq!(world.upstream().counters().of(Kind::ManifestHead), 299);
+    let again = world.get_url(&url).await;
+    assert_eq!((again.header("cache-status"), again.header("age")), ("roadstead; hit", "0"));
+
+    pull_every_second(&world, &url, 1, 200).await;
+    world.tag_recorded("a", "x").await;
+    pull_every_second(&world, &url, 10, 200).await;
+    assert_eq!(leases.writes(), 2, "one lease, and its completion");
+    assert_eq!(world.upstream().counters().of(Kind::ManifestHead), 310);
+}
+
+#[tokio::test]
+async fn waiting_for_a_missing_tag_costs_the_writes_of_the_first_request_only() {
+    let world = GatewayFixture::with(vec![Config::default()], with_ttl(1)).await;
+    let leases = LeaseConnection::of(&world);
+    let distant = world.gateway_over(&leases, "distant").await;
+
+    pull_every_second(&world, &distant.url(&manifest("a", "x")), 20, 404).await;
+    eventually("the lease is released", async || leases.writes() >= 2).await;
+    assert_eq!(leases.writes(), 2);
+}
+
+#[tokio::test]
+async fn a_move_or_a_deletion_is_shared_at_once() {
+    let world = GatewayFixture::with(vec![Config::default()], |settings| {
+        settings[0].validity = SECOND;
+        settings[0].on_not_found = OnNotFound::Gone;
+    })
+    .await;
+    let other = world.second_gateway().await;
+    let (here, there) = (world.url(&manifest("a", "x")), other.url(&manifest("a", "x")));
+    let (old, new) = (image(1), image(2));
+    world.upstream().push("a", "x", &old);
+    assert_eq!(world.get_url(&here).await.status, 200);
+    world.tag_recorded("a", "x").await;
+    pull_every_second(&world, &there, 3, 200).await;
+
+    world.upstream().push("a", "x", &new);
+    pull_every_second(&world, &here, 1, 200).await;
+    world.tag_recorded("a", "x").await;
+    world.upstream().set_faults([Fault::status(503, "UNAVAILABLE").on_manifests()]);
+    world.clock.advance(2 * SECOND);
+    let stale = world.get_url(&there).await;
+    assert_eq!(stale.digest(), new.digest(), "{}", stale.header("cache-status"));
+    assert!(stale.header("cache-status").contains("ttl=-"));
+
+    world.upstream().set_faults([Fault::status(404, "MANIFEST_UNKNOWN").on_manifests()]);
+    world.clock.advance(10 * SECOND);
+    assert_eq!(world.get_url(&here).await.status, 404);
+    world.tag_recorded("a", "x").await;
+    world.upstream().set_faults([Fault::status(503, "UNAVAILABLE").on_manifests()]);
+    assert_eq!(world.get_url(&there).await.status, 502, "the deleted tag is not served as a stale copy");
 }
