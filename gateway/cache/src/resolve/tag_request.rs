@@ -18,6 +18,7 @@ use roadstead_proto::limits;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::time::Timestamp;
 use roadstead_upstream::error::{MissKind, UpstreamAnswer, UpstreamFault};
+use roadstead_upstream::health::source::Circuit;
 use roadstead_upstream::protocol::deadline::Deadline;
 use roadstead_upstream::requests::manifest_requests;
 use tracing::info;
@@ -188,8 +189,11 @@ impl TagRequest<'_> {
 
         // Registries count GETs of manifests against their rate limits, so a HEAD is sent first if it may avoid the
         // GET. It may do so if the tag has a cached copy, or if the tag could point to another cached manifest of the
-        // repository.
-        let may_be_cached = metadata.has_manifests(view, permit.repository()) && state.tag.subject().is_none();
+        // repository. That chance is not taken after a rate limit, because the HEAD could use up the one request that
+        // the limit allows.
+        let may_be_cached = metadata.has_manifests(view, permit.repository())
+            && state.tag.subject().is_none()
+            && self.copies.client.is_available(view, Circuit::Manifests, permit.repository());
         let answer = if state.copy.is_some() || may_be_cached {
             self.head_or_get(&mut request).await
         } else {

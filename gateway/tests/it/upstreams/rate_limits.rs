@@ -92,7 +92,7 @@ async fn a_namespace_is_paused_only_at_one_gateway_and_for_one_kind_of_request()
 }
 
 #[tokio::test]
-async fn a_successful_head_request_does_not_end_a_limit_on_pulls() {
+async fn trials_become_rare_and_send_no_optional_head_request() {
     let world = GatewayFixture::start().await;
     world.upstream().push("library/a", "cached", &image(1));
     world.upstream().push("library/a", "new", &image(2));
@@ -107,7 +107,7 @@ async fn a_successful_head_request_does_not_end_a_limit_on_pulls() {
     }
 
     let counters = world.upstream().counters();
-    assert_eq!((counters.of(Kind::ManifestHead), counters.of(Kind::ManifestGet)), (6, 6));
+    assert_eq!((counters.of(Kind::ManifestHead), counters.of(Kind::ManifestGet)), (0, 7));
 }
 
 #[tokio::test]
@@ -121,5 +121,6 @@ async fn a_broken_repository_does_not_pause_the_others() {
     }
 
     assert!(world.counted("roadstead_upstream_left_alone_total", "} 5").await);
+    world.upstream().add_fault(too_many().in_repository("a/healthy").times(1));
     assert_eq!(world.get(&manifest("a/healthy", "x")).await.status, 200);
 }

@@ -196,9 +196,13 @@ impl CircuitBreaker {
         }
     }
 
-    /// Whether the breaker is closed, and the last request did not fail.
-    pub fn is_healthy(&self) -> bool {
-        matches!(self.state, BreakerState::Closed(None))
+    /// Whether no recent fault suggests that a request for the repository will fail.
+    pub fn expects_success(&self, repository: &RepositoryName) -> bool {
+        match &self.state {
+            BreakerState::Closed(None) => true,
+            BreakerState::Closed(Some(streak)) => !streak.repositories_differ && streak.first.repository != *repository,
+            BreakerState::Open { scope, .. } => scope.excludes(repository),
+        }
     }
 
     /// Whether the breaker is half-open: one request is testing the upstream.

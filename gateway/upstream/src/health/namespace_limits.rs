@@ -6,7 +6,8 @@
 //! asked. After the pause, one *trial* request finds out whether the limit has ended.
 //!
 //! Hundreds of namespaces can be under the same limit, so their trials share one ration. The longer the upstream has
-//! been refusing trials, the longer the gap between them. A trial that succeeds ends the rationing.
+//! been refusing trials, the longer the gap between them. A namespace whose own refusals began recently waits for a
+//! shorter gap, so that a passing 429 does not put it behind the others. A trial that succeeds ends the rationing.
 //!
 //! ```text
 //!   namespace a    429 ── trial ─────────── trial ────────────────────────────── …
@@ -27,6 +28,8 @@ use crate::error::UpstreamFault;
 const TRIAL_GAP_MIN: Duration = Duration::from_secs(1);
 /// The longest gap between trials. The gateway notices within this time that a limit has ended.
 const TRIAL_GAP_MAX: Duration = Duration::from_secs(30);
+/// The longest gap before the first trials of a namespace.
+const FIRST_TRIAL_GAP_MAX: Duration = Duration::from_secs(5);
 /// A limit is forgotten this long after its pause has ended. This bounds the wait of a rarely pulled namespace, whose
 /// trials always lose against those of busy ones.
 const LIMIT_FORGOTTEN_AFTER: Duration = Duration::from_mins(15);
@@ -64,11 +67,18 @@ pub(super) enum Evidence {
 
 #[derive(Debug)]
 struct Limit {
+    /// When the namespace was first refused.
+    since: Monotonic,
     pause: Timed<UpstreamFault>,
     is_on_trial: bool,
 }
 
 impl Limit {
+    /// The longest gap that this namespace waits for. It grows with the time for which the namespace has been refused.
+    fn gap_max(&self) -> Duration {
+        (self.pause.at.since(self.since) / 2).max(FIRST_TRIAL_GAP_MAX)
+    }
+
     fn is_forgotten(&self, now: Monotonic) -> bool {
         now >= self.pause.until().after(LIMIT_FORGOTTEN_AFTER)
     }
@@ -117,7 +127,9 @@ impl NamespaceLimits {
         let pause = limit.map(|limit| &limit.pause);
         let gap = self.ration.as_ref().map(|ration| &ration.gap).filter(|_| self.is_rationed(namespace, now));
 
-        let until = pause.into_iter().chain(gap).map(Timed::until).max()?;
+        let gap_max = limit.map_or(TRIAL_GAP_MAX, Limit::gap_max);
+        let gap_end = gap.map(|gap| gap.at.after(gap.validity.min(gap_max)));
+        let until = pause.map(Timed::until).max(gap_end)?;
         if now >= until && !self.is_on_trial(namespace, now) {
             return None;
         }
@@ -203,8 +215,9 @@ impl NamespaceLimits {
             let mut ration = Ration { since, gap: Timed { answer: fault.clone(), at: now, validity: Duration::ZERO } };
             ration.start_gap(now);
 
-            // The namespace waits for two gaps, so that another one gets the next trial.
-            backoff = ration.gap.validity * 2;
+            // The namespace waits for up to two gaps, so that another one gets the next trial.
+            let limited_for = self.limited.get(&namespace).map_or(Duration::ZERO, |limit| now.since(limit.since));
+            backoff = limited_for.min(ration.gap.validity * 2);
             self.ration = Some(ration);
             self.served.remove(&namespace);
         }
@@ -218,7 +231,7 @@ impl NamespaceLimits {
             }
             limit.is_on_trial &= admission != Admission::Trial;
         } else if self.limited.len() < NAMESPACES_MAX {
-            self.limited.insert(namespace, Limit { pause, is_on_trial: false });
+            self.limited.insert(namespace, Limit { since: now, pause, is_on_trial: false });
         }
     }
 

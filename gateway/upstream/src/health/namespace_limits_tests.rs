@@ -48,7 +48,7 @@ impl NamespaceLimits {
 fn the_pause_of_a_namespace_starts_short_and_grows_to_a_minute() {
     let sent = NamespaceLimits::default().retry(0..1, None, 0..250);
 
-    assert_eq!(sent, [0, 1, 3, 5, 9, 17, 33, 65, 125, 185, 245]);
+    assert_eq!(sent, [0, 1, 2, 4, 7, 13, 25, 49, 97, 157, 217]);
 }
 
 #[test]
@@ -69,10 +69,10 @@ fn five_hundred_namespaces_share_their_trials_and_others_are_served() {
         let trials = limits.retry(0..500, retry_after, 1..600);
 
         assert_eq!(first_requests.len(), 500);
-        assert!((20..30).contains(&trials.len()), "{trials:?}");
+        assert!((110..130).contains(&trials.len()), "{trials:?}");
         assert_eq!(limits.request(EXEMPT, Evidence::Served, at(600)), Some(Admission::Doubtful));
         assert_eq!(limits.request(EXEMPT, Evidence::Served, at(600)), Some(Admission::Normal));
-        assert_eq!(limits.retry(0..500, retry_after, 600..630).len(), 1, "an exempt namespace ends no limit");
+        assert_eq!(limits.retry(0..500, retry_after, 600..630).len(), 6, "an exempt namespace ends no limit");
     }
 }
 
@@ -113,15 +113,28 @@ fn beyond_the_remembered_namespaces_only_served_ones_bypass_the_ration() {
 }
 
 #[test]
-fn a_quiet_namespace_is_not_starved_by_busy_ones() {
+fn a_passing_refusal_does_not_put_a_namespace_behind_busy_ones() {
+    let mut limits = NamespaceLimits::default();
+    limits.retry(0..10, None, 0..300);
+
+    let served_at = (300..400).find(|&second| {
+        limits.retry(0..10, None, second..second + 1);
+        let is_over = second >= 308;
+        let evidence = if is_over { Evidence::Served } else { refused(None) };
+        limits.request(EXEMPT, evidence, at(second)).is_some() && is_over
+    });
+
+    assert!(served_at.is_some_and(|second| second < 320), "{served_at:?}");
+}
+
+#[test]
+fn a_namespace_that_never_gets_a_trial_is_asked_again_eventually() {
     let mut limits = NamespaceLimits::default();
     let forgotten = LIMIT_FORGOTTEN_AFTER.as_secs() + 1;
     limits.request(EXEMPT, refused(None), START);
+    limits.retry(0..500, None, 0..forgotten);
 
-    limits.retry(0..5, None, 0..forgotten + 1);
-
-    assert_eq!(limits.request(EXEMPT, Evidence::Served, at(forgotten - 1)), None);
-    assert_eq!(limits.request(EXEMPT, Evidence::Served, at(forgotten)), Some(Admission::Normal));
+    assert_eq!(limits.request(EXEMPT, Evidence::Served, at(forgotten)), Some(Admission::Doubtful));
 }
 
 #[test]
@@ -130,11 +143,11 @@ fn one_trial_runs_at_a_time_and_an_inconclusive_one_is_replaced() {
     let namespace = NamespaceKey(0);
     limits.retry(0..1, None, 0..100);
 
-    assert_eq!(limits.admit(namespace, at(130)), Admission::Trial);
-    assert!(limits.refusal(namespace, at(170)).is_some());
+    assert_eq!(limits.admit(namespace, at(160)), Admission::Trial);
+    assert!(limits.refusal(namespace, at(200)).is_some());
 
-    limits.record(namespace, Admission::Trial, Evidence::Inconclusive, at(131));
-    assert_eq!(limits.request(0, refused(None), at(131)), Some(Admission::Trial));
+    limits.record(namespace, Admission::Trial, Evidence::Inconclusive, at(161));
+    assert_eq!(limits.request(0, refused(None), at(161)), Some(Admission::Trial));
 }
 
 /// Amazon ECR Public allows one pull a second across all namespaces. A pause of the whole upstream for five seconds

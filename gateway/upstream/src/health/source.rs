@@ -180,7 +180,7 @@ impl CircuitBreakers {
         }
 
         let breaker = locked.breaker(circuit);
-        let is_healthy = breaker.is_healthy();
+        let is_healthy = breaker.expects_success(&subject.repository);
         let before = breaker.level();
         let permit = breaker.admit(subject, attempt, now)?;
         if breaker.level() != before {
