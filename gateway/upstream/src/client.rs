@@ -376,6 +376,12 @@ impl UpstreamClient {
         let mut repeats = 0;
         loop {
             let response = self.send_once(view, hop.clone(), authorization, deadline).await?;
+            // A pull limit that is used up is not an overload, so closing other connections would not help.
+            let budget = RateLimitStatus::from_headers(&response.headers, self.clock.monotonic());
+            if budget.is_some_and(|budget| budget.answer.remaining == 0) {
+                return Ok(response);
+            }
+
             let fault = UpstreamFault::of_status(response.status, retry_after(&response.headers, self.clock.now()));
             if !self.gives_way(view, hop.url, &fault, repeats, deadline).await {
                 return Ok(response);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use roadstead_synthetic::image::Image;
-use roadstead_synthetic::registry::{Config, Fault, Kind, Profile, RateLimit};
+use roadstead_synthetic::registry::{Config, Effect, Fault, Kind, Profile, RateLimit};
 
 use crate::support::world::{GatewayFixture, blob, manifest};
 
@@ -56,6 +56,29 @@ async fn exempt_namespaces_are_served_while_fifty_clients_retry_five_hundred_lim
     assert!(gets_by_round[0] <= NAMESPACES + CLIENTS, "{gets_by_round:?}");
     assert!(gets_by_round[1] <= CLIENTS, "{gets_by_round:?}");
     assert_eq!(gets_by_round[2..], [1, 1]);
+}
+
+#[tokio::test]
+async fn a_known_limit_is_not_mistaken_for_an_overload_by_prefetches() {
+    let world = without_pulls_left().await.prefetching(4).await;
+    let exempt = format!("{}/app", Profile::EXEMPT_NAMESPACE);
+    world.upstream().push(&exempt, "x", &image(1));
+    world.upstream().push("library/a", "x", &image(2));
+    world.upstream().set_faults([Fault::new(Effect::Hold).on(Kind::BlobGet)]);
+    assert_eq!(world.get(&manifest(&exempt, "x")).await.status, 200);
+    world.upstream().wait_for(|counters| counters.in_flight(Kind::BlobGet) > 0).await;
+    let gets = || world.upstream().counters().of(Kind::ManifestGet);
+
+    let before = gets();
+    assert_eq!(world.get(&manifest("library/a", "x")).await.status, 429);
+    assert_eq!(gets() - before, 1, "the headers say that the limit is used up");
+
+    world.upstream().remove_rate_limit();
+    world.upstream().add_fault(too_many().on_manifests());
+    world.clock.advance(Duration::from_secs(1));
+    assert_eq!(world.get(&manifest("library/a", "x")).await.status, 429);
+    assert_eq!(gets() - before, 2, "the namespace is known to be limited");
+    world.upstream().release();
 }
 
 #[tokio::test]

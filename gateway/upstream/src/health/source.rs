@@ -438,6 +438,11 @@ impl CircuitBreakers {
 }
 
 impl RequestGuard {
+    /// Whether the request's namespace, or many others, have got 429. Another one would then not indicate an overload.
+    pub(crate) fn expects_limit(&self) -> bool {
+        self.admission != Admission::Normal
+    }
+
     /// Records how the request ended.
     pub(crate) fn finish<T>(mut self, answer: &Result<UpstreamAnswer<T>>, now: Monotonic) {
         self.health.lock().last_failure.record(Circuit::of(self.subject.kind).label(), answer.as_ref().err(), now);

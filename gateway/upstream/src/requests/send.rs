@@ -70,6 +70,8 @@ pub(super) struct UpstreamRequest<'a> {
     pub(super) final_hop: OnceLock<FinalHop>,
     /// Set once a redirect has led to another origin.
     pub(super) is_redirected: AtomicBool,
+    /// Set if a 429 would come from a known rate limit. It then does not make ranges and prefetches give way.
+    expects_limit: AtomicBool,
 }
 
 impl<'a> UpstreamRequest<'a> {
@@ -88,6 +90,7 @@ impl<'a> UpstreamRequest<'a> {
             is_preparing: Notify::new(),
             final_hop: OnceLock::new(),
             is_redirected: AtomicBool::new(false),
+            expects_limit: AtomicBool::new(false),
         }
     }
 
@@ -150,6 +153,7 @@ impl<'a> UpstreamRequest<'a> {
                 trace::step(|| fault.step(name));
             })?;
 
+            self.expects_limit.store(breaker_guard.expects_limit(), Ordering::Relaxed);
             // A download that resumes has its own retries.
             let may_repeat = breaker_guard.expects_success && attempt == Attempt::First;
             let exchange = async {
@@ -367,14 +371,14 @@ impl NextRequest<'_> {
 
         let preparation = if self.is_own() { self.original.preparation } else { None };
         let response = match preparation {
-            None => client.send(view, hop, self.authorization.as_ref(), deadline).await?,
+            None => self.send_hop(hop, deadline).await?,
             Some(preparation) => {
                 // While a slow registry fetches the blob, `outlast` keeps extending `deadline`. The HTTP request
                 // therefore gets the longest possible time limit from the start, and the caller enforces `deadline`.
                 let latest = deadline.later(preparation.longest);
                 tokio::select! {
                     biased;
-                    response = client.send(view, hop, self.authorization.as_ref(), &latest) => response?,
+                    response = self.send_hop(hop, &latest) => response?,
                     never = self.outlast(preparation, &mut slot) => match never {},
                 }
             }
@@ -384,6 +388,15 @@ impl NextRequest<'_> {
             client.breakers.record_rate_budget(view, &response.headers, client.clock.monotonic());
         }
         Ok((response, slot))
+    }
+
+    async fn send_hop(&self, hop: Hop<'_>, deadline: &Deadline) -> Result<HttpResponse> {
+        let SignIn { client, view, .. } = self.sign_in;
+        let authorization = self.authorization.as_ref();
+        if self.original.expects_limit.load(Ordering::Relaxed) {
+            return client.send_once(view, hop, authorization, deadline).await;
+        }
+        client.send(view, hop, authorization, deadline).await
     }
 
     /// Runs alongside a blob request, in case the registry takes minutes to fetch the blob before it responds. If
