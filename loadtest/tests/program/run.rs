@@ -1,6 +1,7 @@
 //! `roadstead-loadtest run` as operators use it. The server under test is the synthetic upstream.
 
 use std::process::{Command, Output};
+use std::sync::atomic::{AtomicU16, Ordering};
 
 use roadstead_synthetic::registry::{Auth, Config, Credentials, Effect, Fault, Kind};
 use serde_json::Value;
@@ -23,8 +24,19 @@ fn image(world: &UpstreamFixture) -> String {
     format!("{}/{REPOSITORY}:1", world.upstream.addr())
 }
 
+/// An unused address. Its port is below the ephemeral range, so the kernel does not give it to another socket before the
+/// program has bound it.
 fn free_address() -> String {
-    std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string()
+    static NEXT_PORT: AtomicU16 = AtomicU16::new(16_000);
+
+    // Copies of the tests that run at the same time start at different ports.
+    let offset = (std::process::id() % 1000) as u16 * 10;
+    loop {
+        let port = NEXT_PORT.fetch_add(1, Ordering::Relaxed) + offset;
+        if let Ok(listener) = std::net::TcpListener::bind(("127.0.0.1", port)) {
+            return listener.local_addr().unwrap().to_string();
+        }
+    }
 }
 
 #[tokio::test]
