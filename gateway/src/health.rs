@@ -1,7 +1,7 @@
 //! `/livez`: the process responds. `/readyz`: the gateway accepts traffic. `/metrics`: Prometheus metrics.
 //!
-//! Readiness does not depend on the metadata, the object store or an upstream. Otherwise all gateways would leave the load balancer
-//! at once when one of those fails, and nothing would be served at all.
+//! A gateway is ready exactly when it serves pulls. It does so without a quorum, an object store or an upstream, so none
+//! of those affects readiness. Otherwise all gateways would leave the load balancer at once when one of them fails.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use roadstead_base::telemetry::Telemetry;
 use roadstead_cache::cluster::clock_check::ClockCheck;
 use roadstead_cache::cluster::session::Session;
 use roadstead_cache::stored_objects::StoredObjects;
-use roadstead_rpc::Identity;
+use roadstead_metadata::configuration_watch::Snapshots;
 use roadstead_storage::blob::BlobStore;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -32,9 +32,8 @@ const HEALTH_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The health of this gateway.
 ///
-/// The gateway is ready until it drains or its certificate has expired, whatever the state of its dependencies. Without
-/// object store, metadata or upstreams it still serves what it can, and an outage of one of them would remove all
-/// gateways from the load balancer at once. The response text lists the dependencies that are unavailable.
+/// The gateway is ready until it drains, or until it has been without any node for so long that it refuses tokens. The
+/// response text lists the dependencies that are unavailable.
 pub struct Health {
     draining: CancellationToken,
     store: Arc<dyn BlobStore>,
@@ -43,8 +42,7 @@ pub struct Health {
     probed: Mutex<Option<(Instant, Option<&'static str>)>>,
     session: Arc<Session>,
     telemetry: Telemetry,
-    /// The certificates with which this gateway authenticates to the metadata nodes and to other gateways.
-    identity: Option<Identity>,
+    snapshots: Arc<Snapshots>,
     clock_check: Arc<ClockCheck>,
 }
 
@@ -54,7 +52,7 @@ impl Health {
         objects: Arc<StoredObjects>,
         session: Arc<Session>,
         telemetry: Telemetry,
-        identity: Option<Identity>,
+        snapshots: Arc<Snapshots>,
         clock_check: Arc<ClockCheck>,
     ) -> Self {
         Self {
@@ -64,16 +62,9 @@ impl Health {
             probed: Mutex::default(),
             session,
             telemetry,
-            identity,
+            snapshots,
             clock_check,
         }
-    }
-
-    /// Whether this gateway is locked out of the cluster: it cannot reach the metadata nodes, and its cluster
-    /// certificate has expired. Unlike an outage, this lasts until the certificate is replaced.
-    fn is_expelled(&self) -> bool {
-        self.session.is_unavailable()
-            && self.identity.as_ref().is_some_and(|identity| identity.expires_at() <= self.clock_check.clock.now())
     }
 
     /// Makes `/readyz` fail, so that load balancers choose another gateway.
@@ -140,9 +131,9 @@ async fn readyz(State(health): State<Arc<Health>>) -> Result<String, (StatusCode
     if health.draining.is_cancelled() {
         return Err((StatusCode::SERVICE_UNAVAILABLE, "not ready: draining\n"));
     }
-    if health.is_expelled() {
-        let reason =
-            "not ready: the cluster certificate has expired: replace the files given by --cluster-certificate\n";
+    if !health.snapshots.contact().accepts_tokens_for_pulls() {
+        let reason = "not ready: no metadata node has been reachable for longer than `token_grace_period`, so all \
+                      tokens are refused: check the nodes, the network and the cluster certificate\n";
         return Err((StatusCode::SERVICE_UNAVAILABLE, reason));
     }
 

@@ -16,7 +16,6 @@ use http::request::Parts;
 use http::{HeaderValue, Method, StatusCode};
 use roadstead_access::authentication::credentials::PresentedCredentials;
 use roadstead_access::authentication::error::AuthError;
-use roadstead_access::authentication::grace_period::is_disconnected_too_long;
 use roadstead_access::authentication::jwt::{self, JwtGrant, Subject};
 use roadstead_access::authentication::scope::Scopes;
 use roadstead_access::authentication::{AuthenticatedPrincipal, Authenticator, Principal};
@@ -185,7 +184,7 @@ impl TokenEndpoint {
 
         let principal = match &request.password {
             None => Principal::Anonymous,
-            Some(_) if is_disconnected_too_long(&self.snapshots) => {
+            Some(_) if !self.snapshots.contact().accepts_tokens_for_pulls() => {
                 return Err(TokenRefusal::CutOff);
             }
             Some(password) => {

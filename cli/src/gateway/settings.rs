@@ -21,6 +21,9 @@ pub(super) const DEFAULTS: RoleDefaults = RoleDefaults {
     drain_delay: DurationText(Duration::from_secs(3)),
 };
 
+/// With a shorter grace period, an ordinary election could make every gateway refuse its tokens.
+const TOKEN_GRACE_PERIOD_MIN: Duration = Duration::from_secs(10);
+
 // Not a doc comment: clap would print it instead of the description of the command.
 #[derive(Debug, Clone, PartialEq, Deserialize, clap::Args)]
 #[serde(from = "PullOptions")]
@@ -97,6 +100,13 @@ fn validate_cluster_settings(settings: &Settings, cluster: &ClusterSettings) -> 
         bail!(
             "no node is configured; set --node HOST:PORT or `nodes` in [cluster], or use `roadstead serve`, which \
              does not need nodes"
+        );
+    }
+
+    if cluster.options.token_grace_period.0 < TOKEN_GRACE_PERIOD_MIN {
+        bail!(
+            "--token-grace-period must be at least {}, so that tokens keep working while the nodes elect a leader",
+            DurationText(TOKEN_GRACE_PERIOD_MIN)
         );
     }
 

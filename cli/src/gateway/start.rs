@@ -106,6 +106,7 @@ pub(crate) async fn start(plan: Plan, stop: &CancellationToken) -> Result<Option
     let mut config = gateway_config::config(&settings, &directory, gateway_id, pulls_at);
     config.region = cluster.region;
     config.peer_address = Some(peer_address);
+    config.token_grace_period = cluster.options.token_grace_period.0;
     let components = Components {
         meta: meta.clone(),
         nodes: Some(GrpcMeta::clone(&meta)),

@@ -4,7 +4,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::ArgAction;
-use roadstead_cli_common::text_forms::{HostPort, listen_address};
+use roadstead_base::config::TOKEN_GRACE_PERIOD;
+use roadstead_cli_common::text_forms::{DurationText, HostPort, listen_address};
 use serde::{Deserialize, Serialize};
 
 // The `[cluster]` table of a gateway's configuration file, and the matching flags.
@@ -45,6 +46,11 @@ pub(crate) struct ClusterOptions {
     #[arg(long, value_name = "FILE")]
     pub(crate) admin_token_file: Option<PathBuf>,
 
+    /// How long tokens are accepted while no node is reachable. The gateway then reports that it is not ready [default:
+    /// 1h]
+    #[arg(long, value_name = "DURATION")]
+    pub(crate) token_grace_period: DurationText,
+
     /// Allow connections between machines without TLS. Any machine that can reach a node then has full control
     #[arg(long, value_name = "BOOL", action = ArgAction::Set, num_args = 0..=1, require_equals = true,
         default_missing_value = "true")]
@@ -62,6 +68,7 @@ impl Default for ClusterOptions {
             shared_directory: None,
             secret_key_file: None,
             admin_token_file: None,
+            token_grace_period: DurationText(TOKEN_GRACE_PERIOD),
             insecure: false,
         }
     }

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
-use roadstead_base::config::{Config, Limits, Prefetch, SpaceSettings, StorageLimit, Timeouts};
+use roadstead_base::config::{Config, Limits, Prefetch, SpaceSettings, StorageLimit, TOKEN_GRACE_PERIOD, Timeouts};
 use roadstead_cli_common::own_secrets;
 use roadstead_proto::cache::lease::GatewayId;
 use roadstead_proto::configuration::registry::RegionId;
@@ -61,6 +61,7 @@ pub(crate) fn config(settings: &Settings, directory: &DataDirectory, gateway: Ga
         spool_dir: directory.spool(),
         audit_dir: directory.audit(),
         min_free_bytes: settings.options.min_free_space.0,
+        token_grace_period: TOKEN_GRACE_PERIOD,
         drain_delay: settings.drain_delay,
         drain_timeout: options.drain_timeout.0,
         timeouts: Timeouts::default(),

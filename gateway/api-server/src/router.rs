@@ -16,7 +16,6 @@ use http::request::Parts;
 use http::{HeaderValue, Uri};
 use roadstead_access::authentication::AuthenticatedPrincipal;
 use roadstead_access::authentication::error::AuthError;
-use roadstead_access::authentication::grace_period::is_disconnected_too_long;
 use roadstead_api::endpoints::{Endpoint, Operation, Parameter};
 use roadstead_api::hazard::{ACCEPT_HAZARDS, AcceptedHazards, PreviewStep};
 use roadstead_base::http_server::{Authentication, Authorized, IncomingRequest, request_body};
@@ -217,7 +216,7 @@ async fn answer(
         return handler(call, services, parameters).await;
     }
 
-    let caller = signed_in(services, &head, &origin).await?;
+    let caller = signed_in(services, &route.endpoint, &head, &origin).await?;
     if caller.check().is_some() != route.endpoint.is_for_workers {
         return Err(ApiError::Forbidden);
     }
@@ -257,6 +256,7 @@ async fn answer(
         fields: parameters.keys().cloned().collect(),
         uri: head.uri,
         role: route.endpoint.role,
+        outlives_quorum: route.endpoint.outlives_quorum,
         request: origin.id,
         error_format: origin.error_format,
         about: OnceLock::new(),
@@ -288,14 +288,22 @@ struct RequestOrigin {
 
 async fn signed_in(
     services: &Services,
+    endpoint: &Operation,
     head: &Parts,
     origin: &RequestOrigin,
 ) -> Result<AuthenticatedPrincipal, ApiError> {
     let token = presented_token::presented(head).ok_or(ApiError::Unauthorized)?;
     // A gateway that has long been cut off from the metadata nodes may have missed the revocation of the token.
-    if is_disconnected_too_long(&services.common.snapshots) {
+    let contact = services.common.snapshots.contact();
+    if !contact.accepts_tokens_for_pulls() {
         return Err(ApiError::Unavailable(
             "this gateway has been disconnected from the metadata nodes for too long to verify a token",
+        ));
+    }
+    if !endpoint.outlives_quorum && !contact.accepts_tokens_for_management() {
+        return Err(ApiError::Unavailable(
+            "this gateway has been without a quorum for too long to rule out that the token was revoked; until the \
+             quorum is back, only pulls, `roadstead status`, `roadstead doctor` and `roadstead why` work",
         ));
     }
 

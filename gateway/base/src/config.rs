@@ -16,6 +16,9 @@ use roadstead_proto::limits;
 use crate::headers::loop_detection::passed_clusters;
 use crate::headers::loopback_trust::is_local;
 
+/// The default of [`Config::token_grace_period`].
+pub const TOKEN_GRACE_PERIOD: Duration = Duration::from_hours(1);
+
 /// If the size of a blob is known, the client gets its response headers after at most this time. containerd gives up
 /// after 30 s without headers.
 const HEADER_DEADLINE: Duration = Duration::from_secs(10);
@@ -86,6 +89,9 @@ pub struct Config {
     pub redirects: Option<Redirects>,
     /// Prefetching of blobs. `None`: no prefetching.
     pub prefetch: Option<Prefetch>,
+    /// How long tokens are accepted while no metadata node is reachable. The time is limited because the gateway does
+    /// not learn of revocations meanwhile.
+    pub token_grace_period: Duration,
     /// How long new connections are still accepted after the stop signal, while `/readyz` already fails. Gives load
     /// balancers time to notice.
     pub drain_delay: Duration,

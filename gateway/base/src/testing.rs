@@ -6,7 +6,7 @@ use std::time::Duration;
 use roadstead_proto::cache::lease::GatewayId;
 use roadstead_proto::configuration::registry::RegionId;
 
-use crate::config::{AnonymousPull, Config, Limits, SpaceSettings, Timeouts};
+use crate::config::{AnonymousPull, Config, Limits, SpaceSettings, TOKEN_GRACE_PERIOD, Timeouts};
 
 impl Config {
     /// Creates the settings for a gateway that keeps its files in `directory`. Optional features are off, and a
@@ -31,6 +31,7 @@ impl Config {
             backup_interval: None,
             redirects: None,
             prefetch: None,
+            token_grace_period: TOKEN_GRACE_PERIOD,
             drain_delay: Duration::ZERO,
             drain_timeout: Duration::ZERO,
             timeouts: Timeouts::default(),

@@ -3,21 +3,21 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use roadstead_proto::clock::Clock;
+use roadstead_proto::configuration::Configuration;
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::outcome::{Changed, WatchEvent};
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::{MetaError, MetaStore};
-use roadstead_proto::time::Monotonic;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
-use tracing::{info, warn};
+use tokio::time::{Instant, sleep, timeout};
+use tracing::{debug, info, warn};
 
+use super::contact::Contact;
 use super::snapshot::Snapshot;
 use roadstead_base::secrets::encryption::Keyring;
 
@@ -28,14 +28,17 @@ const READ_YOUR_WRITES: Duration = Duration::from_secs(5);
 /// Longest pause before the stream of metadata changes is reopened after a failure.
 const RETRY_MAX: Duration = Duration::from_secs(2);
 
+/// How often the configuration is read from the nodes while they have no quorum, and therefore announce no changes.
+const RELOAD_WITHOUT_QUORUM: Duration = Duration::from_mins(1);
+
 /// Holds the gateway's in-memory copy of the configuration, and replaces it when the metadata changes.
 pub struct Snapshots {
     current: ArcSwap<Snapshot>,
+    /// What `current` was built from.
+    configuration: ArcSwap<Configuration>,
     keyring: Arc<Keyring>,
     meta: Arc<dyn MetaStore>,
-    clock: Arc<dyn Clock>,
-    /// When the last event from the metadata arrived, in milliseconds.
-    last_event: AtomicU64,
+    contact: Contact,
     /// The revision up to which this gateway has applied every change of the metadata.
     reached: watch::Sender<u64>,
     observer: Box<dyn Fn(&Snapshot) + Send + Sync>,
@@ -52,10 +55,21 @@ impl Snapshots {
         clock: Arc<dyn Clock>,
     ) -> Result<Self, MetaError> {
         let configuration = meta.configuration(Consistency::Local).await?;
-        let current = ArcSwap::from_pointee(Snapshot::build(configuration, &keyring));
-        let last_event = AtomicU64::new(clock.monotonic().0);
-        let reached = watch::Sender::new(current.load().revision.0);
-        Ok(Self { current, keyring, meta, clock, last_event, reached, observer: Box::new(|_| ()) })
+        Ok(Self {
+            current: ArcSwap::from_pointee(Snapshot::build(configuration.clone(), &keyring)),
+            reached: watch::Sender::new(configuration.revision.0),
+            configuration: ArcSwap::from_pointee(configuration),
+            keyring,
+            meta,
+            contact: Contact::new(clock),
+            observer: Box::new(|_| ()),
+        })
+    }
+
+    /// Sets how long tokens are accepted without [contact](Contact) with the nodes.
+    #[must_use]
+    pub fn with_grace_period(self, grace_period: Duration) -> Self {
+        Self { contact: self.contact.with_grace_period(grace_period), ..self }
     }
 
     /// Calls `observer` with the current configuration, and with each later version before any request uses that
@@ -66,10 +80,9 @@ impl Snapshots {
         Self { observer: Box::new(observer), ..self }
     }
 
-    /// Time since this gateway last heard from the metadata store. The gateway may have missed changes from that
-    /// period, such as the revocation of a token.
-    pub fn disconnected_for(&self) -> Duration {
-        self.clock.monotonic().since(Monotonic(self.last_event.load(Ordering::Relaxed)))
+    /// When this gateway last heard from the nodes.
+    pub fn contact(&self) -> &Contact {
+        &self.contact
     }
 
     /// The revision up to which this gateway has applied every change of the metadata.
@@ -103,13 +116,14 @@ impl Snapshots {
         let _ = reached.wait_for(|_| holds(&self.current())).await;
     }
 
-    fn record_event(&self) {
-        self.last_event.store(self.clock.monotonic().0, Ordering::Relaxed);
-    }
-
     /// The current version of the configuration. Each request uses one version for all of its decisions.
     pub fn current(&self) -> Arc<Snapshot> {
         self.current.load_full()
+    }
+
+    /// The configuration from which [`Self::current`] was built.
+    pub fn configuration(&self) -> Arc<Configuration> {
+        self.configuration.load_full()
     }
 
     /// Loads the configuration again. Fails if the result is older than `at_least` or than the current configuration.
@@ -121,9 +135,14 @@ impl Snapshots {
             return Err(MetaError::Unavailable(format!("the node that responded is only at revision {}", revision.0)));
         }
 
-        let snapshot = Snapshot::build(configuration, &self.keyring);
+        if revision == self.current().revision {
+            return Ok(revision);
+        }
+
+        let snapshot = Snapshot::build(configuration.clone(), &self.keyring);
         (self.observer)(&snapshot);
         self.current.store(Arc::new(snapshot));
+        self.configuration.store(Arc::new(configuration));
         info!(revision = revision.0, "configuration loaded");
         Ok(revision)
     }
@@ -133,6 +152,7 @@ impl Snapshots {
     pub async fn watch(self: Arc<Self>, notify: impl Fn(Option<Changed>) + Send + Sync) {
         let mut revision = self.current().revision;
         let mut pause = limits::META_RETRY_PAUSE;
+        let mut next_reload = Instant::now();
         loop {
             let mut has_received = false;
             let Err(ended) = self.watch_once(&mut revision, &mut has_received, &notify).await;
@@ -141,12 +161,14 @@ impl Snapshots {
             // would delay changes such as the revocation of a token.
             if has_received {
                 pause = limits::META_RETRY_PAUSE;
+                next_reload = Instant::now();
             }
             match ended {
                 MetaError::Compacted => {
                     // The gateway has missed changes, so it reloads the configuration and drops its cached metadata
                     // rows. If the reload fails, the rows are kept, because pulls depend on them while the metadata
                     // store is unavailable.
+                    self.contact.record_failure();
                     if let Ok(loaded) = self.reload(Revision(0)).await {
                         notify(None);
                         revision = loaded;
@@ -154,7 +176,24 @@ impl Snapshots {
                         pause = limits::META_RETRY_PAUSE;
                     }
                 }
-                error => warn!(%error, "the metadata watch failed; reconnecting"),
+                MetaError::NotLeader { .. } => {
+                    if !self.contact.is_without_quorum() {
+                        warn!("no reachable node has a quorum: pulls continue, but this gateway receives no changes");
+                    }
+                    self.contact.record_no_quorum();
+
+                    // A node may have received a revocation before it was cut off, and this gateway may have missed it.
+                    if Instant::now() >= next_reload {
+                        next_reload = Instant::now() + RELOAD_WITHOUT_QUORUM;
+                        if let Err(error) = self.reload(Revision(0)).await {
+                            debug!(%error, "no reachable node has a newer configuration");
+                        }
+                    }
+                }
+                error => {
+                    self.contact.record_failure();
+                    warn!(%error, "the metadata watch failed; reconnecting");
+                }
             }
 
             sleep(pause).await;
@@ -175,7 +214,7 @@ impl Snapshots {
                 WatchEvent::Progress(reached) => {
                     *revision = reached.max(*revision);
                     self.reached.send_replace(revision.0);
-                    self.record_event();
+                    self.contact.record_current();
                     *has_received = true;
                     continue;
                 }
@@ -192,7 +231,7 @@ impl Snapshots {
 
             // The time of last contact is updated only after the change is applied. A gateway that cannot load a
             // change, such as a revoked token, must count as disconnected.
-            self.record_event();
+            self.contact.record_current();
             *has_received = true;
 
             // The revision is published only after the change is applied, so that a caller of `wait_for` no longer

@@ -2,6 +2,7 @@
 //! configuration that is kept up to date.
 
 pub mod configuration_watch;
+pub mod contact;
 mod node_client;
 pub mod signing_keys;
 pub mod snapshot;

@@ -159,13 +159,12 @@ impl Services {
 
         let clock_check = Arc::new(clock_check(&fetch, Arc::clone(&clock)));
         let expiries = telemetry.expiries().clone();
-        let identity = fetch.dialer.identity().cloned();
         let health = Health::new(
             Arc::clone(&fetch.store),
             Arc::clone(&fetch.objects),
             Arc::clone(&fetch.session),
             telemetry,
-            identity,
+            Arc::clone(&fetch.snapshots),
             Arc::clone(&clock_check),
         );
 
@@ -224,7 +223,8 @@ async fn fetch_services(
     statistics: Arc<Statistics>,
 ) -> Result<(FetchServices, Refusals), StartError> {
     let clock = Arc::clone(&components.clock);
-    let snapshots = Arc::new(load_snapshots(components, &clock, &metrics).await?);
+    let snapshots = load_snapshots(components, &clock, &metrics).await?;
+    let snapshots = Arc::new(snapshots.with_grace_period(config.token_grace_period));
     let metadata =
         Arc::new(MetadataCache::new(Arc::clone(&components.meta), config.region.clone(), Arc::clone(&clock)));
     let objects = Arc::new(StoredObjects::new(Arc::clone(&metadata)));

@@ -7,7 +7,6 @@ use std::task::Poll;
 use http::request::Parts;
 use roadstead_access::authentication::challenge::{self, ChallengeReason, PublicUrl};
 use roadstead_access::authentication::error::AuthError;
-use roadstead_access::authentication::grace_period::is_disconnected_too_long;
 use roadstead_access::authentication::{Authenticator, Principal};
 use roadstead_access::authorization::{self, AccessError, Candidates, NoCandidate, OngoingPermit, Permit};
 use roadstead_api::NO_FALLBACK_HEADER;
@@ -129,7 +128,7 @@ impl PullAuthorizer {
         };
 
         match principal {
-            Ok(Principal::Authenticated(_)) if is_disconnected_too_long(&self.snapshots) => {
+            Ok(Principal::Authenticated(_)) if !self.snapshots.contact().accepts_tokens_for_pulls() => {
                 Err(PullError::Disconnected)
             }
             Ok(principal) => {

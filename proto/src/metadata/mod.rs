@@ -83,6 +83,8 @@ pub trait MetaStore: Send + Sync + 'static {
     async fn propose(&self, command: Command) -> Result<Outcome, MetaError>;
 
     /// Subscribes to the changes of the metadata after the revision `after`. They are delivered in order.
+    ///
+    /// Fails with [`MetaError::NotLeader`] if nodes are reachable, but none of them receives changes from a leader.
     async fn watch(&self, after: Revision) -> Result<Watch, MetaError>;
 
     /// Streams a snapshot of the whole metadata, for a backup. The default implementation fails, because a restore

@@ -275,31 +275,75 @@ async fn a_silent_watch_ends() {
     assert!(began.elapsed() < limits::WATCH_SILENCE_MAX + SLACK, "{:?}", began.elapsed());
 }
 
+/// The grace period of [`following`].
+const GRACE_PERIOD: Duration = Duration::from_secs(10);
+
+/// Loads the configuration as a gateway does, and keeps it up to date.
+async fn following(client: GrpcMeta) -> Arc<Snapshots> {
+    let keyring = Arc::new(Keyring::generate().unwrap());
+    let clock = Arc::new(RuntimeClock::at(SystemClock.now()));
+    let snapshots = Snapshots::load(Arc::new(client), keyring, clock).await.unwrap();
+    let snapshots = Arc::new(snapshots.with_grace_period(GRACE_PERIOD));
+    tokio::spawn(Arc::clone(&snapshots).watch(|_| {}));
+    snapshots
+}
+
+async fn until(what: &str, holds: impl Fn() -> bool) {
+    let wait = async {
+        while !holds() {
+            next_poll().await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, wait).await.expect(what);
+}
+
 #[tokio::test(start_paused = true)]
-async fn a_gateway_detects_nodes_without_a_quorum() {
+async fn tokens_for_pulls_outlive_the_quorum_but_not_the_last_node() {
     let nodes = Nodes::start(3).await;
     let client = nodes.client();
     purge(&client).await.unwrap();
-    let keyring = Arc::new(Keyring::generate().unwrap());
-    let clock = Arc::new(RuntimeClock::at(SystemClock.now()));
-    let snapshots = Arc::new(Snapshots::load(Arc::new(client), keyring, clock).await.unwrap());
-    let following = tokio::spawn(Arc::clone(&snapshots).watch(|_| {}));
-    let until = async |what: &str, holds: &dyn Fn(Duration) -> bool| {
-        let wait = async {
-            while !holds(snapshots.disconnected_for()) {
-                next_poll().await;
-            }
-        };
-        tokio::time::timeout(TIMEOUT, wait).await.expect(what);
-    };
+    let snapshots = following(client).await;
+    let contact = snapshots.contact();
+
     for id in nodes.ids() {
         nodes.cluster.isolate(id);
     }
-    // Every node answers. A watch that ended after silence is reopened, and its first event is not a change.
-    until("nothing is heard", &|cut_off| cut_off > limits::WATCH_SILENCE_MAX * 5 / 2).await;
+    until("management stops", || !contact.accepts_tokens_for_management()).await;
+    assert!(contact.accepts_tokens_for_pulls() && contact.is_without_quorum());
+
+    nodes.set_all(ConnectionState::Refused);
+    until("pulls with a token stop", || !contact.accepts_tokens_for_pulls()).await;
+
+    nodes.wire.set(&address(1), ConnectionState::Up);
+    until("one node is enough for pulls", || contact.accepts_tokens_for_pulls()).await;
+    assert!(!contact.accepts_tokens_for_management());
+
+    nodes.set_all(ConnectionState::Up);
     nodes.cluster.heal();
-    until("the nodes are heard again", &|cut_off| cut_off < limits::WATCH_SILENCE_MAX).await;
-    following.abort();
+    until("management resumes", || contact.accepts_tokens_for_management()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_gateway_loads_the_changes_that_a_node_received_before_it_lost_the_quorum() {
+    let nodes = Nodes::start(3).await;
+    let follower = nodes.followers().await[0];
+    let others = nodes.ids().into_iter().filter(|id| *id != follower).map(address).collect();
+    let writer = nodes.client_of(others);
+    purge(&writer).await.unwrap();
+    let snapshots = following(nodes.client_of(vec![address(follower)])).await;
+
+    nodes.wire.set(&address(follower), ConnectionState::Refused);
+    until("the gateway has lost its node", || snapshots.contact().stale_for() > limits::WATCH_SILENCE_MAX).await;
+    purge(&writer).await.unwrap();
+    let missed = revision(&writer, Consistency::Linearizable).await.unwrap();
+    nodes.cluster.applied(follower, missed.0).await;
+    nodes.cluster.isolate(follower);
+    // By then the node has noticed that it is cut off.
+    until("tokens are refused", || !snapshots.contact().accepts_tokens_for_pulls()).await;
+
+    nodes.wire.set(&address(follower), ConnectionState::Up);
+    until("the change is loaded", || snapshots.current().revision >= missed).await;
+    assert!(snapshots.contact().is_without_quorum());
 }
 
 #[tokio::test(start_paused = true)]
@@ -318,6 +362,9 @@ async fn revisions_never_go_back_and_stale_rows_are_a_last_resort() {
     assert!(revision(&stale, Consistency::Local).await.unwrap() < seen, "it does lag");
     assert!(is_unavailable(&revision(&client, Consistency::Local).await), "an older configuration is none");
     read_row(&client).await.expect("an older row is one");
+    let began = Instant::now();
+    read_row(&client).await.unwrap();
+    assert!(began.elapsed() < limits::META_HEDGE_AFTER, "later reads do not wait for the node to catch up");
     nodes.cluster.heal();
     nodes.cluster.applied(lagging, seen.0).await;
     assert!(revision(&client, Consistency::Local).await.unwrap() >= seen);

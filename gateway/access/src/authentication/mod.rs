@@ -13,7 +13,6 @@ pub mod credential_kind;
 pub mod credentials;
 pub mod error;
 pub mod first_signing_key;
-pub mod grace_period;
 pub mod identity_providers;
 pub mod jwt;
 mod principal;

@@ -63,6 +63,8 @@ pub(crate) struct Call {
     pub(crate) uri: Uri,
     /// The role that the endpoint requires.
     pub(crate) role: Role,
+    /// Whether the endpoint keeps working for as long as the nodes have no quorum.
+    pub(crate) outlives_quorum: bool,
     pub(crate) request: http::HeaderValue,
     pub(crate) error_format: ErrorFormat,
     /// The group of the objects that the call is about, for the audit log.
@@ -162,6 +164,10 @@ impl Call {
     pub(crate) async fn configuration(&self) -> Result<Configuration, ApiError> {
         if let Some(preview) = &self.preview {
             return Ok(preview.lock().await.configuration.clone());
+        }
+        // Asking the nodes would only wait for those that are gone, and the others may be behind this gateway.
+        if self.outlives_quorum && self.common.snapshots.contact().is_without_quorum() {
+            return Ok(Configuration::clone(&self.common.snapshots.configuration()));
         }
         Ok(self.common.configuration().await?)
     }

@@ -39,7 +39,7 @@ impl NoAnswer {
         }
     }
 
-    fn is_specific(&self) -> bool {
+    pub(super) fn is_specific(&self) -> bool {
         !matches!(self.error, MetaError::Unavailable(_) | MetaError::NotLeader { .. })
     }
 

@@ -43,6 +43,8 @@ struct MemberState {
     are_unreachable: bool,
     /// Set if the last call meant for the raft leader found no leader before its deadline.
     is_leaderless: bool,
+    /// Set if every reachable member lagged behind this client, and no leader has answered since.
+    are_behind: bool,
     /// The duration of the slowest recent call to the raft leader.
     latency: Duration,
 }
@@ -163,6 +165,16 @@ impl Members {
         }
     }
 
+    /// Records that every reachable member lags behind a revision that this client has seen.
+    pub(super) fn record_behind(&self) {
+        self.state.lock().are_behind = true;
+    }
+
+    /// Whether every reachable member was found to lag behind, with no leader to catch up from.
+    pub(super) fn are_behind(&self) -> bool {
+        self.state.lock().are_behind
+    }
+
     /// Whether no member answered the last call.
     pub(super) fn are_unreachable(&self) -> bool {
         self.state.lock().are_unreachable
@@ -193,6 +205,7 @@ impl Members {
     pub(super) fn set_leader(&self, address: &str) {
         let mut state = self.state.lock();
         state.is_leaderless = false;
+        state.are_behind = false;
         if state.leader.as_deref() != Some(address) {
             debug!(address, "the leader has changed");
             state.leader = Some(address.to_owned());

@@ -155,9 +155,12 @@ impl MetaStore for GrpcMeta {
             Consistency::Local => {
                 let deadline = Instant::now() + limits::META_LOCAL_TIMEOUT;
                 let min_timeout = if must_be_current { META_CONFIGURATION_ATTEMPT } else { Duration::ZERO };
-                let floor = self.highest_revision.revision();
+                // In a cut-off region, asking for the newer revision would delay every read for the whole outage.
+                let accepts_older = !must_be_current && self.members.are_behind();
+                let floor = if accepts_older { Revision(0) } else { self.highest_revision.revision() };
                 match hedging::call(&self.members, deadline, min_timeout, send(floor)).await {
                     Err(error) if error.all_are_behind && !must_be_current => {
+                        self.members.record_behind();
                         hedging::call(&self.members, deadline, min_timeout, send(Revision(0))).await?
                     }
                     answer => answer?,

@@ -22,7 +22,8 @@ use super::{HighestRevision, hedging, meta_client, undecodable};
 const WATCH_QUEUE: usize = 64;
 
 /// Opens a stream of the metadata changes that follow the revision `after`. Some raft members may have compacted those
-/// changes while others still have them. The result is [`MetaError::Compacted`] only if no reachable member has them.
+/// changes while others still have them. The result is [`MetaError::Compacted`] only if no reachable member has them,
+/// and [`MetaError::NotLeader`] if the reachable members receive no changes themselves.
 pub(super) async fn open(
     members: &Members,
     highest_revision: &Arc<HighestRevision>,
@@ -32,7 +33,13 @@ pub(super) async fn open(
     // The call has no timeout, since it lasts as long as the watch.
     let send =
         |channel, _| async move { meta_client(channel).watch(Request::new(pb::WatchRequest { after: after.0 })).await };
-    let events = hedging::call(members, deadline, Duration::ZERO, send).await?.into_inner();
+    let events = match hedging::call(members, deadline, Duration::ZERO, send).await {
+        Ok(response) => response.into_inner(),
+        Err(failure) if failure.all_are_behind && !failure.is_specific() => {
+            return Err(MetaError::NotLeader { leader: None });
+        }
+        Err(failure) => return Err(failure.into()),
+    };
 
     let (sender, receiver) = mpsc::channel(WATCH_QUEUE);
     tokio::spawn(relay(events, sender, Arc::clone(highest_revision)));

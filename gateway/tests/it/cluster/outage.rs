@@ -299,7 +299,7 @@ async fn a_gateway_without_metadata_is_ready_and_reports_the_outage() {
 }
 
 #[tokio::test]
-async fn tokens_are_accepted_for_an_hour_without_metadata() {
+async fn without_any_node_tokens_are_accepted_for_an_hour_and_then_the_gateway_is_not_ready() {
     let world = GatewayFixture::closed().await;
     world.meta.propose(token("rst_ci")).await.unwrap();
     let headers = [("authorization", "Bearer rst_ci")];
@@ -311,10 +311,22 @@ async fn tokens_are_accepted_for_an_hour_without_metadata() {
     world.meta.set_outage(true);
     world.clock.advance(Duration::from_secs(3500));
     assert_eq!(status().await.0, 404, "the image is not there, and the token is good");
+    assert_eq!(readiness(&world, &world.base()).await, 200);
+
     world.clock.advance(Duration::from_secs(200));
     let (code, message) = status().await;
     assert_eq!(code, 503, "{message}");
     assert!(message.contains("disconnected from the metadata nodes"), "{message}");
+    assert_eq!(readiness(&world, &world.base()).await, 503);
+
+    world.meta.set_outage(false);
+    world.meta.propose(token("rst_ci")).await.unwrap();
+    eventually("the gateway accepts tokens again", async || status().await.0 == 404).await;
+    assert_eq!(readiness(&world, &world.base()).await, 200);
+}
+
+async fn readiness(world: &GatewayFixture, base: &str) -> u16 {
+    world.get_url(&format!("{base}/readyz")).await.status.as_u16()
 }
 
 fn token(text: &str) -> Command {
@@ -328,7 +340,7 @@ fn token(text: &str) -> Command {
 }
 
 #[tokio::test]
-async fn a_gateway_whose_certificate_has_expired_is_not_ready_without_metadata() {
+async fn a_gateway_whose_certificate_has_expired_is_ready_during_the_grace_period() {
     let world = GatewayFixture::start().await;
     let authority = Authority::new("authority");
     let Signed { certificate, key } = authority.client("gateway");
@@ -337,10 +349,18 @@ async fn a_gateway_whose_certificate_has_expired_is_not_ready_without_metadata()
     let (config, mut components) = world.parts("expired", Telemetry::new().unwrap());
     components.dialer = Dialer::new(Some(identity));
     // In the year 5000.
-    components.clock = Arc::new(ManualClock::at(Timestamp(95_617_584_000_000)));
+    let clock = Arc::new(ManualClock::at(Timestamp(95_617_584_000_000)));
+    components.clock = Arc::clone(&clock) as Arc<_>;
     let expired = OtherGateway::start("expired", config, components).await;
-    let status = async || world.get_url(&format!("{}/readyz", expired.base())).await.status.as_u16();
-    assert_eq!(status().await, 200, "open connections to the nodes continue");
+
     world.meta.set_outage(true);
-    eventually("the load balancer chooses another gateway", async || status().await == 503).await;
+    eventually("the gateway notices the outage", async || {
+        let probe = world.get_url(&format!("{}/readyz", expired.base())).await;
+        String::from_utf8_lossy(&probe.body).contains("the metadata is not accepting writes")
+    })
+    .await;
+    assert_eq!(readiness(&world, expired.base()).await, 200);
+
+    clock.advance(Duration::from_mins(61));
+    assert_eq!(readiness(&world, expired.base()).await, 503);
 }

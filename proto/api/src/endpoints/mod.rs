@@ -90,6 +90,9 @@ pub struct Operation {
     pub role: Role,
     /// Whether the endpoint is for worker tokens. No other caller may use it, and workers may use no other endpoint.
     pub is_for_workers: bool,
+    /// Whether the endpoint accepts tokens for as long as the gateway reaches any node, as pulls do. This is for the
+    /// endpoints that pulls, `status`, `doctor` and `why` need.
+    pub outlives_quorum: bool,
     /// Returns the schema of the parameters, which are in the query of a GET or DELETE request, and in the body of any other.
     pub request: Option<fn() -> Value>,
     /// The names of the parameters that this endpoint requires although they are optional in the Rust type of the
@@ -141,6 +144,7 @@ impl<Id, Fields: JsonSchema, Response: JsonSchema> Endpoint<Id, Fields, Response
             summary,
             role: Role::Reader,
             is_for_workers: false,
+            outlives_quorum: false,
             // An endpoint without request fields has `Fields = ()`. The size identifies that case, because no other
             // request type is zero-sized.
             request: if size_of::<Fields>() == 0 { None } else { Some(schema_of::<Fields>) },
@@ -188,6 +192,12 @@ impl<Id, Fields: JsonSchema, Response: JsonSchema> Endpoint<Id, Fields, Response
     const fn for_workers(mut self) -> Self {
         self.operation.is_for_workers = true;
         self.role(Role::Reader)
+    }
+
+    /// Sets [`Operation::outlives_quorum`].
+    const fn outlives_quorum(mut self) -> Self {
+        self.operation.outlives_quorum = true;
+        self
     }
 
     /// Sets the status of a successful response.

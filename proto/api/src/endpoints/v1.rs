@@ -28,7 +28,7 @@ pub const LIST_GROUPS: Endpoint<(), (), Vec<Group>> = Endpoint::get(
     "/api/v1/groups",
     "List the caller's group and the groups that share upstreams with it (all groups for an admin)",
 )
-.paginated();
+.paginated().outlives_quorum();
 pub const CREATE_GROUP: Endpoint<(), GroupSpec, Group> =
     Endpoint::post("createGroup", "/api/v1/groups", "Create a group").role(Role::Admin);
 pub const SHOW_GROUP: Endpoint<GroupName, (), Group> =
@@ -37,14 +37,14 @@ pub const DELETE_GROUP: Endpoint<GroupName, (), ()> =
     Endpoint::delete("deleteGroup", "/api/v1/groups/{id}", "Delete an empty group and its cleanup policy")
         .role(Role::Admin);
 pub const WHOAMI: Endpoint<(), (), Caller> =
-    Endpoint::get("showCaller", "/api/v1/whoami", "Show the caller and its role");
+    Endpoint::get("showCaller", "/api/v1/whoami", "Show the caller and its role").outlives_quorum();
 
 // Virtual registries.
 
 pub const LIST_REGISTRIES: Endpoint<(), GroupQuery, Vec<FullRegistry>> =
-    Endpoint::get("listRegistries", "/api/v1/registries", "List virtual registries").may_be_missing().paginated();
+    Endpoint::get("listRegistries", "/api/v1/registries", "List virtual registries").may_be_missing().paginated().outlives_quorum();
 pub const SHOW_REGISTRY: Endpoint<u64, (), FullRegistry> =
-    Endpoint::get("showRegistry", "/api/v1/registries/{id}", "Show all settings of a virtual registry");
+    Endpoint::get("showRegistry", "/api/v1/registries/{id}", "Show all settings of a virtual registry").outlives_quorum();
 pub const UPDATE_REGISTRY: Endpoint<u64, FullRegistryFields, FullRegistry> = Endpoint::patch(
     "updateRegistry",
     "/api/v1/registries/{id}",
@@ -64,7 +64,7 @@ pub const RELEASE_PREFIX: Endpoint<String, (), ()> =
 pub const LIST_UPSTREAMS: Endpoint<(), GroupQuery, Vec<FullUpstream>> =
     Endpoint::get("listUpstreams", "/api/v1/upstreams", "List the upstreams that a group owns or uses")
         .may_be_missing()
-        .paginated();
+        .paginated().outlives_quorum();
 pub const SHOW_UPSTREAM: Endpoint<u64, (), FullUpstream> =
     Endpoint::get("showUpstream", "/api/v1/upstreams/{id}", "Show all settings of an upstream");
 pub const UPDATE_UPSTREAM: Endpoint<u64, UpstreamSpec, FullUpstream> = Endpoint::patch(
@@ -95,7 +95,7 @@ pub const REPLACE_FILTERS: Endpoint<u64, FilterList, Vec<Rule>> =
 pub const TRY_FILTER: Endpoint<u64, RuleTrialQuery, RuleTrial> =
     Endpoint::get("tryFilter", "/api/v1/upstreams/{id}/filters/trial", "Show what a filter would have refused");
 pub const LIST_GROUP_RULES: Endpoint<GroupName, (), Vec<Rule>> =
-    Endpoint::get("listGroupRules", "/api/v1/groups/{id}/rules", "List the rules and pins of a group");
+    Endpoint::get("listGroupRules", "/api/v1/groups/{id}/rules", "List the rules and pins of a group").outlives_quorum();
 pub const CHANGE_GROUP_RULES: Endpoint<GroupName, RuleChange, Vec<Rule>> = Endpoint::patch(
     "changeGroupRules",
     "/api/v1/groups/{id}/rules",
@@ -193,7 +193,7 @@ pub const REVOKE_TOKEN: Endpoint<u64, (), ()> =
     Endpoint::delete("revokeToken", "/api/v1/tokens/{id}", "Revoke a token").role(Role::Admin);
 pub const CREATE_LOGIN_TOKEN: Endpoint<(), (), LoginToken> =
     Endpoint::post("createLoginToken", "/api/v1/login_tokens", "Create a short-lived token for the caller's pulls")
-        .role(Role::Reader);
+        .role(Role::Reader).outlives_quorum();
 pub const ROTATE_ADMIN_TOKEN: Endpoint<(), (), NewToken> = Endpoint::post(
     "rotateAdminToken",
     "/api/v1/admin_token",
@@ -274,9 +274,9 @@ pub const EXPLAIN: Endpoint<(), ExplanationQuery, Explanation> =
         .may_be_missing();
 pub const SHOW_PULLED: Endpoint<(), PulledQuery, Pulled> =
     Endpoint::get("showPulled", "/api/v1/pulled", "Show whether a registry has recently served an image")
-        .may_be_missing();
+        .may_be_missing().outlives_quorum();
 pub const WHY: Endpoint<(), WhyQuery, Why> =
-    Endpoint::get("explainFailedPull", "/api/v1/why", "Find out why a pull failed or was slow");
+    Endpoint::get("explainFailedPull", "/api/v1/why", "Find out why a pull failed or was slow").outlives_quorum();
 
 // Stored images.
 
@@ -340,7 +340,7 @@ pub const SHOW_ADOPTION: Endpoint<(), AdoptionQuery, Adoption> =
         .may_be_missing()
         .also_csv();
 pub const SHOW_TRAFFIC: Endpoint<(), TrafficQuery, Traffic> =
-    Endpoint::get("showTraffic", "/api/v1/traffic", "Show traffic over time").may_be_missing();
+    Endpoint::get("showTraffic", "/api/v1/traffic", "Show traffic over time").may_be_missing().outlives_quorum();
 pub const SHOW_SAVINGS: Endpoint<(), SavingsQuery, Savings> =
     Endpoint::get("showSavings", "/api/v1/traffic/savings", "Show the savings from the cache").may_be_missing();
 pub const SHOW_PULL_LIMIT_USE: Endpoint<(), TrafficFilter, PullLimitUse> =
@@ -351,7 +351,7 @@ pub const SHOW_REFUSALS: Endpoint<(), TrafficFilter, Refusals> =
         .may_be_missing();
 pub const SHOW_ATTENTION: Endpoint<(), AttentionQuery, Attention> =
     Endpoint::get("showAttention", "/api/v1/attention", "List what needs attention, the most severe first")
-        .may_be_missing();
+        .may_be_missing().outlives_quorum();
 pub const SHOW_CLUSTER: Endpoint<(), (), Cluster> =
     Endpoint::get("showCluster", "/api/v1/cluster", "Show the regions, gateways and nodes of the cluster")
-        .role(Role::Admin);
+        .role(Role::Admin).outlives_quorum();

@@ -39,6 +39,10 @@ pub(super) async fn refused_mirror_requests(api: &Api, registry: &FullRegistry) 
         match api.list_first(REFUSALS_READ, "read the audit log", v1::LIST_AUDIT_RECORDS.fields(&query)).await {
             Ok(found) => records.extend(found.into_value()),
             Err(ApiError::Forbidden { .. } | ApiError::NotFound { .. }) => return Vec::new(),
+            // After a long time without a quorum, the server refuses to show the audit log. Other checks fail for that.
+            Err(error @ ApiError::Failed { .. }) => {
+                return vec![Check::new("mirror", Info, format!("not checked: {error}"))];
+            }
             Err(error) => return vec![Check::failed("mirror", &error)],
         }
     }

@@ -20,8 +20,9 @@ pub(super) fn metadata_unavailable() -> AttentionItem {
         MetadataUnavailable,
         Error,
         "The metadata is not accepting writes.",
-        "Pulls continue, but configuration changes are refused and this list may be out of date. A majority of the \
-         voting nodes must be reachable and able to write.",
+        "Pulls continue, but configuration changes are refused. This gateway may not know of recent revocations and \
+         recalls, and what it reports may be out of date. A majority of the voting nodes must be reachable and able to \
+         write.",
     )
 }
 
