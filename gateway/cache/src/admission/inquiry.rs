@@ -79,7 +79,7 @@ impl<'a> Inquiry<'a> {
         history: Option<TagHistory>,
         mode: Mode,
     ) -> Option<Self> {
-        Some(Self {
+        let mut inquiry = Self {
             admission,
             candidates,
             candidate,
@@ -87,10 +87,33 @@ impl<'a> Inquiry<'a> {
             rules: candidate.rules_at(upstream).unwrap_or(&NO_RULES),
             reference: candidate.reference.as_ref()?,
             mode,
-            history,
+            history: None,
             full_name: OnceLock::new(),
             found: Found::default(),
-        })
+        };
+        inquiry.set_history(history);
+        Some(inquiry)
+    }
+
+    /// Sets the history of the requested tag.
+    ///
+    /// A strict cooldown refuses a digest that the metadata has not recorded. If a tag selected such a digest, the
+    /// client's next request would fail. The cooldown of a digest that appears during an outage therefore does not run.
+    fn set_history(&mut self, history: Option<TagHistory>) {
+        if !self.is_without_leader() || !self.rules.restricts_digests() {
+            self.history = history;
+            return;
+        }
+
+        let outage_began = self.admission.manifests.snapshots.contact().last_current_at();
+        let held = |seen: &SeenDigest| {
+            if seen.first_seen_at > outage_began { SeenDigest::new(seen.digest, self.rules.now()) } else { *seen }
+        };
+        self.history = history.map(|history| history.iter().map(held).collect());
+    }
+
+    fn is_without_leader(&self) -> bool {
+        self.admission.manifests.session.is_unavailable()
     }
 
     pub(super) fn with_current(mut self, current: Resolved) -> Self {
@@ -100,7 +123,7 @@ impl<'a> Inquiry<'a> {
 
     fn set_current(&mut self, current: Resolved) {
         self.found.manifests.push((current.manifest.digest, Arc::clone(&current.manifest.traits)));
-        self.history.clone_from(&current.history);
+        self.set_history(current.history.clone());
         self.found.current = Some(current);
     }
 
@@ -153,9 +176,18 @@ impl<'a> Inquiry<'a> {
                     if let Some(failure) = self.found.failure.take() {
                         return Err(failure);
                     }
-                    if has_reread || !self.reread_facts(obstacle).await? {
+                    let Some(digest) = self.depends_on_facts_of(obstacle) else {
                         return Ok(Decision::Refuse(obstacle));
+                    };
+                    if has_reread {
+                        // Only the leader can confirm that the facts behind a refusal are current.
+                        return if self.is_without_leader() {
+                            Err(FetchError::FactsUnavailable)
+                        } else {
+                            Ok(Decision::Refuse(obstacle))
+                        };
                     }
+                    self.reread_facts(digest).await?;
                     has_reread = true;
                 }
                 served @ Decision::Serve(..) => return Ok(served),
@@ -229,22 +261,23 @@ impl<'a> Inquiry<'a> {
         Ok(())
     }
 
-    /// Reads the facts behind a refusal again, because another gateway may just have served this image. Returns whether
-    /// the refusal depends on any.
-    async fn reread_facts(&mut self, obstacle: Obstacle<'_>) -> Result<bool, FetchError> {
-        let digest = match obstacle {
-            Obstacle::Recalled(_) | Obstacle::Unavailable => return Ok(false),
+    /// The digest whose facts have led to a refusal, if any have.
+    fn depends_on_facts_of(&self, obstacle: Obstacle<'_>) -> Option<Digest> {
+        match obstacle {
+            Obstacle::Recalled(_) | Obstacle::Unavailable => None,
             Obstacle::Unchecked { digest, .. } => Some(digest),
             Obstacle::Held { .. } | Obstacle::Unconfirmed(_) if self.image_tag().is_some() => None,
             Obstacle::Held { .. } | Obstacle::Unconfirmed(_) => {
                 self.reference.digest().copied().or(self.history().first().map(|current| current.digest))
             }
-        };
-        let Some(digest) = digest else { return Ok(false) };
+        }
+    }
 
+    /// Reads the facts behind a refusal again, because another gateway may just have served this image.
+    async fn reread_facts(&mut self, digest: Digest) -> Result<(), FetchError> {
         let digests = [digest].into_iter().chain(self.indexes(digest)).collect();
-        self.read_facts(digests, Consistency::Linearizable).await?;
-        Ok(true)
+        let consistency = if self.is_without_leader() { Consistency::Local } else { Consistency::Linearizable };
+        self.read_facts(digests, consistency).await
     }
 
     async fn read_history(&mut self) -> Result<(), FetchError> {
@@ -264,7 +297,9 @@ impl<'a> Inquiry<'a> {
                 let read = metadata.read_tag(&upstream, permit.repository(), tag, Consistency::Local).await;
                 read.map_err(|_| FetchError::FactsUnavailable)?;
 
-                self.history = upstream.1.entry().map(|entry| entry.history).or(self.history.take());
+                if let Some(entry) = upstream.1.entry() {
+                    self.set_history(Some(entry.history));
+                }
                 self.found.has_whole_history = true;
             }
         }

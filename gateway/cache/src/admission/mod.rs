@@ -76,6 +76,11 @@ impl Served {
     }
 }
 
+/// Whether an image was refused, or could not be admitted because of an outage. Another image may be acceptable then.
+fn is_not_admitted(result: &Result<Served, ServeError>) -> bool {
+    matches!(result, Err(ServeError::Refused(_) | ServeError::Fetch(FetchError::FactsUnavailable)))
+}
+
 impl Admission {
     /// `patience` is how long a pull waits for an answer that it can do without.
     pub fn new(resolver: Arc<Resolver>, meta: Arc<dyn MetaStore>, patience: Duration) -> Self {
@@ -145,7 +150,7 @@ impl Admission {
         // The futures are boxed, so that those of the callers stay small.
         let upstream = current.upstream;
         let result = Box::pin(self.admit(candidates, candidate, current)).await;
-        if let Err(ServeError::Refused(_)) = &result
+        if is_not_admitted(&result)
             && let Some(served) = Box::pin(self.admit_at_other_host(candidates, candidate, upstream)).await
         {
             return Ok(served);
@@ -243,7 +248,7 @@ impl Admission {
         }
 
         let result = self.checks.request(&mut inquiry, result).await;
-        if let Err(ServeError::Refused(_)) = &result
+        if is_not_admitted(&result)
             && let Some(previous) = inquiry.previous_candidate().await
         {
             return match self.keep_previous(candidates, previous).await {
