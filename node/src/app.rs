@@ -6,7 +6,7 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -149,6 +149,7 @@ impl Node {
             clock: components.clock,
             skew,
             quorum_timeout: config.timing.quorum_timeout,
+            restored_at: OnceLock::new(),
         });
 
         let leadership =

@@ -4,7 +4,7 @@
 //! Reads run on the caller's task, not on the blocking pool: a read takes a few microseconds from redb's cache, less
 //! than a switch to another thread and back (`benches/latency.rs` measures both).
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -25,6 +25,7 @@ use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::metadata::row::Session;
 use roadstead_proto::metadata::{self, Leases, MetaError, MetaStore, SnapshotPieces, Watch};
 use roadstead_proto::offload::offload;
+use roadstead_proto::time::Timestamp;
 use roadstead_proto::trace::{Span, SpanKind};
 use roadstead_state::rows::RowsError;
 use roadstead_state::{query, read};
@@ -54,6 +55,8 @@ pub struct LocalMeta {
     pub(crate) skew: Arc<ClockSkew>,
     /// How long a call waits for a quorum.
     pub(crate) quorum_timeout: Duration,
+    /// See [`Self::restored_at`]. It never changes once it is known, because a restore creates a new group.
+    pub(crate) restored_at: OnceLock<Timestamp>,
 }
 
 impl LocalMeta {
@@ -93,6 +96,19 @@ impl LocalMeta {
 
         let response = if scans { offload(run).await.map_err(unavailable)? } else { run() };
         response.map_err(read_error)
+    }
+
+    /// When this member's group was restored from a backup; 0 if it never was. `None` while the member has no state.
+    pub(crate) fn restored_at(&self) -> Option<Timestamp> {
+        if let Some(restored_at) = self.restored_at.get() {
+            return Some(*restored_at);
+        }
+
+        // The first thing that a member of a restored group applies is a snapshot, which includes the counters.
+        let view = self.state.read().ok()?;
+        view.applied().ok()??;
+        let counters = read::counters(view.rows()).map_err(read_error).ok()?;
+        Some(*self.restored_at.get_or_init(|| counters.restored_at))
     }
 
     /// The index of the last raft log entry that this member has applied.

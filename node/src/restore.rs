@@ -169,7 +169,9 @@ fn restored_value(key: &[u8], value: Vec<u8>, now: Timestamp) -> io::Result<Opti
         Some(Table::Sessions | Table::Leases) => Ok(None),
         Some(Table::Counters) => {
             let counters = Counters::decode(&value).map_err(|error| damaged(error.to_string()))?;
-            Ok(Some(Counters { restored_at: now, ..skip_ids(counters, now) }.encode()))
+            // Gateways use the cluster with the latest time, so it must increase even if this machine's clock is behind.
+            let restored_at = now.max(Timestamp(counters.restored_at.0 + 1));
+            Ok(Some(Counters { restored_at, ..skip_ids(counters, now) }.encode()))
         }
         _ => Ok(Some(value)),
     }

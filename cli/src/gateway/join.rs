@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use roadstead_cli_common::time_limits::POLL_EVERY;
+use roadstead_metadata::GrpcMeta;
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::metadata::query::Consistency;
@@ -37,7 +38,7 @@ pub(crate) struct JoinCredentials<'a> {
 /// Waits until a metadata node answers, and returns the cluster's configuration. Creates the initial configuration if
 /// there is none. Returns `None` if `stop` is cancelled first.
 pub(crate) async fn join(
-    meta: &dyn MetaStore,
+    meta: &GrpcMeta,
     credentials: &JoinCredentials<'_>,
     stop: &CancellationToken,
 ) -> Result<Option<Configured>> {
@@ -59,7 +60,10 @@ pub(crate) async fn join(
     }
 }
 
-async fn try_join(meta: &dyn MetaStore, credentials: &JoinCredentials<'_>) -> Result<Configured> {
+async fn try_join(meta: &GrpcMeta, credentials: &JoinCredentials<'_>) -> Result<Configured> {
+    // Nodes from before a restore may answer first, and would bring back what has been revoked or recalled since.
+    meta.find_newest_restore().await;
+
     match meta.configuration(Consistency::Linearizable).await {
         Ok(stored) => join_with_quorum(meta, credentials, stored).await,
         Err(error) => join_without_quorum(meta, credentials, error).await,

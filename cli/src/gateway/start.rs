@@ -86,7 +86,7 @@ pub(crate) async fn start(plan: Plan, stop: &CancellationToken) -> Result<Option
 
     let pulls = SharedListener::from(pulls);
     let admin = SharedListener::from(admin);
-    let joining = join::join(&*meta, &credentials, stop);
+    let joining = join::join(&meta, &credentials, stop);
     let joined = not_ready_during(joining, [&pulls, &admin], &settings).await;
     let Some(Configured { configuration, warnings }) = joined? else { return Ok(None) };
 

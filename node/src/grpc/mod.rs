@@ -18,6 +18,7 @@ use roadstead_proto::pb::meta::v1::leases_server::LeasesServer;
 use roadstead_proto::pb::meta::v1::meta_server::MetaServer;
 use roadstead_rpc::pb::admin::v1::admin_server::AdminServer;
 use roadstead_rpc::pb::raft::v1::raft_server::RaftServer;
+use roadstead_rpc::restore::RestoreGuard;
 use roadstead_rpc::{Connection, Identity, RoleGuard, listen};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -71,7 +72,13 @@ pub async fn serve_through<IO: Connection>(
     let lease = LeasesServer::new(service.clone()).max_decoding_message_size(limits::RPC_MESSAGE_MAX);
     let raft = RaftServer::new(service.clone()).max_decoding_message_size(limits::RPC_MESSAGE_MAX);
     let admin = AdminServer::new(service);
-    let routes = Routes::new(meta).add_service(lease).add_service(raft).add_service(admin);
+
+    let metadata = node.meta();
+    let restored_at = move || metadata.restored_at();
+    let routes = Routes::new(raft)
+        .add_service(RestoreGuard::new(meta, restored_at.clone()))
+        .add_service(RestoreGuard::new(lease, restored_at.clone()))
+        .add_service(RestoreGuard::new(admin, restored_at));
 
     let incoming = listen::accept(incoming, identity, close_connections.clone());
     let close = async {

@@ -14,6 +14,7 @@ pub mod identity;
 pub mod listen;
 #[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated code")]
 pub mod pb;
+pub mod restore;
 pub mod revision;
 mod role_authorization;
 pub mod spans;

@@ -1,9 +1,11 @@
-//! A gateway that keeps running while its cluster is restored.
+//! Gateways that keep running while their cluster is restored, and old nodes that return afterwards.
 
+use std::process::Output;
 use std::time::Instant;
 
 use super::world::Cluster;
 use crate::world::{REPOSITORY, TAG};
+use roadstead_testkit::cluster::NodeProcess;
 use roadstead_testkit::{Roadstead, TIMEOUT, command, files};
 
 const ADMIN: &str = "rst_0123456789abcdef0123456789abcdef";
@@ -49,4 +51,57 @@ async fn an_image_that_was_deleted_after_the_snapshot_is_stored_again_by_the_nex
     world.pull(&other, TAG).await;
     other.stop();
     node.process.stop();
+}
+
+fn start_gateway(cluster: &Cluster, name: &str, nodes: &[&NodeProcess]) -> Roadstead {
+    let mut gateway = cluster.gateway(name, nodes);
+    gateway.env("ROADSTEAD_ADMIN_TOKEN", ADMIN);
+    Roadstead::start(gateway)
+}
+
+fn manage(cluster: &Cluster, gateway: &Roadstead, args: &[&str]) -> Output {
+    let mut command = command(&cluster.world.path(""), args);
+    command.env("ROADSTEAD_URL", &gateway.url).env("ROADSTEAD_TOKEN", ADMIN).output().unwrap()
+}
+
+fn printed(output: &Output) -> String {
+    format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
+}
+
+/// Replaces the empty node 2 with a cluster that is restored from a snapshot of `old`, which keeps running.
+fn restore_beside(cluster: &Cluster, old: &NodeProcess, empty: NodeProcess) -> NodeProcess {
+    cluster.ask(old, &["snapshot", "--out", "snapshot"]);
+    let address = empty.address.clone();
+    empty.process.kill();
+    std::fs::remove_dir_all(cluster.world.path("node-2")).unwrap();
+
+    let restore = ["cluster", "restore", "--snapshot", "snapshot", "--data-dir", "node-2", "--node-id", "2"];
+    let restored = command(&cluster.world.path(""), &restore).args(["--address", &address]).output().unwrap();
+    assert!(restored.status.success(), "{restored:?}");
+    cluster.start_node_at(2, &address)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_gateway_moves_to_the_restored_cluster_and_never_returns_to_the_old_one() {
+    let cluster = Cluster::new().await;
+    let old = cluster.create();
+    let empty = cluster.start_node(2);
+    let running = start_gateway(&cluster, "running", &[&old, &empty]);
+    assert!(manage(&cluster, &running, &["token", "create", "before"]).status.success());
+
+    let restored = restore_beside(&cluster, &old, empty);
+    cluster.status_once(&restored, |status| status["gateways"].as_array().is_some_and(|all| all.len() == 1));
+    assert!(manage(&cluster, &running, &["token", "create", "after"]).status.success());
+
+    let started = start_gateway(&cluster, "started", &[&old, &restored]);
+    assert!(printed(&manage(&cluster, &started, &["token", "list"])).contains("after"));
+    let status = printed(&manage(&cluster, &started, &["status"]));
+    assert!(status.contains(&format!("Node `{}` belongs to the cluster from before", old.address)), "{status}");
+    assert!(status.contains("roadstead cluster add"), "{status}");
+
+    restored.process.kill();
+    for gateway in [running, started] {
+        let created = manage(&cluster, &gateway, &["token", "create", "lost"]);
+        assert!(!created.status.success(), "the old cluster has accepted a change: {created:?}");
+    }
 }

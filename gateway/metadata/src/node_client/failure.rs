@@ -63,11 +63,15 @@ impl CallFailure {
     }
 }
 
-/// Whether the member refused the call before executing it: it is not permitted, or the member's version does not know
-/// it.
+/// Whether the member refused the call before executing it: it is not permitted, the member's version does not know
+/// it, or the member does not have the cluster's metadata.
 fn was_rejected(status: &Status) -> bool {
     matches!(
         status.code(),
-        Code::PermissionDenied | Code::Unauthenticated | Code::Unimplemented | Code::InvalidArgument
+        Code::PermissionDenied
+            | Code::Unauthenticated
+            | Code::Unimplemented
+            | Code::InvalidArgument
+            | Code::FailedPrecondition
     )
 }

@@ -11,9 +11,9 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::MetaError;
+use roadstead_rpc::restore::NodeChannel;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tonic::Status;
-use tonic::transport::Channel;
 
 use super::failure::CallFailure;
 use super::members::Members;
@@ -67,7 +67,7 @@ pub(super) async fn call<A, F>(
     members: &Members,
     deadline: Instant,
     min_timeout: Duration,
-    send: impl Fn(Channel, Duration) -> F,
+    send: impl Fn(NodeChannel, Duration) -> F,
 ) -> Result<A, NoAnswer>
 where
     F: Future<Output = Result<A, Status>>,
@@ -104,7 +104,7 @@ async fn call_members<A, F>(
     members: &Members,
     deadline: Instant,
     min_timeout: Duration,
-    send: &impl Fn(Channel, Duration) -> F,
+    send: &impl Fn(NodeChannel, Duration) -> F,
 ) -> Result<A, NoAnswer>
 where
     F: Future<Output = Result<A, Status>>,
@@ -173,7 +173,7 @@ pub(super) async fn call_member<A, F>(
     members: &Members,
     address: &str,
     until: Instant,
-    send: &impl Fn(Channel, Duration) -> F,
+    send: &impl Fn(NodeChannel, Duration) -> F,
 ) -> Result<A, CallFailure>
 where
     F: Future<Output = Result<A, Status>>,
@@ -190,7 +190,7 @@ where
 pub(super) async fn wait<A, F>(
     members: &Members,
     deadline: Instant,
-    send: impl Fn(Channel, Duration) -> F,
+    send: impl Fn(NodeChannel, Duration) -> F,
 ) -> Result<A, MetaError>
 where
     F: Future<Output = Result<A, Status>>,

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use roadstead_proto::limits;
 use roadstead_proto::metadata::MetaError;
+use roadstead_rpc::restore::NodeChannel;
 use tokio::time::{Instant, sleep};
 use tonic::Status;
-use tonic::transport::Channel;
 
 use super::failure::{CallFailure, SideEffects};
 use super::hedging::call_member;
@@ -21,7 +21,7 @@ pub(super) async fn call<A, F>(
     members: &Members,
     deadline: Instant,
     effects: SideEffects,
-    send: impl Fn(Channel, Duration) -> F,
+    send: impl Fn(NodeChannel, Duration) -> F,
 ) -> Result<A, MetaError>
 where
     F: Future<Output = Result<A, Status>>,
@@ -55,7 +55,7 @@ async fn call_members<A, F>(
     members: &Members,
     deadline: Instant,
     effects: SideEffects,
-    send: &impl Fn(Channel, Duration) -> F,
+    send: &impl Fn(NodeChannel, Duration) -> F,
 ) -> Result<A, CallFailure>
 where
     F: Future<Output = Result<A, Status>>,
@@ -111,7 +111,7 @@ async fn try_member<A, F>(
     address: &str,
     deadline: Instant,
     effects: SideEffects,
-    send: &impl Fn(Channel, Duration) -> F,
+    send: &impl Fn(NodeChannel, Duration) -> F,
 ) -> Result<A, CallFailure>
 where
     F: Future<Output = Result<A, Status>>,

@@ -7,10 +7,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::MetaError;
+use roadstead_rpc::restore::{NewestRestore, NodeChannel};
 use roadstead_rpc::{Dialer, ProcessRole};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
-use tonic::transport::Channel;
 use tracing::{debug, warn};
 
 /// How often the DNS names of the raft members are resolved again, and all members are called at once to find the
@@ -21,6 +21,7 @@ const META_REFRESH_EVERY: Duration = Duration::from_secs(30);
 pub(super) struct Members {
     names: Vec<String>,
     dialer: Dialer,
+    newest_restore: NewestRestore,
     state: Mutex<MemberState>,
     /// Held while names are resolved, so that concurrent callers share the result.
     lookup_lock: tokio::sync::Mutex<()>,
@@ -54,6 +55,7 @@ impl Members {
         Self {
             names,
             dialer,
+            newest_restore: NewestRestore::default(),
             state: Mutex::default(),
             lookup_lock: tokio::sync::Mutex::default(),
             probe_lock: tokio::sync::Mutex::default(),
@@ -65,8 +67,15 @@ impl Members {
         &self.names
     }
 
-    pub(super) fn channel(&self, address: &str) -> Result<Channel, MetaError> {
-        self.dialer.channel(address, ProcessRole::Node).map_err(|error| MetaError::Unavailable(error.to_string()))
+    pub(super) fn newest_restore(&self) -> &NewestRestore {
+        &self.newest_restore
+    }
+
+    pub(super) fn channel(&self, address: &str) -> Result<NodeChannel, MetaError> {
+        match self.dialer.channel(address, ProcessRole::Node) {
+            Ok(channel) => Ok(self.newest_restore.guard(channel)),
+            Err(error) => Err(MetaError::Unavailable(error.to_string())),
+        }
     }
 
     /// The addresses of all members; resolves the names again if that is due.

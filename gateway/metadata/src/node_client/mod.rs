@@ -11,6 +11,8 @@
 //!   read then, because a revoked token could become valid again: the caller keeps its current configuration.
 //! - **A write happens at most once.** A write that was certainly not executed is sent to another member. If the answer
 //!   was lost, the caller gets [`MetaError::Unavailable`], unless repeating the write is harmless.
+//! - **Only the newest restore is used.** Once the client has reached a node of a restored cluster, nodes from before
+//!   that restore refuse its calls. See [`roadstead_rpc::restore`].
 //! - **No call outlives its deadline.** A node that hangs delays only a few calls, because the client remembers it.
 
 mod backup_stream;
@@ -44,18 +46,18 @@ use roadstead_proto::time::Timestamp;
 use roadstead_proto::trace::TraceContext;
 use roadstead_proto::wire::{AwaitRelease, DecodeError, KeepAlive, ReadRequest, Record};
 use roadstead_rpc::Dialer;
+use roadstead_rpc::restore::NodeChannel;
 use roadstead_rpc::revision::{put_revision, revision_of};
 use roadstead_rpc::spans::{client_span, traced_request};
 use tokio::time::Instant;
 use tonic::Request;
-use tonic::transport::Channel;
 
 /// How long a member may take to send the whole configuration, which may be large and the connection slow. No pull
 /// waits for it.
 const META_CONFIGURATION_ATTEMPT: Duration = Duration::from_secs(20);
 
-type MetaClient = pb::meta_client::MetaClient<Channel>;
-type LeasesClient = pb::leases_client::LeasesClient<Channel>;
+type MetaClient = pb::meta_client::MetaClient<NodeChannel>;
+type LeasesClient = pb::leases_client::LeasesClient<NodeChannel>;
 
 /// A client of the metadata. Clones share their state.
 #[derive(Clone)]
@@ -91,12 +93,18 @@ impl GrpcMeta {
         probe::all(&self.members, &Query::Storage(query)).await
     }
 
+    /// Calls every node once, so that later calls use the newest restore among those that answer. A running
+    /// [watch](MetaStore::watch) repeats this by itself.
+    pub async fn find_newest_restore(&self) {
+        probe::find_newest_restore(&self.members).await;
+    }
+
     async fn propose_with(&self, command: Command, effects: SideEffects) -> Result<Outcome, MetaError> {
         // `Timestamp(0)` is a placeholder. The node that proposes the command to raft fills in the time.
         let message = Proposal { at: Timestamp(0), command }.to_message();
         let span = client_span("roadstead.meta.v1.Meta/Propose");
         let deadline = Instant::now() + limits::META_LEADER_TIMEOUT;
-        let send = |channel: Channel, timeout: Duration| {
+        let send = |channel: NodeChannel, timeout: Duration| {
             let request = bounded(message.clone(), timeout, span.context());
             async move { meta_client(channel).propose(request).await }
         };
@@ -110,11 +118,11 @@ impl GrpcMeta {
     }
 }
 
-fn meta_client(channel: Channel) -> MetaClient {
+fn meta_client(channel: NodeChannel) -> MetaClient {
     MetaClient::new(channel).max_decoding_message_size(limits::RPC_MESSAGE_MAX)
 }
 
-fn leases_client(channel: Channel) -> LeasesClient {
+fn leases_client(channel: NodeChannel) -> LeasesClient {
     LeasesClient::new(channel).max_decoding_message_size(limits::RPC_MESSAGE_MAX)
 }
 
@@ -140,7 +148,7 @@ impl MetaStore for GrpcMeta {
         let context = span.context();
         let send = |floor: Revision| {
             let message = &message;
-            move |channel: Channel, timeout: Duration| {
+            move |channel: NodeChannel, timeout: Duration| {
                 let mut request = bounded(message.clone(), timeout, context);
                 put_revision(request.metadata_mut(), floor);
                 async move { meta_client(channel).read(request).await }
@@ -199,7 +207,7 @@ impl Leases for GrpcMeta {
     async fn keep_alive(&self, session: SessionId, report: &Report) -> Result<Fleet, MetaError> {
         let message = KeepAlive { session, report: report.clone() }.to_message();
         let deadline = Instant::now() + limits::META_LEADER_TIMEOUT;
-        let send = |channel: Channel, timeout: Duration| {
+        let send = |channel: NodeChannel, timeout: Duration| {
             let request = bounded(message.clone(), timeout, None);
             async move { leases_client(channel).keep_alive(request).await }
         };
@@ -229,7 +237,7 @@ impl Leases for GrpcMeta {
 
     async fn await_release(&self, key: &LeaseKey, token: FencingToken, timeout: Duration) -> Result<bool, MetaError> {
         let until = Instant::now() + timeout;
-        let send = |channel: Channel, _: Duration| {
+        let send = |channel: NodeChannel, _: Duration| {
             let remaining = until.saturating_duration_since(Instant::now());
             let message = AwaitRelease { key: key.clone(), token, patience: remaining }.to_message();
             // The gRPC timeout is longer than the node's wait, so that an answer sent at the end of that wait still

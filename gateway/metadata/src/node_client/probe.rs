@@ -1,4 +1,4 @@
-//! Calls every node, to show its state to an admin. The results do not change which node other calls use.
+//! Calls every node, to show its state to an admin or to find the newest restore.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,9 +7,11 @@ use futures::future::join_all;
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::metadata::MetaError;
 use roadstead_proto::metadata::query::{Consistency, Query};
+use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::{ReadRequest, Record as _};
 use roadstead_rpc::pb::admin::v1::admin_client::AdminClient;
 use roadstead_rpc::pb::admin::v1::{NodeStatus, StatusRequest};
+use roadstead_rpc::restore::is_outdated;
 use roadstead_rpc::revision::revision_of;
 use roadstead_rpc::status::from_status;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -31,14 +33,30 @@ pub struct NodeProbe {
     pub response_time: Duration,
 }
 
+/// Why a node has not served a read.
+enum ProbeFailure {
+    /// The node belongs to the cluster from before the last restore.
+    Outdated,
+    Other(String),
+}
+
 /// What the calls to the nodes have found.
 #[derive(Debug, Default)]
 pub struct NodeProbes {
     /// The state of each configured node, or why it did not answer. The key is the configured name, or the address if
     /// the name resolves to several addresses.
     pub configured: BTreeMap<String, Result<NodeProbe, String>>,
+    /// The configured nodes that belong to the cluster from before the last restore. They are not in `configured`.
+    pub outdated: Vec<String>,
     /// All members of the raft group, as one node reports them. Empty if that report does not arrive in time.
     pub group: Vec<NodeStatus>,
+}
+
+/// Sends a trivial read to every node. The responses matter only for the time of the restore that they carry.
+pub(super) async fn find_newest_restore(members: &Members) {
+    let Ok(addresses) = members.addresses().await else { return };
+    let query = Query::IsSignedOut { owner: String::new(), ends_at: Timestamp(0) };
+    join_all(addresses.iter().map(|address| read(members, address, &query, Consistency::Local))).await;
 }
 
 pub(super) async fn all(members: &Members, query: &Query) -> NodeProbes {
@@ -64,8 +82,15 @@ pub(super) async fn all(members: &Members, query: &Query) -> NodeProbes {
         None => Vec::new(),
     };
 
-    probes.extend(names.into_values().zip(answers));
-    NodeProbes { configured: probes, group }
+    let mut outdated = Vec::new();
+    for (name, answer) in names.into_values().zip(answers) {
+        match answer {
+            Ok(probe) => drop(probes.insert(name, Ok(probe))),
+            Err(ProbeFailure::Other(reason)) => drop(probes.insert(name, Err(reason))),
+            Err(ProbeFailure::Outdated) => outdated.push(name),
+        }
+    }
+    NodeProbes { configured: probes, outdated, group }
 }
 
 async fn group_status(members: &Members, address: &str, deadline: Instant) -> Option<Vec<NodeStatus>> {
@@ -77,7 +102,7 @@ async fn group_status(members: &Members, address: &str, deadline: Instant) -> Op
     has_voter.then_some(nodes)
 }
 
-async fn probe(members: &Members, address: &str, query: &Query) -> Result<NodeProbe, String> {
+async fn probe(members: &Members, address: &str, query: &Query) -> Result<NodeProbe, ProbeFailure> {
     // The linearizable read shows whether the node is the raft leader, because only the leader serves such reads.
     let (local, linearizable) = tokio::join!(
         read(members, address, query, Consistency::Local),
@@ -92,17 +117,18 @@ async fn read(
     address: &str,
     query: &Query,
     consistency: Consistency,
-) -> Result<(Revision, Duration), String> {
+) -> Result<(Revision, Duration), ProbeFailure> {
     let began = Instant::now();
-    let mut client = meta_client(members.channel(address).map_err(|error| error.to_string())?);
+    let mut client = meta_client(members.channel(address).map_err(|error| ProbeFailure::Other(error.to_string()))?);
     let request = bounded(ReadRequest { query: query.clone(), consistency }.to_message(), PROBE_TIMEOUT, None);
 
     match timeout(PROBE_TIMEOUT, client.read(request)).await {
         Ok(Ok(answer)) => Ok((revision_of(answer.metadata()), began.elapsed())),
+        Ok(Err(status)) if is_outdated(&status) => Err(ProbeFailure::Outdated),
         Ok(Err(status)) => match from_status(&status) {
-            MetaError::Unavailable(cause) => Err(cause),
-            error => Err(error.to_string()),
+            MetaError::Unavailable(cause) => Err(ProbeFailure::Other(cause)),
+            error => Err(ProbeFailure::Other(error.to_string())),
         },
-        Err(_) => Err(format!("no response within {PROBE_TIMEOUT:?}")),
+        Err(_) => Err(ProbeFailure::Other(format!("no response within {PROBE_TIMEOUT:?}"))),
     }
 }

@@ -74,6 +74,7 @@ fn action(visit: &Visit, item: &AttentionItem) -> Option<Action> {
         AttentionKind::MetadataUnavailable if !visit.is_admin() => return None,
         AttentionKind::MetadataUnavailable
         | AttentionKind::NodeUnhealthy
+        | AttentionKind::NodeOutdated
         | AttentionKind::ClockSkew
         | AttentionKind::StorageUnavailable
         | AttentionKind::MixedVersions => ("View cluster", "/ui/cluster".to_owned()),

@@ -72,6 +72,8 @@ names! {
         MetadataUnavailable = "metadata_unavailable",
         /// A node does not respond, reports a problem or lags behind. Only admins see it.
         NodeUnhealthy = "node_unhealthy",
+        /// A node belongs to the cluster from before the last restore. Only admins see it.
+        NodeOutdated = "node_outdated",
         /// A clock differs from the others in the cluster. Only admins see it.
         ClockSkew = "clock_skew",
         /// The object store is full, refuses writes or belongs to another cluster. Only admins see it.
@@ -114,6 +116,7 @@ impl AttentionKind {
             self,
             Self::MetadataUnavailable
                 | Self::NodeUnhealthy
+                | Self::NodeOutdated
                 | Self::ClockSkew
                 | Self::StorageUnavailable
                 | Self::BackupOverdue

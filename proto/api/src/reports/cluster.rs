@@ -127,7 +127,9 @@ pub struct ClusterNode {
     /// The node's response time in milliseconds; null if it did not respond, or if its address is not in this gateway's
     /// configuration.
     pub response_ms: Option<u64>,
-    /// Why the node did not respond; null if it did.
+    /// Whether the node belongs to the cluster from before the last restore. The gateway does not use such a node.
+    pub is_outdated: bool,
+    /// Why the node did not respond, or is not used; null if it works.
     pub error: Option<String>,
 }
 

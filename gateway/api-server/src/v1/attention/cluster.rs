@@ -1,13 +1,13 @@
 //! Items about the servers: nodes, clocks, storage, backups and versions.
 
 use roadstead_api::AttentionKind::{
-    BackupOverdue, CertificateExpiring, ClockSkew, MetadataUnavailable, MixedVersions, NodeUnhealthy,
+    BackupOverdue, CertificateExpiring, ClockSkew, MetadataUnavailable, MixedVersions, NodeOutdated, NodeUnhealthy,
     StorageUnavailable,
 };
 use roadstead_api::AttentionSeverity::{Error, Info, Warning};
 use roadstead_api::{AttentionItem, Cluster, ClusterNode, NODE_LAG_MAX, Region, Time};
 use roadstead_proto::limits::EXPIRY_WARNING_DAYS;
-use roadstead_proto::text::{count, counted, list, sentence};
+use roadstead_proto::text::{count, counted, list, sentence, shell_word};
 use roadstead_proto::time::Timestamp;
 
 use super::Findings;
@@ -45,6 +45,10 @@ pub(super) fn findings(cluster: &Cluster, now: Timestamp) -> Findings {
 
 fn unhealthy_node(cluster: &Cluster, node: &ClusterNode) -> Option<AttentionItem> {
     let address = &node.address;
+    if node.is_outdated {
+        return Some(outdated_node(address));
+    }
+
     let tolerance = match cluster.spare_voters() {
         None => "Check that it is running and that the gateways can reach it.".to_owned(),
         Some(0) => "If another voter fails, configuration changes will be refused.".to_owned(),
@@ -61,6 +65,18 @@ fn unhealthy_node(cluster: &Cluster, node: &ClusterNode) -> Option<AttentionItem
         (format!("Node `{address}` is {} changes behind the other nodes.", count(lag)), advice.to_owned())
     };
     Some(AttentionItem { subject: subject(None, None, address), ..item(NodeUnhealthy, Warning, summary, advice) })
+}
+
+fn outdated_node(address: &str) -> AttentionItem {
+    let summary = format!("Node `{address}` belongs to the cluster from before the last restore.");
+    let advice = "This gateway ignores it, but gateways that reach only such nodes miss all later recalls and \
+                  revocations. Stop the node, empty its data directory, and start it with an unused ID. Then add it to \
+                  the restored cluster, with `--learner` if it is not in the region of the voters.";
+    AttentionItem {
+        subject: subject(None, None, address),
+        command: Some(format!("roadstead cluster add --id ID --address {}", shell_word(address))),
+        ..item(NodeOutdated, Error, summary, advice)
+    }
 }
 
 fn unavailable_storage(region: &Region) -> Option<AttentionItem> {

@@ -94,6 +94,7 @@ pub(super) fn sorted_and_collapsed(mut items: Vec<AttentionItem>) -> Vec<Attenti
 fn plural(kind: AttentionKind) -> &'static str {
     match kind {
         AttentionKind::MetadataUnavailable | AttentionKind::NodeUnhealthy => "problems with nodes",
+        AttentionKind::NodeOutdated => "nodes from before the last restore",
         AttentionKind::ClockSkew => "clocks that are out of sync",
         AttentionKind::StorageUnavailable => "problems with storage",
         AttentionKind::BackupOverdue => "overdue backups",

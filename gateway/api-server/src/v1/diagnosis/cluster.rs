@@ -108,8 +108,9 @@ async fn nodes(call: &DiagnosisCall) -> Vec<ClusterNode> {
     merge_probes(probes)
 }
 
-/// Lists the members of the raft group first. Then lists each configured node address that does not belong to a member.
-fn merge_probes(NodeProbes { mut configured, group }: NodeProbes) -> Vec<ClusterNode> {
+/// Lists the members of the raft group first. Then lists each configured node address that does not belong to a member,
+/// and the nodes from before the last restore.
+fn merge_probes(NodeProbes { mut configured, outdated, group }: NodeProbes) -> Vec<ClusterNode> {
     // Avoids listing a node twice. This gateway's settings and the raft group may use different addresses for the same
     // node. If a raft member is down, an unreachable address from the settings may be that same node.
     let may_be_member = group.iter().any(|status| is_silent(status) && !configured.contains_key(&status.address));
@@ -128,6 +129,12 @@ fn merge_probes(NodeProbes { mut configured, group }: NodeProbes) -> Vec<Cluster
             ..ClusterNode::default()
         },
         Err(error) => ClusterNode { address, error: Some(error), ..ClusterNode::default() },
+    }));
+    nodes.extend(outdated.into_iter().map(|address| ClusterNode {
+        address,
+        is_outdated: true,
+        error: Some("it belongs to the cluster from before the last restore".to_owned()),
+        ..ClusterNode::default()
     }));
     nodes
 }
@@ -186,7 +193,7 @@ mod tests {
                 [("a:1", Some(true)), ("b:1", Some(true))],
             ),
         ] {
-            let nodes = merge_probes(NodeProbes { configured: configured.clone().into(), group });
+            let nodes = merge_probes(NodeProbes { configured: configured.clone().into(), outdated: Vec::new(), group });
             assert_eq!(nodes.iter().map(|node| (&*node.address, node.is_voter)).collect::<Vec<_>>(), expected);
             assert!(nodes[0].is_leader && nodes[1].error.is_some(), "{nodes:?}");
         }
