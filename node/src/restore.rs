@@ -5,7 +5,7 @@
 //!
 //! Gateways and clients may remember log indexes and ids that the old group assigned after the backup. The new group
 //! never reuses these, even if the same backup is restored twice. The sessions of gateways and their download leases
-//! are not restored.
+//! are not restored. Those gateways count as lost until they reach the new group, because they may be using the old one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -13,7 +13,8 @@ use std::io::{self, Seek as _};
 use std::path::{Path, PathBuf};
 
 use openraft::BasicNode;
-use roadstead_proto::metadata::row::Counters;
+use roadstead_proto::metadata::row::{Counters, Session};
+use roadstead_proto::records::statistics::LostGateway;
 use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record as _;
 use roadstead_state::table::Table;
@@ -71,8 +72,8 @@ pub fn restore(
 ) -> Result<String, RestoreError> {
     let failed = |source| RestoreError::Directory { directory: directory.to_owned(), source };
 
-    let last_in_backup = open_backup(file).and_then(verify_backup).map_err(RestoreError::Snapshot)?;
-    let applied = first_position(last_in_backup, now);
+    let Backup { last_entry, sessions } = open_backup(file).and_then(verify_backup).map_err(RestoreError::Snapshot)?;
+    let applied = first_position(last_entry, now);
 
     if !is_unused(directory).map_err(failed)? {
         return Err(RestoreError::NotEmpty { directory: directory.to_owned() });
@@ -85,7 +86,10 @@ pub fn restore(
     let applied_state = AppliedState { applied: Some(applied.to_message()), membership: Some(membership.to_message()) };
     let rows = open_backup(file).map_err(RestoreError::Snapshot)?;
     let snapshots = Snapshots::open(directory).map_err(failed)?;
-    snapshots.rewrite(rows, &applied_state, |key: &[u8], value| restored_value(key, value, now)).map_err(failed)?;
+    let lost = lost_gateways(sessions, now);
+    snapshots
+        .rewrite(rows, &applied_state, lost, |key: &[u8], value| restored_value(key, value, now))
+        .map_err(failed)?;
 
     create_log_and_marker(directory, applied, node_id)
         .map_err(|error| failed(io::Error::new(error.kind(), format!("{LOG_FILE}: {error}"))))
@@ -139,11 +143,45 @@ fn file_names(directory: &Path) -> io::Result<Vec<String>> {
     std::fs::read_dir(directory)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
 }
 
-/// Reads and verifies the whole snapshot. Returns the last entry that it covers.
-fn verify_backup(mut rows: SnapshotReader) -> io::Result<LogId> {
-    let applied = rows.meta()?.last_log_id.ok_or_else(|| damaged("the snapshot covers no log entry"))?;
-    while rows.next_row()?.is_some() {}
-    Ok(applied)
+/// What a restore must know about a backup before it copies the rows.
+struct Backup {
+    /// The last log entry that the backup covers.
+    last_entry: LogId,
+    sessions: Vec<Session>,
+}
+
+/// Reads and verifies the whole snapshot.
+fn verify_backup(mut rows: SnapshotReader) -> io::Result<Backup> {
+    let last_entry = rows.meta()?.last_log_id.ok_or_else(|| damaged("the snapshot covers no log entry"))?;
+
+    let mut sessions = Vec::new();
+    while let Some((key, value)) = rows.next_row()? {
+        if table_of(&key) == Some(Table::Sessions) {
+            sessions.push(Session::decode(&value).map_err(|error| damaged(error.to_string()))?);
+        }
+    }
+    Ok(Backup { last_entry, sessions })
+}
+
+fn table_of(key: &[u8]) -> Option<Table> {
+    key.first_chunk().and_then(|id| Table::from_id(u16::from_be_bytes(*id)))
+}
+
+/// The keys and values of the rows that mark the gateways with these sessions as lost.
+fn lost_gateways(sessions: Vec<Session>, now: Timestamp) -> BTreeMap<Vec<u8>, Vec<u8>> {
+    let mut rows = BTreeMap::new();
+    for Session { gateway, region, address, .. } in sessions {
+        // Only the gateway of a single server has no peer address, and it cannot outlive the node in its process.
+        if address.is_empty() {
+            continue;
+        }
+
+        let key = [&Table::LostGateways.id().to_be_bytes(), gateway.as_bytes()].concat();
+        let region = region.as_str().to_owned();
+        let lost = LostGateway { gateway, region, at: now.0, is_accounted_for: false, is_from_before_restore: true };
+        rows.insert(key, lost.encode());
+    }
+    rows
 }
 
 /// The position at which the raft log begins after a restore from a backup. It is derived from the clock, so it is
@@ -161,8 +199,7 @@ fn first_position(applied: LogId, now: Timestamp) -> LogId {
 /// The value with which a row of the backup is restored, or `None` if the row is left out. `key` begins with the id of
 /// the table.
 fn restored_value(key: &[u8], value: Vec<u8>, now: Timestamp) -> io::Result<Option<Vec<u8>>> {
-    let table = key.first_chunk().and_then(|id| Table::from_id(u16::from_be_bytes(*id)));
-    match table {
+    match table_of(key) {
         // Gateway sessions and download leases are not restored. The backup may contain a lease that its gateway has
         // released since. That gateway would keep the session alive but never release the lease again, which would
         // block other gateways.

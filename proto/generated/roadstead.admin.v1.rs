@@ -24,6 +24,13 @@ pub struct RemoveNodeRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveNodeResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveGatewaysRequest {
+    #[prost(string, repeated, tag = "1")]
+    pub gateways: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveGatewaysResponse {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TransferLeaderRequest {
     /// 0: the member with the most recent log
@@ -292,6 +299,31 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("roadstead.admin.v1.Admin", "RemoveNode"));
             self.inner.unary(req, path, codec).await
         }
+        /// Declares that gateways which have lost contact are gone for good.
+        pub async fn remove_gateways(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RemoveGatewaysRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveGatewaysResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/roadstead.admin.v1.Admin/RemoveGateways",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("roadstead.admin.v1.Admin", "RemoveGateways"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Hands the leadership over.
         pub async fn transfer_leader(
             &mut self,
@@ -393,6 +425,14 @@ pub mod admin_server {
             request: tonic::Request<super::RemoveNodeRequest>,
         ) -> std::result::Result<
             tonic::Response<super::RemoveNodeResponse>,
+            tonic::Status,
+        >;
+        /// Declares that gateways which have lost contact are gone for good.
+        async fn remove_gateways(
+            &self,
+            request: tonic::Request<super::RemoveGatewaysRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveGatewaysResponse>,
             tonic::Status,
         >;
         /// Hands the leadership over.
@@ -609,6 +649,51 @@ pub mod admin_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RemoveNodeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/roadstead.admin.v1.Admin/RemoveGateways" => {
+                    #[allow(non_camel_case_types)]
+                    struct RemoveGatewaysSvc<T: Admin>(pub Arc<T>);
+                    impl<
+                        T: Admin,
+                    > tonic::server::UnaryService<super::RemoveGatewaysRequest>
+                    for RemoveGatewaysSvc<T> {
+                        type Response = super::RemoveGatewaysResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RemoveGatewaysRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::remove_gateways(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RemoveGatewaysSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

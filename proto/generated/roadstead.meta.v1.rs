@@ -1861,11 +1861,14 @@ pub struct LostGateway {
     pub gateway: ::prost::alloc::string::String,
     #[prost(uint64, tag = "2")]
     pub at: u64,
-    /// Whether it has opened a session since.
+    /// Whether it has opened a session since, or an admin has declared that it is gone.
     #[prost(bool, tag = "3")]
-    pub is_back: bool,
+    pub is_accounted_for: bool,
     #[prost(string, tag = "4")]
     pub region: ::prost::alloc::string::String,
+    /// Whether its session was ended by a restore. It may then still be using the old nodes.
+    #[prost(bool, tag = "5")]
+    pub is_from_before_restore: bool,
 }
 /// Selects rows of the series of digests. An empty list or text selects all.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2063,7 +2066,7 @@ pub struct Proposal {
     pub if_unchanged_since: ::core::option::Option<u64>,
     #[prost(
         oneof = "proposal::Command",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 58, 59, 60, 61, 62, 63, 64, 65, 66, 67, 69, 70, 80, 81, 82, 83"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 58, 59, 60, 61, 62, 63, 84, 64, 65, 66, 67, 69, 70, 80, 81, 82, 83"
     )]
     pub command: ::core::option::Option<proposal::Command>,
 }
@@ -2189,6 +2192,8 @@ pub mod proposal {
         ConfirmDigest(super::ConfirmDigest),
         #[prost(message, tag = "63")]
         ExpireSessions(super::EndSessions),
+        #[prost(message, tag = "84")]
+        RemoveGateways(super::RemoveGateways),
         #[prost(message, tag = "64")]
         QueueChecks(super::QueueChecks),
         #[prost(message, tag = "65")]
@@ -2688,6 +2693,11 @@ pub struct OpenSession {
 pub struct EndSessions {
     #[prost(uint64, repeated, tag = "1")]
     pub ids: ::prost::alloc::vec::Vec<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveGateways {
+    #[prost(string, repeated, tag = "1")]
+    pub gateways: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BlobKey {

@@ -213,7 +213,7 @@ pub async fn run(command: Command, variable: impl Fn(&str) -> Option<OsString>) 
         }
         Command::Tag(WithSubcommand { command, .. }) => say(tag::run(&api()?, command).await?),
         Command::Adoption(WithFlags { flags, .. }) => say(adoption::run(&api()?, flags).await?),
-        Command::Token(WithSubcommand { command, .. }) => say(token::run(&api()?, command).await?),
+        Command::Token(WithSubcommand { command, .. }) => token::run(&api()?, command, say).await?,
         Command::SignIn(WithSubcommand { command, .. }) => say(sign_in::run(&api()?, command).await?),
         Command::Backup(WithFlags { flags, .. }) => say(backup::run(&api()?, flags).await?),
         Command::Key(WithSubcommand { command, .. }) => say(key::run(&api()?, command).await?),

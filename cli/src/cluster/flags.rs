@@ -89,14 +89,20 @@ pub(crate) enum NodeCommand {
         #[arg(long)]
         learner: bool,
     },
-    /// Remove a node, even if it is unreachable
+    /// Remove a node, even if it is unreachable, or gateways that are gone for good
     Remove {
         #[command(flatten)]
         access: NodeAccess,
 
         /// The ID of the node to remove
-        #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
-        id: u64,
+        #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..),
+            required_unless_present = "gateways")]
+        id: Option<u64>,
+
+        /// A gateway that has lost contact and no longer serves clients; can be repeated. Recalls and revocations then
+        /// stop reporting it as unconfirmed
+        #[arg(long = "gateway", value_name = "NAME", value_delimiter = ',', conflicts_with = "id")]
+        gateways: Vec<String>,
     },
     /// Transfer leadership to another node
     Transfer {

@@ -6,9 +6,10 @@ use anyhow::{Result, bail};
 use roadstead_cli_common::exit::progress;
 use roadstead_cli_common::text_forms::HostPort;
 use roadstead_cli_common::time_limits::{CALL_TIMEOUT, POLL_EVERY};
-use roadstead_proto::text::shell_word;
+use roadstead_proto::text::{counted, shell_word};
 use roadstead_rpc::pb::admin::v1::{
-    AddNodeRequest, InitRequest, NodeRole, RemoveNodeRequest, StatusRequest, StatusResponse, TransferLeaderRequest,
+    AddNodeRequest, InitRequest, NodeRole, RemoveGatewaysRequest, RemoveNodeRequest, StatusRequest, StatusResponse,
+    TransferLeaderRequest,
 };
 use tokio::time::{MissedTickBehavior, interval};
 
@@ -115,6 +116,15 @@ pub(super) async fn remove(admin: &NodeAdmin, node: u64) -> Result<String> {
         "Removed node {node} from the cluster. Stop it, and do not reuse its data directory. A replacement node \
          needs a new ID.\n"
     ))
+}
+
+/// Declares that gateways which have lost contact are gone for good.
+pub(super) async fn remove_gateways(admin: &NodeAdmin, gateways: Vec<String>) -> Result<String> {
+    let removed = counted(gateways.len() as u64, "gateway");
+    let mut client = admin.client()?;
+    let request = RemoveGatewaysRequest { gateways };
+    admin.response("remove the gateways", CALL_TIMEOUT, client.remove_gateways(request)).await?;
+    Ok(format!("Removed {removed}. A gateway that connects again rejoins the cluster by itself.\n"))
 }
 
 /// Transfers the leadership to another node.

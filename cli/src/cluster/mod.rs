@@ -108,7 +108,8 @@ async fn perform(admin: &NodeAdmin, command: NodeCommand) -> Result<String> {
             }
         }
         NodeCommand::Add { id, address, learner, .. } => members::add(admin, id, &address, !learner).await,
-        NodeCommand::Remove { id, .. } => members::remove(admin, id).await,
+        NodeCommand::Remove { id: Some(id), .. } => members::remove(admin, id).await,
+        NodeCommand::Remove { gateways, .. } => members::remove_gateways(admin, gateways).await,
         NodeCommand::Transfer { to, .. } => members::transfer(admin, to).await,
         NodeCommand::Snapshot { out, local, .. } => backup::snapshot(admin, &out, local).await,
     }

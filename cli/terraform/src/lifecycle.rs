@@ -119,10 +119,10 @@ impl Server<'_> {
 
     /// Deletes an object. A 404 counts as success, because the object may have been deleted together with another
     /// object.
-    pub(super) async fn delete(&self, request: Request<()>) -> Result<(), Failure> {
+    pub(super) async fn delete<R: DeserializeOwned>(&self, request: Request<R>) -> Result<(), Failure> {
         match self.call(request).await {
             Err(error) if error.is_not_found() => Ok(()),
-            deleted => Ok(deleted?),
+            deleted => Ok(deleted.map(drop)?),
         }
     }
 

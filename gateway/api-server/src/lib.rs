@@ -10,6 +10,7 @@ pub mod adoption;
 mod audited_changes;
 mod audited_values;
 mod call;
+mod confirmation;
 mod error;
 mod hazards;
 mod image_listing;

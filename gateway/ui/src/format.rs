@@ -136,6 +136,14 @@ impl LocalClock {
     }
 }
 
+/// A sentence to append to a notice if some gateways have not confirmed a change. Empty if all have.
+pub fn unconfirmed(gateways: &[String]) -> String {
+    if gateways.is_empty() {
+        return String::new();
+    }
+    format!(" These gateways have not confirmed the change: {}.", list(gateways))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -164,7 +164,7 @@ impl Visit {
     /// redirects to `next` with `notice`. The page includes the hazards of the request, so that one question is enough.
     pub async fn ask_and_call<T: DeserializeOwned>(
         &self,
-        mut question: Question,
+        question: Question,
         request: Request<T>,
         next: &str,
         notice: &str,
@@ -173,6 +173,11 @@ impl Visit {
             self.api.call(request).await?;
             return self.done(next, notice);
         }
+        self.ask_about(question, request).await
+    }
+
+    /// Returns the confirmation page for `question`, with the hazards of `request`.
+    pub async fn ask_about<T>(&self, mut question: Question, request: Request<T>) -> Result {
         if !request.operation.can_be_previewed() {
             return self.page(&question.title, &question.page(&self.form));
         }

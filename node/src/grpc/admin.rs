@@ -4,6 +4,7 @@
 use std::pin::Pin;
 
 use futures::{Stream, StreamExt};
+use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::{MetaError, MetaStore as _};
 use roadstead_rpc::pb::admin::v1 as pb;
@@ -27,7 +28,7 @@ const HOPS_MAX: u32 = 4;
 fn to_status(error: &MembershipError) -> Status {
     let text = error.to_string();
     match error {
-        MembershipError::NoMember { .. } => Status::not_found(text),
+        MembershipError::NoMember { .. } | MembershipError::NoLostGateway { .. } => Status::not_found(text),
         MembershipError::InGroup { .. }
         | MembershipError::Joining { .. }
         | MembershipError::NoGroup
@@ -55,6 +56,23 @@ fn to_status(error: &MembershipError) -> Status {
 impl Service {
     fn admit_admin<T>(&self, request: &Request<T>) -> Result<()> {
         self.guard.admit(request, CallKind::Administration)
+    }
+
+    /// Declares that gateways are gone for good, provided that all of them have lost contact at some time.
+    async fn remove_lost_gateways(&self, gateways: &[String]) -> Result<(), MembershipError> {
+        let failed = |error| match error {
+            MetaError::NotLeader { leader } => MembershipError::NotLeader { leader },
+            error => MembershipError::Unavailable(error.to_string()),
+        };
+
+        let lost = self.meta.images(None, &[], Consistency::Linearizable).await.map_err(failed)?.lost_gateways;
+        if let Some(gateway) = gateways.iter().find(|gateway| lost.iter().all(|lost| lost.gateway != **gateway)) {
+            return Err(MembershipError::NoLostGateway { gateway: gateway.clone() });
+        }
+
+        self.meta.propose(Command::RemoveGateways(gateways.to_vec())).await.map_err(failed)?;
+        tracing::info!(?gateways, "an admin has declared that these gateways are gone");
+        Ok(())
     }
 
     /// Turns `result`, the outcome of handling the request on this member, into a response. If it is a `NotLeader`
@@ -125,6 +143,17 @@ impl Admin for Service {
         self.admit_admin(&request)?;
         let result = self.node.membership().remove(request.get_ref().node).await.map(|()| pb::RemoveNodeResponse {});
         self.or_forward(request, result, |mut client, request| async move { client.remove_node(request).await }).await
+    }
+
+    async fn remove_gateways(
+        &self,
+        request: Request<pb::RemoveGatewaysRequest>,
+    ) -> Result<Response<pb::RemoveGatewaysResponse>> {
+        self.admit_admin(&request)?;
+        let result = self.remove_lost_gateways(&request.get_ref().gateways).await;
+        let result = result.map(|()| pb::RemoveGatewaysResponse {});
+        self.or_forward(request, result, |mut client, request| async move { client.remove_gateways(request).await })
+            .await
     }
 
     async fn transfer_leader(

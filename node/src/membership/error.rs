@@ -34,6 +34,12 @@ pub enum MembershipError {
         /// The requested node number.
         node: u64,
     },
+    /// No gateway with this name has lost contact.
+    #[error("no gateway named `{gateway}` has lost contact: check the name, and stop the gateway if it is running")]
+    NoLostGateway {
+        /// The requested name.
+        gateway: String,
+    },
     /// The node id of a new member is already used by another member.
     #[error("node {node} is already a member, at {address}: remove it first, or give the new node another number")]
     NumberTaken {

@@ -4,6 +4,7 @@
 //! the number of rows and the SHA-256 of everything before it. A file is built under a temporary name and renamed when
 //! it is complete and synced. A transfer of the old file keeps it open.
 
+use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
@@ -96,21 +97,31 @@ impl Snapshots {
 
     /// Creates the first snapshot of this data directory from the `rows` of another snapshot, such as a backup.
     /// `applied_state` goes into the new header. `map` is called for each row, and returns the value to store, or
-    /// `None` to drop the row.
+    /// `None` to drop the row. The rows in `added` are stored too, and replace those with the same key.
     pub(crate) fn rewrite(
         &self,
         mut rows: SnapshotReader,
         applied_state: &AppliedState,
+        added: BTreeMap<Vec<u8>, Vec<u8>>,
         map: impl Fn(&[u8], Vec<u8>) -> io::Result<Option<Vec<u8>>>,
     ) -> io::Result<()> {
         let part = self.new_part()?;
         let mut writer = RecordWriter::new(SyncingWriter::buffered(&part.file));
         writer.write(header_record(applied_state))?;
 
+        let mut added = added.into_iter().peekable();
         while let Some((key, value)) = rows.next_row()? {
-            if let Some(value) = map(&key, value)? {
+            let mut is_replaced = false;
+            while let Some((added_key, added_value)) = added.next_if(|(added_key, _)| *added_key <= key) {
+                is_replaced = added_key == key;
+                writer.write(row_record(&added_key, &added_value))?;
+            }
+            if !is_replaced && let Some(value) = map(&key, value)? {
                 writer.write(row_record(&key, &value))?;
             }
+        }
+        for (key, value) in added {
+            writer.write(row_record(&key, &value))?;
         }
 
         writer.finish()?.flush()?;

@@ -30,9 +30,7 @@ pub(super) fn open_session(context: &mut Context<'_>, registration: &Registratio
         .collect();
     expire_sessions(context, &previous)?;
 
-    if let Some(lost) = load::<LostGateway>(context.rows, Table::LostGateways, gateway.0.as_bytes())? {
-        store(context.rows, Table::LostGateways, gateway.0.as_bytes(), &LostGateway { is_back: true, ..lost })?;
-    }
+    account_for_gateways(context, std::slice::from_ref(&gateway.0))?;
 
     let session = Session {
         gateway: gateway.0.clone(),
@@ -48,12 +46,23 @@ pub(super) fn open_session(context: &mut Context<'_>, registration: &Registratio
 pub(super) fn expire_sessions(context: &mut Context<'_>, ids: &[SessionId]) -> Result<Outcome, ApplyError> {
     for id in ids {
         if let Some(Session { gateway, region, .. }) = load(context.rows, Table::Sessions, &id_key(id.0))? {
-            let lost =
-                LostGateway { gateway, at: context.counters.now.0, is_back: false, region: region.as_str().to_owned() };
+            let region = region.as_str().to_owned();
+            let lost = LostGateway { gateway, region, at: context.counters.now.0, ..LostGateway::default() };
             store(context.rows, Table::LostGateways, lost.gateway.as_bytes(), &lost)?;
         }
     }
     end_sessions(context, ids)
+}
+
+/// Notes that lost gateways are back, or gone for good. Their rows stay, because they explain gaps in the pull counts.
+pub(super) fn account_for_gateways(context: &mut Context<'_>, gateways: &[String]) -> Result<Outcome, ApplyError> {
+    for gateway in gateways {
+        if let Some(lost) = load::<LostGateway>(context.rows, Table::LostGateways, gateway.as_bytes())? {
+            let lost = LostGateway { is_accounted_for: true, ..lost };
+            store(context.rows, Table::LostGateways, gateway.as_bytes(), &lost)?;
+        }
+    }
+    Ok(Outcome::Done)
 }
 
 pub(super) fn end_sessions(context: &mut Context<'_>, ids: &[SessionId]) -> Result<Outcome, ApplyError> {

@@ -242,6 +242,7 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
         Command::OpenSession(registration) => leases::open_session(context, registration),
         Command::EndSessions(ids) => leases::end_sessions(context, ids),
         Command::ExpireSessions(ids) => leases::expire_sessions(context, ids),
+        Command::RemoveGateways(gateways) => leases::account_for_gateways(context, gateways),
         Command::Acquire(request) => leases::acquire(context, request),
         Command::Release { key, token } => leases::release(context, key, *token),
         Command::Complete(completion) => cache::entries::complete(context, completion),

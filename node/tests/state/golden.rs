@@ -216,7 +216,13 @@ fn rows() {
     golden.add(&Route { served: tag_entry(), previous, not_here: vec![absence], routing: Revision(6) });
     golden.add(&verdict());
     golden.add(&PullerCount { rows: 1, dropped_at: 2 });
-    golden.add(&LostGateway { gateway: "g".to_owned(), at: 1, is_back: true, region: "r".to_owned() });
+    golden.add(&LostGateway {
+        gateway: "g".to_owned(),
+        at: 1,
+        is_accounted_for: true,
+        region: "r".to_owned(),
+        is_from_before_restore: true,
+    });
     golden.add(&DigestRecord {
         confirmed_at: Timestamp(3),
         last_used_at: Timestamp(4),
@@ -527,6 +533,7 @@ fn commands_of_the_management_api() {
         Command::ConfirmDigest { group: GroupId(2), entry: tag_entry(), digest: digest() },
         Command::LimitFacts { group: GroupId(2), limit: 3, after: Some(vec![4]) },
         Command::ExpireSessions(vec![SessionId(1)]),
+        Command::RemoveGateways(vec!["g".to_owned()]),
         Command::ReleasePrefix("old".parse().unwrap()),
         Command::DeleteRegistry(RegistryId(1)),
         Command::PurgeRegistry(RegistryId(1)),

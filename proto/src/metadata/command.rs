@@ -311,6 +311,9 @@ pub enum Command {
     EndSessions(Vec<SessionId>),
     /// Ends the sessions of gateways that have stopped sending keep-alives, and remembers these gateways.
     ExpireSessions(Vec<SessionId>),
+    /// Declares that the gateways with these names, which have lost contact, are gone for good. Changes then no longer
+    /// report them as unconfirmed. Other names are ignored.
+    RemoveGateways(Vec<String>),
     Acquire(AcquireRequest),
     /// Releases the lease on a download without recording a result, so that another gateway can try.
     Release {

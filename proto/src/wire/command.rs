@@ -74,6 +74,7 @@ variant_by_variant! {
             OpenSession { gateway, region, address, version },
         [Command::EndSessions(ids)] = EndSessions { ids },
         [Command::ExpireSessions(ids)] = ExpireSessions as EndSessions { ids },
+        [Command::RemoveGateways(gateways)] = RemoveGateways { gateways },
         [Command::Acquire(AcquireRequest { session, key, entry, upstream_epoch, region, unreadable })] =
             Acquire { session, key, entry, upstream_epoch, region, unreadable },
         [Command::Release { key, token }] = Release { key, token },

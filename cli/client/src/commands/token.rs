@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
 use roadstead_api::endpoints::Endpoint;
-use roadstead_api::{GroupName, GroupQuery, Role, RotateToken, Token, TokenSpec, admin_of_all, v1};
+use roadstead_api::{GroupName, GroupQuery, Role, RotateToken, RotatedToken, Token, TokenSpec, admin_of_all, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::arguments::{named, seconds};
 use roadstead_cli_common::exit::progress;
@@ -16,11 +16,12 @@ use roadstead_proto::configuration::token::ADMIN_TOKEN_NAME;
 use roadstead_proto::text::shell_word;
 use serde_json::json;
 
+use super::verdict::ensure_confirmed;
 use crate::consent::Consent;
 use crate::error::{InputError, Result};
 use crate::find::{Named, identify};
 use crate::names::{NamedColumn, Names};
-use crate::output::{CommandOutput, cell, properties, time, time_or};
+use crate::output::{CommandOutput, cell, joined, properties, time, time_or};
 
 impl Named for Token {
     const KIND: &'static str = "token";
@@ -82,6 +83,8 @@ pub enum Command {
         arguments: Vec<String>,
     },
     /// Revoke a token
+    ///
+    /// The command fails if a gateway has not confirmed the revocation, and may still accept the token.
     Revoke {
         /// The ID or name
         token: String,
@@ -89,7 +92,8 @@ pub enum Command {
     /// Give a token a new secret; it keeps its name, role, rules and team
     ///
     /// Earlier secrets keep working during the overlap, so that you can distribute the new one without failing pulls.
-    /// The token `admin` has no overlap: its previous secret is never accepted again.
+    /// The token `admin` has no overlap: its previous secret is never accepted again. Without an overlap, the command
+    /// delivers the new secret, and then fails if a gateway may still accept the previous one.
     Rotate(RotateFlags),
 }
 
@@ -131,8 +135,8 @@ fn lifetime(text: &str) -> Result<Lifetime, String> {
     text.parse::<DurationText>().map(Lifetime::Limited).map_err(|error| format!("{error}, or `never`"))
 }
 
-pub async fn run(api: &Api, command: Command) -> Result {
-    Ok(match command {
+pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Result<()> {
+    say(match command {
         Command::List { group } => {
             let query = GroupQuery { group_id: group };
             let all = api.list("list tokens", v1::LIST_TOKENS.fields(&query)).await?;
@@ -173,7 +177,8 @@ pub async fn run(api: &Api, command: Command) -> Result {
             if let Some(path) = file.and_then(|file| file.save(&created.token)) {
                 let details = properties(&names.columns(&COLUMNS), &created.common);
                 let text = format!("{details}\nThe secret is in {path}.\n");
-                return Ok(CommandOutput::new(text, json!({"id": created.common.id, "file": path})));
+                say(CommandOutput::new(text, json!({"id": created.common.id, "file": path})));
+                return Ok(());
             }
 
             let usage = match &created.common.check {
@@ -192,16 +197,24 @@ pub async fn run(api: &Api, command: Command) -> Result {
             );
             CommandOutput::new(properties(&names.columns(&COLUMNS), &created.common), created.into_json()).and(&text)
         }
-        Command::Revoke { token } => {
-            let token = identify::<Token>(api, &token).await?;
-            api.call(format!("revoke token {token}"), v1::REVOKE_TOKEN.id(token.id)).await?;
-            CommandOutput::new(format!("Revoked token {token}.\n"), json!({"revoked": token.id}))
-        }
-        Command::Rotate(flags) => rotate(api, flags).await?,
-    })
+        Command::Revoke { token } => return revoke(api, &token, say).await,
+        Command::Rotate(flags) => return rotate(api, flags, say).await,
+    });
+    Ok(())
 }
 
-async fn rotate(api: &Api, RotateFlags { token, overlap, expires_in, out }: RotateFlags) -> Result {
+async fn revoke(api: &Api, token: &str, say: impl Fn(CommandOutput)) -> Result<()> {
+    let token = identify::<Token>(api, token).await?;
+    let revoked = api.call(format!("revoke token {token}"), v1::REVOKE_TOKEN.id(token.id)).await?;
+
+    let json = json!({"revoked": token.id, "unconfirmed_gateways": revoked.unconfirmed_gateways});
+    say(CommandOutput::new(format!("Revoked token {token}.\n"), json));
+    ensure_confirmed(&revoked.unconfirmed_gateways)
+}
+
+async fn rotate(api: &Api, flags: RotateFlags, say: impl Fn(CommandOutput)) -> Result<()> {
+    let RotateFlags { token, overlap, expires_in, out } = flags;
+    let has_overlap = token != ADMIN_TOKEN_NAME && overlap.is_none_or(|overlap| !overlap.0.is_zero());
     let request = if token == ADMIN_TOKEN_NAME {
         if overlap.is_some() || expires_in.is_some() {
             bail!(InputError::Invalid("the admin token has no overlap and never expires".to_owned()));
@@ -220,21 +233,32 @@ async fn rotate(api: &Api, RotateFlags { token, overlap, expires_in, out }: Rota
     let file = out.map(SecretFile::open).transpose().context("the token is unchanged")?;
     let names = Names::of_groups(api).await?;
     let rotated = api.call("rotate the token", request).await?;
+    let RotatedToken { new, unconfirmed_gateways } = RotatedToken::clone(&rotated);
 
-    let previous = match &rotated.common.previous_expires_at {
+    let previous = match &new.common.previous_expires_at {
         Some(end) => format!("The previous secret works until {} UTC.", time(end)),
-        None => "The previous secret no longer works.".to_owned(),
+        None if unconfirmed_gateways.is_empty() => "The previous secret no longer works.".to_owned(),
+        None => "The previous secret has been revoked.".to_owned(),
     };
-    let summary = format!("Rotated token `{}`. {previous}\n", cell(&rotated.common.name));
+    let summary = format!("Rotated token `{}`. {previous}\n", cell(&new.common.name));
 
-    if let Some(path) = file.and_then(|file| file.save(&rotated.token)) {
-        let text = format!("{summary}The new secret is in {path}.\n");
-        return Ok(CommandOutput::new(text, json!({"id": rotated.common.id, "file": path})));
+    // The secret is delivered first, whatever the gateways have confirmed.
+    if let Some(path) = file.and_then(|file| file.save(&new.token)) {
+        let json = json!({"id": new.common.id, "file": path, "unconfirmed_gateways": unconfirmed_gateways});
+        say(CommandOutput::new(format!("{summary}The new secret is in {path}.\n"), json));
+    } else {
+        let text =
+            format!("\n{summary}\nCopy the new secret now, because it is not shown again:\n\n{}\n", cell(&new.token));
+        say(CommandOutput::new(properties(&names.columns(&COLUMNS), &new.common), rotated.into_json()).and(&text));
     }
 
-    let text =
-        format!("\n{summary}\nCopy the new secret now, because it is not shown again:\n\n{}\n", cell(&rotated.token));
-    Ok(CommandOutput::new(properties(&names.columns(&COLUMNS), &rotated.common), rotated.into_json()).and(&text))
+    if !has_overlap {
+        return ensure_confirmed(&unconfirmed_gateways);
+    }
+    if !unconfirmed_gateways.is_empty() {
+        progress(format_args!("these gateways may not accept the new secret yet: {}", joined(&unconfirmed_gateways)));
+    }
+    Ok(())
 }
 
 /// The file that `--out` names. Its content is unchanged until the secret is saved.

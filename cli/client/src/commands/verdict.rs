@@ -81,12 +81,13 @@ pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Re
     }
 }
 
-/// Fails if some gateways have not confirmed a change of verdicts.
+/// Fails if some gateways have not confirmed a change.
 pub(super) fn ensure_confirmed(unconfirmed: &[String]) -> Result<()> {
     ensure!(
         unconfirmed.is_empty(),
-        "the change was saved, but these gateways have not confirmed it: {}. If any of them is still running, it may \
-         not apply the change; remove it from the load balancer, or run the command again",
+        "the change was saved, but these gateways have not confirmed it: {}. If any of them is still running, it does \
+         not apply the change until it reaches the leader again; keep clients away from it until then. To stop \
+         counting one that is gone for good, run `roadstead cluster remove --gateway NAME`",
         joined(unconfirmed)
     );
     Ok(())

@@ -105,3 +105,33 @@ async fn a_gateway_moves_to_the_restored_cluster_and_never_returns_to_the_old_on
         assert!(!created.status.success(), "the old cluster has accepted a change: {created:?}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn revocations_name_a_gateway_that_knows_only_the_old_nodes_until_it_is_removed() {
+    let cluster = Cluster::new().await;
+    let old = cluster.create();
+    let empty = cluster.start_node(2);
+    let unaware = start_gateway(&cluster, "unaware", &[&old]);
+    for name in ["revoked", "rotated", "later"] {
+        assert!(manage(&cluster, &unaware, &["token", "create", name]).status.success());
+    }
+    let restored = restore_beside(&cluster, &old, empty);
+    let gateway = start_gateway(&cluster, "aware", &[&restored]);
+
+    let revoked = manage(&cluster, &gateway, &["token", "revoke", "revoked"]);
+    assert!(!revoked.status.success() && printed(&revoked).contains("have not confirmed it: unaware."), "{revoked:?}");
+    assert!(!printed(&manage(&cluster, &gateway, &["token", "list"])).contains("revoked"));
+
+    let rotated = manage(&cluster, &gateway, &["token", "rotate", "rotated", "--overlap", "0s"]);
+    assert!(!rotated.status.success() && printed(&rotated).contains("have not confirmed it: unaware."), "{rotated:?}");
+    assert!(String::from_utf8_lossy(&rotated.stdout).contains("rst_"), "the secret is delivered: {rotated:?}");
+
+    let overlapping = manage(&cluster, &gateway, &["token", "rotate", "rotated"]);
+    assert!(overlapping.status.success() && printed(&overlapping).contains("yet: unaware"), "{overlapping:?}");
+
+    let mistyped = cluster.command(&restored.address, &["remove", "--gateway", "unaware,other"]).output().unwrap();
+    assert!(printed(&mistyped).contains("no gateway named `other` has lost contact"), "{mistyped:?}");
+    cluster.ask(&restored, &["remove", "--gateway", "unaware"]);
+    let revoked = manage(&cluster, &gateway, &["token", "revoke", "later"]);
+    assert!(revoked.status.success(), "{revoked:?}");
+}

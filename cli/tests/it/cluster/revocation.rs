@@ -61,16 +61,20 @@ async fn a_token_that_is_revoked_at_one_gateway_is_refused_by_the_other() {
         tokio::time::timeout(TIMEOUT, known).await.expect("the other gateway lets both in");
 
         let since = Instant::now();
-        assert_eq!(status(as_admin(Method::DELETE, &format!("/api/v1/tokens/{}", made["id"]))).await, 204);
+        let revoked = json_of(as_admin(Method::DELETE, &format!("/api/v1/tokens/{}", made["id"])));
         let refused = async {
             for password in [&jwt, token] {
                 while status(pull(password)).await != 401 {}
             }
+            since.elapsed()
         };
         // Without the revocation, the JWT would be valid for five minutes.
-        tokio::time::timeout(TIMEOUT, refused).await.expect("the other gateway refuses both");
-        println!("refused after {:?}", since.elapsed());
-        quick += usize::from(since.elapsed() < Duration::from_secs(1));
+        let (revoked, refused) = tokio::join!(revoked, tokio::time::timeout(TIMEOUT, refused));
+        assert_eq!(revoked["unconfirmed_gateways"], json!([]));
+
+        let took = refused.expect("the other gateway refuses both");
+        println!("refused after {took:?}");
+        quick += usize::from(took < Duration::from_secs(1));
     }
     // A busy machine may take longer. The long run has no other load.
     assert!(std::env::var_os("ROADSTEAD_TEST_LONG").is_none() || quick > 2, "most take longer than a second");

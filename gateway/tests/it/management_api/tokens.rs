@@ -41,7 +41,8 @@ async fn a_token_is_created_used_and_revoked() {
     office.world.meta.propose(Command::RecordTokenUses(vec![used])).await.unwrap();
     let listed = admin.get("/api/v1/tokens?group_id=2").await;
     assert_eq!(listed.each("last_used_at"), [json!(null), json!(null), json!("1970-01-01T00:16:40.007Z")]);
-    assert_eq!(admin.delete(&format!("/api/v1/tokens/{}", created.id())).await.status, 204);
+    let revoked = admin.delete(&format!("/api/v1/tokens/{}", created.id())).await;
+    assert_eq!((revoked.status, revoked.body), (200, json!({ "unconfirmed_gateways": [] })));
     client.get("/api/v1/whoami").await.unauthorized();
     admin.delete(&format!("/api/v1/tokens/{}", created.id())).await.not_found();
 }
@@ -152,7 +153,7 @@ async fn a_token_that_is_revoked_while_its_request_arrives_changes_nothing() {
     client.write_all(head.as_bytes()).await.unwrap();
     // The gateway asks for the body after it has checked the token.
     client.read_exact(&mut [0; "HTTP/1.1 100 Continue\r\n\r\n".len()]).await.unwrap();
-    assert_eq!(office.admin().delete("/api/v1/tokens/2").await.status, 204);
+    assert_eq!(office.admin().delete("/api/v1/tokens/2").await.status, 200);
     client.write_all(body.as_bytes()).await.unwrap();
     let mut status = [0; 12];
     client.read_exact(&mut status).await.unwrap();

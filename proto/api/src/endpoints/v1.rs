@@ -14,11 +14,11 @@ use crate::{
     GarbageFields, GitLab, GitLabChange, Group, GroupName, GroupQuery, GroupSpec, HeldQuery, HeldTags,
     IdentityProvider, IdentityProviderSpec, ImageDetails, ImageDetailsQuery, ImagePurgeFields, ImageQuery, Images,
     Link, LoginToken, NewToken, PullLimitUse, Pulled, PulledQuery, Pullers, PullersQuery, PurgedImage, Recall, Record,
-    Refusals, Release, Resealed, RotateToken, Rule, RuleChange, RuleTrial, RuleTrialQuery, Savings, SavingsQuery,
-    ScheduledWarmUp, Scrub, Secrets, SharedLinkFields, SigningKey, Storage, StorageQuery, StoredBackup, Teams, Token,
-    TokenSpec, Traffic, TrafficFilter, TrafficQuery, UndoVerdicts, UnlinkedUpstreamFields, UpstreamOrder, UpstreamSpec,
-    Usage, UsageQuery, VerdictEffects, VoidChecks, VoidedChecks, WarmUpFields, WarmUpSpec, WarmedImage, Webhook,
-    WebhookChange, WebhookName, WebhookSecret, WebhookSpec, Why, WhyQuery,
+    Refusals, Release, Resealed, Revocation, RotateToken, RotatedToken, Rule, RuleChange, RuleTrial, RuleTrialQuery,
+    Savings, SavingsQuery, ScheduledWarmUp, Scrub, Secrets, SharedLinkFields, SigningKey, Storage, StorageQuery,
+    StoredBackup, Teams, Token, TokenSpec, Traffic, TrafficFilter, TrafficQuery, UndoVerdicts, UnlinkedUpstreamFields,
+    UpstreamOrder, UpstreamSpec, Usage, UsageQuery, VerdictEffects, VoidChecks, VoidedChecks, WarmUpFields, WarmUpSpec,
+    WarmedImage, Webhook, WebhookChange, WebhookName, WebhookSecret, WebhookSpec, Why, WhyQuery,
 };
 
 // Groups, and the caller.
@@ -28,7 +28,8 @@ pub const LIST_GROUPS: Endpoint<(), (), Vec<Group>> = Endpoint::get(
     "/api/v1/groups",
     "List the caller's group and the groups that share upstreams with it (all groups for an admin)",
 )
-.paginated().outlives_quorum();
+.paginated()
+.outlives_quorum();
 pub const CREATE_GROUP: Endpoint<(), GroupSpec, Group> =
     Endpoint::post("createGroup", "/api/v1/groups", "Create a group").role(Role::Admin);
 pub const SHOW_GROUP: Endpoint<GroupName, (), Group> =
@@ -42,9 +43,13 @@ pub const WHOAMI: Endpoint<(), (), Caller> =
 // Virtual registries.
 
 pub const LIST_REGISTRIES: Endpoint<(), GroupQuery, Vec<FullRegistry>> =
-    Endpoint::get("listRegistries", "/api/v1/registries", "List virtual registries").may_be_missing().paginated().outlives_quorum();
+    Endpoint::get("listRegistries", "/api/v1/registries", "List virtual registries")
+        .may_be_missing()
+        .paginated()
+        .outlives_quorum();
 pub const SHOW_REGISTRY: Endpoint<u64, (), FullRegistry> =
-    Endpoint::get("showRegistry", "/api/v1/registries/{id}", "Show all settings of a virtual registry").outlives_quorum();
+    Endpoint::get("showRegistry", "/api/v1/registries/{id}", "Show all settings of a virtual registry")
+        .outlives_quorum();
 pub const UPDATE_REGISTRY: Endpoint<u64, FullRegistryFields, FullRegistry> = Endpoint::patch(
     "updateRegistry",
     "/api/v1/registries/{id}",
@@ -64,7 +69,8 @@ pub const RELEASE_PREFIX: Endpoint<String, (), ()> =
 pub const LIST_UPSTREAMS: Endpoint<(), GroupQuery, Vec<FullUpstream>> =
     Endpoint::get("listUpstreams", "/api/v1/upstreams", "List the upstreams that a group owns or uses")
         .may_be_missing()
-        .paginated().outlives_quorum();
+        .paginated()
+        .outlives_quorum();
 pub const SHOW_UPSTREAM: Endpoint<u64, (), FullUpstream> =
     Endpoint::get("showUpstream", "/api/v1/upstreams/{id}", "Show all settings of an upstream");
 pub const UPDATE_UPSTREAM: Endpoint<u64, UpstreamSpec, FullUpstream> = Endpoint::patch(
@@ -95,7 +101,8 @@ pub const REPLACE_FILTERS: Endpoint<u64, FilterList, Vec<Rule>> =
 pub const TRY_FILTER: Endpoint<u64, RuleTrialQuery, RuleTrial> =
     Endpoint::get("tryFilter", "/api/v1/upstreams/{id}/filters/trial", "Show what a filter would have refused");
 pub const LIST_GROUP_RULES: Endpoint<GroupName, (), Vec<Rule>> =
-    Endpoint::get("listGroupRules", "/api/v1/groups/{id}/rules", "List the rules and pins of a group").outlives_quorum();
+    Endpoint::get("listGroupRules", "/api/v1/groups/{id}/rules", "List the rules and pins of a group")
+        .outlives_quorum();
 pub const CHANGE_GROUP_RULES: Endpoint<GroupName, RuleChange, Vec<Rule>> = Endpoint::patch(
     "changeGroupRules",
     "/api/v1/groups/{id}/rules",
@@ -186,15 +193,16 @@ pub const CREATE_TOKEN: Endpoint<(), TokenSpec, NewToken> =
         .may_be_missing();
 pub const SHOW_TOKEN: Endpoint<u64, (), Token> =
     Endpoint::get("showToken", "/api/v1/tokens/{id}", "Show a token").role(Role::Admin);
-pub const ROTATE_TOKEN: Endpoint<u64, RotateToken, NewToken> =
+pub const ROTATE_TOKEN: Endpoint<u64, RotateToken, RotatedToken> =
     Endpoint::post("rotateToken", "/api/v1/tokens/{id}/rotate", "Rotate a token; its new secret is shown only once")
         .role(Role::Admin);
-pub const REVOKE_TOKEN: Endpoint<u64, (), ()> =
-    Endpoint::delete("revokeToken", "/api/v1/tokens/{id}", "Revoke a token").role(Role::Admin);
+pub const REVOKE_TOKEN: Endpoint<u64, (), Revocation> =
+    Endpoint::delete("revokeToken", "/api/v1/tokens/{id}", "Revoke a token").role(Role::Admin).success(StatusCode::OK);
 pub const CREATE_LOGIN_TOKEN: Endpoint<(), (), LoginToken> =
     Endpoint::post("createLoginToken", "/api/v1/login_tokens", "Create a short-lived token for the caller's pulls")
-        .role(Role::Reader).outlives_quorum();
-pub const ROTATE_ADMIN_TOKEN: Endpoint<(), (), NewToken> = Endpoint::post(
+        .role(Role::Reader)
+        .outlives_quorum();
+pub const ROTATE_ADMIN_TOKEN: Endpoint<(), (), RotatedToken> = Endpoint::post(
     "rotateAdminToken",
     "/api/v1/admin_token",
     "Replace the admin token; the new value is shown only once",
@@ -274,7 +282,8 @@ pub const EXPLAIN: Endpoint<(), ExplanationQuery, Explanation> =
         .may_be_missing();
 pub const SHOW_PULLED: Endpoint<(), PulledQuery, Pulled> =
     Endpoint::get("showPulled", "/api/v1/pulled", "Show whether a registry has recently served an image")
-        .may_be_missing().outlives_quorum();
+        .may_be_missing()
+        .outlives_quorum();
 pub const WHY: Endpoint<(), WhyQuery, Why> =
     Endpoint::get("explainFailedPull", "/api/v1/why", "Find out why a pull failed or was slow").outlives_quorum();
 
@@ -351,7 +360,9 @@ pub const SHOW_REFUSALS: Endpoint<(), TrafficFilter, Refusals> =
         .may_be_missing();
 pub const SHOW_ATTENTION: Endpoint<(), AttentionQuery, Attention> =
     Endpoint::get("showAttention", "/api/v1/attention", "List what needs attention, the most severe first")
-        .may_be_missing().outlives_quorum();
+        .may_be_missing()
+        .outlives_quorum();
 pub const SHOW_CLUSTER: Endpoint<(), (), Cluster> =
     Endpoint::get("showCluster", "/api/v1/cluster", "Show the regions, gateways and nodes of the cluster")
-        .role(Role::Admin).outlives_quorum();
+        .role(Role::Admin)
+        .outlives_quorum();

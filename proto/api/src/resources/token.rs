@@ -65,13 +65,29 @@ pub struct RotateToken {
     pub never_expires: Option<bool>,
 }
 
-/// A token that was just created or rotated.
+/// A token with its new secret.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 pub struct NewToken {
     #[serde(flatten)]
     pub common: Token,
     /// The secret value. No other response contains it.
     pub token: String,
+}
+
+/// A token that was just rotated.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct RotatedToken {
+    #[serde(flatten)]
+    pub new: NewToken,
+    /// The gateways that have not confirmed the rotation. They may still accept the previous secret, and not the new one.
+    pub unconfirmed_gateways: Vec<String>,
+}
+
+/// The result of revoking a token.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct Revocation {
+    /// The gateways that have not confirmed the revocation, and may still accept the token.
+    pub unconfirmed_gateways: Vec<String>,
 }
 
 /// A short-lived token that only allows pulls. The server does not store it.

@@ -491,6 +491,7 @@ pub(super) fn command() -> impl Strategy<Value = Command> {
         put_token().prop_map(Command::PutToken),
         open,
         vec(any::<u64>().prop_map(SessionId), 0..4).prop_map(Command::EndSessions),
+        vec(any::<String>(), 0..4).prop_map(Command::RemoveGateways),
         acquire,
         release,
         complete,

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use roadstead_access::authentication::jwt::{self, JwtGrant};
 use roadstead_api::spec::name;
-use roadstead_api::{GroupQuery, LoginToken, NewToken, RotateToken, Token, TokenSpec, iso8601, v1};
+use roadstead_api::{
+    GroupQuery, LoginToken, NewToken, Revocation, RotateToken, RotatedToken, Token, TokenSpec, iso8601, v1,
+};
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::TokenId;
 use roadstead_proto::configuration::secret::Secret;
@@ -14,7 +16,8 @@ use roadstead_proto::limits;
 use roadstead_proto::metadata::command::{Command, CreateToken};
 use roadstead_proto::time::{DAY, Timestamp};
 
-use crate::call::{Call, find_group};
+use crate::call::{Call, ReportCall, find_group};
+use crate::confirmation::unconfirmed_gateways;
 use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::Route;
@@ -107,10 +110,11 @@ async fn create(call: Call, fields: TokenSpec) -> Result<Reply, ApiError> {
         }
     }
 
-    store(&call, Command::CreateToken(create), &secret).await
+    let (id, configuration) = call.save(Command::CreateToken(create)).await?;
+    Reply::json(&with_secret(&configuration, TokenId(id), &secret)?)
 }
 
-async fn rotate(call: Call, fields: RotateToken) -> Result<Reply, ApiError> {
+async fn rotate(call: ReportCall, fields: RotateToken) -> Result<Reply, ApiError> {
     let configuration = call.configuration().await?;
     let id = TokenId(call.id());
     let token = configuration.tokens.iter().find(|token| token.id == id).ok_or(ApiError::NotFound)?;
@@ -135,28 +139,36 @@ async fn rotate(call: Call, fields: RotateToken) -> Result<Reply, ApiError> {
     let secret = generate_secret()?;
     let hash = TokenHash::of(secret.expose());
     let (_, configuration) = call.change(Command::RotateToken { id, hash, expires_at, overlap }).await?;
-    reply_with_secret(&configuration, id, &secret)
+    rotated(&call, &configuration, id, &secret).await
 }
 
-async fn rotate_admin(call: Call) -> Result<Reply, ApiError> {
+async fn rotate_admin(call: ReportCall) -> Result<Reply, ApiError> {
     let secret = generate_secret()?;
-    store(&call, Command::SetAdminToken(TokenHash::of(secret.expose())), &secret).await
+    let (id, configuration) = call.save(Command::SetAdminToken(TokenHash::of(secret.expose()))).await?;
+    rotated(&call, &configuration, TokenId(id), &secret).await
 }
 
-/// Applies a command that creates a token, and answers with the token and its value.
-async fn store(call: &Call, command: Command, secret: &Secret) -> Result<Reply, ApiError> {
-    let (id, configuration) = call.save(command).await?;
-    reply_with_secret(&configuration, TokenId(id), secret)
+/// Waits for the gateways, and answers with the new secret of a token.
+async fn rotated(
+    call: &ReportCall,
+    configuration: &Configuration,
+    id: TokenId,
+    secret: &Secret,
+) -> Result<Reply, ApiError> {
+    let new = with_secret(configuration, id, secret)?;
+    let unconfirmed_gateways = unconfirmed_gateways(call, configuration.revision).await;
+    Reply::json(&RotatedToken { new, unconfirmed_gateways })
 }
 
-fn reply_with_secret(configuration: &Configuration, id: TokenId, secret: &Secret) -> Result<Reply, ApiError> {
+fn with_secret(configuration: &Configuration, id: TokenId, secret: &Secret) -> Result<NewToken, ApiError> {
     // Another admin may already have revoked the token.
     let token = configuration.tokens.iter().find(|token| token.id == id).ok_or(ApiError::NotFound)?;
-    Reply::json(&NewToken { common: Token::new(token, None), token: secret.expose().to_owned() })
+    Ok(NewToken { common: Token::new(token, None), token: secret.expose().to_owned() })
 }
 
-async fn revoke(call: Call) -> Result<Reply, ApiError> {
-    call.execute(Command::RevokeToken(TokenId(call.id()))).await
+async fn revoke(call: ReportCall) -> Result<Reply, ApiError> {
+    let (_, configuration) = call.change(Command::RevokeToken(TokenId(call.id()))).await?;
+    Reply::json(&Revocation { unconfirmed_gateways: unconfirmed_gateways(&call, configuration.revision).await })
 }
 
 async fn create_for_login(call: Call) -> Result<Reply, ApiError> {

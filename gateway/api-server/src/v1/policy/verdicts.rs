@@ -1,7 +1,6 @@
 //! The handlers for verdicts on digests. A change waits for all gateways to confirm it, and then reports its effects.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use roadstead_api::spec::WHOLE_OBJECT;
 use roadstead_api::{DigestVerdict, Puller, Pullers, Recall, Release, TagFallback, UndoVerdicts, VerdictEffects, v1};
@@ -15,26 +14,18 @@ use roadstead_proto::image::name::split_host;
 use roadstead_proto::image_reference::ImageReference;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::command::Command;
-use roadstead_proto::metadata::fleet::FleetMember;
 use roadstead_proto::metadata::query::TagView;
 use roadstead_proto::policy::ImageRules;
-use roadstead_proto::records::statistics::{LostGateway, PullersQuery};
+use roadstead_proto::records::statistics::PullersQuery;
 use roadstead_proto::text::Note;
-use roadstead_proto::time::Timestamp;
-use tokio::time::{Instant, sleep};
 
 use crate::call::{Call, ReportCall};
+use crate::confirmation::unconfirmed_gateways;
 use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::Route;
 use crate::services::newest_available;
 use crate::v1::reports::pullers::{parse_digest, pullers, verdicts};
-
-/// How long a change waits for the gateways. They normally confirm within two keep-alives.
-const CONFIRMATION_WAIT: Duration = Duration::from_secs(8);
-/// For this long, a gateway that has lost contact is assumed to be still serving. One that was killed and replaced
-/// under another name looks the same, and must not fail recalls for long.
-const LOST_GATEWAY_SERVES: Duration = Duration::from_hours(1);
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
@@ -117,11 +108,7 @@ async fn change(
 
     let before = call.snapshot();
     let (_, configuration) = call.change(Command::ChangeVerdicts { group, add, remove }).await?;
-    let mut unconfirmed_gateways = wait_for_gateways(&call, &configuration).await;
-
-    if call.common.snapshots.applied_revision() < configuration.revision {
-        unconfirmed_gateways.insert(call.services.session.gateway().0.clone());
-    }
+    let unconfirmed_gateways = unconfirmed_gateways(&call, configuration.revision).await;
 
     let roots = BTreeSet::from_iter(&recalled);
     let caused = configuration
@@ -134,7 +121,6 @@ async fn change(
     let images = newest_available(|consistency| call.common.meta.images(group, &digests, consistency)).await?;
 
     all.extend(&images.indexes);
-    unconfirmed_gateways.extend(lost_gateways(&call, images.lost_gateways));
 
     let named = newest_available(|consistency| call.common.meta.images(group, &recalled, consistency)).await?;
     let mut spared = BTreeSet::from_iter(named.platforms);
@@ -149,7 +135,7 @@ async fn change(
         also_recalled: all.iter().filter(|digest| !roots.contains(digest)).map(Digest::to_string).collect(),
         spared: spared.iter().map(Digest::to_string).collect(),
         uncached: named.uncached.iter().map(Digest::to_string).collect(),
-        unconfirmed_gateways: unconfirmed_gateways.into_iter().collect(),
+        unconfirmed_gateways,
         ..VerdictEffects::default()
     };
     if !recalled.is_empty() {
@@ -173,20 +159,6 @@ async fn refuse_blobs(call: &ReportCall, group: Option<GroupId>, digests: &[Dige
     ))
 }
 
-/// The gateways without contact that may still be serving. If a whole region is silent, no gateway can have replaced
-/// them, so they count for as long as they are remembered.
-fn lost_gateways(call: &ReportCall, lost: Vec<LostGateway>) -> Vec<String> {
-    let fleet = call.services.session.fleet();
-    let has_contact = |region: &str| {
-        region == call.services.session.region().as_str()
-            || fleet.gateways.iter().any(|member| member.registration.region.as_str() == region)
-    };
-    let may_serve = |lost: &LostGateway| {
-        !lost.is_back && (call.now().since(Timestamp(lost.at)) < LOST_GATEWAY_SERVES || !has_contact(&lost.region))
-    };
-    lost.into_iter().filter(may_serve).map(|lost| lost.gateway).collect()
-}
-
 fn parse_list<T>(
     field: &'static str,
     texts: &[String],
@@ -206,33 +178,6 @@ fn parse_reason(text: &str) -> Result<Note, ApiError> {
 fn verdict(call: &Call, kind: VerdictKind, digest: Digest, reason: Option<&Note>) -> Verdict {
     let author = call.caller.name().with_kind(call.caller.name().name);
     Verdict { author, reason: reason.cloned(), ..Verdict::new(kind, digest) }
-}
-
-/// Waits until all gateways use `configuration`, and have recorded their earlier pulls. Returns those that do not use it.
-async fn wait_for_gateways(call: &ReportCall, configuration: &Configuration) -> BTreeSet<String> {
-    let session = &call.services.session;
-    let changed_at = call.now();
-    let end = Instant::now() + CONFIRMATION_WAIT;
-
-    let has_change = |member: &FleetMember| {
-        member.report.as_ref().is_some_and(|report| report.configuration >= configuration.revision)
-    };
-    let has_sent = |member: &FleetMember| {
-        member.report.iter().all(|report| report.unsent_since.is_none_or(|since| since > changed_at))
-    };
-
-    loop {
-        let fleet = session.fleet();
-        let others = || fleet.gateways.iter().filter(|member| member.registration.gateway != *session.gateway());
-        let is_confirmed = !fleet.gateways.is_empty() && others().all(|member| has_change(member) && has_sent(member));
-        if is_confirmed || Instant::now() >= end {
-            return others()
-                .filter(|member| !has_change(member))
-                .map(|member| member.registration.gateway.0.clone())
-                .collect();
-        }
-        sleep(Duration::from_millis(100)).await;
-    }
 }
 
 /// What the tags get now that would otherwise get one of the digests `recalled`, for a client without rules of its own.

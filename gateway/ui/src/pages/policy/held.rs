@@ -3,7 +3,6 @@
 use askama::Template;
 use roadstead_api::{HeldQuery, HeldTag, HeldTags, Release, TagState, v1};
 
-use super::recalls::confirmation;
 use super::scope::{CHECKS, HELD, RECALLS, RULES, Scope, Tab};
 use crate::components::{Badge, Form, ImageName, Pager, Sign, State};
 use crate::error::Result;
@@ -130,9 +129,10 @@ pub async fn release(visit: Visit) -> Result {
     let release = Release { images: vec![image.to_owned()], reason: visit.form.optional("reason") };
 
     match visit.api.call(v1::RELEASE_IMAGES.id(scope.id()).fields(&release)).await {
-        Ok(effects) => {
-            visit.done(&scope.link(HELD), format!("Released {}.{}", short_id(image), confirmation(&effects)))
-        }
+        Ok(effects) => visit.done(
+            &scope.link(HELD),
+            format!("Released {}.{}", short_id(image), format::unconfirmed(&effects.unconfirmed_gateways)),
+        ),
         Err(error) => release_page(&visit, &scope, Form::refused(&visit.form, error)?),
     }
 }

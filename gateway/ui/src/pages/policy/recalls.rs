@@ -1,7 +1,7 @@
 //! The tab that lists the recalled and released digests of a group, and undoes a recall or release.
 
 use askama::Template;
-use roadstead_api::{DigestVerdict, UndoVerdicts, VerdictEffects, VerdictKind, v1};
+use roadstead_api::{DigestVerdict, UndoVerdicts, VerdictKind, v1};
 
 use super::scope::{RECALLS, Scope};
 use crate::api::List;
@@ -89,13 +89,5 @@ pub async fn undo(visit: Visit) -> Result {
 
     let undo = UndoVerdicts { digests: vec![digest.to_owned()], all_groups: visit.form.has("all_groups") };
     let effects = visit.api.call(v1::UNDO_VERDICTS.id(scope.id()).fields(&undo)).await?;
-    visit.done(&scope.link(RECALLS), format!("Undid {subject}.{}", confirmation(&effects)))
-}
-
-/// A sentence to append to a notice if some gateways have not confirmed a change. Empty if all have.
-pub fn confirmation(effects: &VerdictEffects) -> String {
-    if effects.unconfirmed_gateways.is_empty() {
-        return String::new();
-    }
-    format!(" These gateways have not confirmed the change: {}.", format::list(&effects.unconfirmed_gateways))
+    visit.done(&scope.link(RECALLS), format!("Undid {subject}.{}", format::unconfirmed(&effects.unconfirmed_gateways)))
 }

@@ -4,7 +4,7 @@
 use askama::Template;
 use axum::extract::Path;
 use http::header::SET_COOKIE;
-use roadstead_api::{GroupName, GroupQuery, NewToken, Role, RotateToken, Token, TokenSpec, v1};
+use roadstead_api::{GroupName, GroupQuery, NewToken, Role, RotateToken, RotatedToken, Token, TokenSpec, v1};
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::token::ADMIN_TOKEN_NAME;
 use roadstead_proto::day::Day;
@@ -18,7 +18,7 @@ use crate::api::List;
 use crate::components::{Badge, Command, Form, Pager, Question, Sign};
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
-use crate::format::{counted, timestamp};
+use crate::format::{self, counted, timestamp};
 use crate::pages::policy::scope::{CHECKS, Scope};
 use crate::pages::policy::worker_command;
 use crate::sign_in::session_cookie;
@@ -300,8 +300,13 @@ pub async fn revoke(visit: Visit, Path(id): Path<u64>) -> Result {
     )
     .must_type(&token.name);
 
-    let notice = format!("Revoked token “{}”.", token.name);
-    visit.ask_and_call(question, v1::REVOKE_TOKEN.id(id), TOKENS.path, &notice).await
+    let request = v1::REVOKE_TOKEN.id(id);
+    if !question.is_answered(&visit.form) {
+        return visit.ask_about(question, request).await;
+    }
+
+    let unconfirmed = format::unconfirmed(&visit.api.call(request).await?.unconfirmed_gateways);
+    visit.done(TOKENS.path, format!("Revoked token “{}”.{unconfirmed}", token.name))
 }
 
 pub async fn show_rotation(visit: Visit, Path(id): Path<u64>) -> Result {
@@ -319,13 +324,14 @@ pub async fn rotate(visit: Visit, Path(id): Path<u64>) -> Result {
     // The rotation may invalidate the visitor's own secret, so the API is not called after it.
     let frame = TOKENS.frame(&visit).await;
     let fields = RotateToken { overlap_seconds: visit.form.parsed("overlap_seconds"), ..RotateToken::default() };
-    let new = visit.api.call(v1::ROTATE_TOKEN.id(id).fields(&fields)).await?;
+    let RotatedToken { new, unconfirmed_gateways } = visit.api.call(v1::ROTATE_TOKEN.id(id).fields(&fields)).await?;
 
     let overlap_end = new.common.previous_expires_at.as_ref().map(timestamp);
     let detail = match overlap_end.filter(|end| fields.overlap_seconds != Some(0) && visit.clock.now < *end) {
         Some(end) => format!("The previous secret works until {}.", visit.clock.format(end, "%-d %B %Y at %H:%M")),
         None => "The previous secret no longer works.".to_owned(),
     };
+    let detail = detail + &format::unconfirmed(&unconfirmed_gateways);
     let mut page = secret_page(&visit, frame, &new, "Rotated", &detail)?;
 
     if visit.caller.token_id == Some(id) {
@@ -349,9 +355,10 @@ pub async fn replace_admin(visit: Visit) -> Result {
 
     // The visitor may be signed in with the token that is replaced, so the API is not called after that.
     let frame = TOKENS.frame(&visit).await;
-    let new = visit.api.call(v1::ROTATE_ADMIN_TOKEN).await?;
+    let RotatedToken { new, unconfirmed_gateways } = visit.api.call(v1::ROTATE_ADMIN_TOKEN).await?;
     let detail = "Roadstead does not update the file or secret that holds the previous token, so save it there too.";
-    let mut page = secret_page(&visit, frame, &new, "Replaced", detail)?;
+    let detail = format!("{detail}{}", format::unconfirmed(&unconfirmed_gateways));
+    let mut page = secret_page(&visit, frame, &new, "Replaced", &detail)?;
 
     let caller = &visit.caller;
     if caller.token_id.is_some() && caller.name == new.common.name && caller.group_id == new.common.group_id {

@@ -1,0 +1,108 @@
+//! Finds the gateways at which a change may not be in force yet. Recalls, revocations and rotations report them.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use roadstead_proto::epoch::Revision;
+use roadstead_proto::metadata::MetaError;
+use roadstead_proto::metadata::fleet::{Fleet, FleetMember};
+use roadstead_proto::records::statistics::LostGateway;
+use roadstead_proto::time::Timestamp;
+use tokio::time::{Instant, sleep};
+
+use crate::call::ReportCall;
+use crate::services::newest_available;
+
+/// How long a change waits for the gateways. They normally confirm within two keep-alives.
+const CONFIRMATION_WAIT: Duration = Duration::from_secs(8);
+/// For at least this long, a gateway that has lost contact is assumed to be still serving. One that was killed and
+/// replaced under another name looks the same, and must not fail changes for long.
+const LOST_GATEWAY_SERVES: Duration = Duration::from_hours(1);
+
+/// Stands for the gateways that have lost contact, if their list cannot be read. No gateway can have this name.
+const UNKNOWN_GATEWAYS: &str = "any that have lost contact";
+
+/// Waits until all gateways have applied the metadata up to `revision`, and have recorded their earlier pulls. Returns
+/// the sorted names of those that have not applied it, including gateways without contact that may still be serving.
+///
+/// This cannot fail, because the change has already been made, and the response may hold the only copy of a secret.
+pub(crate) async fn unconfirmed_gateways(call: &ReportCall, revision: Revision) -> Vec<String> {
+    if call.preview.is_some() {
+        return Vec::new();
+    }
+
+    // The list is read on both sides of the wait, because a gateway may return or lose contact during it.
+    let before = lost_gateways(call).await;
+    wait_for_gateways(call, revision, !before.as_ref().is_ok_and(Vec::is_empty)).await;
+    let after = lost_gateways(call).await;
+    let is_incomplete = after.is_err();
+    let lost = before.into_iter().chain(after).flatten();
+
+    let fleet = call.services.session.fleet();
+    let own = call.services.session.gateway();
+    let mut unconfirmed: BTreeSet<String> =
+        lost.filter(|lost| may_serve(call, &fleet, lost)).map(|lost| lost.gateway).collect();
+    for member in &fleet.gateways {
+        let name = &member.registration.gateway.0;
+        if has_applied(member, revision) {
+            unconfirmed.remove(name);
+        } else {
+            unconfirmed.insert(name.clone());
+        }
+    }
+
+    // This gateway knows its own state better than its last report does.
+    unconfirmed.remove(&own.0);
+    if call.common.snapshots.applied_revision() < revision {
+        unconfirmed.insert(own.0.clone());
+    }
+    unconfirmed.into_iter().chain(is_incomplete.then(|| UNKNOWN_GATEWAYS.to_owned())).collect()
+}
+
+async fn lost_gateways(call: &ReportCall) -> Result<Vec<LostGateway>, MetaError> {
+    Ok(newest_available(|consistency| call.common.meta.images(None, &[], consistency)).await?.lost_gateways)
+}
+
+fn has_applied(member: &FleetMember, revision: Revision) -> bool {
+    member.report.as_ref().is_some_and(|report| report.configuration >= revision)
+}
+
+/// Waits until the gateways have confirmed `revision`, or for [`CONFIRMATION_WAIT`].
+///
+/// If `gateways_may_return`, it also waits for this gateway's own report. The list of gateways is then known to be newer
+/// than the change, so it includes any that has just returned with an old configuration.
+async fn wait_for_gateways(call: &ReportCall, revision: Revision, gateways_may_return: bool) {
+    let session = &call.services.session;
+    let changed_at = call.now();
+    let end = Instant::now() + CONFIRMATION_WAIT;
+
+    while Instant::now() < end {
+        let fleet = session.fleet();
+        let has_confirmed = |member: &FleetMember| {
+            if member.registration.gateway == *session.gateway() {
+                return !gateways_may_return || has_applied(member, revision);
+            }
+            let unsent_since = member.report.as_ref().and_then(|report| report.unsent_since);
+            has_applied(member, revision) && unsent_since.is_none_or(|since| since > changed_at)
+        };
+        if !fleet.gateways.is_empty() && fleet.gateways.iter().all(has_confirmed) {
+            return;
+        }
+        sleep(Duration::from_millis(100)).await;
+    }
+}
+
+/// Whether a gateway that has lost contact may still be serving.
+///
+/// It is assumed to be gone once it would have stopped accepting tokens. That does not hold if it may still reach a
+/// node: the learner of a region that is silent as a whole, or a node from before a restore.
+fn may_serve(call: &ReportCall, fleet: &Fleet, lost: &LostGateway) -> bool {
+    if lost.is_accounted_for {
+        return false;
+    }
+
+    let serves_for = LOST_GATEWAY_SERVES.max(call.common.snapshots.contact().grace_period());
+    let has_region_contact = lost.region == call.services.session.region().as_str()
+        || fleet.gateways.iter().any(|member| member.registration.region.as_str() == lost.region);
+    lost.is_from_before_restore || !has_region_contact || call.now().since(Timestamp(lost.at)) < serves_for
+}
