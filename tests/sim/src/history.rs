@@ -100,6 +100,10 @@ pub(crate) enum EventKind {
         value: u64,
         reason: String,
     },
+    /// The cluster was restored. Earlier changes may be lost.
+    Restored,
+    /// An administrator has had a response from the restored cluster.
+    RestoreReached,
     WatchStarted {
         watcher: String,
         after: u64,

@@ -11,7 +11,7 @@ use turmoil::Sim;
 
 use crate::content;
 use crate::history::{Event, EventKind, History, Recorder};
-use crate::hosts::{gateway, gateway_name, node, node_name, person, puller, watcher};
+use crate::hosts::{gateway, gateway_name, node, node_name, operator, person, puller, watcher};
 use crate::sabotage::{Sabotage, copy_files};
 use crate::scenario::{Action, Scenario, Target};
 use crate::upstream::{Upstream, UpstreamBehaviour};
@@ -140,10 +140,30 @@ impl Run<'_> {
                 }
             }
             while let Some((_, action)) = actions.next_if(|(at, _)| began + *at <= self.sim.elapsed()) {
-                self.apply(action);
+                match action {
+                    Action::Restore(id) => self.restore(*id)?,
+                    fault => self.apply(fault),
+                }
             }
             self.step()?;
         }
+        Ok(())
+    }
+
+    /// Replaces the data of a node with a cluster that is restored from it. Unlike a fault, this takes time.
+    fn restore(&mut self, id: u64) -> turmoil::Result {
+        let world = self.world.clone();
+        self.sim.host("operator", move || operator::restore(world.clone(), id));
+        while self.sim.is_host_running("operator") {
+            self.step()?;
+        }
+
+        let host = node_name(id);
+        self.apply(&Action::Crash(Target::Node(id)));
+        copy_files(Path::new(operator::RESTORED), Path::new(&host))?;
+        self.recorder.record_at(self.sim.elapsed(), EventKind::Restored);
+        self.down.retain(|down| *down != host);
+        self.sim.bounce(host.as_str());
         Ok(())
     }
 
@@ -266,6 +286,7 @@ impl Run<'_> {
                     }
                 }
             }
+            Action::Restore(_) => unreachable!("a restore is not a fault"),
             Action::Skew(target, wrong_by_ms) => {
                 let host = self.target(target);
                 self.fault(format!("skew {host} {wrong_by_ms}"));

@@ -15,6 +15,8 @@ pub(crate) enum Sabotage {
     WrongBytes,
     /// The disks of all nodes revert to an earlier state, although the data was synced.
     LostWrites,
+    /// A client forgets that it has reached a restored cluster.
+    ForgottenRestore,
     /// A watch repeats old events between new ones.
     RepeatedEvents,
     /// Crashed gateways are not restarted.
@@ -32,7 +34,7 @@ pub(crate) struct Trial {
 }
 
 /// At least one trial for each invariant.
-pub(crate) const TRIALS: [Trial; 10] = [
+pub(crate) const TRIALS: [Trial; 11] = [
     Trial {
         name: "every-gateway-leads",
         sabotage: Sabotage::EveryGatewayLeads,
@@ -56,6 +58,12 @@ pub(crate) const TRIALS: [Trial; 10] = [
         name: "lost-writes",
         sabotage: Sabotage::LostWrites,
         scenario: "smoke",
+        violates: "acknowledged configuration survives",
+    },
+    Trial {
+        name: "forgotten-restore",
+        sabotage: Sabotage::ForgottenRestore,
+        scenario: "restore",
         violates: "acknowledged configuration survives",
     },
     Trial {

@@ -20,6 +20,8 @@ pub(crate) enum Action {
     Deafen(Target),
     /// All network faults end.
     Connect,
+    /// The node with this ID becomes the only member of a new cluster, which is restored from its own state.
+    Restore(u64),
     /// The clock of this host is wrong by this many milliseconds.
     Skew(Target, i64),
     /// The bucket is unavailable.
@@ -46,6 +48,8 @@ pub(crate) enum Target {
 #[derive(Debug, Clone)]
 pub(crate) struct Scenario {
     pub(crate) nodes: u64,
+    /// How many of the nodes, counted from the last one, have no vote.
+    pub(crate) learners: u64,
     pub(crate) gateways: u64,
     pub(crate) pullers: u64,
     pub(crate) images: usize,
@@ -62,7 +66,7 @@ pub(crate) struct Scenario {
 }
 
 /// The names of all scenarios.
-pub(crate) const NAMES: [&str; 10] = [
+pub(crate) const NAMES: [&str; 11] = [
     "smoke",
     "herd",
     "leader_loss",
@@ -71,6 +75,7 @@ pub(crate) const NAMES: [&str; 10] = [
     "clock_skew",
     "s3_outage",
     "full_store",
+    "restore",
     "mix",
     PROMISES,
 ];
@@ -81,6 +86,7 @@ pub(crate) const PROMISES: &str = "promises";
 fn base() -> Scenario {
     Scenario {
         nodes: 3,
+        learners: 0,
         gateways: 3,
         pullers: 4,
         images: 2,
@@ -168,6 +174,7 @@ pub(crate) fn of(name: &str, seed: u64) -> Option<Scenario> {
             },
             ..base()
         },
+        "restore" => restore(&draw),
         "mix" => mix(&draw),
         _ => return None,
     };
@@ -201,6 +208,22 @@ fn network_fault(draw: &Draw) -> Action {
 fn skew(draw: &Draw) -> i64 {
     let max = draw.one_of(&[2_000, 10_000, 3_600_000]);
     i64::try_from(draw.between(0, 2 * max)).unwrap_or(0) - i64::try_from(max).unwrap_or(0)
+}
+
+/// The voters are lost, and the cluster is restored from its learner. The voters then return and form the old cluster,
+/// which is the only one left while the restored node restarts.
+fn restore(draw: &Draw) -> Scenario {
+    const LEARNER: u64 = 4;
+
+    let mut actions: Vec<_> =
+        (1..LEARNER).map(|id| (draw.millis(500, 1_500), Action::Crash(Target::Node(id)))).collect();
+    actions.extend([
+        (draw.millis(2_000, 5_000), Action::Restore(LEARNER)),
+        (draw.millis(11_000, 12_000), Action::StartAll),
+        (draw.millis(12_000, 15_000), Action::Crash(Target::Node(LEARNER))),
+        (draw.millis(20_000, 22_000), Action::StartAll),
+    ]);
+    Scenario { nodes: LEARNER, learners: 1, spread_ms: 20_000, duration: ms(26_000), actions, ..base() }
 }
 
 fn mix(draw: &Draw) -> Scenario {

@@ -22,6 +22,7 @@ use crate::upstream::Upstream;
 pub(crate) struct World {
     pub(crate) seed: u64,
     pub(crate) nodes: u64,
+    pub(crate) learners: u64,
     pub(crate) gateways: u64,
     /// The space that the bucket may take.
     pub(crate) budget: Option<u64>,
@@ -51,6 +52,7 @@ impl World {
         Self {
             seed,
             nodes: scenario.nodes,
+            learners: scenario.learners,
             gateways: scenario.gateways,
             budget: scenario.budget,
             sabotage,

@@ -69,10 +69,10 @@ pub const JOBS: &[Job] = &[
     )]),
 
     job("cluster", Guards(&["node/", "proto/rpc/", "gateway/metadata/", "gateway/cache/src/", "gateway/upkeep/", "tests/e2e/src/cluster/", "tests/sim/"]),
-        "all trials of a cluster, and simulated partitions", &[
+        "all trials of a cluster, and simulated partitions and restores", &[
         TOOLS,
         BUILD,
-        r#""$TARGET/debug/roadstead-sim" --seeds 0..1 --scenarios smoke,partition"#,
+        r#""$TARGET/debug/roadstead-sim" --seeds 0..1 --scenarios smoke,partition,restore"#,
         e2e!("test(/^cluster::/)"),
     ]),
     job("model", Guards(&["gateway/access/", "gateway/cache/", "gateway/src/pull/", "gateway/upkeep/", "gateway/upstream/", "node/state/", "tests/model/", "tests/sim/", "tests/e2e/src/random_histories.rs"]),

@@ -2,6 +2,7 @@
 
 pub(crate) mod gateway;
 pub(crate) mod node;
+pub(crate) mod operator;
 pub(crate) mod person;
 pub(crate) mod puller;
 pub(crate) mod watcher;

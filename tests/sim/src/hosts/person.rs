@@ -22,12 +22,16 @@ use super::{NODE_PORT, node_name, nodes_client, pause};
 use crate::content::REPOSITORY;
 use crate::history::{EventKind, Recorder};
 use crate::net::Network;
+use crate::sabotage::Sabotage;
 use crate::world::World;
 
 /// The address of the upstream. It is never resolved, because the simulation replaces the transport.
 const UPSTREAM: &str = "https://upstream.example";
 /// The number of attempts to create the first configuration, and to read the last one.
 const MAX_ATTEMPTS: u64 = 120;
+
+/// Only a restored cluster has revisions beyond this one, because it derives its first revision from the clock.
+const RESTORED_REVISIONS: u64 = 1 << 32;
 
 /// Forms the group and creates the first configuration.
 pub(crate) async fn found(world: World) -> turmoil::Result {
@@ -38,7 +42,7 @@ pub(crate) async fn found(world: World) -> turmoil::Result {
         pause(200).await;
     }
     for node in 2..=world.nodes {
-        let new = AddNodeRequest { node, address: address(node), voter: true };
+        let new = AddNodeRequest { node, address: address(node), voter: node <= world.nodes - world.learners };
         while admin.add_node(new.clone()).await.is_err() {
             pause(200).await;
         }
@@ -62,19 +66,34 @@ async fn bootstrap(world: World) -> turmoil::Result {
     Err("the initial configuration was not acknowledged".into())
 }
 
-/// Replaces tokens under a few names, one change at a time, until `until`.
+/// Replaces tokens under a few names, one change at a time, until `until`. After a restore, each change gets a name of
+/// its own, so that a later change cannot hide its loss.
 pub(crate) async fn change(world: World, number: u64, until: Duration) -> turmoil::Result {
     let recorder = world.history.of(format!("person-{number}"));
-    let meta = nodes_client(world.nodes);
+    let mut meta = nodes_client(world.nodes);
     let draw = world.draw(recorder.host());
+    let mut has_reached_restore = false;
     let mut value = 0;
     while turmoil::sim_elapsed().unwrap_or_default() < until {
         value += 1;
-        let name = format!("token-{number}-{}", value % 5);
+        let name = format!("token-{number}-{}", if has_reached_restore { value } else { value % 5 });
         put(&meta, &recorder, name, value).await;
+
+        if world.learners > 0 && !has_reached_restore && is_restored(&meta).await {
+            has_reached_restore = true;
+            recorder.record(EventKind::RestoreReached);
+        }
+        if world.sabotage == Some(Sabotage::ForgottenRestore) {
+            meta = nodes_client(world.nodes);
+        }
         tokio::time::sleep(draw.millis(50, 400)).await;
     }
     Ok(())
+}
+
+async fn is_restored(meta: &GrpcMeta) -> bool {
+    let configuration = meta.configuration(Consistency::Local).await;
+    configuration.is_ok_and(|configuration| configuration.revision.0 > RESTORED_REVISIONS)
 }
 
 async fn put(meta: &Arc<GrpcMeta>, recorder: &Recorder, name: String, value: u64) {
@@ -155,6 +174,7 @@ pub(crate) async fn read(world: World) -> turmoil::Result {
     let recorder = world.history.of("auditor");
     let meta = nodes_client(world.nodes);
     for _ in 0..MAX_ATTEMPTS {
+        meta.find_newest_restore().await;
         if let Ok(configuration) = meta.configuration(Consistency::Linearizable).await {
             let value = |hash: &TokenHash| u64::from_be_bytes(hash.0[..8].try_into().expect("eight bytes"));
             let values = configuration.tokens.iter().map(|token| (token.name.clone(), value(&token.hash))).collect();

@@ -2,7 +2,7 @@
 //!
 //! A further download from the first byte is allowed if the previous one failed: its gateway crashed, was isolated or
 //! lost its session; the upstream interrupted it or sent wrong content; the bucket was down before the object was
-//! stored. So is a download after an eviction or a purge, and after one whose result was not stored because the store
+//! stored. So is a download after an eviction, a purge or a restore, and after one whose result was not stored because the store
 //! was full. Wrong clocks are no reason.
 //!
 //! A gateway for which the metadata takes no writes downloads for its own clients. Its download may repeat that of another gateway,
@@ -55,7 +55,7 @@ pub(super) fn check(events: &[Event]) -> Vec<String> {
                     download.may_repeat = true;
                 }
             }
-            EventKind::Removed(_) => {
+            EventKind::Removed(_) | EventKind::Restored => {
                 last_fault = Some(event.at);
                 for download in downloads.values_mut() {
                     download.may_repeat = true;

@@ -1,4 +1,7 @@
 //! For each name, the final configuration contains the last acknowledged change, or a later one whose answer was lost.
+//!
+//! A restore may lose what the old cluster has acknowledged. Once a client has reached the restored cluster, none of its
+//! acknowledged changes may be lost, even if the old nodes return.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,8 +11,18 @@ pub(super) fn check(events: &[Event]) -> Vec<String> {
     let mut acknowledged: BTreeMap<&str, u64> = BTreeMap::new();
     let mut unknown: BTreeMap<&str, BTreeSet<u64>> = BTreeMap::new();
     let mut last = None;
+    // After a restore, the clients that have reached the restored cluster.
+    let mut moved: Option<BTreeSet<&str>> = None;
     for event in events {
         match &event.kind {
+            EventKind::Restored => {
+                acknowledged.clear();
+                moved = Some(BTreeSet::new());
+            }
+            EventKind::RestoreReached => {
+                moved.get_or_insert_default().insert(&event.host);
+            }
+            EventKind::Acknowledged { .. } if moved.as_ref().is_some_and(|moved| !moved.contains(&*event.host)) => {}
             EventKind::Acknowledged { name, value } => {
                 acknowledged.insert(name, *value);
             }
@@ -22,6 +35,10 @@ pub(super) fn check(events: &[Event]) -> Vec<String> {
     }
     // If the configuration could not be read, another event has recorded that.
     let Some(last) = last else { return Vec::new() };
+    if moved.is_some() && acknowledged.is_empty() {
+        return vec!["the restored cluster has not acknowledged any change".to_owned()];
+    }
+
     let actual: BTreeMap<&str, u64> = last.iter().map(|(name, value)| (name.as_str(), *value)).collect();
     let is_preserved = |name: &str, value: u64| {
         actual.get(name).is_some_and(|actual| {
