@@ -133,6 +133,11 @@ impl ClusterFixture {
         Self::start_on(Sandbox::new(), Network::relay(), shape).await
     }
 
+    /// Like [`Self::start`], with the environment variables of `sandbox`.
+    pub(crate) async fn start_in(sandbox: Sandbox, shape: Shape) -> Self {
+        Self::start_on(sandbox, Network::relay(), shape).await
+    }
+
     /// Starts each process on a host (network namespace) of its own, and waits until images can be pulled.
     pub(crate) async fn start_on_hosts(shape: Shape) -> Self {
         Self::start_on(Sandbox::new(), Network::namespaces(), shape).await
@@ -207,6 +212,25 @@ impl ClusterFixture {
         let running = self.nodes.iter_mut().position(|node| node.is_running()).expect("a node runs");
         let node = self.nodes[running].address.to_string();
         run(&mut self.cluster.command(&node, args))
+    }
+
+    /// Lets the sandbox's command lines run `roadstead cluster`.
+    pub(crate) fn use_admin_certificate(&self) {
+        let [_, ca, _, certificate, _, key] = self.cluster.authority().issue("admin", "admin");
+        self.sandbox.set("ROADSTEAD_ADMIN_CA", ca);
+        self.sandbox.set("ROADSTEAD_ADMIN_CERTIFICATE", certificate);
+        self.sandbox.set("ROADSTEAD_ADMIN_KEY", key);
+    }
+
+    /// Starts another node, which waits to be added. Returns its address.
+    pub(crate) async fn start_empty_node(&mut self, id: usize) -> String {
+        let mut member = node(&self.network, &self.cluster, id).await;
+        member.start(&self.sandbox, &self.network);
+        let address = member.address.to_string();
+        self.nodes.push(member);
+
+        wait_until("the node answers", TIMEOUT, async || self.node_client.status(&address).await.is_some()).await;
+        address
     }
 
     /// Waits until a gateway reports that it is ready.

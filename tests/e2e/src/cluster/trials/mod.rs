@@ -4,6 +4,7 @@ mod disk;
 mod handover;
 mod herd;
 mod leader;
+mod lost_region;
 mod partitions;
 mod quorum;
 mod regions;
