@@ -104,8 +104,9 @@ resource "aws_autoscaling_group" "this" {
   default_instance_warmup   = 60
   min_elb_capacity          = var.size.min
   wait_for_capacity_timeout = "15m"
-  # /readyz does not fail when the nodes, the bucket or an upstream do, so such an outage replaces no gateway.
-  health_check_type         = "ELB"
+  # Not "ELB": /readyz fails once no node has been reachable for an hour. That would terminate every gateway, and their
+  # replacements could not start. systemd restarts a gateway that exits.
+  health_check_type         = "EC2"
   health_check_grace_period = 120
 
   launch_template {
