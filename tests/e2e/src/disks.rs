@@ -6,6 +6,7 @@ use roadstead_synthetic::image::{Blob, Image};
 use roadstead_synthetic::registry::{Config, Effect, Fault, Kind};
 use roadstead_testkit::{Roadstead, Sandbox, Signal, eventually, files};
 
+use crate::cluster::alerts::Monitoring;
 use crate::support::{GATEWAY, PREFIX, in_short_and_long, pull_blob, upstream_with};
 
 const MIB: u64 = 1 << 20;
@@ -110,12 +111,15 @@ async fn on_a_disk_that_other_programs_have_filled_pulls_succeed_and_changes_wai
         eventually("the layer is stored", is_stored_by_a_pull).await;
     };
     store(stored).await;
+    let monitoring = Monitoring::of_server(&sandbox, &roadstead.admin_url);
+    monitoring.until_alerts_are(&[]).await;
 
     fill_until_changes_are_refused("first");
     pull_blob(&sandbox, stored);
     pull_blob(&sandbox, too_large);
     assert!(has_registry("default"));
     assert_ready(&sandbox, &roadstead);
+    monitoring.until_alert_fires("RoadsteadWithoutMetadata").await;
 
     sandbox.run("rm disk/filler");
     eventually("changes succeed without a restart", async || create("recovered") == "201").await;

@@ -1,5 +1,6 @@
 //! Trials of a real cluster: nodes and gateways as processes, an S3 server, HAProxy, an upstream, and injected faults.
 
+pub(crate) mod alerts;
 mod history;
 mod load;
 mod network;

@@ -15,6 +15,7 @@ async fn a_download_continues_when_its_leading_gateway_is_killed() {
     // One connection, so that the upstream can hold the download at its middle.
     let mut world = ClusterFixture::start(THREE).await;
     world.restart_gateways_with("--parallel-ranges=false").await;
+    world.until_alerts_are(&[]).await;
     let image = world.upstream.create_image("library/large:1", 2, &[size], false).await;
     let blob = image.largest().clone();
     let half = size / 2;
@@ -50,9 +51,20 @@ async fn a_download_continues_when_its_leading_gateway_is_killed() {
     );
     // The upstream sends again what the killed gateway had not relayed.
     assert!(sent <= blob.size + 2 * PIECES, "{sent} bytes");
+    world.until_alerts_are(&["RoadsteadDown"]).await;
 
     // The download that the followers completed is stored, and no stale lease blocks it.
     world.upstream.take_down().await;
     let after = image.at(world.gateways[2].pulls);
     world.load(&[&after]).report(TIMEOUT).await.assert_no_failure("a pull without the upstream");
+
+    // Failed requests for other images open the upstream's circuit breakers.
+    for gateway in &world.gateways[1..] {
+        for number in 0..10 {
+            let path = format!("v2/virtual_registries/container/1/library/other{number}/manifests/1");
+            assert!(world.request(&format!("http://{}/{path}", gateway.pulls)).await.status().is_server_error());
+        }
+    }
+    world.until_alert_fires("RoadsteadUpstreamFails").await;
+    assert_eq!(world.firing_alerts().await, ["RoadsteadDown", "RoadsteadUpstreamFails"]);
 }
