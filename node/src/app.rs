@@ -335,6 +335,7 @@ impl Node {
         let is_waiting = metrics.membership_config.membership().nodes().next().is_none();
         let is_superseded = self.membership.leadership.is_superseded(&metrics);
         let state = if is_superseded { ServerState::Follower } else { metrics.state };
+        let has_leader = !is_superseded && self.membership.leadership.is_leader_active();
         let log_entries = self.log.lock().as_ref().map_or(0, |log| log.file.length());
         let size = |name: &str| std::fs::metadata(self.directory.join(name)).map_or(0, |file| file.len());
 
@@ -342,7 +343,7 @@ impl Node {
             cluster: self.cluster().unwrap_or_default().to_owned(),
             node: metrics.id,
             role: if is_waiting { Role::Waiting } else { role_of(state) },
-            leader: if is_superseded { None } else { metrics.current_leader },
+            leader: if has_leader { metrics.current_leader } else { None },
             term: metrics.current_term,
             voters: metrics.membership_config.voter_ids().collect(),
             last_log: metrics.last_log_index,

@@ -11,7 +11,7 @@ pub struct Status {
     /// The member's number.
     pub node: u64,
     pub role: Role,
-    /// The leader, as far as this member knows.
+    /// The leader. `None` if this member has not heard from it for a few seconds or, if it leads itself, from a quorum.
     pub leader: Option<u64>,
     /// The member's current raft term.
     pub term: u64,

@@ -86,7 +86,12 @@ impl RequestHandler for Probes {
 roadstead_base::metrics_table!(Gauges {
     ready: Gauge("roadstead_node_ready", "1 if this node is ready to serve requests, otherwise 0"),
     leads: Gauge("roadstead_node_leads", "1 if this node is the Raft leader, otherwise 0"),
-    has_leader: Gauge("roadstead_node_has_leader", "1 if this node knows of a current Raft leader, otherwise 0"),
+    has_leader: Gauge(
+        "roadstead_node_has_leader",
+        "1 if this node has heard from the Raft leader in the last few seconds, or is the leader and has heard from a \
+         quorum, otherwise 0"
+    ),
+    is_voter: Gauge("roadstead_node_is_voter", "1 if this node has a vote, or 0 if it is a learner or not a member"),
     voters: Gauge("roadstead_node_voters", "Number of voting nodes in the cluster, as seen by this node"),
     term: Gauge("roadstead_node_term", "Current Raft term, which increases with each leader election"),
     committed: Gauge(
@@ -104,8 +109,9 @@ roadstead_base::metrics_table!(Gauges {
 impl Gauges {
     fn set(&self, status: &Status, is_ready: bool) {
         self.ready.set(is_ready.into());
-        self.leads.set((status.role == Role::Leader).into());
+        self.leads.set((status.leader == Some(status.node)).into());
         self.has_leader.set(status.leader.is_some().into());
+        self.is_voter.set(status.voters.contains(&status.node).into());
         self.voters.set(status.voters.len() as u64);
         self.term.set(status.term);
         self.committed.set(status.committed.unwrap_or(0));

@@ -92,14 +92,21 @@ impl Leadership {
     /// Whether this member receives new commits. A partitioned member, or one with a full disk, does not. Such a member
     /// still serves reads, but must not report "no changes" to watching gateways.
     pub(crate) fn is_current(&self) -> bool {
-        let recent = limits::WATCH_SILENCE_MAX / 2;
-        if self.group.voter_ids().eq([self.id]) {
-            return true;
-        }
-        if self.disk.is_full() {
-            return false;
-        }
+        self.is_only_voter() || (!self.disk.is_full() && self.has_contact_within(limits::WATCH_SILENCE_MAX / 2))
+    }
 
+    /// Whether the leader that raft's metrics name is still at work. They keep naming it after the quorum is lost,
+    /// because no other one can be elected.
+    pub(crate) fn is_leader_active(&self) -> bool {
+        self.is_only_voter() || self.has_contact_within(limits::WATCH_SILENCE_MAX)
+    }
+
+    fn is_only_voter(&self) -> bool {
+        self.group.voter_ids().eq([self.id])
+    }
+
+    /// Whether this member has recently heard from the leader or, if it leads, from a quorum.
+    fn has_contact_within(&self, recent: Duration) -> bool {
         match self.leading() {
             Ok(metrics) => metrics.last_quorum_acked.is_some_and(|at| at.elapsed() < recent),
             Err(_) => {

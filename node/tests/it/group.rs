@@ -100,6 +100,28 @@ async fn the_group_continues_without_a_crashed_leader_which_catches_up_later() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_member_that_survives_alone_names_no_leader_whatever_its_role() {
+    for role in [Role::Leader, Role::Follower, Role::Learner] {
+        let (mut net, _) = three().await;
+        net.start(4).await;
+        net.add(1, 4, false).await.expect("the learner is added");
+        net.leader(&[1, 2, 3, 4]).await;
+
+        let survivor = (1..=4).find(|id| net.node(*id).status().role == role).expect("a member has the role");
+        let lost: Vec<u64> = (1..=4).filter(|id| *id != survivor).collect();
+        for id in &lost {
+            net.crash(*id).await;
+        }
+        net.until(&format!("a lone {role:?} names no leader"), || net.node(survivor).status().leader.is_none()).await;
+
+        for id in lost {
+            net.start(id).await;
+        }
+        net.leader(&[1, 2, 3, 4]).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_isolated_leader_acknowledges_no_write_and_discards_its_entries() {
     let (net, first) = three().await;
     net.isolate(first);
