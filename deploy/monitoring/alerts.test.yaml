@@ -1,4 +1,4 @@
-# `promtool test rules alerts.test.yaml`. Each test but the last fires one alert, and no other.
+# `promtool test rules alerts.test.yaml`. Each test that is named after an alert fires that alert, and no other.
 rule_files: [alerts.yaml]
 evaluation_interval: 1m
 
@@ -28,6 +28,8 @@ tests:
       - { series: 'roadstead_node_voters{job="roadstead", instance="n1"}', values: 3x60 }
       - { series: 'roadstead_node_ready{job="roadstead", instance="n2"}', values: 1x60 }
       - { series: 'roadstead_node_voters{job="roadstead", instance="n2"}', values: 3x60 }
+      - { series: 'roadstead_node_ready{job="roadstead", instance="learner"}', values: 1x60 }
+      - { series: 'roadstead_node_is_voter{job="roadstead", instance="learner"}', values: 0x60 }
     promql_expr_test:
       - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
         eval_time: 6m
@@ -46,10 +48,12 @@ tests:
     interval: 1m
     input_series:
       - { series: 'roadstead_fleet_present{instance="g"}', values: 0x60 }
+      - { series: 'roadstead_fleet_present{instance="h"}', values: 0x60 }
+      - { series: 'roadstead_attention_errors{instance="g", kind="metadata_unavailable"}', values: 1x60 }
     promql_expr_test:
       - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
         eval_time: 3m
-        exp_samples: [{ labels: '{alertname="RoadsteadWithoutMetadata", severity="warning", instance="g"}', value: 1 }]
+        exp_samples: [{ labels: '{alertname="RoadsteadWithoutMetadata", severity="critical"}', value: 1 }]
 
   - name: RoadsteadBypassed
     interval: 1m
@@ -126,10 +130,11 @@ tests:
     interval: 1m
     input_series:
       - { series: 'roadstead_wrong_clocks{instance="g"}', values: 1x60 }
+      - { series: 'roadstead_wrong_clocks{instance="h"}', values: 1x60 }
     promql_expr_test:
       - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
         eval_time: 6m
-        exp_samples: [{ labels: '{alertname="RoadsteadClockWrong", severity="warning", instance="g"}', value: 1 }]
+        exp_samples: [{ labels: '{alertname="RoadsteadClockWrong", severity="warning"}', value: 1 }]
 
   - name: RoadsteadStorageFull
     interval: 1m
@@ -140,7 +145,7 @@ tests:
     promql_expr_test:
       - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
         eval_time: 16m
-        exp_samples: [{ labels: '{alertname="RoadsteadStorageFull", severity="warning", instance="g"}', value: 1 }]
+        exp_samples: [{ labels: '{alertname="RoadsteadStorageFull", severity="warning"}', value: 1 }]
 
   - name: RoadsteadStoreOfOtherCluster
     interval: 1m
@@ -150,7 +155,7 @@ tests:
     promql_expr_test:
       - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
         eval_time: 2m
-        exp_samples: [{ labels: '{alertname="RoadsteadStoreOfOtherCluster", severity="critical", instance="g"}', value: 1 }]
+        exp_samples: [{ labels: '{alertname="RoadsteadStoreOfOtherCluster", severity="critical"}', value: 1 }]
 
   - name: RoadsteadBackupOld
     interval: 1m
@@ -162,7 +167,7 @@ tests:
     promql_expr_test:
       - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
         eval_time: 6m
-        exp_samples: [{ labels: '{alertname="RoadsteadBackupOld", severity="warning", instance="g"}', value: 1 }]
+        exp_samples: [{ labels: '{alertname="RoadsteadBackupOld", severity="warning"}', value: 1 }]
 
   - name: RoadsteadOpenFiles
     interval: 1m
@@ -220,7 +225,7 @@ tests:
     promql_expr_test:
       - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
         eval_time: 1m
-        exp_samples: [{ labels: '{alertname="RoadsteadIncompleteRecall", severity="critical", instance="g"}', value: 1 }]
+        exp_samples: [{ labels: '{alertname="RoadsteadIncompleteRecall", severity="critical"}', value: 1 }]
 
   - name: RoadsteadCertificateExpires
     interval: 1m
@@ -229,7 +234,7 @@ tests:
     promql_expr_test:
       - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
         eval_time: 1m
-        exp_samples: [{ labels: '{alertname="RoadsteadCertificateExpires", severity="warning", instance="g", certificate="server"}', value: 1 }]
+        exp_samples: [{ labels: '{alertname="RoadsteadCertificateExpires", severity="warning", certificate="server"}', value: 1 }]
 
   - name: RoadsteadTokenExpires
     interval: 1m
@@ -239,6 +244,72 @@ tests:
       - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
         eval_time: 1m
         exp_samples: [{ labels: '{alertname="RoadsteadTokenExpires", severity="warning", group="a", token="ci"}', value: 1 }]
+
+  - name: RoadsteadNeedsAttention
+    interval: 1m
+    input_series:
+      - { series: 'roadstead_attention_errors{instance="g", kind="storage_unavailable"}', values: 1x60 }
+      - { series: 'roadstead_attention_errors{instance="h", kind="storage_unavailable"}', values: 1x60 }
+      - { series: 'roadstead_attention_errors{instance="g", kind="clock_skew"}', values: 1x60 }
+    promql_expr_test:
+      - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
+        eval_time: 3m
+        exp_samples: [{ labels: '{alertname="RoadsteadNeedsAttention", severity="warning", kind="storage_unavailable"}', value: 1 }]
+
+  - name: a lost quorum is reported only by the nodes that have no leader
+    interval: 1m
+    input_series:
+      - { series: 'roadstead_node_has_leader{job="roadstead", instance="n1"}', values: 0x60 }
+      - { series: 'roadstead_node_ready{job="roadstead", instance="n1"}', values: 0x60 }
+      - { series: 'roadstead_node_is_voter{job="roadstead", instance="n1"}', values: 1x60 }
+      - { series: 'roadstead_node_voters{job="roadstead", instance="n1"}', values: 3x60 }
+      - { series: 'roadstead_fleet_present{instance="g"}', values: 0x60 }
+    promql_expr_test:
+      - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="RoadsteadNoLeader", severity="critical", job="roadstead", instance="n1"}', value: 1 }
+
+  - name: a gateway that begins to refuse tokens pages again, without a gap
+    interval: 1m
+    input_series:
+      - { series: 'roadstead_fleet_present{instance="g"}', values: 0x90 }
+      - { series: 'roadstead_attention_errors{instance="g", kind="gateway_cut_off"}', values: 0x59 1x30 }
+    promql_expr_test:
+      - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
+        eval_time: 61m
+        exp_samples:
+          - { labels: '{alertname="RoadsteadWithoutMetadata", severity="critical"}', value: 1 }
+      - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
+        eval_time: 63m
+        exp_samples:
+          - { labels: '{alertname="RoadsteadNeedsAttention", severity="critical", kind="gateway_cut_off"}', value: 1 }
+
+  - name: a certificate that has expired is critical
+    interval: 1m
+    input_series:
+      - { series: 'roadstead_certificate_days_left{instance="g", certificate="server"}', values: 0 -1 -1 }
+      - { series: 'roadstead_certificate_days_left{instance="h", certificate="server"}', values: 0 -1 -1 }
+    promql_expr_test:
+      - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
+        eval_time: 2m
+        exp_samples:
+          - { labels: '{alertname="RoadsteadCertificateExpires", severity="critical", certificate="server"}', value: 1 }
+
+  - name: an expired token is reported once, and as refused while it is in use
+    interval: 1m
+    input_series:
+      - { series: 'roadstead_token_days_left{instance="g", group="a", token="ci"}', values: -1x60 }
+      - { series: 'roadstead_attention_errors{instance="g", kind="token_refused"}', values: 0x9 1x50 }
+    promql_expr_test:
+      - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="RoadsteadTokenExpires", severity="warning", group="a", token="ci"}', value: 1 }
+      - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
+        eval_time: 13m
+        exp_samples:
+          - { labels: '{alertname="RoadsteadNeedsAttention", severity="warning", kind="token_refused"}', value: 1 }
 
   # Values near the limits, faults that are too short, and faults of other programs.
   - name: healthy
@@ -256,6 +327,8 @@ tests:
       - { series: 'roadstead_node_voters{job="roadstead", instance="n2"}', values: 3x60 }
       - { series: 'roadstead_node_ready{job="roadstead", instance="n3"}', values: 1x9 0x2 1x50 }
       - { series: 'roadstead_node_voters{job="roadstead", instance="n3"}', values: 3x60 }
+      - { series: 'roadstead_node_is_voter{job="roadstead", instance="n3"}', values: 1x60 }
+      - { series: 'roadstead_attention_errors{instance="g", kind="storage_unavailable"}', values: 0x9 1 0x50 }
       - { series: 'roadstead_node_term{instance="n1"}', values: 1x9 2 3 4x50 }
       - { series: 'roadstead_fleet_present{instance="g"}', values: 1x9 0 1x50 }
       - { series: 'roadstead_mirror_requests_refused_total{group="a", registry="ci", ns="docker.io"}', values: 5x60 }

@@ -9,7 +9,7 @@ use std::collections::HashMap;
 
 use parking_lot::Mutex;
 use roadstead_proto::cache::lease::{SESSION_TTL, SessionId};
-use roadstead_proto::metadata::fleet::{Fleet, MergedSources, Report};
+use roadstead_proto::metadata::fleet::{Fleet, MergedSources, OutdatedSecretUse, Report};
 use roadstead_proto::metadata::row::Session;
 use roadstead_proto::time::Monotonic;
 
@@ -67,18 +67,23 @@ impl Sessions {
         let leader_term = state_for_term(&mut leader_term, term, now);
 
         let mut merged = MergedSources::default();
+        let mut secret_uses = Vec::new();
         for Heartbeat { at, report } in leader_term.heartbeats.values() {
-            for status in report.iter().flat_map(|report| &report.circuits) {
+            let Some(report) = report else { continue };
+            for status in &report.circuits {
                 merged.add(status, now.since(*at));
             }
+            secret_uses.push((&report.outdated_secrets[..], now.since(*at)));
         }
+        let outdated_secrets = OutdatedSecretUse::latest(secret_uses);
 
         let member = |(id, session): (SessionId, Session)| {
             let Heartbeat { at, report } = leader_term.heartbeat(id, now);
             let report = report.as_ref().map(Report::of_member);
             session.member(id, report, now.since(*at))
         };
-        Fleet { gateways: open.into_iter().map(member).collect(), circuits: merged.into_circuits(), ..Fleet::default() }
+        let gateways = open.into_iter().map(member).collect();
+        Fleet { gateways, circuits: merged.into_circuits(), outdated_secrets, ..Fleet::default() }
     }
 
     /// Returns the sessions in `open` whose gateway has sent no keep-alive for [`SESSION_TTL`].

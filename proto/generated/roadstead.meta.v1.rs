@@ -4036,6 +4036,24 @@ pub struct Report {
     pub configuration: u64,
     #[prost(uint64, optional, tag = "13")]
     pub unsent_since: ::core::option::Option<u64>,
+    #[prost(message, repeated, tag = "14")]
+    pub outdated_secrets: ::prost::alloc::vec::Vec<OutdatedSecretUse>,
+}
+/// The last use of a token's secret that was refused, or that has been replaced and expires within a day.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OutdatedSecretUse {
+    #[prost(uint64, tag = "1")]
+    pub token: u64,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub group: u64,
+    #[prost(uint64, tag = "4")]
+    pub generation: u64,
+    #[prost(bool, tag = "5")]
+    pub was_refused: bool,
+    #[prost(uint64, tag = "6")]
+    pub age_ms: u64,
 }
 /// The rate limits and failures of a source (a registry with one set of credentials) for one group. It has durations
 /// instead of points in time, because clocks differ.
@@ -4110,6 +4128,8 @@ pub struct Fleet {
     pub circuits: ::prost::alloc::vec::Vec<SourceStatus>,
     #[prost(message, repeated, tag = "3")]
     pub wrong_clocks: ::prost::alloc::vec::Vec<WrongClock>,
+    #[prost(message, repeated, tag = "4")]
+    pub outdated_secrets: ::prost::alloc::vec::Vec<OutdatedSecretUse>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WrongClock {
@@ -4135,7 +4155,7 @@ pub struct FleetMember {
     pub version: ::prost::alloc::string::String,
     #[prost(uint64, tag = "6")]
     pub opened_at: u64,
-    /// without `circuits`; absent until the first report
+    /// without `circuits` and `outdated_secrets`; absent until the first report
     #[prost(message, optional, tag = "7")]
     pub report: ::core::option::Option<Report>,
     #[prost(uint64, tag = "8")]

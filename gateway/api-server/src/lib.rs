@@ -15,6 +15,8 @@ mod error;
 mod hazards;
 mod image_listing;
 pub mod limit_readings;
+pub mod metrics;
+pub mod node_certificates;
 mod openapi;
 mod pagination;
 mod params;
@@ -40,6 +42,7 @@ use roadstead_api::endpoints::Operation;
 use roadstead_base::http_server::{IncomingRequest, RequestHandler};
 
 use self::router::Route;
+pub use crate::v1::attention::metric::export_attention;
 pub use crate::v4::own_secrets::has_own_secret;
 
 fn routes() -> Vec<Route> {
@@ -58,8 +61,8 @@ pub fn endpoints() -> Vec<Operation> {
 pub struct Api(Router);
 
 impl Api {
-    pub fn new(services: Services) -> Self {
-        Self(router::router(Arc::new(services), routes()))
+    pub fn new(services: Arc<Services>) -> Self {
+        Self(router::router(services, routes()))
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicU64;
 
 use roadstead_access::authentication::Authenticator;
 use roadstead_access::authentication::challenge::PublicUrl;
+use roadstead_access::authentication::outdated_secrets::OutdatedSecrets;
 use roadstead_api::Adoption;
 use roadstead_base::config::{AnonymousPull, Limits};
 use roadstead_base::limits::buffer_memory::BufferBudget;
@@ -42,6 +43,7 @@ use tracing::debug;
 use crate::adoption::tag_lists::TagLists;
 use crate::image_listing::ImageListing;
 use crate::limit_readings::LimitReadings;
+use crate::node_certificates::NodeCertificates;
 use crate::report_cache::ReportCache;
 use crate::tag_statuses::TagStatuses;
 
@@ -87,6 +89,7 @@ pub struct SettingsServices {
 pub struct AccessServices {
     pub keyring: Arc<Keyring>,
     pub expiries: Expiries,
+    pub outdated_secrets: Arc<OutdatedSecrets>,
     /// Serialises changes of the GitLab settings. The metadata store has no compare-and-set for them, so this gateway
     /// compares the client's `if_updated_at` itself while it holds this lock.
     pub gitlab_change: tokio::sync::Mutex<()>,
@@ -131,6 +134,7 @@ pub struct DiagnosisServices {
     pub session: Arc<Session>,
     /// The client for the metadata nodes. `None` if the metadata store runs in this process.
     pub nodes: Option<GrpcMeta>,
+    pub node_certificates: NodeCertificates,
     pub limit_readings: LimitReadings,
 }
 

@@ -101,6 +101,11 @@ impl TokenIndex {
     pub fn all(&self) -> impl Iterator<Item = &Arc<Token>> {
         self.by_id.values()
     }
+
+    /// Every current and previous secret, as [`Self::presented`] returns it.
+    pub fn secrets(&self) -> impl Iterator<Item = &Arc<Token>> {
+        self.by_hash.values()
+    }
 }
 
 /// A registry with its upstreams in lookup order.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use roadstead_access::authentication::challenge::PublicUrl;
 use roadstead_api_server::adoption::tag_lists::TagLists;
 use roadstead_api_server::limit_readings::LimitReadings;
+use roadstead_api_server::node_certificates::NodeCertificates;
 use roadstead_api_server::report_cache::ReportCache;
 use roadstead_api_server::services as api;
 use roadstead_base::limits::concurrency::ConcurrencyLimits;
@@ -78,6 +79,7 @@ pub(super) fn api_services(services: &Services) -> api::Services {
         access: Arc::new(api::AccessServices {
             keyring: Arc::clone(&services.keyring),
             expiries: services.expiries.clone(),
+            outdated_secrets: Arc::clone(&services.outdated_secrets),
             gitlab_change: tokio::sync::Mutex::default(),
         }),
         reports: Arc::new(api::ReportServices {
@@ -106,6 +108,7 @@ pub(super) fn api_services(services: &Services) -> api::Services {
             backups: Arc::clone(&services.backups),
             session,
             nodes: services.nodes.clone(),
+            node_certificates: NodeCertificates::default(),
             limit_readings: LimitReadings::default(),
         }),
         maintenance: Arc::new(api::MaintenanceServices {

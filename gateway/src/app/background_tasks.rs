@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use roadstead_access::authentication::first_signing_key;
+use roadstead_api_server::{export_attention, services as api};
 use roadstead_cache::admission::facts::FactsCache;
 use roadstead_cache::cluster::keep_alive_reports::FleetReporter;
 use roadstead_cache::listing::Lister;
@@ -36,6 +37,7 @@ use super::services::{Services, TaskInputs};
 #[inline]
 pub(super) fn start(
     services: &Services,
+    api: Arc<api::Services>,
     inputs: TaskInputs,
     lister: Arc<Lister>,
     stop: &CancellationToken,
@@ -70,6 +72,7 @@ pub(super) fn start(
     spawn(until(stop, expiry_watch::run(services.expiries.clone(), Arc::clone(snapshots), Arc::clone(clock))));
     spawn(until(stop, limit_watch(services, Arc::clone(&inputs.audit_retention.space)).run()));
     spawn(until(stop, Arc::clone(clock_check).run()));
+    spawn(until(stop, export_attention(api, fetch.metrics.attention.clone())));
     spawn(until(stop, Arc::clone(&services.backups).run()));
 
     // Tasks that delete old cache content, download images on a schedule, and watch those in use.
@@ -157,6 +160,7 @@ fn fleet_reporter(services: &Services) -> FleetReporter {
         disk: services.fetch.disk.clone(),
         identity: dialer.identity().cloned(),
         failures: Arc::clone(&services.failures),
+        outdated_secrets: Arc::clone(&services.outdated_secrets),
         snapshots: Arc::clone(&services.fetch.snapshots),
         statistics: Arc::clone(&services.statistics),
         reported: 0.into(),

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use roadstead_api_server::metrics::AttentionMetrics;
 use roadstead_base::config::Timeouts;
 use roadstead_base::metrics::{Meter, Running};
 use roadstead_cache::cluster::session::Session;
@@ -36,6 +37,7 @@ use crate::pull::metrics::PullMetrics;
 /// The metrics of all crates of a gateway.
 #[derive(Clone)]
 pub(super) struct Metrics {
+    pub(super) attention: AttentionMetrics,
     pub(super) cache: CacheMetrics,
     pub(super) pulls: PullMetrics,
     pub(super) records: RecordMetrics,
@@ -49,6 +51,7 @@ pub(super) struct Metrics {
 impl Metrics {
     pub(super) fn new(meter: &Meter) -> Self {
         Self {
+            attention: AttentionMetrics::new(meter),
             cache: CacheMetrics::new(meter),
             pulls: PullMetrics::new(meter),
             records: RecordMetrics::new(meter),

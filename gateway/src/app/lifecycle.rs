@@ -18,6 +18,7 @@ use tonic::service::Routes;
 use tonic::transport::server::TcpIncoming;
 use tracing::{error, info, warn};
 
+use super::api_services::api_services;
 use super::background_tasks;
 use super::components::{Components, StartError};
 use super::provider_sign_in::ProviderSignIn;
@@ -27,6 +28,7 @@ use super::web_interface::Backend;
 use super::web_sessions::WebSessions;
 use crate::health;
 use roadstead_access::authentication::challenge::PublicUrl;
+use roadstead_api_server::{Api, services as api};
 use roadstead_base::config::Config;
 use roadstead_base::headers::client_address::TrustedProxies;
 use roadstead_base::http_server::{self, Listener, ListenerTransport, RequestHandler, ServerCertificate};
@@ -36,6 +38,7 @@ use roadstead_upkeep::store_space::OwnerError;
 
 pub struct Gateway {
     services: Services,
+    api: Arc<api::Services>,
     task_inputs: TaskInputs,
     public: PublicHandler,
     certificate: Option<ServerCertificate>,
@@ -55,8 +58,9 @@ impl Gateway {
         Box::pin(async move {
             let certificate = components.certificate.clone();
             let (services, task_inputs) = Services::load(config, components).await?;
-            let public = PublicHandler::new(&services);
-            Ok(Self { services, task_inputs, public, certificate, peers: None })
+            let api = Arc::new(api_services(&services));
+            let public = PublicHandler::new(&services, Api::new(Arc::clone(&api)));
+            Ok(Self { services, api, task_inputs, public, certificate, peers: None })
         })
     }
 
@@ -113,14 +117,19 @@ impl Gateway {
     }
 
     async fn serve_all(self, listener: Box<dyn Listener>, admin: Box<dyn Listener>, stop: CancellationToken) {
-        let Self { services, task_inputs, public, certificate, peers } = self;
+        let Self { services, api, task_inputs, public, certificate, peers } = self;
         let Services { config, fetch, health, blobs, .. } = &services;
 
         // Start the background tasks, the peer listener and the admin listener. They keep running after the public
         // listener has closed.
         let background_stop = CancellationToken::new();
-        let background_tasks =
-            background_tasks::start(&services, task_inputs, Arc::clone(&public.pull_handler.lister), &background_stop);
+        let background_tasks = background_tasks::start(
+            &services,
+            api,
+            task_inputs,
+            Arc::clone(&public.pull_handler.lister),
+            &background_stop,
+        );
 
         let peers_stop = CancellationToken::new();
         let peers = peers.map(|incoming| serve_peers(&services, incoming, peers_stop.clone()));

@@ -18,7 +18,6 @@ use roadstead_cache::listing::Lister;
 use roadstead_cache::shared_content::SharedContent;
 use roadstead_proto::configuration::prefix::Prefix;
 
-use super::api_services::api_services;
 use super::fetch_services::FetchServices;
 use super::services::Services;
 use super::web_interface::is_for_pages;
@@ -40,11 +39,11 @@ pub(super) struct PublicHandler {
 }
 
 impl PublicHandler {
-    pub(super) fn new(services: &Services) -> Self {
+    pub(super) fn new(services: &Services, api: Api) -> Self {
         Self {
             pull_handler: Arc::new(pull_handler(services)),
             token_endpoint: Arc::new(token_endpoint(services)),
-            api: Api::new(api_services(services)),
+            api,
             pages: None,
             probes: health::probes(Arc::clone(&services.health)),
             proxies: TrustedProxies::of(&services.config.trusted_proxies),

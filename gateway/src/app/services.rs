@@ -5,6 +5,7 @@ use std::sync::Arc;
 use roadstead_access::authentication::Authenticator;
 use roadstead_access::authentication::identity_providers::IdentityProviders;
 use roadstead_access::authentication::identity_providers::code_flow::CodeFlow;
+use roadstead_access::authentication::outdated_secrets::OutdatedSecrets;
 use roadstead_api_server::has_own_secret;
 use roadstead_base::config::Config;
 use roadstead_base::http_exchange::HttpExchange;
@@ -74,6 +75,7 @@ pub(super) struct Services {
     pub(super) stories: Arc<StoryLog>,
     pub(super) failures: Arc<ClusterFailures>,
     pub(super) authenticator: Arc<Authenticator>,
+    pub(super) outdated_secrets: Arc<OutdatedSecrets>,
     pub(super) code_flow: Option<Arc<CodeFlow>>,
     pub(super) refused_sign_ins: Arc<RefusedSignIns>,
     pub(super) resolver: Arc<Resolver>,
@@ -102,7 +104,16 @@ impl Services {
         let clock = Arc::new(ReferenceClock::new(Arc::clone(&components.clock)));
         let metrics = Metrics::new(&components.telemetry.meter());
         let statistics = Arc::new(Statistics::new(Arc::clone(&components.meta), metrics.records.clone()));
-        let (fetch, refusals) = fetch_services(&config, &components, &clock, metrics, Arc::clone(&statistics)).await?;
+        let outdated_secrets = Arc::new(OutdatedSecrets::new(Arc::clone(&components.clock)));
+        let (fetch, refusals) = fetch_services(
+            &config,
+            &components,
+            &clock,
+            metrics,
+            Arc::clone(&statistics),
+            Arc::clone(&outdated_secrets),
+        )
+        .await?;
         let Components { meta, nodes, segments, cluster_objects, exchange, identities, keyring, telemetry, .. } =
             components;
 
@@ -170,7 +181,7 @@ impl Services {
 
         // Create the components that authenticate clients.
         let identities = Arc::new(ObservedExchange { inner: identities, names: keyring.cluster_names(), clock });
-        let (authenticator, code_flow) = sign_in(&config, identities, &fetch.clock);
+        let (authenticator, code_flow) = sign_in(&config, identities, Arc::clone(&outdated_secrets), &fetch.clock);
         let refused_sign_ins = RefusedSignIns::new(Arc::clone(&audit), Arc::clone(&fetch.clock));
 
         let webhooks =
@@ -190,6 +201,7 @@ impl Services {
             stories,
             failures: Arc::new(failures),
             authenticator: Arc::new(authenticator),
+            outdated_secrets,
             code_flow,
             refused_sign_ins: Arc::new(refused_sign_ins),
             resolver,
@@ -207,12 +219,13 @@ impl Services {
 fn sign_in(
     config: &Config,
     identities: Arc<dyn HttpExchange>,
+    outdated_secrets: Arc<OutdatedSecrets>,
     clock: &Arc<dyn Clock>,
 ) -> (Authenticator, Option<Arc<CodeFlow>>) {
     let client = config.oidc_client.clone();
     let providers = IdentityProviders::new(Arc::clone(&identities), Arc::clone(clock)).with_web_client(client.clone());
     let code_flow = client.map(|client| Arc::new(CodeFlow::new(client, identities, Arc::clone(clock))));
-    (Authenticator::new(providers), code_flow)
+    (Authenticator::new(providers, outdated_secrets), code_flow)
 }
 
 async fn fetch_services(
@@ -221,9 +234,10 @@ async fn fetch_services(
     reference_clock: &Arc<ReferenceClock>,
     metrics: Metrics,
     statistics: Arc<Statistics>,
+    outdated_secrets: Arc<OutdatedSecrets>,
 ) -> Result<(FetchServices, Refusals), StartError> {
     let clock = Arc::clone(&components.clock);
-    let snapshots = load_snapshots(components, &clock, &metrics).await?;
+    let snapshots = load_snapshots(components, &clock, &metrics, outdated_secrets).await?;
     let snapshots = Arc::new(snapshots.with_grace_period(config.token_grace_period));
     let metadata =
         Arc::new(MetadataCache::new(Arc::clone(&components.meta), config.region.clone(), Arc::clone(&clock)));
@@ -292,11 +306,13 @@ async fn fetch_services(
     Ok((context, refusals))
 }
 
-/// Loads the configuration, and keeps the metric labels of upstreams and registries in step with its changes.
+/// Loads the configuration, and keeps the metric labels of upstreams and registries, and the outdated secrets, in step
+/// with its changes.
 async fn load_snapshots(
     components: &Components,
     clock: &Arc<dyn Clock>,
     metrics: &Metrics,
+    outdated_secrets: Arc<OutdatedSecrets>,
 ) -> Result<Snapshots, StartError> {
     let snapshots =
         Snapshots::load(Arc::clone(&components.meta), Arc::clone(&components.keyring), Arc::clone(clock)).await?;
@@ -308,6 +324,7 @@ async fn load_snapshots(
     Ok(snapshots.observed_by(move |snapshot| {
         upstreams.set_upstreams(snapshot.upstreams().map(|view| (view.upstream.id, &view.label, &view.source)));
         registries.set_registries(snapshot.registries.iter().map(|(id, view)| (*id, &view.label)));
+        outdated_secrets.configuration_changed(&snapshot.tokens);
     }))
 }
 

@@ -10,7 +10,7 @@ use roadstead_proto::cache::lease::{AcquireRequest, Acquired, Completion, LeaseK
 use roadstead_proto::clock::Clock;
 use roadstead_proto::epoch::{FencingToken, Revision};
 use roadstead_proto::metadata::command::{Command, Proposal};
-use roadstead_proto::metadata::fleet::{Fleet, MergedSources, Registration, Report};
+use roadstead_proto::metadata::fleet::{Fleet, MergedSources, OutdatedSecretUse, Registration, Report};
 use roadstead_proto::metadata::outcome::{CompletionResult, Outcome};
 use roadstead_proto::metadata::query::{Consistency, Query, QueryResponse};
 use roadstead_proto::metadata::refusal::Refusal;
@@ -138,7 +138,9 @@ impl Leases for InMemoryMeta {
             session.member(id, report, last.map_or(Duration::ZERO, |(at, _)| now.since(*at)))
         };
         let gateways = open.into_iter().map(member).collect();
-        Ok(Fleet { gateways, circuits: merged.into_circuits(), ..Fleet::default() })
+        let secret_uses = reports.values().map(|(at, report)| (&report.outdated_secrets[..], now.since(*at)));
+        let outdated_secrets = OutdatedSecretUse::latest(secret_uses);
+        Ok(Fleet { gateways, circuits: merged.into_circuits(), outdated_secrets, ..Fleet::default() })
     }
 
     async fn close_session(&self, session: SessionId) -> Result<(), MetaError> {

@@ -4,12 +4,12 @@
 //! The raft leader keeps the reports in memory, and does not replicate them. Ages and pauses are reported as durations,
 //! because the clocks of the machines differ.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
 
 use crate::cache::entry::{EntryRef, ObjectKey};
 use crate::cache::lease::{GatewayId, SessionId};
-use crate::configuration::registry::{GroupId, RegionId};
+use crate::configuration::registry::{GroupId, RegionId, TokenId};
 use crate::configuration::upstream::SourceId;
 use crate::epoch::Revision;
 use crate::time::{Timestamp, WrongClock};
@@ -56,14 +56,60 @@ pub struct Report {
     pub configuration: Revision,
     /// The time of the oldest pull that the gateway has not yet recorded in the metadata.
     pub unsent_since: Option<Timestamp>,
+    /// The outdated secrets that clients have recently presented to the gateway.
+    pub outdated_secrets: Vec<OutdatedSecretUse>,
 }
 
 impl Report {
-    /// A copy of the report without `circuits`, the status of the upstream registries. [`Fleet`] holds that status only
-    /// once, merged over all gateways.
+    /// A copy of the report without `circuits` and `outdated_secrets`. [`Fleet`] holds those only once, merged over all
+    /// gateways.
     #[must_use]
     pub fn of_member(&self) -> Self {
-        Self { circuits: Vec::new(), ..self.clone() }
+        Self {
+            circuits: Vec::new(),
+            outdated_secrets: Vec::new(),
+            read_objects: self.read_objects.clone(),
+            deleted_content: self.deleted_content.clone(),
+            ..*self
+        }
+    }
+}
+
+/// How long the use of an outdated secret is reported. An alert about it ends this long after the last use.
+const SECRET_USE_REPORTED_FOR: Duration = Duration::from_mins(15);
+/// The most uses of outdated secrets that are reported. Every keep-alive and every response carries them.
+pub const SECRET_USES_MAX: usize = 32;
+
+/// The last use of a token's secret that was refused, or that has been replaced and expires within a day.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OutdatedSecretUse {
+    pub token: TokenId,
+    /// The token's name. The configuration no longer has it if the token was revoked.
+    pub name: String,
+    pub group: GroupId,
+    /// Which of the token's secrets was used.
+    pub generation: u64,
+    pub was_refused: bool,
+    /// How long ago the secret was used.
+    pub age: Duration,
+}
+
+impl OutdatedSecretUse {
+    /// Merges the uses of several reports, each with how long ago it was made. Returns the last use of each secret that
+    /// is still worth reporting, the latest first.
+    pub fn latest<'a>(reports: impl IntoIterator<Item = (&'a [Self], Duration)>) -> Vec<Self> {
+        let mut all = Vec::new();
+        for (uses, ago) in reports {
+            all.extend(uses.iter().map(|used| (used.age.saturating_add(ago), used)));
+        }
+        all.retain(|(age, _)| *age < SECRET_USE_REPORTED_FOR);
+        all.sort_unstable_by_key(|(age, used)| (*age, used.token.0, used.generation, used.was_refused));
+
+        let mut seen = HashSet::new();
+        all.retain(|(_, used)| {
+            seen.len() < SECRET_USES_MAX && seen.insert((used.token, used.generation, used.was_refused))
+        });
+        all.into_iter().map(|(age, used)| Self { age, ..used.clone() }).collect()
     }
 }
 
@@ -194,6 +240,8 @@ pub struct Fleet {
     pub circuits: Vec<SourceStatus>,
     /// The clocks that differ from that of the raft leader.
     pub wrong_clocks: Vec<WrongClock>,
+    /// The outdated secrets that clients have recently presented to any gateway.
+    pub outdated_secrets: Vec<OutdatedSecretUse>,
 }
 
 /// Merges the status that several gateways report for upstream registries. For each registry and rate-limited account,
@@ -280,6 +328,25 @@ mod tests {
         let left: Vec<_> =
             merged.into_circuits().iter().map(|source| source.rate.as_ref().unwrap().remaining).collect();
         assert_eq!(left, [9, 5]);
+    }
+
+    #[test]
+    fn only_the_latest_uses_of_outdated_secrets_are_kept() {
+        let used = |token, seconds| OutdatedSecretUse {
+            token: TokenId(token),
+            name: "ci".to_owned(),
+            group: GroupId(1),
+            generation: 0,
+            was_refused: true,
+            age: Duration::from_secs(seconds),
+        };
+        let earlier = [used(1, 0), used(2, 1), used(3, 895)];
+        let later = [used(2, 4), used(1, 20)];
+        let merged = OutdatedSecretUse::latest([(&earlier[..], Duration::from_secs(10)), (&later[..], Duration::ZERO)]);
+        assert_eq!(merged, [used(2, 4), used(1, 10)]);
+
+        let many: Vec<_> = (0..100).map(|token| used(token, token)).collect();
+        assert_eq!(OutdatedSecretUse::latest([(&many[..], Duration::ZERO)]), many[..SECRET_USES_MAX]);
     }
 
     #[test]

@@ -9,7 +9,9 @@ use crate::configuration::cleanup_policy::CleanupSettings;
 use crate::configuration::identity_provider::ProviderSettings;
 use crate::configuration::upstream::{ApprovedSettings, Auth, SourceId, UpstreamSettings};
 use crate::metadata::command::UpdateCleanupPolicy;
-use crate::metadata::fleet::{FleetMember, RateReading, Registration, RetryAfter, SourceFailure, SourceStatus};
+use crate::metadata::fleet::{
+    FleetMember, OutdatedSecretUse, RateReading, Registration, RetryAfter, SourceFailure, SourceStatus,
+};
 use crate::metadata::query::EntryCounts;
 use crate::metadata::row::Children;
 use crate::pb::meta::v1 as pb;
@@ -76,6 +78,8 @@ reshaped! {
     [RateReading { limit, remaining, window: window_ms, age: age_ms }] =
         RateReading { limit, remaining, window_ms, age_ms },
     [RetryAfter { left: left_ms, status }] = RetryAfter { left_ms, status },
+    [OutdatedSecretUse { token, name, group, generation, was_refused, age: age_ms }] =
+        OutdatedSecretUse { token, name, group, generation, was_refused, age_ms },
 
     // Records of failed and slow requests.
     [Step { after: after_ms, text, detail, cause, kind, upstream, explanation }]

@@ -179,11 +179,11 @@ field_by_field! {
     Lease { session, token }
     Holder { session, token, address }
     Change { revision, kind }
-    Fleet { gateways, circuits, wrong_clocks }
+    Fleet { gateways, circuits, wrong_clocks, outdated_secrets }
     WrongClock { owner, compared_with, ahead_ms }
     Report {
         draining, downloads, requests, circuits, released, read_objects, certificate_expires_at, disk_bytes,
-        disk_limit_bytes, deleted_content, time, configuration, unsent_since
+        disk_limit_bytes, deleted_content, time, configuration, unsent_since, outdated_secrets
     }
 
     // Records of failed and slow requests.

@@ -197,7 +197,11 @@ async fn doctor_fails_until_the_runner_has_the_rotated_secret() {
     }
 
     assert!(runner.install("").contains(&format!("Updated {HUB_FILE}")));
-    assert_eq!(runner.console.doctor(&[]).code, Some(0));
+    assert_eq!(runner.console.doctor(&["--token-file", "pool.token"]).code, Some(0));
+
+    // An admin is still told of the refusals, because other runners may have the same secret.
+    let doctor = runner.console.doctor(&[]);
+    assert!(doctor.code == Some(1) && doctor.out.contains("a previous secret of token `pool`"), "{doctor:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -72,7 +72,9 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
 }
 
 fn authenticator() -> Authenticator {
-    Authenticator::new(IdentityProviders::new(Arc::new(NoNetwork), Arc::new(ManualClock::at(NOW))))
+    let clock: Arc<dyn Clock> = Arc::new(ManualClock::at(NOW));
+    let providers = IdentityProviders::new(Arc::new(NoNetwork), Arc::clone(&clock));
+    Authenticator::new(providers, Arc::new(OutdatedSecrets::new(clock)))
 }
 
 fn authenticate(snapshot: &Snapshot, value: &str, now: Timestamp) -> Result<Principal, AuthError> {

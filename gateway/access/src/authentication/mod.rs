@@ -15,6 +15,7 @@ pub mod error;
 pub mod first_signing_key;
 pub mod identity_providers;
 pub mod jwt;
+pub mod outdated_secrets;
 mod principal;
 pub mod scope;
 pub mod web_session;
@@ -38,6 +39,7 @@ use roadstead_proto::time::Timestamp;
 
 use crate::authentication::error::AuthError;
 use crate::authentication::identity_providers::IdentityProviders;
+use crate::authentication::outdated_secrets::OutdatedSecrets;
 
 pub use principal::{AuthenticatedPrincipal, Principal, PrincipalKind, PrincipalName};
 
@@ -47,13 +49,14 @@ pub struct Authenticator {
     /// A cache of JWTs whose signature was verified. The key is the raw `Authorization` value and not its digest,
     /// because computing the digest took longer than serving a pull from memory.
     verified_jwts: Cache<HeaderValue, Arc<VerifiedJwt>>,
+    outdated: Arc<OutdatedSecrets>,
 }
 
 impl Authenticator {
-    pub fn new(providers: IdentityProviders) -> Self {
+    pub fn new(providers: IdentityProviders, outdated: Arc<OutdatedSecrets>) -> Self {
         roadstead_base::secrets::jwt_crypto::install();
         let weight = |value: &HeaderValue, _: &_| u32::try_from(value.len()).unwrap_or(u32::MAX);
-        Self { providers, verified_jwts: Cache::weighed(limits::TOKENS_MEMORY, weight) }
+        Self { providers, verified_jwts: Cache::weighed(limits::TOKENS_MEMORY, weight), outdated }
     }
 
     /// Returns the principal of a pull. A request without `Authorization` is anonymous.
@@ -137,8 +140,14 @@ impl Authenticator {
     ) -> Result<AuthenticatedPrincipal, AuthError> {
         match CredentialKind::of(password.expose()) {
             CredentialKind::Token => {
-                let token = snapshot.tokens.presented(&TokenHash::of(password.expose())).ok_or(AuthError::Unknown)?;
-                Ok(AuthenticatedPrincipal::of_token(unexpired(token, now)?))
+                let hash = TokenHash::of(password.expose());
+                let Some(Ok(token)) = snapshot.tokens.presented(&hash).map(|token| unexpired(token, now)) else {
+                    self.outdated.refused(&hash, &snapshot.tokens, client);
+                    return Err(AuthError::Unknown);
+                };
+
+                self.outdated.accepted(token, &snapshot.tokens, client, now);
+                Ok(AuthenticatedPrincipal::of_token(token))
             }
             kind @ (CredentialKind::GitLabJob | CredentialKind::Jwt) => {
                 let identity = Box::pin(self.providers.verify(kind, password, snapshot, client, now)).await?;

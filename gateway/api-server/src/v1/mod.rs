@@ -5,7 +5,7 @@
 //! images a client may pull.
 
 mod access;
-mod attention;
+pub(crate) mod attention;
 mod diagnosis;
 mod maintenance;
 mod policy;

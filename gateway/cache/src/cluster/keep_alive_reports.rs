@@ -1,6 +1,6 @@
 //! The status reports that gateways exchange through the raft leader with each keep-alive. A report contains the
 //! gateway's load and what it knows about upstreams: circuit breaker states, successful sign-ins, current failures, and
-//! deleted images.
+//! deleted images. It also names the tokens whose outdated secrets clients have presented.
 //!
 //! No pull waits for these reports. Without them, each gateway relies on its own observations.
 //!
@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use roadstead_access::authentication::outdated_secrets::OutdatedSecrets;
 use roadstead_base::metrics::Running;
 use roadstead_metadata::configuration_watch::Snapshots;
 use roadstead_proto::cache::lease::GatewayId;
@@ -54,6 +55,7 @@ pub struct FleetReporter {
     /// The TLS certificates with which this gateway authenticates within the cluster.
     pub identity: Option<Identity>,
     pub failures: Arc<ClusterFailures>,
+    pub outdated_secrets: Arc<OutdatedSecrets>,
     pub snapshots: Arc<Snapshots>,
     pub statistics: Arc<Statistics>,
     /// The revision of the configuration in the last report.
@@ -88,6 +90,7 @@ impl FleetReporter {
             certificate_expires_at: self.identity.as_ref().map(Identity::renew_before),
             deleted_content: self.metadata.failures.deleted_content(),
             time: self.clock.now(),
+            outdated_secrets: self.outdated_secrets.own_uses(),
         };
         self.failures.add_to(&mut report);
         (report, at)
@@ -98,6 +101,7 @@ impl FleetReporter {
     pub(crate) fn apply_response(&self, fleet: &Fleet, reported_at: Monotonic) {
         self.client.apply_source_statuses(&fleet.circuits, reported_at);
         self.failures.apply(fleet, reported_at);
+        self.outdated_secrets.apply(&fleet.outdated_secrets, reported_at);
 
         let reports = fleet.gateways.iter().filter_map(|member| member.report.as_ref());
         for content in reports.flat_map(|report| &report.deleted_content) {

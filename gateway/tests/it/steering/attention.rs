@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use reqwest::Method;
 use roadstead_proto::clock::Clock as _;
 use roadstead_synthetic::registry::{Auth, Config, Credentials, Fault};
 use serde_json::{Value, json};
 
 use super::checks::{Worker, fail_a_new_image, with_a_passed_image};
-use super::{image, with_one_upstream};
+use super::{DAY, image, with_one_upstream};
 use crate::management_api::{ApiClient, ManagementWorld};
 use crate::support::webhook_receiver::{Fault as ReceiverFault, Receiver};
 use crate::support::world::{GatewayFixture, eventually, manifest, pause_time};
@@ -32,6 +33,34 @@ async fn until_listed(client: ApiClient<'_>, kind: &str) -> Value {
     item.unwrap()
 }
 
+/// Waits until the gateway exports this many errors of a kind.
+async fn until_exported(world: &GatewayFixture, kind: &str, errors: u64) {
+    let sample = format!("{{kind=\"{kind}\"}} {errors}");
+    eventually(&sample, async || world.counted("roadstead_attention_errors", &sample).await).await;
+}
+
+/// Creates the token `pool`. Returns its path in the API, and its secret.
+async fn create_token(office: &ManagementWorld, lifetime: Duration) -> (String, String) {
+    let fields = json!({ "name": "pool", "group_id": 1, "role": "reader", "expires_in_seconds": lifetime.as_secs() });
+    let created = office.admin().post("/api/v1/tokens", fields).await;
+    (format!("/api/v1/tokens/{}", created.id()), created.body["token"].as_str().unwrap().to_owned())
+}
+
+/// Returns the new secret.
+async fn rotate(office: &ManagementWorld, token: &str, overlap: Duration) -> String {
+    let rotated =
+        office.admin().post(&format!("{token}/rotate"), json!({ "overlap_seconds": overlap.as_secs() })).await;
+    rotated.body["token"].as_str().unwrap_or_else(|| panic!("{rotated:?}")).to_owned()
+}
+
+/// Whether the gateway at `base` accepts a secret, as `docker login` would find out.
+async fn is_accepted(office: &ManagementWorld, base: &str, secret: &str) -> bool {
+    let authorization = format!("Bearer {secret}");
+    let url = format!("{base}/v2/");
+    let response = office.world.send_body(Method::GET, &url, &[("authorization", &authorization)], String::new()).await;
+    response.unwrap().status() == 200
+}
+
 async fn assert_other_group_sees_nothing(office: &ManagementWorld) {
     assert_eq!(office.other_maintainer().get(ATTENTION).await.body["items"], json!([]));
 }
@@ -53,10 +82,28 @@ async fn an_outage_of_the_metadata_is_reported_together_with_what_the_gateway_st
     office.recall(image(1).digest()).await;
     office.world.meta.set_outage(true);
 
+    until_exported(&office.world, "metadata_unavailable", 1).await;
     assert_eq!(until_listed(office.reader(), "metadata_unavailable").await["severity"], "error");
     assert!(find(office.reader(), "recent_recall").await.is_some());
     let attention = office.reader().get(ATTENTION).await.body;
     assert_eq!((&attention["is_complete"], &attention["unchecked"][0]), (&json!(false), &json!("workers")));
+}
+
+#[tokio::test]
+async fn a_gateway_that_refuses_all_tokens_says_so_in_its_metrics() {
+    pause_time();
+    let office = with_one_upstream().await;
+    office.world.meta.set_outage(true);
+    until_exported(&office.world, "metadata_unavailable", 1).await;
+    until_exported(&office.world, "gateway_cut_off", 0).await;
+
+    office.world.clock.advance(61 * MINUTE);
+    until_exported(&office.world, "gateway_cut_off", 1).await;
+    assert_eq!(office.admin().get(ATTENTION).await.status, 503);
+
+    office.world.meta.set_outage(false);
+    office.wait(MINUTE).await;
+    until_exported(&office.world, "gateway_cut_off", 0).await;
 }
 
 #[tokio::test]
@@ -173,6 +220,7 @@ async fn refused_credentials_come_with_a_command_only_for_those_who_may_run_it()
     let office = ManagementWorld::over(world.await).await;
     assert_eq!(office.world.get(&manifest("a", "1")).await.status, 502);
 
+    until_exported(&office.world, "credentials_refused", 1).await;
     let refused = find(office.maintainer(), "credentials_refused").await.unwrap();
     assert_eq!(refused["severity"], "error");
     assert_eq!(refused["command"], "roadstead upstream update 1 --password-file FILE");
@@ -227,6 +275,68 @@ async fn an_expiring_token_is_shown_to_admins_and_to_itself() {
 
     office.wait_days(7).await;
     assert_eq!(find(office.admin(), "token_expiring").await.unwrap()["severity"], "error");
+}
+
+#[tokio::test]
+async fn a_previous_secret_is_reported_on_its_last_day_and_again_when_it_is_refused() {
+    pause_time();
+    let office = with_one_upstream().await;
+    let base = &office.world.base();
+    let (token, previous) = create_token(&office, 90 * DAY).await;
+    let current = rotate(&office, &token, 7 * DAY).await;
+    assert!(is_accepted(&office, base, &previous).await);
+    assert_eq!(find(office.admin(), "previous_secret_in_use").await, None, "six more days are left");
+
+    office.wait(6 * DAY + 60 * MINUTE).await;
+    assert!(is_accepted(&office, base, &current).await);
+    assert_eq!(find(office.admin(), "previous_secret_in_use").await, None, "nobody has used it on its last day");
+    assert!(is_accepted(&office, base, &previous).await);
+    until_exported(&office.world, "previous_secret_in_use", 1).await;
+    let in_use = find(office.admin(), "previous_secret_in_use").await.unwrap();
+    assert_eq!((&in_use["severity"], &in_use["subject"]["name"]), (&json!("error"), &json!("pool")));
+    assert!(in_use["advice"].as_str().unwrap().contains("refused in 23 hours"), "{in_use}");
+
+    office.wait(DAY).await;
+    assert!(!is_accepted(&office, base, &previous).await);
+    until_exported(&office.world, "token_refused", 1).await;
+    until_exported(&office.world, "previous_secret_in_use", 0).await;
+    assert_eq!(find(office.maintainer(), "token_refused").await, None);
+
+    office.wait(15 * MINUTE).await;
+    until_exported(&office.world, "token_refused", 0).await;
+}
+
+#[tokio::test]
+async fn a_refused_token_is_reported_with_the_reason_but_an_unknown_secret_is_not() {
+    let office = with_one_upstream().await;
+    let base = &office.world.base();
+    let summary = async || find(office.admin(), "token_refused").await.map(|item| item["summary"].to_string());
+    let (token, first) = create_token(&office, 10 * MINUTE).await;
+    assert!(is_accepted(&office, base, &first).await);
+    assert_eq!(find(office.admin(), "previous_secret_in_use").await, None, "it is the current secret");
+
+    office.wait(10 * MINUTE).await;
+    assert!(!is_accepted(&office, base, "rst_guessed").await);
+    assert_eq!(summary().await, None);
+    assert!(!is_accepted(&office, base, &first).await);
+    assert!(summary().await.unwrap().contains("token `pool` in group `default` has expired"));
+
+    // The configuration keeps no trace of the next two secrets.
+    let second = rotate(&office, &token, Duration::ZERO).await;
+    let third = rotate(&office, &token, Duration::ZERO).await;
+    office.wait(15 * MINUTE).await;
+    assert_eq!(summary().await, None);
+    assert!(!is_accepted(&office, base, &second).await);
+    assert!(summary().await.unwrap().contains("they present a previous secret of token `pool`"));
+
+    office.admin().delete(&token).await;
+    office.wait(15 * MINUTE).await;
+    assert!(!is_accepted(&office, base, &third).await);
+    assert!(summary().await.unwrap().contains("token `pool` in group `default` no longer exists"));
+
+    office.wait_days(7).await;
+    assert!(!is_accepted(&office, base, &third).await);
+    assert_eq!(summary().await, None);
 }
 
 #[tokio::test]

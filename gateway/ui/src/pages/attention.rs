@@ -73,10 +73,12 @@ fn action(visit: &Visit, item: &AttentionItem) -> Option<Action> {
     let (label, address) = match item.kind {
         AttentionKind::MetadataUnavailable if !visit.is_admin() => return None,
         AttentionKind::MetadataUnavailable
+        | AttentionKind::GatewayCutOff
         | AttentionKind::NodeUnhealthy
         | AttentionKind::NodeOutdated
         | AttentionKind::ClockSkew
         | AttentionKind::StorageUnavailable
+        | AttentionKind::StoreOfOtherCluster
         | AttentionKind::MixedVersions => ("View cluster", "/ui/cluster".to_owned()),
         AttentionKind::BackupOverdue => ("View backups", "/ui/settings/maintenance".to_owned()),
         AttentionKind::CredentialsRefused | AttentionKind::UpstreamFailing | AttentionKind::PullLimitLow
@@ -98,7 +100,9 @@ fn action(visit: &Visit, item: &AttentionItem) -> Option<Action> {
         AttentionKind::CertificateExpiring if subject.id.is_some() => ("View upstream", upstream),
         AttentionKind::CertificateExpiring => ("View certificates", "/ui/cluster#certificates".to_owned()),
         AttentionKind::TokenExpiring if !visit.is_admin() => return None,
-        AttentionKind::TokenExpiring => ("View tokens", "/ui/settings/tokens".to_owned()),
+        AttentionKind::TokenExpiring | AttentionKind::TokenRefused | AttentionKind::PreviousSecretInUse => {
+            ("View tokens", "/ui/settings/tokens".to_owned())
+        }
         AttentionKind::LimitNear => {
             ("Read about limits", "/ui/docs/reference/limits.md#limits-that-growth-can-reach".to_owned())
         }

@@ -70,14 +70,18 @@ names! {
     AttentionKind {
         /// The metadata accepts no writes.
         MetadataUnavailable = "metadata_unavailable",
+        /// The gateway has reached no node for so long that it refuses all tokens. Only the gateway's metrics can show it.
+        GatewayCutOff = "gateway_cut_off",
         /// A node does not respond, reports a problem or lags behind. Only admins see it.
         NodeUnhealthy = "node_unhealthy",
         /// A node belongs to the cluster from before the last restore. Only admins see it.
         NodeOutdated = "node_outdated",
         /// A clock differs from the others in the cluster. Only admins see it.
         ClockSkew = "clock_skew",
-        /// The object store is full, refuses writes or belongs to another cluster. Only admins see it.
+        /// The object store is failing or full. Only admins see it.
         StorageUnavailable = "storage_unavailable",
+        /// The object store belongs to another cluster. Only admins see it.
+        StoreOfOtherCluster = "store_of_other_cluster",
         /// The last two scheduled backups are missing. Only admins see it.
         BackupOverdue = "backup_overdue",
         /// Some servers run an older version. Only admins see it.
@@ -104,21 +108,57 @@ names! {
         CertificateExpiring = "certificate_expiring",
         /// A token expires within 30 days, or has expired. Only admins and the token itself see it.
         TokenExpiring = "token_expiring",
+        /// A token that has expired or was revoked, or a previous secret that has ended, was refused in the last 15
+        /// minutes. Only admins see it.
+        TokenRefused = "token_refused",
+        /// A token's previous secret expires within a day, and was used in the last 15 minutes. Only admins see it.
+        PreviousSecretInUse = "previous_secret_in_use",
         /// A limit is at least 80% used. Readers do not see it.
         LimitNear = "limit_near",
     }
 }
 
 impl AttentionKind {
+    /// Whether items of this kind can be errors. Each such kind is exported as a metric, and has an alert and an entry
+    /// in the runbook.
+    pub fn can_be_error(self) -> bool {
+        match self {
+            Self::MetadataUnavailable
+            | Self::GatewayCutOff
+            | Self::ClockSkew
+            | Self::StorageUnavailable
+            | Self::StoreOfOtherCluster
+            | Self::BackupOverdue
+            | Self::CredentialsRefused
+            | Self::UpstreamFailing
+            | Self::CertificateExpiring
+            | Self::TokenExpiring
+            | Self::TokenRefused
+            | Self::PreviousSecretInUse => true,
+            Self::NodeUnhealthy
+            | Self::MixedVersions
+            | Self::PullLimitLow
+            | Self::WarmUpFailed
+            | Self::RecentRecall
+            | Self::WorkerSilent
+            | Self::ChecksDelayed
+            | Self::TagsStuck
+            | Self::WebhookFailing
+            | Self::LimitNear => false,
+        }
+    }
+
     /// Whether items of this kind are about the gateways, the nodes or their storage.
     pub fn is_about_cluster(self) -> bool {
         matches!(
             self,
             Self::MetadataUnavailable
+                | Self::GatewayCutOff
                 | Self::NodeUnhealthy
                 | Self::NodeOutdated
                 | Self::ClockSkew
                 | Self::StorageUnavailable
+                | Self::StoreOfOtherCluster
                 | Self::BackupOverdue
                 | Self::MixedVersions
                 | Self::CertificateExpiring

@@ -120,6 +120,9 @@ pub struct ClusterNode {
     pub is_voter: Option<bool>,
     /// The version of Roadstead that the node runs; null if unknown.
     pub version: Option<String>,
+    /// When the node's certificate for mutual TLS within the cluster expires. If the node did not respond, this is what
+    /// it last reported to this gateway. Null without TLS, or if unknown.
+    pub certificate_expires_at: Option<Time>,
     /// A problem that keeps the node from working although it responds, such as a full disk; null if there is none.
     pub problem: Option<String>,
     /// How many changes the node is behind the most up-to-date node; null if it did not respond.

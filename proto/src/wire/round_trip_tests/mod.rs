@@ -244,6 +244,7 @@ proptest! {
         assert_round_trip(&ContentView { revision: Revision(a), location, upstreams, elsewhere });
         let registration = Registration { gateway: GatewayId(name.clone()), region, address: name.clone(), version: name };
         let circuits = report.circuits.clone();
+        let outdated_secrets = report.outdated_secrets.clone();
         let member = FleetMember {
             session: SessionId(a),
             registration,
@@ -252,7 +253,7 @@ proptest! {
             last_report_ago: Duration::from_millis(a),
         };
         let wrong_clocks = vec![crate::time::WrongClock { owner: "node 2".to_owned(), compared_with: "node 1".to_owned(), ahead_ms: -7 }];
-        assert_round_trip(&Fleet { gateways: vec![member], circuits, wrong_clocks });
+        assert_round_trip(&Fleet { gateways: vec![member], circuits, wrong_clocks, outdated_secrets });
     }
 
     #[test]

@@ -39,7 +39,9 @@ use crate::image::pattern::Pattern;
 use crate::metadata::command::{
     Bootstrap, Command, CreateRegistry, CreateToken, PutToken, UpdateCleanupPolicy, UpdateRegistry,
 };
-use crate::metadata::fleet::{RateReading, Registration, Report, RetryAfter, SourceFailure, SourceStatus};
+use crate::metadata::fleet::{
+    OutdatedSecretUse, RateReading, Registration, Report, RetryAfter, SourceFailure, SourceStatus,
+};
 use crate::metadata::outcome::{CompletionResult, Outcome};
 use crate::metadata::refusal::Refusal;
 use crate::text::{Description, DisplayName};
@@ -667,6 +669,14 @@ pub(super) fn report() -> impl Strategy<Value = Report> {
             configuration: Revision(requests),
             unsent_since: draining.then_some(Timestamp(downloads)),
             deleted_content: Vec::new(),
+            outdated_secrets: vec![OutdatedSecretUse {
+                token: TokenId(downloads),
+                name: "ci".to_owned(),
+                group: GroupId(requests),
+                generation: downloads / 2,
+                was_refused: draining,
+                age: Duration::from_millis(requests / 2),
+            }],
             time: Timestamp(requests),
             draining,
             downloads,

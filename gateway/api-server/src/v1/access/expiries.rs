@@ -1,8 +1,11 @@
 //! Lists the expiry dates of certificates and tokens.
 
+use roadstead_access::authentication::AuthenticatedPrincipal;
 use roadstead_api::{Expiry, v1};
 use roadstead_base::telemetry::expiry_warnings::Expiring;
+use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::configuration::token::Role;
 use roadstead_proto::time::Timestamp;
 use roadstead_upkeep::expiry_watch;
 
@@ -10,17 +13,30 @@ use crate::call::AccessCall;
 use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::Route;
+use crate::services::AccessServices;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![Route::new(v1::LIST_EXPIRIES, list)]
 }
 
-/// The certificates and tokens that the caller may see, sorted by expiry.
-pub(crate) fn visible_expiries(call: &AccessCall) -> Vec<(Expiring, Timestamp)> {
-    let snapshot = call.snapshot();
-    let caller = &call.caller;
-    let is_visible = |expiring: &Expiring| match expiring {
-        _ if call.is_admin() => true,
+/// The certificates and tokens that `caller` may see, sorted by expiry. Without a caller, all of them.
+pub(crate) fn visible_expiries(
+    services: &AccessServices,
+    snapshot: &Snapshot,
+    caller: Option<&AuthenticatedPrincipal>,
+) -> Vec<(Expiring, Timestamp)> {
+    let is_visible = |expiring: &Expiring| caller.is_none_or(|caller| may_see(caller, expiring));
+
+    let mut all = [services.expiries.files(), expiry_watch::tokens(snapshot)].concat();
+    all.retain(|(expiring, _)| is_visible(expiring));
+    all.extend(expiry_watch::authorities(snapshot, is_visible));
+    all.sort_by_cached_key(|(expiring, at)| (*at, expiring.name(), kind_and_group(expiring)));
+    all
+}
+
+fn may_see(caller: &AuthenticatedPrincipal, expiring: &Expiring) -> bool {
+    match expiring {
+        _ if caller.role == Role::Admin => true,
         // Every caller may see the server's own certificate, because clients receive it anyway. Only admins see the
         // other certificate files, because their names can contain the hosts of other groups' upstreams.
         Expiring::File(name) => name == "server",
@@ -28,18 +44,13 @@ pub(crate) fn visible_expiries(call: &AccessCall) -> Vec<(Expiring, Timestamp)> 
         Expiring::Token { name, group, .. } => {
             caller.token().is_some_and(|own| own.name == *name && own.group == *group)
         }
-    };
-
-    let mut all = [call.services.expiries.files(), expiry_watch::tokens(&snapshot)].concat();
-    all.retain(|(expiring, _)| is_visible(expiring));
-    all.extend(expiry_watch::authorities(&snapshot, is_visible));
-    all.sort_by_cached_key(|(expiring, at)| (*at, expiring.name(), kind_and_group(expiring)));
-    all
+    }
 }
 
 async fn list(call: AccessCall) -> Result<Reply, ApiError> {
     let now = call.now();
-    call.page_of(visible_expiries(&call), |(expiring, at)| {
+    let expiries = visible_expiries(&call.services, &call.snapshot(), Some(&call.caller));
+    call.page_of(expiries, |(expiring, at)| {
         let (kind, group) = kind_and_group(&expiring);
         Expiry {
             kind: kind.to_owned(),

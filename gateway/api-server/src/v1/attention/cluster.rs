@@ -1,8 +1,8 @@
 //! Items about the servers: nodes, clocks, storage, backups and versions.
 
 use roadstead_api::AttentionKind::{
-    BackupOverdue, CertificateExpiring, ClockSkew, MetadataUnavailable, MixedVersions, NodeOutdated, NodeUnhealthy,
-    StorageUnavailable,
+    BackupOverdue, CertificateExpiring, ClockSkew, GatewayCutOff, MetadataUnavailable, MixedVersions, NodeOutdated,
+    NodeUnhealthy, StorageUnavailable, StoreOfOtherCluster,
 };
 use roadstead_api::AttentionSeverity::{Error, Info, Warning};
 use roadstead_api::{AttentionItem, Cluster, ClusterNode, NODE_LAG_MAX, Region, Time};
@@ -11,7 +11,7 @@ use roadstead_proto::text::{count, counted, list, sentence, shell_word};
 use roadstead_proto::time::Timestamp;
 
 use super::Findings;
-use super::expiries::expires;
+use super::expiries::{expires, severity};
 use super::item::{item, subject};
 
 /// Every role sees this item, because `/readyz` reports the same to anyone.
@@ -26,6 +26,16 @@ pub(super) fn metadata_unavailable() -> AttentionItem {
     )
 }
 
+pub(super) fn gateway_cut_off() -> AttentionItem {
+    item(
+        GatewayCutOff,
+        Error,
+        "This gateway has reached no node for too long, and refuses all tokens.",
+        "Check the nodes, the network and the cluster certificate. Do not restart the gateway, because it cannot start \
+         without a node.",
+    )
+}
+
 pub(super) fn findings(cluster: &Cluster, now: Timestamp) -> Findings {
     let mut items: Vec<_> = cluster.nodes.iter().filter_map(|node| unhealthy_node(cluster, node)).collect();
     for clock in &cluster.wrong_clocks {
@@ -33,7 +43,7 @@ pub(super) fn findings(cluster: &Cluster, now: Timestamp) -> Findings {
     }
     items.extend(cluster.regions.iter().filter_map(unavailable_storage));
     items.extend(cluster.regions.iter().filter_map(overdue_backup));
-    items.extend(gateway_certificates(cluster, now));
+    items.extend(cluster_certificates(cluster, now));
     items.extend(mixed_versions(cluster));
 
     // A gateway knows the storage and backups of its own region only, which is listed first.
@@ -80,13 +90,13 @@ fn outdated_node(address: &str) -> AttentionItem {
 }
 
 fn unavailable_storage(region: &Region) -> Option<AttentionItem> {
-    let (severity, state, remedy) = if region.has_other_owner {
+    let (kind, severity, state, remedy) = if region.has_other_owner {
         let remedy = "Restore that cluster's backup, or run `roadstead cache take-over` if it is gone for good.";
-        (Error, "belongs to another cluster", remedy)
+        (StoreOfOtherCluster, Error, "belongs to another cluster", remedy)
     } else if region.is_failing {
-        (Warning, "is refusing writes", "See the gateway's log for the cause.")
+        (StorageUnavailable, Error, "is failing", "See the gateway's log for the cause.")
     } else if region.is_full {
-        (Warning, "is full", "If this persists, raise the storage budget or free some disk space.")
+        (StorageUnavailable, Warning, "is full", "If this persists, raise the storage budget or free some disk space.")
     } else {
         return None;
     };
@@ -94,7 +104,7 @@ fn unavailable_storage(region: &Region) -> Option<AttentionItem> {
     let summary = format!("The object store of region `{}` {state}.", region.name);
     let advice = format!("Pulls still work, but new layers are not cached. {remedy}");
     let subject = subject(None, None, &region.name);
-    Some(AttentionItem { subject, ..item(StorageUnavailable, severity, summary, advice) })
+    Some(AttentionItem { subject, ..item(kind, severity, summary, advice) })
 }
 
 fn overdue_backup(region: &Region) -> Option<AttentionItem> {
@@ -113,24 +123,31 @@ fn overdue_backup(region: &Region) -> Option<AttentionItem> {
     })
 }
 
-/// The cluster certificates of the other gateways. This gateway's own certificates are reported with all expiries.
-fn gateway_certificates(cluster: &Cluster, now: Timestamp) -> Vec<AttentionItem> {
+/// The cluster certificates of the nodes and the other gateways. This gateway's own certificates are reported with all
+/// expiries.
+fn cluster_certificates(cluster: &Cluster, now: Timestamp) -> Vec<AttentionItem> {
     let mut items = Vec::new();
+    for node in &cluster.nodes {
+        items.extend(cluster_certificate("node", &node.address, node.certificate_expires_at.as_ref(), now));
+    }
     for gateway in cluster.gateways.iter().filter(|gateway| gateway.name != cluster.gateway) {
-        let Some(end) = gateway.certificate_expires_at.as_ref().and_then(|at| Time::parse(at.as_str())) else {
-            continue;
-        };
-        let days_left = now.days_until(end);
-        if days_left >= EXPIRY_WARNING_DAYS {
-            continue;
-        }
-
-        let summary = format!("The cluster certificate of gateway `{}` {}.", gateway.name, expires(days_left));
-        let advice = "The gateway needs it to reach the nodes. Replace the certificate files; no restart is needed.";
-        let subject = subject(None, None, &gateway.name);
-        items.push(AttentionItem { subject, ..item(CertificateExpiring, Warning, summary, advice) });
+        items.extend(cluster_certificate("gateway", &gateway.name, gateway.certificate_expires_at.as_ref(), now));
     }
     items
+}
+
+fn cluster_certificate(role: &str, name: &str, expires_at: Option<&Time>, now: Timestamp) -> Option<AttentionItem> {
+    let days_left = now.days_until(Time::parse(expires_at?.as_str())?);
+    if days_left >= EXPIRY_WARNING_DAYS {
+        return None;
+    }
+
+    let summary = format!("The cluster certificate of {role} `{name}` {}.", expires(days_left));
+    let advice = format!(
+        "The {role} needs it to reach the rest of the cluster. Replace the certificate files; no restart is needed."
+    );
+    let subject = subject(None, None, name);
+    Some(AttentionItem { subject, ..item(CertificateExpiring, severity(days_left), summary, advice) })
 }
 
 fn mixed_versions(cluster: &Cluster) -> Option<AttentionItem> {
@@ -146,6 +163,7 @@ fn mixed_versions(cluster: &Cluster) -> Option<AttentionItem> {
 #[cfg(test)]
 mod tests {
     use roadstead_api::{Backups, ClusterGateway};
+    use roadstead_proto::time::DAY;
 
     use super::*;
     use crate::v1::attention::attention;
@@ -179,6 +197,29 @@ mod tests {
         assert_eq!(found.summary, "The object store of region `eu` is full.");
         assert_eq!(found.subject.name.as_deref(), Some("eu"));
         assert!(found.advice.contains("raise the storage budget"), "{found:?}");
+    }
+
+    #[test]
+    fn a_failing_store_is_an_error_even_if_it_is_also_full() {
+        let failing = Region { name: "eu".to_owned(), is_failing: true, is_full: true, ..Region::default() };
+        let items = findings(&Cluster { regions: vec![failing], ..Cluster::default() }, Timestamp(0)).items;
+
+        let [found] = &items[..] else { panic!("{items:?}") };
+        assert_eq!((found.kind, found.severity), (StorageUnavailable, Error));
+    }
+
+    #[test]
+    fn the_certificates_of_nodes_and_other_gateways_become_errors_two_weeks_before_they_expire() {
+        let expiry = Timestamp(0).after(30 * DAY);
+        let node = ClusterNode { certificate_expires_at: Some(expiry.into()), ..ClusterNode::default() };
+        let gateway = ClusterGateway { certificate_expires_at: Some(expiry.into()), ..ClusterGateway::default() };
+        let cluster =
+            Cluster { gateway: "own".to_owned(), nodes: vec![node], gateways: vec![gateway], ..Cluster::default() };
+
+        for (day, expected) in [(0, &[][..]), (16, &[Warning; 2]), (17, &[Error; 2]), (31, &[Error; 2])] {
+            let items = findings(&cluster, Timestamp(0).after(day * DAY)).items;
+            assert_eq!(items.iter().map(|item| item.severity).collect::<Vec<_>>(), expected, "day {day}");
+        }
     }
 
     #[test]

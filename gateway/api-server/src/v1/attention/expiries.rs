@@ -1,19 +1,26 @@
 //! Items about certificates and tokens that expire soon.
 
+use std::collections::HashMap;
+
 use roadstead_api::{AttentionItem, AttentionKind, AttentionSeverity};
 use roadstead_base::telemetry::expiry_warnings::Expiring;
+use roadstead_proto::configuration::registry::{GroupId, TokenId};
 use roadstead_proto::limits::{EXPIRY_ERROR_DAYS, EXPIRY_WARNING_DAYS};
 use roadstead_proto::text::counted;
 use roadstead_proto::time::Timestamp;
 
 use super::item::{Scope, item, subject};
 
+/// The ID of each token, by its group and name.
+type TokenIds<'a> = HashMap<(GroupId, &'a str), TokenId>;
+
 pub(super) fn items(scope: &Scope<'_>, expiries: Vec<(Expiring, Timestamp)>) -> Vec<AttentionItem> {
+    let ids = scope.snapshot.tokens.all().map(|token| ((token.group, token.name.as_str()), token.id)).collect();
     let mut items = Vec::new();
     for (expiring, at) in expiries {
         let days_left = scope.now.days_until(at);
         if days_left < EXPIRY_WARNING_DAYS {
-            items.push(describe(scope, &expiring, days_left));
+            items.push(describe(scope, &ids, &expiring, days_left));
         }
     }
     items
@@ -28,8 +35,12 @@ pub(super) fn expires(days_left: i64) -> String {
     }
 }
 
-fn describe(scope: &Scope<'_>, expiring: &Expiring, days_left: i64) -> AttentionItem {
-    let severity = if days_left < EXPIRY_ERROR_DAYS { AttentionSeverity::Error } else { AttentionSeverity::Warning };
+pub(super) fn severity(days_left: i64) -> AttentionSeverity {
+    if days_left < EXPIRY_ERROR_DAYS { AttentionSeverity::Error } else { AttentionSeverity::Warning }
+}
+
+fn describe(scope: &Scope<'_>, ids: &TokenIds<'_>, expiring: &Expiring, days_left: i64) -> AttentionItem {
+    let severity = severity(days_left);
     let name = expiring.name();
     let when = expires(days_left);
     let certificate = |advice: &str| {
@@ -47,8 +58,7 @@ fn describe(scope: &Scope<'_>, expiring: &Expiring, days_left: i64) -> Attention
             ..certificate("Requests to the upstream fail with an expired CA. A maintainer can store a new one.")
         },
         Expiring::Token { group, .. } => {
-            let token = scope.snapshot.tokens.all().find(|token| token.name == name && token.group == *group);
-            let id = token.map(|token| token.id.0);
+            let id = ids.get(&(*group, name.as_str())).map(|id| id.0);
             let summary = format!("Token `{name}`{} {when}.", scope.in_group(*group));
             let advice = if scope.is_admin {
                 "Rotate it and give its clients the new secret, or revoke it if it is no longer needed."

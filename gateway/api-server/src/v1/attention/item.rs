@@ -1,5 +1,6 @@
 //! What all sources share: the caller's scope, and how items are built, sorted and collapsed.
 
+use roadstead_access::authentication::AuthenticatedPrincipal;
 use roadstead_api::{AttentionItem, AttentionKind, AttentionSeverity, AttentionSubject};
 use roadstead_metadata::snapshot::{RegistryView, Snapshot};
 use roadstead_proto::configuration::registry::{Group, GroupId};
@@ -7,13 +8,13 @@ use roadstead_proto::configuration::token::Role;
 use roadstead_proto::text::{count, shell_word};
 use roadstead_proto::time::Timestamp;
 
-use crate::call::Call;
-
 /// The most items of one kind. If there are more, the last one stands for the rest.
 const ITEMS_OF_A_KIND_MAX: usize = 6;
 
 /// The part of the configuration that the caller may see.
 pub(super) struct Scope<'a> {
+    /// `None` for the metric, which sees what an admin does.
+    pub(super) caller: Option<&'a AuthenticatedPrincipal>,
     pub(super) snapshot: &'a Snapshot,
     /// Sorted by ID.
     pub(super) groups: Vec<&'a Group>,
@@ -26,16 +27,23 @@ pub(super) struct Scope<'a> {
 }
 
 impl<'a> Scope<'a> {
-    pub(super) fn new(call: &Call, snapshot: &'a Snapshot) -> Self {
-        let mut groups: Vec<&Group> = snapshot.groups.values().filter(|group| call.caller.can_see(group.id)).collect();
+    pub(super) fn new(caller: Option<&'a AuthenticatedPrincipal>, snapshot: &'a Snapshot, now: Timestamp) -> Self {
+        let can_see = |group| caller.is_none_or(|caller| caller.can_see(group));
+
+        let mut groups: Vec<&Group> = snapshot.groups.values().filter(|group| can_see(group.id)).collect();
         groups.sort_by_key(|group| group.id.0);
 
         let mut registries: Vec<&RegistryView> = snapshot.registries.values().map(|view| &**view).collect();
-        registries.retain(|view| call.caller.can_see(view.registry.group));
+        registries.retain(|view| can_see(view.registry.group));
         registries.sort_by_key(|view| view.registry.id.0);
 
-        let is_maintainer = call.caller.role >= Role::Maintainer;
-        Self { snapshot, groups, registries, is_admin: call.is_admin(), is_maintainer, now: call.now() }
+        let role = caller.map_or(Role::Admin, |caller| caller.role);
+        let is_maintainer = role >= Role::Maintainer;
+        Self { caller, snapshot, groups, registries, is_admin: role == Role::Admin, is_maintainer, now }
+    }
+
+    pub(super) fn can_see(&self, group: GroupId) -> bool {
+        self.caller.is_none_or(|caller| caller.can_see(group))
     }
 
     /// The words that name a group after an object. Empty if the caller sees only one group.
@@ -60,6 +68,8 @@ pub(super) fn item(
     summary: impl Into<String>,
     advice: impl Into<String>,
 ) -> AttentionItem {
+    debug_assert!(severity != AttentionSeverity::Error || kind.can_be_error(), "no alert would report `{kind}`");
+
     let subject = AttentionSubject::default();
     AttentionItem { kind, severity, subject, summary: summary.into(), advice: advice.into(), command: None }
 }
@@ -93,10 +103,12 @@ pub(super) fn sorted_and_collapsed(mut items: Vec<AttentionItem>) -> Vec<Attenti
 /// What the items of a kind are called after a number.
 fn plural(kind: AttentionKind) -> &'static str {
     match kind {
-        AttentionKind::MetadataUnavailable | AttentionKind::NodeUnhealthy => "problems with nodes",
+        AttentionKind::MetadataUnavailable | AttentionKind::GatewayCutOff | AttentionKind::NodeUnhealthy => {
+            "problems with nodes"
+        }
         AttentionKind::NodeOutdated => "nodes from before the last restore",
         AttentionKind::ClockSkew => "clocks that are out of sync",
-        AttentionKind::StorageUnavailable => "problems with storage",
+        AttentionKind::StorageUnavailable | AttentionKind::StoreOfOtherCluster => "problems with storage",
         AttentionKind::BackupOverdue => "overdue backups",
         AttentionKind::MixedVersions => "outdated servers",
         AttentionKind::CredentialsRefused => "upstreams that refuse their credentials",
@@ -110,6 +122,8 @@ fn plural(kind: AttentionKind) -> &'static str {
         AttentionKind::WebhookFailing => "failing webhooks",
         AttentionKind::CertificateExpiring => "expiring certificates",
         AttentionKind::TokenExpiring => "expiring tokens",
+        AttentionKind::TokenRefused => "tokens that are being refused",
+        AttentionKind::PreviousSecretInUse => "tokens whose previous secret is still in use",
         AttentionKind::LimitNear => "limits that are nearly reached",
     }
 }

@@ -3,13 +3,18 @@
 //! Open overview pages poll this endpoint, and people need it most in an outage. Most sources therefore use only what
 //! the gateway has in memory. Those that read the metadata run concurrently and have a time limit, and the response
 //! names any that could not be read.
+//!
+//! The errors in the list are also exported as [a metric](metric). An error must therefore come from [`urgent_items`] or
+//! from the state of the cluster, neither of which reads the metadata.
 
 mod checks;
 mod cluster;
 mod expiries;
 mod item;
 mod limits;
+pub(crate) mod metric;
 mod recalls;
+mod secrets;
 mod tags;
 mod upstreams;
 mod webhooks;
@@ -24,13 +29,13 @@ use roadstead_proto::time::Timestamp;
 use tracing::debug;
 
 use self::item::Scope;
-use crate::call::{AccessCall, Call, DiagnosisCall, FromCall as _, SettingsCall};
+use crate::call::{Call, FromCall as _, SettingsCall};
 use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::Route;
 use crate::services::Services;
 use crate::v1::access::expiries::visible_expiries;
-use crate::v1::diagnosis::cluster::without_usage;
+use crate::v1::diagnosis::cluster::ClusterReader;
 
 /// How long a source may take before it is reported as unchecked.
 const SOURCE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -54,7 +59,7 @@ struct Findings {
 
 async fn show(call: Call, services: Arc<Services>, query: AttentionQuery) -> Result<Reply, ApiError> {
     let snapshot = call.snapshot();
-    let scope = Scope::new(&call, &snapshot);
+    let scope = Scope::new(Some(&call.caller), &snapshot, call.now());
     let registry = match query.registry_id {
         Some(id) => {
             let registry = snapshot.registries.get(&RegistryId(id)).ok_or(ApiError::NotFound)?;
@@ -65,8 +70,8 @@ async fn show(call: Call, services: Arc<Services>, query: AttentionQuery) -> Res
     };
 
     // Each source requires the same role as the endpoint that shows its data.
-    let diagnosis = DiagnosisCall::from_call(call.clone(), &services);
-    let servers = async { Ok::<_, ApiError>(cluster::findings(&without_usage(&diagnosis).await, scope.now)) };
+    let reader = ClusterReader::of(&services);
+    let servers = async { Ok(cluster::findings(&reader.without_usage(reader.nodes().await), scope.now)) };
     let readings = &services.diagnosis.limit_readings;
     let (servers, checks, tags, webhooks, limits) = tokio::join!(
         read(&call, Role::Admin, "the cluster", servers),
@@ -76,16 +81,31 @@ async fn show(call: Call, services: Arc<Services>, query: AttentionQuery) -> Res
         read(&call, Role::Maintainer, "limits", limits::read(&call, &scope, readings)),
     );
 
+    let mut items = urgent_items(&services, &scope, registry);
+    items.extend(upstreams::low_pull_limits(&SettingsCall::from_call(call.clone(), &services), &scope, registry));
+    items.extend(upstreams::failed_warm_ups(&scope, registry));
+    items.extend(recalls::items(&scope));
+
+    Reply::json(&attention(items, [servers, checks, tags, webhooks, limits], scope.now))
+}
+
+/// The items of all sources that can find an error, except for the state of the cluster. `registry` narrows the
+/// upstreams.
+fn urgent_items(services: &Services, scope: &Scope<'_>, registry: Option<RegistryId>) -> Vec<AttentionItem> {
     let mut items = Vec::new();
     if services.diagnosis.session.is_unavailable() {
         items.push(cluster::metadata_unavailable());
     }
-    items.extend(upstreams::items(&SettingsCall::from_call(call.clone(), &services), &scope, registry));
-    items.extend(upstreams::failed_warm_ups(&scope, registry));
-    items.extend(recalls::items(&scope));
-    items.extend(expiries::items(&scope, visible_expiries(&AccessCall::from_call(call.clone(), &services))));
+    if !services.common.snapshots.contact().accepts_tokens_for_pulls() {
+        items.push(cluster::gateway_cut_off());
+    }
 
-    Reply::json(&attention(items, [servers, checks, tags, webhooks, limits], scope.now))
+    items.extend(upstreams::failures(&services.diagnosis.failures.sources(), scope, registry));
+    items.extend(expiries::items(scope, visible_expiries(&services.access, scope.snapshot, scope.caller)));
+    if scope.is_admin {
+        items.extend(secrets::items(scope, &services.access.outdated_secrets.uses()));
+    }
+    items
 }
 
 /// Combines `items` with the findings of the other sources.

@@ -10,39 +10,71 @@ use roadstead_proto::configuration::registry::{GroupId, RegistryId};
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::metadata::fleet::SourceFailure;
 use roadstead_proto::text::{counted, sentence};
+use roadstead_upstream::health::cluster_failures::FailingSources;
 
 use super::item::{Scope, item, subject};
 use crate::call::SettingsCall;
 use crate::v1::settings::upstreams::pull_limits;
 
-/// Reports the upstreams that the caller's group owns or uses, or only those of the registry `only`. An upstream that
-/// is in no registry cannot affect pulls, and is left out.
-pub(super) fn items(call: &SettingsCall, scope: &Scope<'_>, only: Option<RegistryId>) -> Vec<AttentionItem> {
-    // For each upstream, the groups that own or use it.
-    let mut upstreams: BTreeMap<u64, (&Upstream, Vec<GroupId>)> = BTreeMap::new();
-    for view in scope.snapshot.upstreams() {
-        let upstream = &view.upstream;
-        let (_, groups) = upstreams.entry(upstream.id.0).or_insert_with(|| (upstream, vec![upstream.group]));
-        groups.push(view.pulling_group());
+/// An upstream, and those of the groups that own or use it that the caller may see.
+struct VisibleUpstream<'a> {
+    upstream: &'a Upstream,
+    groups: Vec<GroupId>,
+}
+
+impl VisibleUpstream<'_> {
+    fn failure(&self, failing: &FailingSources) -> Option<SourceFailure> {
+        failing.of(self.upstream, |group| self.groups.contains(&group))
     }
 
+    fn as_subject_of(&self, item: AttentionItem) -> AttentionItem {
+        let Upstream { id, group, settings, .. } = self.upstream;
+        AttentionItem { subject: subject(Some(*group), Some(id.0), &settings.name), ..item }
+    }
+}
+
+/// The upstreams that the caller's group owns or uses, or only those of the registry `only`. An upstream that is in no
+/// registry cannot affect pulls, and is left out.
+fn visible<'a>(scope: &Scope<'a>, only: Option<RegistryId>) -> Vec<VisibleUpstream<'a>> {
     let only = only.and_then(|id| scope.snapshot.registries.get(&id));
-    let failing = call.services.failures.sources();
-    let limits = pull_limits(call);
-    let mut items = Vec::new();
-    for (upstream, mut groups) in upstreams.into_values() {
-        groups.retain(|group| call.caller.can_see(*group));
-        if groups.is_empty() || only.is_some_and(|registry| registry.upstream(upstream.id).is_none()) {
+    let mut by_id = BTreeMap::new();
+    for view in scope.snapshot.upstreams() {
+        let upstream = &view.upstream;
+        if only.is_some_and(|registry| registry.upstream(upstream.id).is_none()) {
             continue;
         }
 
-        let is_own = call.caller.can_see(upstream.group);
-        let found = match failing.of(upstream, |group| groups.contains(&group)) {
-            Some(failure) => Some(failure_item(scope, upstream, &failure, is_own)),
-            None => limits.get(&upstream.id).and_then(|limit| pull_limit_item(scope, upstream, limit)),
-        };
-        let subject = subject(Some(upstream.group), Some(upstream.id.0), &upstream.settings.name);
-        items.extend(found.map(|found| AttentionItem { subject, ..found }));
+        for group in [upstream.group, view.pulling_group()] {
+            if scope.can_see(group) {
+                let entry = by_id.entry(upstream.id.0).or_insert(VisibleUpstream { upstream, groups: Vec::new() });
+                entry.groups.push(group);
+            }
+        }
+    }
+    by_id.into_values().collect()
+}
+
+pub(super) fn failures(failing: &FailingSources, scope: &Scope<'_>, only: Option<RegistryId>) -> Vec<AttentionItem> {
+    let mut items = Vec::new();
+    for visible in visible(scope, only) {
+        if let Some(failure) = visible.failure(failing) {
+            items.push(visible.as_subject_of(failure_item(scope, visible.upstream, &failure)));
+        }
+    }
+    items
+}
+
+/// An upstream that is failing is left out, because it already has an item.
+pub(super) fn low_pull_limits(call: &SettingsCall, scope: &Scope<'_>, only: Option<RegistryId>) -> Vec<AttentionItem> {
+    let failing = call.services.failures.sources();
+    let limits = pull_limits(call);
+    let mut items = Vec::new();
+    for visible in visible(scope, only) {
+        if let Some(limit) = limits.get(&visible.upstream.id)
+            && visible.failure(&failing).is_none()
+        {
+            items.extend(pull_limit_item(scope, visible.upstream, limit).map(|found| visible.as_subject_of(found)));
+        }
     }
     items
 }
@@ -51,8 +83,9 @@ fn title(scope: &Scope<'_>, upstream: &Upstream) -> String {
     format!("Upstream `{}`{}", upstream.settings.name, scope.in_group(upstream.group))
 }
 
-fn failure_item(scope: &Scope<'_>, upstream: &Upstream, failure: &SourceFailure, is_own: bool) -> AttentionItem {
+fn failure_item(scope: &Scope<'_>, upstream: &Upstream, failure: &SourceFailure) -> AttentionItem {
     let id = upstream.id;
+    let is_own = scope.can_see(upstream.group);
     let test = format!("roadstead upstream test {id}");
     let (kind, state, remedy, command) = if failure.refuses_credentials {
         let update = format!("roadstead upstream update {id} --password-file FILE");

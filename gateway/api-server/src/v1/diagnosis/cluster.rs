@@ -7,7 +7,7 @@ use roadstead_proto::cache::object::StoreUsage;
 use roadstead_proto::configuration::registry::RegionId;
 use roadstead_proto::metadata::fleet::FleetMember;
 use roadstead_proto::metadata::query::Consistency;
-use roadstead_proto::time::millis;
+use roadstead_proto::time::{Timestamp, millis};
 use roadstead_rpc::pb::admin::v1::{NodeRole, NodeStatus};
 use roadstead_upkeep::store_space::EvictionThresholds;
 
@@ -15,74 +15,95 @@ use crate::call::DiagnosisCall;
 use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::Route;
-use crate::services::usage_query;
+use crate::services::{CommonServices, DiagnosisServices, Services, usage_query};
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![Route::new(v1::SHOW_CLUSTER, show)]
 }
 
 async fn show(call: DiagnosisCall) -> Result<Reply, ApiError> {
-    let regions = join_all(region_names(&call).into_iter().map(|name| region_with_usage(&call, name)));
-    let (regions, nodes) = tokio::join!(regions, nodes(&call));
-    Reply::json(&cluster(&call, regions, nodes))
+    let reader = ClusterReader { common: &call.common, services: &call.services };
+    let regions = join_all(reader.region_names().into_iter().map(|name| reader.region_with_usage(name)));
+    let (regions, nodes) = tokio::join!(regions, reader.nodes());
+    Reply::json(&reader.cluster(regions, nodes))
 }
 
-/// The state of the cluster without the space that its stores use. It needs no read of the metadata, so it is
-/// available quickly even if all nodes are down.
-pub(crate) async fn without_usage(call: &DiagnosisCall) -> Cluster {
-    let nodes = nodes(call).await;
-    let regions = region_names(call).iter().map(|name| region(call, name, None)).collect();
-    cluster(call, regions, nodes)
+/// Finds out the state of the cluster, as this gateway sees it.
+pub(crate) struct ClusterReader<'a> {
+    common: &'a CommonServices,
+    services: &'a DiagnosisServices,
 }
 
-fn cluster(call: &DiagnosisCall, regions: Vec<Region>, nodes: Vec<ClusterNode>) -> Cluster {
-    let fleet = call.services.session.fleet();
-    let mut gateways: Vec<ClusterGateway> = fleet.gateways.iter().map(gateway).collect();
-    gateways.sort_by(|a, b| a.name.cmp(&b.name));
-
-    Cluster {
-        gateway: call.services.session.gateway().0.clone(),
-        has_leader: !call.services.session.is_unavailable(),
-        regions,
-        gateways,
-        nodes,
-        wrong_clocks: fleet.wrong_clocks.iter().map(ToString::to_string).collect(),
+impl<'a> ClusterReader<'a> {
+    pub(crate) fn of(services: &'a Services) -> Self {
+        Self { common: &services.common, services: &services.diagnosis }
     }
-}
 
-/// The regions that have a gateway, beginning with this gateway's.
-fn region_names(call: &DiagnosisCall) -> Vec<RegionId> {
-    let fleet = call.services.session.fleet();
-    let mut names: Vec<RegionId> = fleet.gateways.iter().map(|member| member.registration.region.clone()).collect();
-    names.push(call.common.region.clone());
-    names.sort_by_cached_key(|name| (*name != call.common.region, name.to_string()));
-    names.dedup();
-    names
-}
+    /// Asks the nodes for their state. This takes about a second at most, even if all of them are down.
+    pub(crate) async fn nodes(&self) -> Vec<ClusterNode> {
+        let Some(client) = &self.services.nodes else { return Vec::new() };
+        let probes = client.probe_nodes(usage_query(self.common.region.clone())).await;
 
-async fn region_with_usage(call: &DiagnosisCall, name: RegionId) -> Region {
-    let query = usage_query(name);
-    let usage = call.common.meta.storage(&query, Consistency::Local).await.ok().map(|view| view.usage);
-    region(call, &query.region, usage)
-}
+        let mut nodes = merge_probes(probes);
+        self.services.node_certificates.complete(&mut nodes);
+        nodes
+    }
 
-fn region(call: &DiagnosisCall, name: &RegionId, usage: Option<StoreUsage>) -> Region {
-    let store = (*name == call.common.region).then_some(&call.services.objects);
-    let limit = store.and_then(|store| store.limit());
-    let backups = &call.services.backups;
-    let has_backups = store.is_some() && backups.interval().is_some();
+    /// The state of the cluster with these nodes. It lacks the space that the stores use, which is in the metadata.
+    pub(crate) fn without_usage(&self, nodes: Vec<ClusterNode>) -> Cluster {
+        let regions = self.region_names().iter().map(|name| self.region(name, None)).collect();
+        self.cluster(regions, nodes)
+    }
 
-    Region {
-        name: name.to_string(),
-        used_bytes: usage.map(|usage| usage.bytes()),
-        limit_bytes: limit,
-        eviction_bytes: limit.map(|limit| EvictionThresholds::of_budget(limit).high),
-        evicted_until: usage.and_then(|usage| usage.evicted_until).map(Into::into),
-        is_full: store.is_some_and(|store| store.is_full()),
-        is_failing: store.is_some_and(|store| store.is_failing()),
-        has_other_owner: store.is_some_and(|store| store.has_other_owner()),
-        backups: has_backups
-            .then(|| Backups { newest_at: backups.newest().map(Into::into), is_overdue: backups.is_overdue() }),
+    fn cluster(&self, regions: Vec<Region>, nodes: Vec<ClusterNode>) -> Cluster {
+        let fleet = self.services.session.fleet();
+        let mut gateways: Vec<ClusterGateway> = fleet.gateways.iter().map(gateway).collect();
+        gateways.sort_by(|a, b| a.name.cmp(&b.name));
+
+        Cluster {
+            gateway: self.services.session.gateway().0.clone(),
+            has_leader: !self.services.session.is_unavailable(),
+            regions,
+            gateways,
+            nodes,
+            wrong_clocks: fleet.wrong_clocks.iter().map(ToString::to_string).collect(),
+        }
+    }
+
+    /// The regions that have a gateway, beginning with this gateway's.
+    fn region_names(&self) -> Vec<RegionId> {
+        let fleet = self.services.session.fleet();
+        let mut names: Vec<RegionId> = fleet.gateways.iter().map(|member| member.registration.region.clone()).collect();
+        names.push(self.common.region.clone());
+        names.sort_by_cached_key(|name| (*name != self.common.region, name.to_string()));
+        names.dedup();
+        names
+    }
+
+    async fn region_with_usage(&self, name: RegionId) -> Region {
+        let query = usage_query(name);
+        let usage = self.common.meta.storage(&query, Consistency::Local).await.ok().map(|view| view.usage);
+        self.region(&query.region, usage)
+    }
+
+    fn region(&self, name: &RegionId, usage: Option<StoreUsage>) -> Region {
+        let store = (*name == self.common.region).then_some(&self.services.objects);
+        let limit = store.and_then(|store| store.limit());
+        let backups = &self.services.backups;
+        let has_backups = store.is_some() && backups.interval().is_some();
+
+        Region {
+            name: name.to_string(),
+            used_bytes: usage.map(|usage| usage.bytes()),
+            limit_bytes: limit,
+            eviction_bytes: limit.map(|limit| EvictionThresholds::of_budget(limit).high),
+            evicted_until: usage.and_then(|usage| usage.evicted_until).map(Into::into),
+            is_full: store.is_some_and(|store| store.is_full()),
+            is_failing: store.is_some_and(|store| store.is_failing()),
+            has_other_owner: store.is_some_and(|store| store.has_other_owner()),
+            backups: has_backups
+                .then(|| Backups { newest_at: backups.newest().map(Into::into), is_overdue: backups.is_overdue() }),
+        }
     }
 }
 
@@ -100,12 +121,6 @@ fn gateway(member: &FleetMember) -> ClusterGateway {
         certificate_expires_at: report.and_then(|report| report.certificate_expires_at).map(Into::into),
         last_report_ago_ms: millis(member.last_report_ago),
     }
-}
-
-async fn nodes(call: &DiagnosisCall) -> Vec<ClusterNode> {
-    let Some(client) = &call.services.nodes else { return Vec::new() };
-    let probes = client.probe_nodes(usage_query(call.common.region.clone())).await;
-    merge_probes(probes)
 }
 
 /// Lists the members of the raft group first. Then lists each configured node address that does not belong to a member,
@@ -148,6 +163,7 @@ fn member_node(status: &NodeStatus, probe: Option<Result<NodeProbe, String>>, ne
         address: status.address.clone(),
         is_voter: Some(status.voter),
         version: Some(status.version.clone()).filter(|version| !version.is_empty()),
+        certificate_expires_at: status.certificate_expires_at.map(|at| Timestamp(at).into()),
         ..ClusterNode::default()
     };
 

@@ -1,0 +1,136 @@
+//! Notices clients that present an outdated secret of a known token, so that the operator hears of them.
+//!
+//! A secret is outdated if it is refused, or if it has been replaced and expires within a day. A request with any other
+//! valid secret records nothing. Neither does one with an unknown secret, so a stranger cannot raise an alert.
+//!
+//! The configuration drops a secret when its token is revoked, or rotated without an overlap. A gateway still recognises
+//! such a secret for a while, but only if it was running at that time, because it remembers the hash only in memory.
+
+use std::collections::VecDeque;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use roadstead_base::memory::bounded_cache::Cache;
+use roadstead_base::telemetry::log_limit::LogLimit;
+use roadstead_metadata::snapshot::TokenIndex;
+use roadstead_proto::clock::Clock;
+use roadstead_proto::configuration::token::{Token, TokenHash};
+use roadstead_proto::metadata::fleet::{OutdatedSecretUse, SECRET_USES_MAX};
+use roadstead_proto::time::{DAY, Monotonic, Timestamp};
+use tracing::warn;
+
+/// How long a secret is recognised after it has left the configuration. A client that presents it even later has been
+/// abandoned, or is not one of the operator's.
+const DROPPED_SECRET_KEPT: Duration = Duration::from_hours(7 * 24);
+/// The most such secrets that are remembered. A script may create and revoke a token for every CI job.
+const DROPPED_SECRETS_MAX: u64 = 10_000;
+
+static LOGGED: LogLimit = LogLimit::new();
+
+/// The recent uses of outdated secrets, at this gateway and at the others.
+pub struct OutdatedSecrets {
+    clock: Arc<dyn Clock>,
+    /// The secrets of the current configuration, each as the token that it stands for.
+    configured: Mutex<Vec<Arc<Token>>>,
+    /// The secrets that have left the configuration, and when they did.
+    dropped: Cache<TokenHash, (Arc<Token>, Monotonic)>,
+    /// The last use of each secret at this gateway, the latest first.
+    own: Mutex<VecDeque<OwnUse>>,
+    /// The uses at all gateways according to the last keep-alive, and the time that their ages are relative to.
+    of_fleet: Mutex<(Vec<OutdatedSecretUse>, Monotonic)>,
+}
+
+struct OwnUse {
+    /// The token as it appears to a client with this secret.
+    token: Arc<Token>,
+    was_refused: bool,
+    at: Monotonic,
+}
+
+impl OwnUse {
+    fn report(&self, now: Monotonic) -> OutdatedSecretUse {
+        OutdatedSecretUse {
+            token: self.token.id,
+            name: self.token.name.clone(),
+            group: self.token.group,
+            generation: self.token.generation(),
+            was_refused: self.was_refused,
+            age: now.since(self.at),
+        }
+    }
+}
+
+impl OutdatedSecrets {
+    pub fn new(clock: Arc<dyn Clock>) -> Self {
+        Self {
+            clock,
+            configured: Mutex::default(),
+            dropped: Cache::new(DROPPED_SECRETS_MAX),
+            own: Mutex::default(),
+            of_fleet: Mutex::default(),
+        }
+    }
+
+    /// Remembers the secrets that a new configuration has dropped.
+    pub fn configuration_changed(&self, tokens: &TokenIndex) {
+        let now = self.clock.monotonic();
+        let before = std::mem::replace(&mut *self.configured.lock(), tokens.secrets().cloned().collect());
+        for token in before {
+            if tokens.presented(&token.hash).is_none() {
+                self.dropped.insert(token.hash, (token, now));
+            }
+        }
+    }
+
+    /// Notes that a secret was accepted. `token` has the expiry time and the generation of that secret.
+    pub(super) fn accepted(&self, token: &Arc<Token>, tokens: &TokenIndex, client: IpAddr, now: Timestamp) {
+        let is_last_day = token.expires_at.is_some_and(|expiry| expiry.since(now) <= DAY);
+        if is_last_day && tokens.of(token.id).is_some_and(|current| current.generation() > token.generation()) {
+            self.record(token, false, client);
+        }
+    }
+
+    /// Notes that the secret with this hash was refused.
+    pub(super) fn refused(&self, hash: &TokenHash, tokens: &TokenIndex, client: IpAddr) {
+        if let Some(expired) = tokens.presented(hash) {
+            self.record(expired, true, client);
+        } else if let Some((token, dropped_at)) = self.dropped.get(hash)
+            && self.clock.monotonic().since(dropped_at) < DROPPED_SECRET_KEPT
+        {
+            self.record(&token, true, client);
+        }
+    }
+
+    fn record(&self, token: &Arc<Token>, was_refused: bool, client: IpAddr) {
+        if LOGGED.allows() {
+            warn!(token = token.name, %client, was_refused, "a client has presented an outdated secret");
+        }
+
+        let mut own = self.own.lock();
+        own.retain(|earlier| earlier.token.hash != token.hash);
+        own.push_front(OwnUse { token: Arc::clone(token), was_refused, at: self.clock.monotonic() });
+        own.truncate(SECRET_USES_MAX);
+    }
+
+    /// The recent uses at this gateway, for its keep-alive.
+    pub fn own_uses(&self) -> Vec<OutdatedSecretUse> {
+        let now = self.clock.monotonic();
+        let uses: Vec<_> = self.own.lock().iter().map(|used| used.report(now)).collect();
+        OutdatedSecretUse::latest([(&uses[..], Duration::ZERO)])
+    }
+
+    /// Stores the uses at all gateways, from the response to the keep-alive that was sent at `reported_at`.
+    pub fn apply(&self, uses: &[OutdatedSecretUse], reported_at: Monotonic) {
+        *self.of_fleet.lock() = (uses.to_vec(), reported_at);
+    }
+
+    /// The recent uses at any gateway, the latest first. Without a quorum, those at other gateways are not updated.
+    pub fn uses(&self) -> Vec<OutdatedSecretUse> {
+        let own = self.own_uses();
+        let (of_fleet, reported_at) = &*self.of_fleet.lock();
+        let ago = self.clock.monotonic().since(*reported_at);
+        OutdatedSecretUse::latest([(&own[..], Duration::ZERO), (&of_fleet[..], ago)])
+    }
+}
