@@ -7,6 +7,7 @@
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use roadstead_testkit::cluster::ADMIN_TOKEN;
 use roadstead_testkit::{Sandbox, TIMEOUT, http_client, repository};
 use serde_json::{Value, json};
 
@@ -148,5 +149,13 @@ impl ClusterFixture {
     /// See [`Monitoring::until_alerts_are`].
     pub(crate) async fn until_alerts_are(&self, expected: &[&str]) {
         self.monitoring().until_alerts_are(expected).await;
+    }
+
+    /// Waits until `roadstead status` at this gateway prints an error that contains `text`.
+    pub(crate) fn until_status_has_error(&self, gateway: usize, text: &str) {
+        let url = format!("http://{}", self.gateways[gateway].pulls);
+        // The command fails after the list if the metadata cannot be read.
+        let status = format!("ROADSTEAD_TOKEN={ADMIN_TOKEN} roadstead status --url {url} || true");
+        self.sandbox.until(&format!("({status}) | tee /dev/stderr | grep ^error | grep -F '{text}'"));
     }
 }

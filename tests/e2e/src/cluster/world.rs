@@ -99,9 +99,9 @@ pub(crate) struct ClusterFixture {
     pub(crate) node_client: NodeClient,
     /// Stopped when the world is dropped.
     _balancer_process: Process,
-    _s3: Process,
+    pub(crate) s3: Process,
     has_learner: bool,
-    cluster: Cluster,
+    pub(crate) cluster: Cluster,
     pub(crate) sandbox: Sandbox,
 }
 
@@ -173,7 +173,7 @@ impl ClusterFixture {
             client,
             node_client,
             _balancer_process: balancer_process,
-            _s3: s3,
+            s3,
             has_learner: shape.region.is_some(),
             cluster,
             sandbox,

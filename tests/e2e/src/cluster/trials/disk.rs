@@ -28,6 +28,7 @@ async fn writes_and_pulls_continue_when_the_disk_of_the_leader_is_full() {
     world.until_caught_up().await;
     world.administer(&["transfer", "--to", "2"]);
     wait_until("the node with the small disk leads", TIMEOUT, async || world.leader().await == Some(1)).await;
+    world.until_alerts_are(&[]).await;
 
     let writers = Writers::start(8, 11, || world.meta());
     wait_until("writes are acknowledged", TIMEOUT, async || writers.acknowledged() > 200).await;
@@ -43,6 +44,7 @@ async fn writes_and_pulls_continue_when_the_disk_of_the_leader_is_full() {
     );
     world.pull_with_clients(&image, world.balancer, 6, TIMEOUT).await;
     assert!(world.nodes[1].is_running(), "the node with the full disk has exited");
+    world.until_alerts_are(&["RoadsteadNodeMissing"]).await;
 
     let expected = applied(&world, 0).await;
     assert!(applied(&world, 1).await < expected, "the node with the full disk records nothing");

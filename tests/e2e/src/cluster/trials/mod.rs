@@ -1,5 +1,6 @@
 //! The trials, each named after the behaviour it tests. Each starts its own cluster, and one runs at a time.
 
+mod alerts;
 mod disk;
 mod handover;
 mod herd;

@@ -18,6 +18,15 @@ async fn warm_pulls(world: &mut ClusterFixture, names: &[String], when: &str) {
     );
 }
 
+/// Waits until the alerts, the last gateway and the surviving node all say that two of three nodes are gone.
+pub(super) async fn until_lost_quorum_is_reported(world: &ClusterFixture, survivor: usize) {
+    world.until_status_has_error(world.gateways.len() - 1, "The metadata is not accepting writes");
+    world.until_alerts_are(&["RoadsteadDown", "RoadsteadDown", "RoadsteadNoLeader"]).await;
+
+    let readiness = world.request(&format!("http://{}/readyz", world.nodes[survivor].health)).await;
+    assert_eq!(readiness.text().await.unwrap(), "not ready: no leader is known\n");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn pulls_succeed_without_a_quorum_and_without_any_node() {
     let mut world = ClusterFixture::start(THREE).await;
@@ -27,9 +36,14 @@ async fn pulls_succeed_without_a_quorum_and_without_any_node() {
         world.pull_with_clients(&warm, *address, 1, TIMEOUT).await;
     }
     let names: Vec<String> = addresses.iter().map(|address| warm.at(*address)).collect();
+    world.until_alerts_are(&[]).await;
 
-    world.nodes[0].kill();
-    world.nodes[1].kill();
+    // The leader survives. No other node can take its place, so raft keeps calling it the leader.
+    let leader = world.until_leader_elected().await;
+    world.nodes[(leader + 1) % 3].kill();
+    world.until_alerts_are(&["RoadsteadDown", "RoadsteadNodeMissing"]).await;
+    world.nodes[(leader + 2) % 3].kill();
+    until_lost_quorum_is_reported(&world, leader).await;
     warm_pulls(&mut world, &names, "without a quorum").await;
     // Images with several layers, at every gateway.
     let mut cold = Vec::new();
@@ -53,8 +67,9 @@ async fn pulls_succeed_without_a_quorum_and_without_any_node() {
     assert!((1..=3).contains(&downloads), "{downloads} downloads of one layer by three gateways");
     cold.push(shared);
 
-    world.nodes[2].kill();
+    world.nodes[leader].kill();
     warm_pulls(&mut world, &names, "without any node").await;
+    world.until_alerts_are(&["RoadsteadDown", "RoadsteadDown", "RoadsteadDown", "RoadsteadWithoutMetadata"]).await;
 
     let ClusterFixture { nodes, network, sandbox, .. } = &mut world;
     for node in nodes {
@@ -64,6 +79,8 @@ async fn pulls_succeed_without_a_quorum_and_without_any_node() {
     for image in &cold {
         measured!("{} was recorded {:.2?} later", image.name, world.until_recorded(image).await);
     }
+    world.until_alerts_are(&[]).await;
+
     // A restarted gateway finds the images that were fetched without a quorum.
     world.upstream.take_down().await;
     world.gateways[1].stop().await;
@@ -73,4 +90,10 @@ async fn pulls_succeed_without_a_quorum_and_without_any_node() {
     for image in cold.iter().chain([&warm]) {
         world.pull_with_clients(image, addresses[1], 1, TIMEOUT).await;
     }
+
+    // This time, a follower survives.
+    let leader = world.until_leader_elected().await;
+    world.nodes[leader].kill();
+    world.nodes[(leader + 1) % 3].kill();
+    until_lost_quorum_is_reported(&world, (leader + 2) % 3).await;
 }

@@ -4,6 +4,7 @@
 use std::fs;
 
 use super::measured;
+use super::quorum::until_lost_quorum_is_reported;
 use crate::cluster::world::{ClusterFixture, Shape, THREE, TIMEOUT};
 use roadstead_testkit::wait_until;
 
@@ -40,12 +41,15 @@ async fn a_region_copies_from_the_other_and_serves_pulls_without_it() {
     world.until_recorded_in("eu".parse().unwrap(), &first).await;
     measured!("{} bytes came from the other region's bucket, none from the upstream", first.bytes());
 
+    world.until_alerts_are(&[]).await;
+
     // Without a quorum and an upstream, the learner still knows the location of the other image, and the other bucket
     // has it.
-    world.upstream.take_down().await;
     for node in 0..EU {
         world.nodes[node].kill();
     }
+    until_lost_quorum_is_reported(&world, EU).await;
+    world.upstream.take_down().await;
     world.pull_with_clients(&second, eu, 3, TIMEOUT).await;
     measured!("without a quorum the learner served the location of an image in the other region");
 
