@@ -43,10 +43,17 @@ pub(crate) enum Command {
         /// already has metadata
         #[arg(long, value_name = "BACKUP", env = "ROADSTEAD_RESTORE", num_args = 0..=1, default_missing_value = "newest", hide_short_help = true)]
         restore: Option<BackupSelector>,
+        #[command(flatten)]
+        store: StoreFlags,
     },
     /// Run a gateway, which serves pulls in a cluster
     #[command(long_about = with_precedence(gateway::LONG_ABOUT), after_long_help = gateway::AFTER_LONG_HELP)]
-    Gateway(Overrides<gateway::GatewayOptions>),
+    Gateway {
+        #[command(flatten)]
+        options: Overrides<gateway::GatewayOptions>,
+        #[command(flatten)]
+        store: StoreFlags,
+    },
     /// Run a node, which stores a cluster's metadata
     #[command(long_about = with_precedence(node::LONG_ABOUT), after_long_help = node::AFTER_LONG_HELP)]
     Node(Overrides<node::NodeOptions>),
@@ -80,6 +87,20 @@ pub(crate) enum Command {
         #[arg(value_parser = clap::value_parser!(Shell))]
         shell: Shell,
     },
+}
+
+// The flags of `serve` and `gateway` that concern a single start, and therefore have no key in the configuration file.
+// Not a doc comment: clap would print it instead of the description of the command.
+#[derive(Debug, clap::Args)]
+pub(crate) struct StoreFlags {
+    /// Test the bucket with the storage settings, and exit. Run this before a rollout, because a server that has
+    /// metadata starts even if its bucket fails
+    #[arg(long, conflicts_with = "check_config", hide_short_help = true)]
+    pub(crate) check_storage: bool,
+    /// Start with empty metadata although another cluster has used the object store, and delete that cluster's images
+    /// and backups. A start without this option prints the code, which works only once
+    #[arg(long, value_name = "CODE", env = "ROADSTEAD_START_AFRESH", hide_short_help = true)]
+    pub(crate) start_afresh: Option<String>,
 }
 
 /// Parses the command line.

@@ -57,7 +57,8 @@ fn sections(parent: &Command, heading: &str, shared: &[String]) -> String {
         } else if command.get_arguments().any(|argument| argument.get_id() == "check_config") {
             text += "\nIt accepts [the server settings](configuration.md) and these options:\n";
             let others = command.get_arguments().filter(|argument| {
-                ["config", "check_config", "upstreams", "restore"].contains(&argument.get_id().as_str())
+                ["config", "check_config", "check_storage", "upstreams", "restore", "start_afresh"]
+                    .contains(&argument.get_id().as_str())
             });
             text += &format!("{TABLE}{}", others.map(argument_row).collect::<String>());
         } else if !own.is_empty() {

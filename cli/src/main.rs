@@ -32,6 +32,7 @@ use rustix::fs::Mode;
 use rustix::process::umask;
 use serde::de::DeserializeOwned;
 use settings::Overrides;
+use startup::bucket_check;
 
 fn main() -> ExitCode {
     let command = match command::parse(std::env::args_os()) {
@@ -48,10 +49,18 @@ fn main() -> ExitCode {
 
     // Every setting is validated before anything is bound or written.
     match command {
-        Command::Serve { options, restore } => {
-            run_server(options, |options| serve::plan(options, restore, variable), serve::run)
+        Command::Serve { options, store, .. } if store.check_storage => {
+            run_command(serve::storage(options, &variable), bucket_check::run)
         }
-        Command::Gateway(options) => run_server(options, |options| gateway::plan(options, variable), gateway::run),
+        Command::Gateway { options, store } if store.check_storage => {
+            run_command(gateway::storage(options, &variable), bucket_check::run)
+        }
+        Command::Serve { options, restore, store } => {
+            run_server(options, |options| serve::plan(options, restore, store.start_afresh, variable), serve::run)
+        }
+        Command::Gateway { options, store } => {
+            run_server(options, |options| gateway::plan(options, store.start_afresh, variable), gateway::run)
+        }
         Command::Node(options) => run_server(options, node::plan, node::run),
         Command::Cluster(flags) => run_command(cluster::plan(*flags, variable), cluster::run),
         Command::Tls(flags) => run_command(tls::plan(flags), tls::run),

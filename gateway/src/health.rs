@@ -4,7 +4,6 @@
 //! of those affects readiness. Otherwise all gateways would leave the load balancer at once when one of them fails.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
 use axum::Router;
@@ -18,17 +17,7 @@ use roadstead_cache::cluster::clock_check::ClockCheck;
 use roadstead_cache::cluster::session::Session;
 use roadstead_cache::stored_objects::StoredObjects;
 use roadstead_metadata::configuration_watch::Snapshots;
-use roadstead_storage::blob::BlobStore;
-use tokio::sync::Mutex;
-use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use tracing::warn;
-
-/// How long the result of a health check of the object store is reused. Each check writes an object, and anyone can
-/// call `/readyz` without a token.
-const PROBED_EVERY: Duration = Duration::from_secs(2);
-/// How long `/readyz` waits for the object store. Load balancers give up after a few seconds.
-const HEALTH_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The health of this gateway.
 ///
@@ -36,10 +25,7 @@ const HEALTH_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// response text lists the dependencies that are unavailable.
 pub struct Health {
     draining: CancellationToken,
-    store: Arc<dyn BlobStore>,
     objects: Arc<StoredObjects>,
-    /// When the object store was last probed, and the problem that the probe found, if any.
-    probed: Mutex<Option<(Instant, Option<&'static str>)>>,
     session: Arc<Session>,
     telemetry: Telemetry,
     snapshots: Arc<Snapshots>,
@@ -48,23 +34,13 @@ pub struct Health {
 
 impl Health {
     pub fn new(
-        store: Arc<dyn BlobStore>,
         objects: Arc<StoredObjects>,
         session: Arc<Session>,
         telemetry: Telemetry,
         snapshots: Arc<Snapshots>,
         clock_check: Arc<ClockCheck>,
     ) -> Self {
-        Self {
-            draining: CancellationToken::new(),
-            store,
-            objects,
-            probed: Mutex::default(),
-            session,
-            telemetry,
-            snapshots,
-            clock_check,
-        }
+        Self { draining: CancellationToken::new(), objects, session, telemetry, snapshots, clock_check }
     }
 
     /// Makes `/readyz` fail, so that load balancers choose another gateway.
@@ -77,39 +53,14 @@ impl Health {
         &self.draining
     }
 
-    /// Probes the object store, unless that was done recently. Concurrent requests wait for the same probe.
-    async fn store_problem(&self) -> Option<&'static str> {
-        let mut probed = self.probed.lock().await;
-        if let Some((at, problem)) = *probed
-            && at.elapsed() < PROBED_EVERY
-        {
-            return problem;
-        }
-
-        // The time is recorded before the probe runs, because a client that disconnects cancels the probe. The next
-        // request must not start another probe at once.
-        let previous_problem = probed.and_then(|(_, problem)| problem);
-        *probed = Some((Instant::now(), previous_problem));
-
-        let problem = match tokio::time::timeout(HEALTH_PROBE_TIMEOUT, self.store.probe()).await {
-            Ok(Ok(())) => None,
-            Ok(Err(error)) => {
-                warn!(error = &error as &dyn std::error::Error, "the object store is not usable");
-                Some(
-                    "the object store is not usable (see the log for the cause): \
-                     new content is served, but not cached",
-                )
-            }
-            Err(_) => Some("the object store is not responding: new content is served, but not cached"),
-        };
-
-        *probed = Some((Instant::now(), problem));
-        problem
-    }
-
     /// A description of each dependency that is unavailable.
-    async fn problems(&self) -> Vec<&'static str> {
-        let mut problems = Vec::from_iter(self.store_problem().await);
+    fn problems(&self) -> Vec<&'static str> {
+        let mut problems = Vec::new();
+        if self.objects.is_failing() {
+            problems.push(
+                "the object store is not usable (see the log for the cause): new content is served, but not cached",
+            );
+        }
         if self.objects.has_other_owner() {
             problems.push(roadstead_api::OTHER_OWNER);
         }
@@ -138,7 +89,7 @@ async fn readyz(State(health): State<Arc<Health>>) -> Result<String, (StatusCode
     }
 
     let mut text = "ready\n".to_owned();
-    for problem in health.problems().await {
+    for problem in health.problems() {
         text.push_str(problem);
         text.push('\n');
     }

@@ -13,7 +13,7 @@ use opentelemetry::metrics::{MeterProvider as _, NoopMeterProvider};
 use roadstead_proto::image::digest::Digest;
 use roadstead_storage::blob::{BlobStore, BodyStream, ListingScope, PutBody};
 use roadstead_storage::config::Config;
-use roadstead_storage::open;
+use roadstead_storage::testing::open;
 use roadstead_storage::testing::sample::{Sample, checksum_keys};
 
 const MIB: usize = 1 << 20;

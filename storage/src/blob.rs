@@ -110,7 +110,7 @@ pub trait BlobStore: fmt::Debug + Send + Sync + 'static {
     /// redirect only clients that check the digest themselves.
     async fn presign(&self, key: &ObjectKey, ttl: Duration) -> Result<Option<SignedUrl>>;
 
-    /// Checks that the directory or bucket is reachable and writable now. For readiness checks: cheap, but not free.
+    /// Checks that the directory or bucket is reachable and writable now. It writes an object, so call it rarely.
     async fn probe(&self) -> Result<()>;
 }
 

@@ -36,6 +36,7 @@ Signals:
 Examples:
   roadstead gateway --config gateway.toml
   roadstead gateway --config gateway.toml --check-config
+  roadstead gateway --config gateway.toml --check-storage
   roadstead gateway --node nodes.example:7000 --shared-directory /mnt/blobs --listen 0.0.0.0:8080 \\
       --peer-listen 0.0.0.0:7100 --peer-address gw-a.example:7100 \\
       --cluster-ca ca.pem --cluster-certificate gw-a.pem --cluster-key gw-a.key";

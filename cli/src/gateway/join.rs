@@ -6,6 +6,7 @@ use anyhow::Result;
 use roadstead_cli_common::time_limits::POLL_EVERY;
 use roadstead_metadata::GrpcMeta;
 use roadstead_proto::configuration::Configuration;
+use roadstead_proto::configuration::registry::RegionId;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::{MetaError, MetaStore};
@@ -17,7 +18,7 @@ use crate::directory::SecretKey;
 use crate::settings::Settings;
 use crate::startup::admin_token::{has_other_admin_token, put_admin_token};
 use crate::startup::bootstrap::{ConfigureError, Configured, configure, settings_without_effect};
-use crate::startup::restore::ensure_no_backup;
+use crate::startup::first_start::FirstStart;
 use crate::startup::seed;
 
 /// How often a warning is logged while the gateway waits for a metadata node to answer.
@@ -31,8 +32,11 @@ pub(crate) struct JoinCredentials<'a> {
     pub(crate) key: &'a SecretKey,
     /// The gateway's admin token, if it has one. It replaces the admin token that the cluster has stored.
     pub(crate) token: Option<&'a Secret>,
-    /// The object store, whose backups reveal whether an empty cluster is new or has lost its metadata.
+    /// Finds out whether an empty cluster is new or has lost its metadata.
+    pub(crate) first_start: FirstStart<'a>,
+    /// The object store of `region`, which the gateway takes over if it starts afresh.
     pub(crate) store: &'a ClusterObjects,
+    pub(crate) region: &'a RegionId,
 }
 
 /// Waits until a metadata node answers, and returns the cluster's configuration. Creates the initial configuration if
@@ -73,16 +77,25 @@ async fn try_join(meta: &GrpcMeta, credentials: &JoinCredentials<'_>) -> Result<
 async fn join_with_quorum(
     meta: &dyn MetaStore,
     credentials: &JoinCredentials<'_>,
-    stored: Configuration,
+    mut stored: Configuration,
 ) -> Result<Configured> {
     credentials.key.prove(&stored)?;
-    let JoinCredentials { settings, key, token, store } = credentials;
+    let JoinCredentials { settings, key, token, first_start, store, region } = credentials;
+
+    let mut clearance = None;
     if stored.groups.is_empty() {
         let how_to_restore = "stop the nodes, empty their data directories, and run `roadstead cluster restore`";
-        ensure_no_backup(store, &key.keyring, how_to_restore).await?;
+        let checked = first_start.check(how_to_restore).await;
+
+        // The owner that the check has found may be this very cluster, if another gateway has just initialised it.
+        stored = meta.configuration(Consistency::Linearizable).await.map_err(ConfigureError::from)?;
+        if stored.groups.is_empty() {
+            clearance = Some(checked?);
+        }
     }
 
     let mut configured = configure(meta, &stored, settings, &key.keyring, *token).await?;
+    configured.warnings.extend(first_start.finish(clearance, store, &configured.configuration, region).await?);
     // Checks a second time that this gateway's key decrypts the stored passwords. Another gateway may have stored the
     // initial configuration meanwhile, with a different key.
     credentials.key.prove(&configured.configuration)?;

@@ -18,7 +18,7 @@ use anyhow::{Context as _, Result, bail};
 use roadstead_proto::configuration::secret::Secret;
 use tokio_util::sync::CancellationToken;
 
-use crate::settings::{Overrides, SECRET_KEY_VARIABLE, Variable, resolve_storage};
+use crate::settings::{Overrides, SECRET_KEY_VARIABLE, StorageSettings, Variable, resolve_storage};
 use crate::startup::http_clients::HttpClients;
 use crate::startup::process;
 use crate::startup::restore::BackupSource;
@@ -34,10 +34,20 @@ impl fmt::Display for Plan {
 }
 
 /// Validates the settings. Reads files and the environment, writes nothing.
-pub(crate) fn plan(options: Overrides<GatewayOptions>, variable: impl Fn(&str) -> Option<OsString>) -> Result<Plan> {
+pub(crate) fn plan(
+    options: Overrides<GatewayOptions>,
+    afresh_code: Option<String>,
+    variable: impl Fn(&str) -> Option<OsString>,
+) -> Result<Plan> {
     let (settings, cluster) = settings::resolve(options.merge()?, &variable)?;
     let clients = HttpClients::new(&settings.transport)?;
-    Ok(Plan { settings, cluster, clients })
+    Ok(Plan { settings, cluster, afresh_code, clients })
+}
+
+/// Validates only the storage settings, for `--check-storage`. That check may run where the gateway's certificates and
+/// other files do not exist yet.
+pub(crate) fn storage(options: Overrides<GatewayOptions>, variable: Variable<'_>) -> Result<StorageSettings> {
+    resolve_storage(&options.merge()?.pulls.storage, variable)
 }
 
 /// Reads a gateway's configuration file and the environment to find the store with the metadata backups, and the key

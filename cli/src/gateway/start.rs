@@ -26,6 +26,7 @@ use crate::startup::banner::Banner;
 use crate::startup::bootstrap::Configured;
 use crate::startup::certificate_reload::Certificates;
 use crate::startup::error::GATEWAY_FAILED;
+use crate::startup::first_start::FirstStart;
 use crate::startup::http_clients::HttpClients;
 use crate::startup::listen::{self, Listeners};
 use crate::startup::probes::{SharedListener, StartingProbes};
@@ -36,6 +37,8 @@ use crate::startup::{blob_stores, gateway_config, process_metrics};
 pub(crate) struct Plan {
     pub(super) settings: Settings,
     pub(super) cluster: ClusterSettings,
+    /// The value of `--start-afresh`.
+    pub(super) afresh_code: Option<String>,
     pub(super) clients: HttpClients,
 }
 
@@ -51,7 +54,7 @@ pub(crate) struct Started {
 
 /// Starts the gateway, and waits until a metadata node answers. Returns `None` if `stop` is cancelled first.
 pub(crate) async fn start(plan: Plan, stop: &CancellationToken) -> Result<Option<Started>> {
-    let Plan { settings, cluster, clients } = plan;
+    let Plan { settings, cluster, afresh_code, clients } = plan;
     let Listeners { pulls, pulls_at, admin, admin_at } = Listeners::bind(&settings).await?;
     let (peers, peers_at) = listen::bind(cluster.options.peer_listen, "--peer-listen").await?;
 
@@ -81,7 +84,9 @@ pub(crate) async fn start(plan: Plan, stop: &CancellationToken) -> Result<Option
         settings: &settings,
         key: &key,
         token: token.as_ref().map(|(token, _)| token),
+        first_start: FirstStart { settings: &settings, directory: &directory, afresh_code: afresh_code.as_deref() },
         store: &storage.cluster_objects,
+        region: &cluster.region,
     };
 
     let pulls = SharedListener::from(pulls);
@@ -129,7 +134,7 @@ pub(crate) async fn start(plan: Plan, stop: &CancellationToken) -> Result<Option
     let ui_banner = settings.options.ui_banner.as_deref();
     let gateway =
         gateway.with_peers(peers).with_web_interface(|backend| WebInterface::new(backend).with_banner(ui_banner));
-    banner.warnings.extend(gateway.check_owner().await);
+    banner.warnings.extend(gateway.store_warning());
     Ok(Some(Started { gateway, pulls, admin, banner, directory }))
 }
 

@@ -16,7 +16,7 @@ use anyhow::{Context as _, Result, anyhow};
 use roadstead_cli_common::text_forms::DurationText;
 use tokio_util::sync::CancellationToken;
 
-use crate::settings::{self, Overrides, PullOptions, RoleDefaults};
+use crate::settings::{self, Overrides, PullOptions, RoleDefaults, StorageSettings, Variable};
 use crate::startup::error::CLOSE_FAILED;
 use crate::startup::http_clients::HttpClients;
 use crate::startup::listen::Listeners;
@@ -40,11 +40,17 @@ impl fmt::Display for Plan {
 pub(crate) fn plan(
     options: Overrides<PullOptions>,
     restore: Option<BackupSelector>,
+    afresh_code: Option<String>,
     variable: impl Fn(&str) -> Option<OsString>,
 ) -> Result<Plan> {
     let settings = settings::resolve(options.merge()?, DEFAULTS, &variable)?;
     let clients = HttpClients::new(&settings.transport)?;
-    Ok(Plan { settings, restore, clients })
+    Ok(Plan { settings, restore, afresh_code, clients })
+}
+
+/// Validates only the storage settings, for `--check-storage`.
+pub(crate) fn storage(options: Overrides<PullOptions>, variable: Variable<'_>) -> Result<StorageSettings> {
+    settings::resolve_storage(&options.merge()?.storage, variable)
 }
 
 /// Serves until a signal ends it.

@@ -27,9 +27,10 @@ use crate::startup::banner::Banner;
 use crate::startup::bootstrap::{ConfigureError, Configured, configure};
 use crate::startup::certificate_reload::Certificates;
 use crate::startup::error::{GATEWAY_FAILED, NODE_FAILED};
+use crate::startup::first_start::FirstStart;
 use crate::startup::http_clients::HttpClients;
 use crate::startup::listen::Listeners;
-use crate::startup::restore::{BackupSelector, ensure_first_start, ensure_no_backup, restore_if_new};
+use crate::startup::restore::{BackupSelector, restore_if_new};
 use crate::startup::{blob_stores, gateway_config, process_metrics};
 
 /// The validated settings and the HTTP clients from which `roadstead serve` is started.
@@ -38,6 +39,8 @@ pub(crate) struct Plan {
     pub(super) settings: Settings,
     /// The metadata backup that `--restore` selects, if that flag is set.
     pub(super) restore: Option<BackupSelector>,
+    /// The value of `--start-afresh`.
+    pub(super) afresh_code: Option<String>,
     pub(super) clients: HttpClients,
 }
 
@@ -51,7 +54,7 @@ pub(crate) struct Started {
 }
 
 pub(crate) async fn start(plan: Plan, listeners: &Listeners, stop: &CancellationToken) -> Result<Started> {
-    let Plan { settings, restore, clients } = plan;
+    let Plan { settings, restore, afresh_code, clients } = plan;
     let directory = DataDirectory::open(&settings.data_dir)?.with_blobs()?;
     let telemetry = Telemetry::new()?.with_token(settings.metrics_token.clone());
     process_metrics::observe(&telemetry.meter(), "serve");
@@ -63,10 +66,12 @@ pub(crate) async fn start(plan: Plan, listeners: &Listeners, stop: &Cancellation
         None => None,
     };
 
-    // The node itself reports a directory that cannot be read.
-    let is_node_new = roadstead_node::is_unused(&node_config.data_dir).unwrap_or(false);
-    if is_node_new {
-        ensure_first_start(&settings, &directory).await?;
+    // A new server checks its store before the node creates its files, because they would make a later `--restore` do
+    // nothing. The node itself reports a directory that cannot be read.
+    let first_start = FirstStart { settings: &settings, directory: &directory, afresh_code: afresh_code.as_deref() };
+    let mut clearance = None;
+    if roadstead_node::is_unused(&node_config.data_dir).unwrap_or(false) {
+        clearance = Some(first_start.check("start again with --restore, or ROADSTEAD_RESTORE=newest").await?);
     }
 
     let node_components = roadstead_node::Components { clock: clock.clone(), ..Default::default() };
@@ -92,20 +97,23 @@ pub(crate) async fn start(plan: Plan, listeners: &Listeners, stop: &Cancellation
     };
     let stored = meta.configuration(Consistency::Linearizable).await;
     let stored = stored.map_err(|error| explained(ConfigureError::from(error).into()))?;
+
+    // An earlier start may have created the node and then failed, before it had the right store.
+    if clearance.is_none() && stored.groups.is_empty() {
+        let how_to_restore = format!("remove {} and start again with --restore", directory.node().display());
+        clearance = Some(first_start.check(&how_to_restore).await?);
+    }
+
     let key = secret_key::obtain(&directory.secret_key(), settings.secret_key.as_ref(), &stored)?;
 
-    // The blob store is opened before the initial configuration is stored, so that a start with a wrong bucket fails
+    // The blob store is opened before the initial configuration is stored, so that a start with a wrong directory fails
     // without storing anything.
-    let (storage, regions) =
-        blob_stores::open(&settings, &directory, &RegionId::default_region(), &key.keyring, &meter).await?;
+    let region = RegionId::default_region();
+    let (storage, regions) = blob_stores::open(&settings, &directory, &region, &key.keyring, &meter).await?;
 
-    // An earlier start may have created the node and then failed, before it had the right key or bucket.
-    if !is_node_new && stored.groups.is_empty() {
-        let how_to_restore = format!("remove {} and start again with --restore", directory.node().display());
-        ensure_no_backup(&storage.cluster_objects, &key.keyring, &how_to_restore).await?;
-    }
     let (Configured { configuration, warnings }, token) =
         store_configuration(&*meta, &stored, &key, &settings, &directory).await.map_err(explained)?;
+    let afresh_warning = first_start.finish(clearance, &storage.cluster_objects, &configuration, &region).await?;
 
     let config = gateway_config::config(&settings, &directory, directory.gateway_id()?, listeners.pulls_at);
     let link = sign_in_link::create(&stored, &settings, listeners.pulls_at, &token.token);
@@ -137,7 +145,7 @@ pub(crate) async fn start(plan: Plan, listeners: &Listeners, stop: &Cancellation
     let gateway = Gateway::start(config, components).await.context(GATEWAY_FAILED)?;
     let ui_banner = settings.options.ui_banner.as_deref();
     let gateway = gateway.with_web_interface(|backend| WebInterface::with_link(backend, link).with_banner(ui_banner));
-    banner.warnings.extend(restore_warning.into_iter().chain(gateway.check_owner().await));
+    banner.warnings.extend(restore_warning.into_iter().chain(afresh_warning).chain(gateway.store_warning()));
     Ok(Started { node, gateway, banner, directory })
 }
 

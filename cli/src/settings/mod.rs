@@ -25,7 +25,7 @@ pub(crate) use options::PullOptions;
 pub(crate) use precedence::tests::merged;
 pub(crate) use precedence::{Overrides, without_empty_variables, write_options};
 pub(crate) use secret_reference::Variable;
-pub(crate) use storage::resolve as resolve_storage;
+pub(crate) use storage::{StorageSettings, resolve as resolve_storage};
 pub(crate) use token_strength::{RANDOM_TOKEN, is_random_token};
 pub(crate) use validate::{
     ADMIN_TOKEN_VARIABLE, RoleDefaults, SECRET_KEY_VARIABLE, Settings, metrics_token, read_transport, resolve,

@@ -4,13 +4,12 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result};
 use opentelemetry::metrics::Meter;
 use roadstead_base::secrets::encryption::Keyring;
 use roadstead_proto::configuration::registry::RegionId;
 use roadstead_storage::ChecksumKeys;
 use roadstead_storage::blob::BlobStore;
-use roadstead_storage::cloud::capabilities::CapabilityAnswer;
 use roadstead_storage::config::{Backend, DiskConfig};
 use roadstead_storage::open::{OpenedStorage, open_for_reading};
 
@@ -20,7 +19,7 @@ use crate::settings::Settings;
 
 /// Derives the keys with which the checksums of stored blobs are computed. These checksums are keyed hashes. The keys
 /// are derived from the cluster's secret key, so all regions get the same ones.
-pub(super) fn checksum_keys(keyring: &Keyring) -> ChecksumKeys {
+fn checksum_keys(keyring: &Keyring) -> ChecksumKeys {
     let keys = keyring.derived("roadstead checksums v1");
     ChecksumKeys::new(&keys[0], &keys[1..])
 }
@@ -34,7 +33,7 @@ pub(super) fn local_directory(settings: &Settings, directory: &DataDirectory) ->
 /// Opens the blob store of the region `own`, in which this server runs. If a bucket is configured, the store is that
 /// bucket with a cache on the local disk. Otherwise it is the [`local_directory`].
 ///
-/// Also opens the buckets of the other regions for reading, without sending a request to them.
+/// Also opens the buckets of the other regions for reading. No request is sent to any bucket.
 pub(crate) async fn open(
     settings: &Settings,
     directory: &DataDirectory,
@@ -60,21 +59,10 @@ pub(crate) async fn open(
 
     let failed = "cannot open the blob store";
     let opened = roadstead_storage::open(&config, keys, meter).await.context(failed)?;
-    if settings.storage.redirects.is_some() && signs_no_urls(&opened) {
-        bail!(
-            "[storage.redirect] is enabled, but the object store rejected a signed URL; set mode = \"never\", or use credentials that can \
-             sign URLs"
-        );
-    }
 
     let mut regions = HashMap::new();
     for (region, bucket) in settings.storage.regions.iter().filter(|(region, _)| *region != own) {
         regions.insert(region.clone(), open_for_reading(bucket, keys, meter).context(failed)?);
     }
     Ok((opened, regions))
-}
-
-/// Whether the object store rejects signed URLs, so that redirected clients would fail.
-fn signs_no_urls(storage: &OpenedStorage) -> bool {
-    storage.capabilities.is_some_and(|capabilities| capabilities.signed_urls != CapabilityAnswer::Yes)
 }

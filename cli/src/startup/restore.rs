@@ -1,5 +1,4 @@
-//! Downloads a backup of the metadata for `cluster restore`, and restores one for `serve --restore`. Also keeps a
-//! server that has lost its metadata from starting without it.
+//! Downloads a backup of the metadata for `cluster restore`, and restores one for `serve --restore`.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -15,7 +14,6 @@ use roadstead_storage::object::{Backup, BackupName, ClusterObjects};
 use roadstead_storage::open::open_backups;
 use roadstead_upkeep::backups::{self, BackupError};
 
-use super::blob_stores::checksum_keys;
 use crate::directory::{DataDirectory, SecretKey, secret_key};
 use crate::settings::{SECRET_KEY_VARIABLE, Settings};
 
@@ -61,15 +59,12 @@ impl BackupSource {
                 key_file.display()
             );
         };
-        Self::with_keyring(bucket, directory, keyring)
-    }
 
-    fn with_keyring(bucket: Option<Cloud>, directory: PathBuf, keyring: Keyring) -> Result<Self> {
         let (name, backend) = match bucket {
             Some(bucket) => (bucket.to_string(), Backend::Cloud(Box::new(bucket))),
             None => (directory.display().to_string(), Backend::Local { path: directory }),
         };
-        Ok(Self { name, store: open_backups(&backend, &checksum_keys(&keyring))?, keyring })
+        Ok(Self { name, store: open_backups(&backend)?, keyring })
     }
 
     /// Returns the newest backup that the secret key decrypts. `all` must be sorted newest first. If the key decrypts
@@ -148,47 +143,4 @@ pub(crate) async fn restore_if_new(
         "the backup {backup} was restored, and this server's admin token replaces the one in the backup. Repeat any \
          recalls, token rotations and revocations made since then; `roadstead audit --kind change` lists them"
     )))
-}
-
-/// [`ensure_no_backup`] for a `serve` whose node has no files yet. This runs before the node creates them, because they
-/// would make a later `--restore` do nothing.
-pub(crate) async fn ensure_first_start(settings: &Settings, directory: &DataDirectory) -> Result<()> {
-    let Some(key) = secret_key::read(&directory.secret_key(), settings.secret_key.as_ref())? else {
-        return Ok(());
-    };
-
-    let source = BackupSource::with_keyring(settings.storage.bucket.clone(), directory.blobs(), key.keyring)?;
-    ensure_no_backup(&source.store, &source.keyring, "start again with --restore, or ROADSTEAD_RESTORE=newest").await
-}
-
-/// Fails if `store` has a backup that `keyring` decrypts, or if that cannot be ruled out. Call this before initialising
-/// empty metadata: a server that has lost its rules and recalls would serve every image that they blocked.
-pub(crate) async fn ensure_no_backup(store: &ClusterObjects, keyring: &Keyring, how_to_restore: &str) -> Result<()> {
-    let backup = find_decryptable(store, keyring).await.context(
-        "the metadata is empty, and the object store cannot be searched for a backup of it; check the storage \
-         settings, and start again when the store is available",
-    )?;
-    let Some(backup) = backup else { return Ok(()) };
-
-    bail!(
-        "the metadata is empty, but the object store has a backup of it ({backup}). Refusing to start without the \
-         rules, recalls and tokens in that backup.\n\
-         To restore it, {how_to_restore}.\n\
-         To start afresh, move the folder `backups` out of the object store (by default `blobs` in the data \
-         directory), start again, and run `roadstead cache take-over`."
-    )
-}
-
-async fn find_decryptable(store: &ClusterObjects, keyring: &Keyring) -> Result<Option<BackupName>, BackupError> {
-    for backup in store.backups().await? {
-        if !backup.is_complete() {
-            continue;
-        }
-        match backups::check_key(store, keyring, &backup).await {
-            Ok(()) => return Ok(Some(backup.name)),
-            Err(BackupError::OtherKey | BackupError::Damaged(_)) => {}
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(None)
 }

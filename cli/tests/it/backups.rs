@@ -180,6 +180,13 @@ async fn new_metadata_on_an_old_store_is_named_everywhere_until_it_takes_the_sto
     let world = ServerFixture::new().await;
     with_lost_metadata(&world).await;
     std::fs::remove_file(world.data("secret-key")).unwrap();
+
+    // The new metadata is created beside another store.
+    std::fs::rename(world.data("blobs"), world.path("old-store")).unwrap();
+    world.start().stop();
+    std::fs::remove_dir_all(world.data("blobs")).unwrap();
+    std::fs::rename(world.path("old-store"), world.data("blobs")).unwrap();
+
     let backups = files(&world.data("blobs/backups"));
     let server = Roadstead::start(world.serve(&[&["--upstream", &world.upstream_arg()][..], &OFTEN].concat()));
     let does = |args: &[&str]| run(&world, &server, &world.admin_token(), args);
@@ -313,7 +320,7 @@ async fn manual_backups_displace_only_each_other() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_that_lost_its_metadata_starts_only_after_a_restore_or_without_its_backups() {
+async fn a_server_that_lost_its_metadata_starts_after_a_restore() {
     let world = ServerFixture::new().await;
     let token = with_lost_metadata(&world).await;
 
@@ -325,13 +332,76 @@ async fn a_server_that_lost_its_metadata_starts_only_after_a_restore_or_without_
 
     let restored = Roadstead::start(world.serve(&["--restore"]));
     assert!(run(&world, &restored, &token, &["registry", "list"]).0);
-    restored.kill();
+}
+
+/// Runs a start that must be refused. Returns the code for `--start-afresh` that the error names.
+fn afresh_code(start: Command) -> String {
+    let (has_started, output) = ended(start);
+    assert!(!has_started && output.contains("another cluster has used"), "{output}");
+    let (_, rest) = output.split_once("--start-afresh ").unwrap();
+    rest.split(',').next().unwrap().to_owned()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_that_lost_its_key_too_refuses_to_start_and_leaves_nothing_in_the_way_of_a_restore() {
+    let world = ServerFixture::new().await;
+    let token = with_lost_metadata(&world).await;
+    std::fs::rename(world.data("secret-key"), world.path("saved-key")).unwrap();
+
+    // The owner and the backups each show that the store was used.
+    for kept in ["blobs/backups", "blobs/roadstead-owner"] {
+        std::fs::rename(world.data(kept), world.path("moved")).unwrap();
+        afresh_code(world.serve(&[]));
+        std::fs::rename(world.path("moved"), world.data(kept)).unwrap();
+    }
+    assert!(!world.data("secret-key").exists() && !world.data("node").exists());
+
+    std::fs::rename(world.path("saved-key"), world.data("secret-key")).unwrap();
+    let restored = Roadstead::start(world.serve(&["--restore"]));
+    assert!(run(&world, &restored, &token, &["registry", "list"]).0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn starting_afresh_takes_the_store_over_and_a_forgotten_option_hides_no_later_loss() {
+    let world = ServerFixture::new().await;
+    let token = with_lost_metadata(&world).await;
+    let code = afresh_code(world.serve(&[]));
+    let documented = page("running/backup-and-upgrade").block_after("<!-- commands: afresh -->");
+    let documented = documented.with("3f9a1c2b", &code).commands().remove(0);
+    let options: Vec<&str> = documented.split(' ').skip(2).collect();
+    let afresh = || world.serve(&[&options[..], &["--upstream", &world.upstream_arg()]].concat());
+
+    let fresh = Roadstead::start(afresh());
+    assert!(!run(&world, &fresh, &token, &["registry", "list"]).0);
+    let (is_stored, output) = run(&world, &fresh, &world.admin_token(), &["image", "warm", "library/demo:1"]);
+    assert!(is_stored, "{output}");
+    fresh.stop();
+    assert!(Roadstead::start(afresh()).stop().printed.contains("--start-afresh has no effect"));
 
     std::fs::remove_dir_all(world.data("node")).unwrap();
-    std::fs::rename(world.data("blobs/backups"), world.path("old-backups")).unwrap();
-    let fresh = Roadstead::start(world.serve(&[]));
-    assert!(!run(&world, &fresh, &token, &["registry", "list"]).0);
-    assert!(run(&world, &fresh, &world.admin_token(), &["cache", "take-over", "--yes"]).0);
+    assert_ne!(afresh_code(afresh()), code);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn gateways_of_an_empty_cluster_start_beside_a_used_store_only_afresh() {
+    let cluster = Cluster::new().await;
+    let node = cluster.create();
+    Roadstead::start(cluster.gateway("gw-a", &[&node])).stop();
+    node.process.kill();
+    std::fs::remove_dir_all(cluster.world.path("node-1")).unwrap();
+
+    let empty = cluster.create();
+    let code = afresh_code(cluster.gateway("gw-a", &[&empty]));
+    let gateways = ["gw-a", "gw-b"].map(|name| {
+        let mut gateway = cluster.gateway(name, &[&empty]);
+        gateway.env("ROADSTEAD_START_AFRESH", &code).env("ROADSTEAD_ADMIN_TOKEN", ADMIN);
+        Roadstead::spawn(gateway)
+    });
+
+    for gateway in gateways.map(Roadstead::until_it_serves) {
+        let is_stored = || run(&cluster.world, &gateway, ADMIN, &["image", "warm", "library/demo:1"]).0;
+        until("the gateway stores an image", is_stored).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

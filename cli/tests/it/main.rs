@@ -13,6 +13,7 @@ mod cluster;
 mod drain;
 mod endpoint_reference;
 mod expiry;
+mod failing_bucket;
 mod first_start;
 mod listener_tls;
 mod listeners;

@@ -64,7 +64,8 @@ pub(super) fn start(
     spawn(until(stop, first_signing_key::run(Arc::clone(meta), Arc::clone(snapshots), Arc::clone(keyring))));
     spawn(until(stop, known_repositories::load(Arc::clone(meta), snapshots.current(), Arc::clone(client))));
 
-    // Tasks that write the audit log, statistics and backups, and that warn about credentials, limits and clocks.
+    // Tasks that write the audit log, statistics and backups, and that warn about credentials, limits, clocks and
+    // the object store.
     for task in recording_tasks(services, inputs.audit_tasks, stop) {
         spawn(task);
     }
@@ -73,6 +74,7 @@ pub(super) fn start(
     spawn(until(stop, limit_watch(services, Arc::clone(&inputs.audit_retention.space)).run()));
     spawn(until(stop, Arc::clone(clock_check).run()));
     spawn(until(stop, export_attention(api, fetch.metrics.attention.clone())));
+    spawn(until(stop, inputs.store_check.run()));
     spawn(until(stop, Arc::clone(&services.backups).run()));
 
     // Tasks that delete old cache content, download images on a schedule, and watch those in use.

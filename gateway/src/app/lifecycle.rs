@@ -2,7 +2,6 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
@@ -34,7 +33,6 @@ use roadstead_base::headers::client_address::TrustedProxies;
 use roadstead_base::http_server::{self, Listener, ListenerTransport, RequestHandler, ServerCertificate};
 use roadstead_base::metrics::Running;
 use roadstead_cache::fetch::peer_service::PeerService;
-use roadstead_upkeep::store_space::OwnerError;
 
 pub struct Gateway {
     services: Services,
@@ -44,33 +42,28 @@ pub struct Gateway {
     certificate: Option<ServerCertificate>,
     /// The peer listener. Other gateways connect to it to stream this gateway's running blob downloads.
     peers: Option<Incoming>,
+    store_warning: Option<String>,
 }
 
 type Incoming = BoxStream<'static, io::Result<Box<dyn Connection>>>;
 
-/// At start-up, the gateway checks whether the object store belongs to another cluster. It waits this long for the
-/// result. The check is repeated in the background.
-const OWNER_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
-
 impl Gateway {
-    /// Creates a gateway and loads its configuration from the metadata. Sends no request to an upstream.
+    /// Creates a gateway, loads its configuration from the metadata, and checks the object store. A failing store does
+    /// not keep it from starting. Sends no request to an upstream.
     pub fn start(config: Config, components: Components) -> BoxFuture<'static, Result<Self, StartError>> {
         Box::pin(async move {
             let certificate = components.certificate.clone();
-            let (services, task_inputs) = Services::load(config, components).await?;
+            let (services, mut task_inputs) = Services::load(config, components).await?;
+            let store_warning = task_inputs.store_check.at_start().await;
             let api = Arc::new(api_services(&services));
             let public = PublicHandler::new(&services, Api::new(Arc::clone(&api)));
-            Ok(Self { services, api, task_inputs, public, certificate, peers: None })
+            Ok(Self { services, api, task_inputs, public, certificate, peers: None, store_warning })
         })
     }
 
-    /// Checks before the first pull whether the object store belongs to another cluster. Returns the warning if it does.
-    pub async fn check_owner(&self) -> Option<String> {
-        let checked = tokio::time::timeout(OWNER_CHECK_TIMEOUT, self.services.scrubber.owner.check()).await.ok()?;
-        match checked {
-            Err(error @ OwnerError::Other { .. }) => Some(error.to_string()),
-            _ => None,
-        }
+    /// Why nothing could be stored at the start: the object store was failing, or belonged to another cluster.
+    pub fn store_warning(&self) -> Option<String> {
+        self.store_warning.clone()
     }
 
     /// Serves a web interface below `/ui` of the public listener.
@@ -117,7 +110,7 @@ impl Gateway {
     }
 
     async fn serve_all(self, listener: Box<dyn Listener>, admin: Box<dyn Listener>, stop: CancellationToken) {
-        let Self { services, api, task_inputs, public, certificate, peers } = self;
+        let Self { services, api, task_inputs, public, certificate, peers, .. } = self;
         let Services { config, fetch, health, blobs, .. } = &services;
 
         // Start the background tasks, the peer listener and the admin listener. They keep running after the public

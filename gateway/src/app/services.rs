@@ -40,7 +40,7 @@ use roadstead_records::story::StoryLog;
 use roadstead_storage::local_files::free_space::FreeSpaceFloor;
 use roadstead_storage::object::Segments;
 use roadstead_upkeep::backups::Backups;
-use roadstead_upkeep::store_space::{BucketOwner, Scrubber};
+use roadstead_upkeep::store_space::{BucketOwner, Scrubber, StoreCheck};
 use roadstead_upkeep::webhook_client::WebhookClient;
 use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::authentication::credential_guard::RefusedCredentials;
@@ -93,6 +93,7 @@ pub(super) struct TaskInputs {
     pub(super) audit_tasks: AuditTasks,
     pub(super) audit_retention: AuditRetention,
     pub(super) refusals: Refusals,
+    pub(super) store_check: StoreCheck,
 }
 
 /// Receives an event when an upstream refuses its stored credentials.
@@ -141,6 +142,7 @@ impl Services {
             objects: Arc::clone(&fetch.objects),
             region: config.region.clone(),
         };
+        let store_check = StoreCheck::new(owner.clone(), Arc::clone(&fetch.store));
         let backups = Arc::new(backups(&config, &fetch, owner.clone(), &keyring));
         let scrubber = Arc::new(Scrubber {
             owner,
@@ -171,7 +173,6 @@ impl Services {
         let clock_check = Arc::new(clock_check(&fetch, Arc::clone(&clock)));
         let expiries = telemetry.expiries().clone();
         let health = Health::new(
-            Arc::clone(&fetch.store),
             Arc::clone(&fetch.objects),
             Arc::clone(&fetch.session),
             telemetry,
@@ -212,7 +213,7 @@ impl Services {
             scrubber,
             backups,
         };
-        Ok((services, TaskInputs { audit_tasks, audit_retention, refusals }))
+        Ok((services, TaskInputs { audit_tasks, audit_retention, refusals, store_check }))
     }
 }
 

@@ -1,8 +1,7 @@
 //! The circuit breaker of a bucket. While the bucket does not answer, requests fail at once, so that pulls go to the upstream
 //! without waiting. Probes in the background find out when it answers again.
 //!
-//! Pulls are never used as probes, because such a pull would have to wait. If the bucket is unavailable when the
-//! process starts, the breaker stays open until the bucket has passed the start-up checks.
+//! Pulls are never used as probes, because such a pull would have to wait.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -20,7 +19,7 @@ use crate::paths;
 const FAILURES_MAX: u32 = 8;
 /// How often an unavailable bucket is probed. A probe does not wait for the previous one, which may hang although the
 /// bucket has recovered.
-pub(crate) const BUCKET_PROBE_EVERY: Duration = Duration::from_secs(1);
+const BUCKET_PROBE_EVERY: Duration = Duration::from_secs(1);
 /// Most concurrent probe requests to a bucket that does not answer.
 const PROBES_MAX: usize = 32;
 /// The circuit breaker opens if two response bodies stall within this time. A single stall may just be a dead
@@ -28,7 +27,7 @@ const PROBES_MAX: usize = 32;
 const STALLS_WITHIN: Duration = Duration::from_secs(30);
 
 /// The circuit breaker of a bucket: makes requests fail at once while the bucket does not answer.
-pub(crate) struct Breaker {
+pub(super) struct Breaker {
     /// The URL of the bucket, for the log.
     bucket: String,
     /// A client of the bucket that bypasses this breaker.
@@ -40,14 +39,10 @@ pub(crate) struct Breaker {
 struct BreakerState {
     /// The fault that opened the breaker.
     opened_by: Option<String>,
-    /// Why the bucket has not passed its start-up checks yet. Requests are refused while this is set, even after a
-    /// successful probe.
-    unchecked: Option<String>,
     answered_at: Option<Instant>,
     stalled_at: Option<Instant>,
     /// The number of reads that have failed since the bucket last answered.
     failures: u32,
-    has_failed: bool,
 }
 
 impl std::fmt::Debug for Breaker {
@@ -64,24 +59,8 @@ impl Breaker {
     /// The error message for a request if the breaker is open. `None` if requests may be sent.
     pub(super) fn refusal(&self) -> Option<String> {
         let state = self.state.lock();
-        let cause = state.unchecked.as_ref().or(state.opened_by.as_ref())?;
+        let cause = state.opened_by.as_ref()?;
         Some(format!("requests to the bucket are paused after an earlier fault: {cause}"))
-    }
-
-    /// Whether the bucket has passed its start-up checks.
-    pub(super) fn is_checked(&self) -> bool {
-        self.state.lock().unchecked.is_none()
-    }
-
-    /// Whether any request has failed in transit, by a timeout or with a server error.
-    pub(crate) fn has_failed(&self) -> bool {
-        self.state.lock().has_failed
-    }
-
-    /// Refuses all requests with `cause` as the reason, because the start-up checks have not passed. `None` allows
-    /// requests again.
-    pub(crate) fn set_unchecked(&self, cause: Option<String>) {
-        self.state.lock().unchecked = cause;
     }
 
     pub(super) fn answered(&self) {
@@ -93,7 +72,6 @@ impl Breaker {
     /// Records a failed request. Only failed reads can open the breaker, because a full bucket can still be read.
     pub(super) fn failed(self: &Arc<Self>, is_read: bool, cause: String) {
         let mut state = self.state.lock();
-        state.has_failed = true;
         state.failures = state.failures.saturating_add(is_read.into());
         if state.failures >= FAILURES_MAX {
             self.open(state, cause, Duration::ZERO);
@@ -103,8 +81,7 @@ impl Breaker {
     /// Records a request that timed out, and opens the circuit breaker. The breaker stays closed if the bucket has
     /// answered any other request since `sent_at`.
     pub(super) fn timed_out(self: &Arc<Self>, sent_at: Instant, cause: String) {
-        let mut state = self.state.lock();
-        state.has_failed = true;
+        let state = self.state.lock();
         if state.answered_at.is_none_or(|at| at <= sent_at) {
             self.open(state, cause, Duration::ZERO);
         }
@@ -113,7 +90,6 @@ impl Breaker {
     /// Notes a response whose body has stalled.
     pub(super) fn stalled(self: &Arc<Self>, cause: String) {
         let mut state = self.state.lock();
-        state.has_failed = true;
         if state.stalled_at.replace(Instant::now()).is_some_and(|at| at.elapsed() < STALLS_WITHIN) {
             // The breaker waits before it probes the bucket. A probe is a HEAD request, so it could succeed at once and
             // close the breaker while response bodies still stall.

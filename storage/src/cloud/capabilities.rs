@@ -1,7 +1,7 @@
 //! Detects the capabilities of an object store at every start, with some ten small requests that leave no objects.
 //!
 //! Stores that claim the same protocol differ in how much of it they implement. If a required operation fails (write,
-//! range read, list, multipart upload, delete), the start fails. Signed URLs are needed only for redirects.
+//! range read, list, multipart upload, delete), nothing is stored. Signed URLs are needed only for redirects.
 //! Nothing depends on `If-None-Match`, which several stores ignore or implement with a race.
 
 use std::fmt;

@@ -48,22 +48,12 @@ pub enum ClientError {
     Transport(#[source] reqwest::Error),
 }
 
-/// The clients of a bucket, and the additional handles that the start-up checks need.
+/// The clients of a bucket, and the additional handle that the test of its capabilities needs.
 #[derive(Clone)]
 pub(crate) struct Client {
     pub(crate) bucket: Bucket,
     /// Signs URLs for the endpoint that requests are sent to.
     pub(crate) signer: Arc<dyn Signer>,
-    pub(crate) breaker: Arc<Breaker>,
-    /// A client of the same bucket that bypasses the circuit breaker.
-    direct: Arc<dyn ObjectStore>,
-}
-
-impl Client {
-    /// A copy of this client whose requests are sent even while the circuit breaker is open.
-    pub(crate) fn bypassing_breaker(&self) -> Self {
-        Self { bucket: Bucket { objects: Arc::clone(&self.direct), ..self.bucket.clone() }, ..self.clone() }
-    }
 }
 
 /// The endpoint, the HTTP connector and the retry window with which an object store client is built.
@@ -123,7 +113,7 @@ fn assemble<S: ObjectStore + MultipartStore + Signer>(
         Service::Azure(_) => None,
         Service::S3(_) | Service::Gcs(_) => Some(Arc::clone(&direct) as _),
     };
-    Ok(Client { bucket: Bucket { objects, uploads, signer }, signer: Arc::clone(&direct) as _, breaker, direct })
+    Ok(Client { bucket: Bucket { objects, uploads, signer }, signer: direct })
 }
 
 /// An HTTP client with the same trusted certificates as the bucket's client.

@@ -4,7 +4,8 @@
 //! retries, so that no operation can bypass them. The settings of a bucket are in [`crate::config`].
 
 mod aws_identity;
-pub(crate) mod breaker;
+mod breaker;
+pub(crate) mod bucket_test;
 pub mod capabilities;
 pub(crate) mod client;
 mod connector;

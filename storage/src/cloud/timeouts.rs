@@ -80,7 +80,7 @@ impl Limited<HttpClient> {
     /// write can afford to wait until the throttling ends.
     fn refusal(&self, request: &HttpRequest) -> Option<String> {
         let breaker = self.breaker.as_ref()?;
-        if is_write(request) && breaker.is_checked() && self.throttling.is_temporary() {
+        if is_write(request) && self.throttling.is_temporary() {
             return None;
         }
         breaker.refusal()

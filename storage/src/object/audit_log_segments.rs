@@ -60,6 +60,7 @@ impl Segments {
     /// Writes a file of the audit log, replacing any file of the same name. A name is only reused when a write is
     /// repeated because its response was lost, and then the content is the same.
     pub async fn put(&self, name: &SegmentName, bytes: Bytes) -> Result<()> {
+        self.0.ensure_writable(Operation::Put)?;
         self.0.admit(bytes.len() as u64)?;
         let result = self.0.store.put(&paths::segment_path(name), bytes.into()).await;
         result.map(drop).map_err(failed_to(Operation::Put))
@@ -109,6 +110,7 @@ impl Segments {
 
     /// Removes a file of the audit log. Returns `Ok` if it does not exist.
     pub async fn delete(&self, name: &SegmentName) -> Result<()> {
+        self.0.ensure_writable(Operation::Delete)?;
         let removed = self.0.store.delete(&paths::segment_path(name)).await;
         ignore_missing(removed).map_err(failed_to(Operation::Delete))
     }

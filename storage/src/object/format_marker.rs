@@ -46,7 +46,7 @@ pub enum BackendError {
 
 /// Checks the marker object, which identifies a Roadstead store and its format version. Writes it if the store has
 /// none.
-pub(super) async fn check_marker(store: &Arc<dyn ObjectStore>) -> Result<(), BackendError> {
+pub(crate) async fn check_marker(store: &Arc<dyn ObjectStore>) -> Result<(), BackendError> {
     let failed = failed_to(Operation::Probe);
     let marker = match store.get(&paths::MARKER.into()).await {
         Ok(marker) => marker,

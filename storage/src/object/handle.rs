@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use object_store::multipart::MultipartStore;
 use object_store::signer::Signer;
@@ -29,10 +29,13 @@ pub(super) struct ObjectStoreState {
     pub(super) uploads: Option<Arc<dyn MultipartStore>>,
     /// Signs URLs for clients.
     pub(super) signer: Option<Arc<dyn Signer>>,
-    pub(super) rejects_signed_urls: AtomicBool,
+    /// `false` while the bucket is not known to accept signed URLs.
+    pub(super) signs_urls: AtomicBool,
     pub(super) local: Option<Arc<LocalDirectory>>,
     /// Whether this process only reads the store, for example because it belongs to another region.
     pub(super) is_read_only: bool,
+    /// Whether writes and deletions are refused, because the store is not known to belong to this cluster.
+    pub(super) is_write_protected: AtomicBool,
     pub(super) options: ObjectTierOptions,
     pub(super) checksum_keys: ChecksumKeys,
     pub(super) checksums: ChecksumMemory,
@@ -56,9 +59,10 @@ impl ObjectStoreState {
             store,
             uploads,
             signer,
-            rejects_signed_urls: AtomicBool::new(false),
+            signs_urls: AtomicBool::new(true),
             local,
             is_read_only: false,
+            is_write_protected: AtomicBool::new(false),
             options,
             checksum_keys,
             checksums: ChecksumMemory::new(options.checksum_bytes),
@@ -88,6 +92,14 @@ impl ObjectStoreState {
         }
     }
 
+    /// Every operation that writes or deletes begins with this check.
+    pub(super) fn ensure_writable(&self, operation: Operation) -> Result<()> {
+        if self.is_write_protected.load(Ordering::Relaxed) {
+            return Err(StorageError::unavailable(operation, WriteProtected));
+        }
+        Ok(())
+    }
+
     /// Checks the free disk space for `bytes` more. Always succeeds for cloud stores.
     pub(super) fn admit(&self, bytes: u64) -> Result<()> {
         let Some(local) = &self.local else { return Ok(()) };
@@ -96,6 +108,7 @@ impl ObjectStoreState {
 
     /// Deletes the object first and its checksums last, so that a visible object always has its checksums.
     pub(super) async fn remove(&self, key: &ObjectKey) -> Result<()> {
+        self.ensure_writable(Operation::Delete)?;
         match self.store.delete(&paths::object_path(key)).await {
             Ok(()) => {}
             Err(error @ object_store::Error::NotFound { .. }) => {
@@ -112,6 +125,10 @@ impl ObjectStoreState {
         ignore_missing(removed).map_err(|error| translate(Operation::Delete, key, error))
     }
 }
+
+#[derive(Debug, thiserror::Error)]
+#[error("nothing is written to the store until it has passed its test and is known to belong to this cluster")]
+struct WriteProtected;
 
 impl fmt::Debug for ObjectStoreState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

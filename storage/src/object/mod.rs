@@ -28,6 +28,7 @@ pub use audit_log_segments::{Segment, SegmentError, Segments};
 pub use cluster_objects::{Backup, ClusterObjects};
 pub(crate) use error::{ignore_missing, without_object};
 pub use format_marker::BackendError;
+pub(crate) use format_marker::check_marker;
 pub use local::LocalError;
 pub use plain_error::hop_limit_advice;
 pub(crate) use plain_error::plain_cause;

@@ -44,6 +44,7 @@ async fn read(inner: &ObjectStoreState, key: &ObjectKey, size: u64) -> Result<Ar
 
 /// Stores the checksums of a large object.
 pub(super) async fn store(inner: &ObjectStoreState, key: &ObjectKey, checksums: &Checksums) -> Result<()> {
+    inner.ensure_writable(Operation::Put)?;
     let stored = inner.store.put(&paths::checksums_path(key), checksums.encode(&key.digest).into()).await;
     stored.map(drop).map_err(|error| translate(Operation::Put, key, error))
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use object_store::ObjectStore;
 use object_store::multipart::MultipartStore;
 
+use super::format_marker::check_marker;
 use super::handle::ObjectStoreState;
 use super::{BackendError, ObjectTier, ObjectTierOptions};
 use crate::checksums::ChecksumKeys;
@@ -19,7 +20,7 @@ impl ObjectTier {
         options: ObjectTierOptions,
     ) -> Result<Self, BackendError> {
         let tier = Self { inner: Arc::new(ObjectStoreState::new(store, uploads, None, None, keys.clone(), options)) };
-        tier.check_layout().await?;
+        check_marker(&tier.inner.store).await?;
         Ok(tier)
     }
 }

@@ -71,23 +71,11 @@ impl ObjectTier {
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// Creates the store for a bucket, without sending a request. Nothing may be written before
-    /// [`ObjectTier::check_layout`] has succeeded.
+    /// Creates the store for a bucket, without sending a request.
     pub(crate) fn of_bucket(bucket: Bucket, keys: &ChecksumKeys, options: ObjectTierOptions) -> Self {
         let inner =
             ObjectStoreState::new(bucket.objects, bucket.uploads, Some(bucket.signer), None, keys.clone(), options);
         Self { inner: Arc::new(inner) }
-    }
-
-    /// Checks that the store's marker object names the format version of this release. Writes the marker if the store
-    /// has none.
-    pub(crate) async fn check_layout(&self) -> Result<(), BackendError> {
-        check_marker(&self.inner.store).await
-    }
-
-    /// Stops signing URLs. It is called if the store rejects signed URLs.
-    pub(crate) fn stop_signing(&self) {
-        self.inner.rejects_signed_urls.store(true, Ordering::Relaxed);
     }
 
     /// Opens a store read-only. No request is sent yet, so this succeeds even if the store is unreachable.
@@ -146,6 +134,7 @@ impl BlobStore for ObjectTier {
     }
 
     async fn abort_uploads(&self, begun_before: Timestamp) -> Result<u64> {
+        self.inner.ensure_writable(Operation::Delete)?;
         super::leftovers::remove(&self.inner, begun_before).await;
         multipart_upload::abort_unfinished(&self.inner, begun_before).await
     }
@@ -163,7 +152,7 @@ impl BlobStore for ObjectTier {
 
     async fn presign(&self, key: &ObjectKey, ttl: Duration) -> Result<Option<SignedUrl>> {
         let Some(signer) = &self.inner.signer else { return Ok(None) };
-        if self.inner.rejects_signed_urls.load(Ordering::Relaxed) {
+        if !self.inner.signs_urls.load(Ordering::Relaxed) {
             return Ok(None);
         }
 
@@ -172,6 +161,7 @@ impl BlobStore for ObjectTier {
     }
 
     async fn probe(&self) -> Result<()> {
+        self.inner.ensure_writable(Operation::Probe)?;
         check_present(&self.inner.store, Operation::Probe).await?;
         let written = self.inner.store.put(&paths::PROBE.into(), marker_text().into()).await;
         written.map(drop).map_err(failed_to(Operation::Probe))

@@ -44,6 +44,7 @@ use crate::paths;
 const SMALL_PIECE: usize = 64 * 1024;
 
 pub(super) async fn put(inner: &Arc<ObjectStoreState>, key: &ObjectKey, body: PutBody) -> Result<ObjectStat> {
+    inner.ensure_writable(Operation::Put)?;
     let mut object = UncommittedObject::begin(inner, key, body.size()).await;
     let mut body = body.into_stream();
     loop {
@@ -71,6 +72,7 @@ type WriteGuard = Box<dyn Any + Send>;
 /// Creates a file for the body of `key`, if the store is a directory.
 pub(super) async fn create_temp_file(inner: &Arc<ObjectStoreState>, key: &ObjectKey) -> Result<Option<TempFile>> {
     let Some(local) = inner.local.clone() else { return Ok(None) };
+    inner.ensure_writable(Operation::Put)?;
     let key = *key;
     let guard = inner.writers.lock(key).await;
     let checksum_builder = ChecksumBuilder::new(&inner.checksum_keys);
@@ -84,6 +86,7 @@ pub(super) async fn create_temp_file(inner: &Arc<ObjectStoreState>, key: &Object
 
 /// Commits a temporary file in a separate task. If the caller is dropped, the commit is undone.
 pub(super) async fn commit(inner: &Arc<ObjectStoreState>, mut temp_file: TempFile) -> Result<ObjectStat> {
+    inner.ensure_writable(Operation::Put)?;
     let inner = Arc::clone(inner);
     let key = *temp_file.key();
     commit_in_task(async move {

@@ -39,7 +39,7 @@ pub struct Fault {
 }
 
 /// Operations of an object store.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[expect(missing_docs, reason = "they are named as in the trait")]
 pub enum Op {
     Head,
@@ -101,7 +101,11 @@ struct Uploads {
 }
 
 #[derive(Debug, Default)]
-struct Faults(Mutex<Vec<Fault>>);
+struct Faults {
+    injected: Mutex<Vec<Fault>>,
+    /// The number of requests of each kind, including the failed ones.
+    requests: Mutex<BTreeMap<Op, usize>>,
+}
 
 impl FaultyStore {
     /// Wraps `inner`, without faults.
@@ -162,7 +166,7 @@ impl FaultyStore {
 
     /// Adds a fault for paths that contain `path`.
     pub fn fail_at(&self, op: Op, path: &str, when: When, kind: FaultKind) {
-        self.faults.0.lock().unwrap().push(Fault { op, path: path.to_owned(), when, kind });
+        self.faults.injected.lock().unwrap().push(Fault { op, path: path.to_owned(), when, kind });
     }
 
     /// Simulates an outage: every operation fails as unavailable.
@@ -170,6 +174,11 @@ impl FaultyStore {
         for op in [Op::Head, Op::Get, Op::Put, Op::Begin, Op::Part, Op::Complete, Op::Abort, Op::Delete, Op::List] {
             self.fail(op, When::Always, FaultKind::Unavailable);
         }
+    }
+
+    /// The number of requests of each kind since the last call, including the failed ones.
+    pub fn take_requests(&self) -> BTreeMap<Op, usize> {
+        std::mem::take(&mut self.faults.requests.lock().unwrap())
     }
 
     /// The prefixes listed so far. Empty for the whole store.
@@ -185,14 +194,16 @@ impl FaultyStore {
 
     /// Removes all faults.
     pub fn heal(&self) {
-        self.faults.0.lock().unwrap().clear();
+        self.faults.injected.lock().unwrap().clear();
     }
 }
 
 impl Faults {
-    /// Returns the fault that affects this call, if any.
+    /// Counts a call, and returns the fault that affects it, if any.
     fn take_fault(&self, op: Op, path: &Path) -> Option<FaultKind> {
-        let mut faults = self.0.lock().unwrap();
+        *self.requests.lock().unwrap().entry(op).or_default() += 1;
+
+        let mut faults = self.injected.lock().unwrap();
         let index = faults.iter_mut().position(|fault| fault.op == op && path.as_ref().contains(&fault.path))?;
         match &mut faults[index].when {
             When::Always | When::After(0) => Some(faults[index].kind.clone()),

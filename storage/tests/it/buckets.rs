@@ -16,7 +16,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_storage::config::{Azure, Backend, Cloud, Config, S3, S3Credentials, Service};
-use roadstead_storage::open;
+use roadstead_storage::testing::open;
 use roadstead_storage::testing::sample::checksum_keys;
 use roadstead_storage::testing::suite::Subject;
 

@@ -11,7 +11,8 @@ use roadstead_proto::time::Timestamp;
 use roadstead_storage::cloud::capabilities::CapabilityAnswer;
 use roadstead_storage::config::{Cloud, Service};
 use roadstead_storage::error::StorageErrorKind;
-use roadstead_storage::open;
+use roadstead_storage::open::test_bucket;
+use roadstead_storage::testing::open;
 use roadstead_storage::testing::sample::{Sample, checksum_keys};
 
 use crate::buckets::{azure_cloud, has_azure, has_s3, s3_cloud, stack_over};
@@ -69,8 +70,7 @@ async fn a_start_detects_the_capabilities_and_leaves_no_objects() {
         return;
     }
     let cloud = s3_cloud();
-    let capabilities =
-        open(&stack_over(cloud.clone(), MIB), &checksum_keys(), &meter()).await.unwrap().capabilities.unwrap();
+    let capabilities = test_bucket(&cloud).await.unwrap();
     assert_eq!(capabilities.signed_urls, CapabilityAnswer::Yes, "{capabilities}");
     if std::env::var("ROADSTEAD_TEST_S3_CHECKS").is_ok_and(|checks| checks == "yes") {
         assert_eq!(capabilities.checks_signatures, CapabilityAnswer::Yes, "{capabilities}");
@@ -83,8 +83,7 @@ async fn azure_is_probed_for_its_capabilities() {
     if !has_azure() {
         return;
     }
-    let opened = open(&stack_over(azure_cloud(), MIB), &checksum_keys(), &meter()).await.unwrap();
-    let capabilities = opened.capabilities.unwrap();
+    let capabilities = test_bucket(&azure_cloud()).await.unwrap();
     assert_eq!(
         (capabilities.signed_urls, capabilities.checks_signatures),
         (CapabilityAnswer::Yes, CapabilityAnswer::Yes),

@@ -11,7 +11,7 @@ use roadstead_storage::blob::{BlobStore as _, PutBody};
 use roadstead_storage::config::Config;
 use roadstead_storage::error::StorageErrorKind;
 use roadstead_storage::object::ObjectTier;
-use roadstead_storage::open;
+use roadstead_storage::testing::open;
 use roadstead_storage::testing::sample::{Sample, checksum_keys};
 use roadstead_storage::testing::suite::assert_absent;
 use tempfile::TempDir;

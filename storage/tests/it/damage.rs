@@ -9,14 +9,15 @@ use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _};
 use object_store::local::LocalFileSystem;
 use roadstead_proto::cache::entry::ObjectKey;
+use roadstead_storage::ChecksumKeys;
 use roadstead_storage::blob::{BlobStore, PutBody};
 use roadstead_storage::config::Config;
 use roadstead_storage::error::{Damage, StorageError, StorageErrorKind};
 use roadstead_storage::object::ObjectTier;
 use roadstead_storage::testing::BLOCK;
 use roadstead_storage::testing::faulty::{FaultKind, Op, When};
+use roadstead_storage::testing::open;
 use roadstead_storage::testing::sample::{Sample, checksum_keys, collect};
-use roadstead_storage::{ChecksumKeys, open};
 use tempfile::TempDir;
 
 use crate::stores::{MIB, faulty_stack, meter, options, tier_at};

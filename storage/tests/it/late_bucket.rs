@@ -1,13 +1,16 @@
-//! A start while the bucket is unavailable. The bucket is an HTTP server that has at most a marker.
+//! A store that is opened while its bucket fails. The bucket is an HTTP server that has at most a marker.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::day::Day;
+use roadstead_proto::time::Timestamp;
 use roadstead_storage::config::{Cloud, S3, S3Credentials, Service};
-use roadstead_storage::error::StorageErrorKind;
+use roadstead_storage::error::with_causes;
+use roadstead_storage::object::{Backup, BackupKind, BackupName, BackupPart, SegmentName};
 use roadstead_storage::open;
-use roadstead_storage::open::{OpenError, OpenedStorage};
+use roadstead_storage::open::OpenedStorage;
 use roadstead_storage::testing::sample::{Sample, checksum_keys};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
@@ -30,7 +33,7 @@ struct Bucket {
 }
 
 impl Bucket {
-    async fn open(behaviour: Behaviour) -> (Self, Result<OpenedStorage, OpenError>) {
+    async fn open(behaviour: Behaviour) -> (Self, OpenedStorage) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoint = format!("http://{}", listener.local_addr().unwrap());
         let bucket = Self { behaviour: Arc::new(Mutex::new(behaviour)), served: watch::Sender::default() };
@@ -87,58 +90,70 @@ fn answer(method: &str, target: &str, marker: &str) -> (u16, String) {
     }
 }
 
-async fn open_at(endpoint: String) -> Result<OpenedStorage, OpenError> {
+async fn open_at(endpoint: String) -> OpenedStorage {
     let credentials = Some(S3Credentials { access_key_id: "AKID".to_owned(), secret_access_key: Secret::new("x") });
     let s3 = S3 { bucket: "images".to_owned(), region: None, path_style: None, credentials };
     let service = Service::S3(s3);
     let prefix = String::new();
     let endpoint = Some(endpoint);
     let cloud = Cloud { service, prefix, endpoint, public_endpoint: None, allow_http: true, certificates: None };
-    open(&stack_over(cloud, MIB), &checksum_keys(), &meter()).await
+    open(&stack_over(cloud, MIB), &checksum_keys(), &meter()).await.unwrap()
 }
 
 #[tokio::test]
-async fn storage_opens_without_its_bucket_and_says_why() {
-    let store = open_at("http://127.0.0.1:9".to_owned()).await.unwrap().store;
-    let error = store.probe().await.unwrap_err();
-    assert_eq!(error.kind(), StorageErrorKind::Unavailable);
+async fn storage_opens_without_its_bucket_and_its_test_says_why() {
+    let opened = open_at("http://127.0.0.1:9".to_owned()).await;
+    let error = with_causes(&opened.cluster_objects.test().await.unwrap_err());
     let expected = "/roadstead-store: Connection refused (the object store cannot be reached: correct the endpoint";
-    assert!(format!("{error:?}").contains(expected), "{error:?}");
+    assert!(error.contains(expected), "{error}");
 }
 
 #[tokio::test]
-async fn a_bucket_that_comes_late_is_tested_and_then_used() {
-    let (bucket, opened) = Bucket::open(Err(503)).await;
-    let store = opened.unwrap().store;
-    let sample = Sample::new(100, 1);
-    assert!(store.put(&sample.key, sample.body()).await.is_err());
-    bucket.set(Ok(LAYOUT));
-    let stored = async {
-        while store.put(&sample.key, sample.body()).await.is_err() {
-            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, stored).await.expect("the bucket is used");
-    assert_eq!(store.presign(&sample.key, TIMEOUT).await.unwrap(), None, "clients would be redirected in vain");
-}
+async fn a_bucket_passes_its_test_once_it_works_however_it_failed() {
+    for status in [400, 403, 404, 503] {
+        let (bucket, opened) = Bucket::open(Err(status)).await;
+        assert!(opened.cluster_objects.test().await.is_err(), "{status}");
 
-#[tokio::test]
-async fn nothing_is_written_to_a_late_bucket_with_another_layout() {
-    let (bucket, opened) = Bucket::open(Err(503)).await;
-    let store = opened.unwrap().store;
-    let sample = Sample::new(100, 1);
-    bucket.set(Ok("roadstead-store 1\n"));
-    let mut served = bucket.served.subscribe();
-    let checked_twice = served.wait_for(|served| served.iter().filter(|method| *method == "GET").count() >= 2);
-    drop(tokio::time::timeout(TIMEOUT, checked_twice).await.expect("the layout is checked"));
-    let error = store.put(&sample.key, sample.body()).await.unwrap_err();
-    assert!(format!("{error:?}").contains("it has format 1"), "{error:?}");
-    assert!(!served.borrow().iter().any(|method| method == "PUT"));
-}
+        bucket.set(Ok(LAYOUT));
+        opened.cluster_objects.test().await.unwrap();
+        opened.cluster_objects.allow_writes();
 
-#[tokio::test]
-async fn a_bucket_that_refuses_or_does_not_exist_ends_the_start() {
-    for status in [400, 403, 404] {
-        assert!(Bucket::open(Err(status)).await.1.is_err(), "{status}");
+        let sample = Sample::new(100, 1);
+        sample.put(&*opened.store).await;
+        assert_eq!(opened.store.presign(&sample.key, TIMEOUT).await.unwrap(), None, "signed URLs do not work");
     }
+}
+
+#[tokio::test]
+async fn a_bucket_with_another_layout_fails_its_test_before_anything_is_written() {
+    let (bucket, opened) = Bucket::open(Ok("roadstead-store 1\n")).await;
+    let error = with_causes(&opened.cluster_objects.test().await.unwrap_err());
+    assert!(error.contains("it has format 1"), "{error}");
+    assert_eq!(*bucket.served.borrow(), ["GET"]);
+}
+
+#[tokio::test]
+async fn no_write_or_deletion_reaches_a_bucket_before_writes_are_allowed() {
+    let (bucket, OpenedStorage { store, segments, cluster_objects, .. }) = Bucket::open(Ok(LAYOUT)).await;
+    let sample = Sample::new(100, 1);
+    let segment = SegmentName::new(Day::of(Timestamp(0)), "a").unwrap();
+    let name = BackupName::new(Timestamp(0), BackupKind::Manual);
+    let part = BackupPart { backup: name, number: 0, is_last: true };
+
+    let results = [
+        store.put(&sample.key, sample.body()).await.map(drop),
+        store.delete(&sample.key).await,
+        store.abort_uploads(Timestamp(u64::MAX)).await.map(drop),
+        store.probe().await,
+        store.time().await.map(drop),
+        segments.put(&segment, "records".into()).await,
+        segments.delete(&segment).await,
+        cluster_objects.put_part(part, "metadata".into()).await,
+        cluster_objects.delete(&Backup { name, parts: vec![part] }).await,
+    ];
+    assert!(results.iter().all(Result::is_err), "{results:?}");
+    let served = bucket.served.borrow().clone();
+    assert!(served.iter().all(|method| method == "HEAD"), "{served:?}");
+
+    assert!(store.stat(&sample.key).await.is_ok(), "reads are allowed");
 }

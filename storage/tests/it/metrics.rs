@@ -4,7 +4,7 @@ use opentelemetry::metrics::MeterProvider as _;
 use opentelemetry_sdk::metrics::SdkMeterProvider;
 use prometheus::{Encoder as _, Registry, TextEncoder};
 use roadstead_storage::config::Config;
-use roadstead_storage::open;
+use roadstead_storage::testing::open;
 use roadstead_storage::testing::sample::{Sample, checksum_keys};
 use tempfile::TempDir;
 

@@ -11,8 +11,8 @@ use roadstead_storage::blob::{BlobStore as _, ListingScope};
 use roadstead_storage::config::Config;
 use roadstead_storage::error::{StorageError, StorageErrorKind};
 use roadstead_storage::object::{ObjectTier, SegmentError, SegmentName, Segments};
-use roadstead_storage::open;
 use roadstead_storage::testing::faulty::{FaultKind, FaultyStore, Op, When};
+use roadstead_storage::testing::open;
 use roadstead_storage::testing::sample::checksum_keys;
 use tempfile::TempDir;
 

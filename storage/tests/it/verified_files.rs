@@ -50,7 +50,7 @@ impl LocalStoreFixture {
         let meter = provider.meter("roadstead");
         let mut config = Config { memory_bytes: 0, reader_bytes, min_free_bytes: 0, ..Config::local(folder.path()) };
         let (OpenedStorage { store, disk, .. }, files) = if place == Place::Directory {
-            let opened = roadstead_storage::open(&config, &checksum_keys(), &meter).await.unwrap();
+            let opened = roadstead_storage::testing::open(&config, &checksum_keys(), &meter).await.unwrap();
             (opened, folder.path().join("sha256"))
         } else {
             config.disk = Some(DiskConfig { path: folder.path().into(), max_bytes: None });

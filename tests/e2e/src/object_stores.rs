@@ -4,6 +4,7 @@
 use roadstead_synthetic::image::{Blob, Image};
 use roadstead_synthetic::registry::{Bandwidth, Config, Upstream};
 use roadstead_testkit::bucket::{self, ACCESS_KEY, SECRET_KEY};
+use roadstead_testkit::documentation::page;
 use roadstead_testkit::{Process, Roadstead, Sandbox, cargo, eventually, files, http_client, repository, run};
 use serde_json::json;
 
@@ -176,17 +177,47 @@ async fn s3_has_no_parts_left_of_the_upload_of_a_killed_gateway() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn s3_that_is_down_does_not_stop_pulls_but_a_wrong_secret_ends_the_start() {
+async fn s3_with_a_wrong_secret_stops_a_new_server_and_a_rollout_but_not_a_restart() {
+    const REFUSED: &str = "the store refuses the signature";
     let world = StoreFixture::new().await;
-    let roadstead = world.serve(S3_SETTINGS);
-    roadstead.logged("the object store cannot be reached");
-    world.pull();
-    assert!(!roadstead.stop().logged.contains(SECRET_KEY));
-
     let _s3 = start_s3(&world.sandbox);
+    let check = page("running/storage").block_after("<!-- commands: check -->");
+    let check = check.with("/etc/roadstead/gateway.toml", "serve.toml").commands().remove(0);
+
+    world.sandbox.write("serve.toml", S3_SETTINGS);
     world.sandbox.write("secret", "wrong-secret");
     let printed = world.sandbox.fails("roadstead serve --config serve.toml");
-    assert!(printed.contains("the store refuses the signature") && !printed.contains("wrong-secret"), "{printed}");
+    assert!(printed.contains(REFUSED) && !printed.contains("wrong-secret"), "{printed}");
+
+    world.sandbox.write("secret", SECRET_KEY);
+    let roadstead = world.serve(S3_SETTINGS);
+    assert!(world.sandbox.run(&check).contains("works.\nOwner: cluster "));
+    world.sandbox.write("secret", "wrong-secret");
+    assert!(world.sandbox.fails(&check).contains(REFUSED));
+    roadstead.stop();
+
+    let roadstead = world.serve(S3_SETTINGS);
+    roadstead.logged(REFUSED);
+    world.pull();
+    assert!(!roadstead.stop().output().contains("wrong-secret"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn s3_that_is_down_at_a_restart_is_used_once_it_is_back() {
+    let world = StoreFixture::new().await;
+    let s3 = start_s3(&world.sandbox);
+    world.serve(S3_SETTINGS).stop();
+    s3.kill();
+
+    let roadstead = world.serve(S3_SETTINGS);
+    roadstead.logged("the object store cannot be reached");
+    pull_blob(&world.sandbox, &world.image.layers()[0]);
+
+    let _s3 = start_s3(&world.sandbox);
+    roadstead.logged("the object store works again");
+    world.pull();
+    assert!(!roadstead.stop().logged.contains(SECRET_KEY));
+    assert!(world.has_files(&format!("{OBJECTS}/sha256"), &world.largest().digest()[7..]));
 }
 
 #[tokio::test(flavor = "multi_thread")]

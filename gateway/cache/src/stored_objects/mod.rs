@@ -48,6 +48,10 @@ const RETIRED_READ_MAX: u64 = 1;
 /// objects take more space than `RETIRED_READ_MAX` allows.
 const RETIRED_SPEED_MIN: u64 = 1024 * 1024;
 
+/// How long a failed write counts if no other write follows. A passed check does not prove that blobs can be stored,
+/// because a full disk still has room for its small object. But one failure must not mark an idle gateway for ever.
+const FAILED_WRITE_COUNTS_FOR: Duration = Duration::from_mins(5);
+
 /// Tracks which stored objects this gateway reads, which are due for deletion, and how much space the store has left.
 pub struct StoredObjects {
     metadata: Arc<MetadataCache>,
@@ -60,8 +64,10 @@ pub struct StoredObjects {
     reserved: Mutex<HashMap<GroupId, u64>>,
     /// The size limit of the store in bytes; [`u64::MAX`] without a limit.
     limit: AtomicU64,
-    /// Whether this gateway's last write to the store has failed.
-    is_failing: AtomicBool,
+    /// When this gateway's last write to the store failed. `None` if it succeeded.
+    write_failed_at: Mutex<Option<Instant>>,
+    /// Whether this gateway's last periodic check of the store has failed.
+    has_failed_check: AtomicBool,
     /// Whether the store belongs to another cluster or region.
     has_other_owner: AtomicBool,
     /// Groups (tenants) that are so far over their quota of cache entries that nothing new is cached for them.
@@ -142,13 +148,24 @@ impl Drop for StoredRead {
 impl StoredObjects {
     /// Notes whether a write to the store has failed.
     pub fn note_write(&self, has_failed: bool) {
-        self.is_failing.store(has_failed, Ordering::Relaxed);
+        *self.write_failed_at.lock() = has_failed.then(Instant::now);
     }
 
-    /// Whether this gateway's last write to the object store has failed. Later requests show this in their traces. The
-    /// request that caused the write often cannot, because a small blob is stored after its request has ended.
+    /// Notes whether the periodic check of the store has failed. Returns whether the previous result was different.
+    pub fn note_check(&self, has_failed: bool) -> bool {
+        let has_changed = self.has_failed_check.swap(has_failed, Ordering::Relaxed) != has_failed;
+        if has_changed && !has_failed {
+            self.note_write(false);
+        }
+        has_changed
+    }
+
+    /// Whether this gateway's last check of the object store has failed, or its last write if that was recent. Later
+    /// requests show this in their traces. The request that caused the write often cannot, because a small blob is
+    /// stored after its request has ended.
     pub fn is_failing(&self) -> bool {
-        self.is_failing.load(Ordering::Relaxed)
+        self.has_failed_check.load(Ordering::Relaxed)
+            || self.write_failed_at.lock().is_some_and(|at| at.elapsed() < FAILED_WRITE_COUNTS_FOR)
     }
 
     /// Whether the store belongs to another cluster or region. Nothing is stored or deleted there.
@@ -169,7 +186,8 @@ impl StoredObjects {
             unchecked: AtomicU64::new(0),
             reserved: Mutex::default(),
             limit: AtomicU64::new(u64::MAX),
-            is_failing: AtomicBool::new(false),
+            write_failed_at: Mutex::default(),
+            has_failed_check: AtomicBool::new(false),
             has_other_owner: AtomicBool::new(false),
             full_groups: Mutex::default(),
             checked: Notify::new(),

@@ -2,5 +2,6 @@
 
 mod broken_reads;
 mod disk_tier;
+mod failing_bucket;
 pub(crate) mod full_store;
 mod space;

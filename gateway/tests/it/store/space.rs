@@ -32,7 +32,7 @@ impl GatewayFixture {
     }
 
     /// Pulls an image as docker does. Returns whether a request to the upstream was needed.
-    async fn pull_image(&self, tag: &str, image: &Image) -> bool {
+    pub(super) async fn pull_image(&self, tag: &str, image: &Image) -> bool {
         self.pull_from("a", tag, image).await
     }
 
@@ -276,28 +276,6 @@ async fn an_image_that_is_pulled_again_keeps_the_layer_that_it_shares() {
     assert_eq!(world.live_objects().await, 2, "the shared layer stays");
     world.upstream().stop().await;
     assert!(!world.pull_from("a", "x", &first).await);
-}
-
-#[tokio::test]
-async fn nothing_is_stored_in_the_bucket_of_another_cluster() {
-    let bucket = FaultyStore::in_memory_bucket();
-    bucket.cluster_objects().set_owner("another cluster").await.unwrap();
-    let mut world = GatewayFixture::start().await.with_store(StoreKind::Bucket(Arc::clone(&bucket))).await;
-    for seed in 62..72 {
-        let image = Image::builder(seed).layers(&[300_000]).build();
-        world.upstream().push("a", "x", &image);
-        world.clock.advance(std::time::Duration::from_secs(24 * 3600));
-        let before = bucket.objects().await;
-        world.pull_image("x", &image).await;
-        // It finishes what it stores.
-        world.stop().await;
-        if bucket.objects().await == before {
-            return;
-        }
-        // It had not read the owner yet.
-        world.start_again().await;
-    }
-    panic!("images are stored in the bucket of another cluster");
 }
 
 #[tokio::test]

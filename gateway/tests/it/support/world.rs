@@ -102,6 +102,9 @@ pub(crate) enum StoreKind {
     Bucket(Arc<FaultyStore>),
     /// An object store with injected faults, and a disk tier in the folder `cache`.
     BucketAndDisk(Arc<FaultyStore>),
+    /// An object store with injected faults that also holds the audit log, is searched for backups, and begins
+    /// write-protected.
+    WholeBucket(Arc<FaultyStore>),
 }
 
 struct Running {
@@ -243,7 +246,9 @@ impl GatewayFixture {
         self.min_free_bytes = 0;
         match &self.store_kind {
             StoreKind::FailingWrites(_) => self.store_kind = StoreKind::FailingWrites(WriteFailure::Nowhere),
-            StoreKind::Bucket(bucket) | StoreKind::BucketAndDisk(bucket) => bucket.heal(),
+            StoreKind::Bucket(bucket) | StoreKind::BucketAndDisk(bucket) | StoreKind::WholeBucket(bucket) => {
+                bucket.heal()
+            }
             StoreKind::Directory | StoreKind::Signing => {}
         }
         self.start_gateway().await;
@@ -299,7 +304,7 @@ impl GatewayFixture {
         let telemetry = Telemetry::new().unwrap();
         let mut storage = roadstead_storage::config::Config::local(self.folder.path().join("blobs"));
         storage.min_free_bytes = self.min_free_bytes;
-        let opened = roadstead_storage::open(&storage, &checksum_keys(), &telemetry.meter()).await.unwrap();
+        let opened = roadstead_storage::testing::open(&storage, &checksum_keys(), &telemetry.meter()).await.unwrap();
         self.segments = Some(opened.segments);
         self.cluster_objects = Some(match &self.store_kind {
             StoreKind::Bucket(bucket) | StoreKind::BucketAndDisk(bucket) => bucket.cluster_objects(),
@@ -317,6 +322,13 @@ impl GatewayFixture {
                 opened.store
             }
             StoreKind::Bucket(bucket) => bucket.stack(&storage, &telemetry.meter()).await.store,
+            StoreKind::WholeBucket(bucket) => {
+                let opened = bucket.stack(&storage, &telemetry.meter()).await;
+                opened.cluster_objects.refuse_writes();
+                self.segments = Some(opened.segments);
+                self.cluster_objects = Some(opened.cluster_objects);
+                opened.store
+            }
         });
         let (config, components) = self.parts("test", telemetry);
         self.running = Some(launch(config, components).await);
@@ -404,6 +416,7 @@ impl GatewayFixture {
             space: self.storage.clone(),
             redirects: self.redirects.clone(),
             prefetch: self.prefetch,
+            backup_interval: matches!(self.store_kind, StoreKind::WholeBucket(_)).then_some(Duration::from_hours(4)),
             drain_timeout: TIMEOUT,
             timeouts: self.timeouts,
             ..Config::new(GatewayId(name.into()), self.folder.path())

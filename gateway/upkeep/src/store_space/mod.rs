@@ -13,6 +13,7 @@ mod audit_quota;
 mod bucket_owner;
 mod eviction_thresholds;
 mod scrubber;
+mod store_check;
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -45,9 +46,10 @@ use roadstead_cache::cluster::session::Session;
 use roadstead_cache::stored_objects::StoredObjects;
 
 use crate::metrics::UpkeepMetrics;
-pub use bucket_owner::{BucketOwner, OwnerError};
+pub use bucket_owner::{BucketOwner, OwnerError, owner_name};
 pub use eviction_thresholds::EvictionThresholds;
 pub use scrubber::{ListedObjects, ScrubError, Scrubber, VerifiedObjects};
+pub use store_check::StoreCheck;
 
 /// The background verification of stored objects runs for this long, and then pauses for as long. After each pause, the
 /// store is also searched for unreferenced objects if that is due.
@@ -114,7 +116,6 @@ struct KeeperProgress {
     /// When the images that are protected from eviction were last re-evaluated. It is `None` at startup, which triggers
     /// a re-evaluation at once: the configured protections may have changed while this process was not running.
     protected_forgotten_at: Option<Instant>,
-    next_owner_check: Option<Instant>,
     is_full: bool,
     /// The gateways of the region at the last check.
     sessions: BTreeSet<SessionId>,
@@ -223,7 +224,7 @@ impl SpaceManager {
         let limit = thresholds.map(|thresholds| thresholds.limit);
         self.report_usage(usage, limit);
 
-        let is_owner = self.owns_store(progress).await;
+        let is_owner = !self.objects.has_other_owner();
         self.metrics.other_owner.set((!is_owner).into());
         self.objects.set_limit(limit, usage.bytes());
         let is_full = is_owner && self.objects.is_full();
@@ -296,25 +297,6 @@ impl SpaceManager {
             warn!("the object store is full of protected images: raise storage_budget, or protect fewer images");
         }
         Ok(())
-    }
-
-    /// Whether the object store belongs to this cluster and region. Only then may objects be stored in it or deleted
-    /// from it.
-    async fn owns_store(&self, progress: &mut KeeperProgress) -> bool {
-        if progress.next_owner_check.is_none_or(|at| Instant::now() >= at) {
-            // A failed check leaves the last known owner in place, because an outage does not show who owns the store.
-            let pause = match self.scrubber.owner.check().await {
-                Ok(()) => limits::SLOW_CHECK_EVERY,
-                // After a failed check, the next one follows soon. The store may belong to another cluster now, but be
-                // handed over to this one at any time.
-                Err(error) => {
-                    debug!(%error, "cannot confirm that the object store belongs to this cluster");
-                    limits::BUCKET_RETRY_PAUSE
-                }
-            };
-            progress.next_owner_check = Some(Instant::now() + pause);
-        }
-        !self.objects.has_other_owner()
     }
 
     /// Stops new reads of the objects that were scheduled for deletion since the last check. Returns the space in use.
