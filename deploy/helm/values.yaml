@@ -64,6 +64,10 @@ groups: []
 # Delete registries and upstreams that these values do not declare. Only the groups that these values configure are affected.
 prune: false
 
+# Test the bucket before every upgrade, and not only before those that replace running gateways. Set this with Argo CD, which
+# cannot tell them apart, but only after the first sync.
+alwaysCheckStorage: false
+
 # The kinds of risky change to allow: account_published, ownership_lost, source_changed, cache_lost, pulls_refused or
 # check_skipped. If a change has a hazard that is not listed here, the Job fails and logs the reason.
 acceptHazards: []

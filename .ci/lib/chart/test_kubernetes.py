@@ -70,6 +70,24 @@ def test_no_pull_fails_in_an_upgrade_a_rollback_a_lost_leader_and_scaling(direct
         assert release.status()["cluster"] == cluster and release.voters() == [1, 2, 3]
 
 
+def test_wrong_storage_settings_stop_an_upgrade_but_no_restart_or_scaling(directory):
+    with bucket_and_upstream(directory), Release(directory, ONE_NODE) as release:
+        release.upgrade()
+        token = create_token(release)
+        generation = lambda: release.kubectl("get", "deployment", "roadstead-gateway", "--output", "jsonpath={.metadata.generation}")
+        before = generation()
+        refused = release.with_values("upgrade", {"config": {"storage": {"s3": {"access_key_id": "mistyped"}}}}, check=False)
+        assert refused.returncode and "s3://images" in refused.stderr, refused
+        assert generation() == before
+
+        # The bucket refuses every new gateway.
+        release.kubectl("patch", "secret", "files", "--patch", json.dumps({"stringData": {"bucket": "expired"}}))
+        release.upgrade({"gateways": {"minReplicas": 2}})
+        release.kubectl("rollout", "restart", "deployment/roadstead-gateway")
+        release.wait()
+        assert pull(release.url(), token) is None
+
+
 def test_a_pod_without_a_secret_is_pulled_through_it(directory):
     hosts = KUBERNETES_DIR / "certs.d"
     values = merged(ONE_NODE | documented("machines"), {"machines": {"hostsDirectory": str(hosts)}})

@@ -28,6 +28,7 @@ EVERYTHING = {
     "registries": [{"name": "default", "upstreams": ["quay"]}, {"name": "ci", "upstreams": ["quay"]}],
     "groups": [{"path": "default", "rules": [{"effect": "cooldown", "image": "docker.io/**", "delay": "3d", "registry": "ci"}]}],
     "prune": True,
+    "alwaysCheckStorage": True,
     "acceptHazards": ["account_published", "cache_lost"],
     "machines": {"mirrors": ["docker.io"]},
     "workers": {"signed": {"secret": "check", "args": ["--", "cosign", "verify", "{image}"]}},
@@ -75,6 +76,27 @@ def test_a_bucket_is_sufficient(_):
     objects = render(BUCKET)
     assert objects["StatefulSet", "roadstead-node"]["spec"]["replicas"] == 3
     assert objects["HorizontalPodAutoscaler", "roadstead-gateway"]["spec"]["minReplicas"] == 2
+
+
+def test_the_storage_check_runs_like_a_gateway(_):
+    job = ("Job", "roadstead-storage-check")
+    assert job not in render(BUCKET), "a first installation has no gateways to protect"
+
+    credentials = {"env": {"AWS_REGION": "here"}, "envFrom": [{"secretRef": {"name": "bucket"}}]}
+    objects = render(merged(EVERYTHING, {"gateways": credentials}))
+    check, gateway = (objects[key]["spec"]["template"]["spec"] for key in (job, ("Deployment", "roadstead-gateway")))
+    assert objects["ConfigMap", job[1]]["data"] == objects["ConfigMap", "roadstead-gateway"]["data"]
+    assert all(check[key] == gateway[key] for key in ("serviceAccountName", "nodeSelector", "tolerations"))
+    (check,), (gateway,) = check["containers"], gateway["containers"]
+    assert check["args"] == [*gateway["args"], "--check-storage"] and check["envFrom"] == gateway["envFrom"]
+    assert check["env"] == gateway["env"][-1:] and all(mount in gateway["volumeMounts"] for mount in check["volumeMounts"])
+
+
+def test_scaling_does_not_trigger_the_storage_check(_):
+    checksum = lambda values: render(merged(BUCKET, values))["Deployment", "roadstead-gateway"]["metadata"]["annotations"]["checksum/pods"]
+    assert checksum({}) == checksum({"gateways": {"minReplicas": 5, "maxReplicas": 50}})
+    for values in ({"config": {"storage": {"s3": {"region": "other"}}}}, {"gateways": {"env": {"AWS_REGION": "other"}}}, {"filesSecret": "other"}):
+        assert checksum({}) != checksum(values), values
 
 
 def test_pods_follow_the_restricted_standard(_):

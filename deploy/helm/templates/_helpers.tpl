@@ -332,6 +332,12 @@ affinity: {{- toYaml . | nindent 2 }}
 {{- toToml (mergeOverwrite $config $fixed) }}
 {{- end }}
 
+{{- /* A checksum of the values that decide whether a gateway can use its bucket. Scaling does not change it. */}}
+{{- define "roadstead.gatewayChecksum" -}}
+{{- $pods := omit .Values.gateways "minReplicas" "maxReplicas" "targetCpu" }}
+{{- list (include "roadstead.gatewayToml" .) (include "roadstead.image" .) .Values.filesSecret $pods | toJson | sha256sum }}
+{{- end }}
+
 {{- /* A file of deploy/monitoring: (list . NAME). Git without symbolic links writes the target of the link into the file. */}}
 {{- define "roadstead.monitoringFile" -}}
 {{- $text := (first .).Files.Get (printf "files/%s" (last .)) }}

@@ -23,6 +23,8 @@ kind: Deployment
 metadata:
   name: {{ $name }}
   labels: {{- include "roadstead.labels" . | nindent 4 }}
+  annotations:
+    checksum/pods: {{ include "roadstead.gatewayChecksum" . }}
 spec:
   # The HorizontalPodAutoscaler sets `replicas`.
   strategy:
