@@ -311,6 +311,17 @@ with check("the IAM policies allowed every call. They refuse the key of the auth
     assert is_denied(nodes[1], f"aws('s3').list_objects_v2(Bucket='roadstead-images-{ACCOUNT}-{europe.name}')")
     cloud.denied.clear()
 
+with check("a gateway that the bucket refuses holds up an instance refresh, but joins the group otherwise"):
+    cloud.refreshes = ["InProgress", "Successful"]
+    new = Instance(cloud, gateways[-1].region, gateways[-1].group)
+    new.statements = [each for each in new.statements if each["Sid"] != "WriteOwnRegion"]
+    new.run_user_data()
+    wait_for("the refusal", lambda: "the credentials lack a permission" in new.log().partition("check_storage: trying again")[2])
+    assert not new.is_reported
+    cloud.refreshes = ["Failed", "Successful"]
+    new.wait_for_report().terminate(is_sudden=True)
+    cloud.denied.clear()
+
 with check("all instances, volumes and secrets are lost but the secret key, and the upstream is down"):
     token = api(europe, "v1/tokens", "--json", json.dumps({"name": "job", "group_id": 1, "role": "reader"}))["token"]
     registries = api(europe, REGISTRIES)

@@ -36,6 +36,8 @@ class Cloud:
         self.state, self.work = state, work
         self.instances, self.secrets, self.devices, self.attachments, self.denied = [], {}, {}, {}, []
         self.package_suffix, self.operator_secrets, self.signed_downloads = b"", {}, []
+        # The status of each instance refresh, the newest first.
+        self.refreshes = []
         self.authorities = (work / "tls/ca.crt").read_text() + (work / "upstream/ca.pem").read_text()
         self.hosts = f"127.0.0.1 localhost\n{UPSTREAM} registry-1.docker.io\n"
         tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -188,6 +190,10 @@ class Handler(BaseHTTPRequestHandler):
     def autoscaling(self):
         request = dict(parse_qsl(self.body.decode()))
         name = request["AutoScalingGroupName"]
+        if request["Action"] == "DescribeInstanceRefreshes":
+            self.authorize("autoscaling:DescribeInstanceRefreshes", "*")
+            refreshes = "".join(f"<member><Status>{status}</Status></member>" for status in self.cloud.refreshes)
+            return f"<Response><DescribeInstanceRefreshesResult><InstanceRefreshes>{refreshes}</InstanceRefreshes></DescribeInstanceRefreshesResult></Response>"
         self.authorize(f"autoscaling:{request['Action']}", self.arn("autoscaling", f"autoScalingGroup:1:autoScalingGroupName/{name}"))
         (hook,) = self.cloud.state.one("aws_autoscaling_group", region=self.region, name=name)["initial_lifecycle_hook"]
         # An instance can be ready before its lifecycle hook begins.

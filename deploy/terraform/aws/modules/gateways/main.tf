@@ -87,6 +87,12 @@ module "instance" {
       Condition = { StringEquals = { "kms:ViaService" = "s3.${var.site.region}.amazonaws.com" } }
     },
     {
+      # This action cannot be limited to one group.
+      Sid      = "RecogniseRollouts"
+      Action   = ["autoscaling:DescribeInstanceRefreshes"]
+      Resource = ["*"]
+    },
+    {
       Sid      = "ReportReady"
       Action   = ["autoscaling:CompleteLifecycleAction"]
       Resource = ["arn:${var.site.partition}:autoscaling:${var.site.region}:${var.site.account}:autoScalingGroup:*:autoScalingGroupName/${local.name}"]
@@ -122,7 +128,7 @@ resource "aws_autoscaling_group" "this" {
     default_result       = "ABANDON"
   }
 
-  # An old instance is terminated only after its replacement is in service.
+  # An old instance is terminated only after its replacement is in service. During a refresh, that requires a working bucket.
   instance_refresh {
     strategy = "Rolling"
     preferences {

@@ -124,6 +124,18 @@ def wait_until_ready():
     run("env", f"ROADSTEAD_ADMIN_LISTEN=127.0.0.1:{port}", "roadstead", "healthcheck")
 
 
+def check_storage():
+    """A gateway is ready even if its bucket fails. It may then join the group, but must not replace a working one in an instance refresh."""
+    environment = (f"{name}={value}" for name, value in SETTINGS["environment"].items())
+    try:
+        run("env", *environment, "roadstead", "gateway", "--config", "/etc/roadstead-aws/gateway.toml", "--check-storage")
+    except RuntimeError as error:
+        refreshes = aws("autoscaling").describe_instance_refreshes(AutoScalingGroupName=SETTINGS["name"])["InstanceRefreshes"]
+        if any(refresh["Status"] in ("Pending", "InProgress") for refresh in refreshes):
+            raise
+        print(f"continuing without the bucket, because no instance refresh is running: {error}", flush=True)
+
+
 def report_ready():
     instance = metadata("instance-id")
     try:
@@ -272,7 +284,7 @@ STEPS = {
         create_cluster, join_cluster, wait_until_ready, report_ready,
     ],
     ("node", "renew"): [issue_certificates],
-    ("gateway", "start"): [install_package, fetch_certificate, fetch_secrets, start_service, wait_until_ready, report_ready],
+    ("gateway", "start"): [install_package, fetch_certificate, fetch_secrets, start_service, wait_until_ready, check_storage, report_ready],
     ("gateway", "renew"): [fetch_certificate],
 }
 
