@@ -34,4 +34,5 @@ EXPOSE 8080
 ENTRYPOINT ["/usr/local/bin/roadstead"]
 # The flags are in CMD so that a custom command replaces them. Otherwise they would override a configuration file.
 CMD ["serve", "--listen", "0.0.0.0:8080"]
-HEALTHCHECK --interval=5s --timeout=5s --start-period=30s CMD ["/usr/local/bin/roadstead", "healthcheck"]
+# A start verifies all metadata, which takes longer the more there is. The first successful check ends the start period.
+HEALTHCHECK --interval=5s --timeout=5s --start-period=30m CMD ["/usr/local/bin/roadstead", "healthcheck"]

@@ -1,8 +1,8 @@
 //! A raft member: its data directory, raft and background jobs.
 //!
-//! A member starts in this order: lock the directory; remove leftovers of interrupted writes; open the log, the state
-//! and the snapshot; check or write the marker file, which names the directory's owner; start raft; create a new raft
-//! group if configured; stand for election if this member is the only voter; start the background jobs.
+//! A member starts in this order: lock the directory; remove leftovers of interrupted writes; open and verify the log,
+//! the state and the snapshot; check or write the marker file, which names the directory's owner; start raft; create a
+//! new raft group if configured; stand for election if this member is the only voter; start the background jobs.
 
 use std::io;
 use std::path::PathBuf;
@@ -119,7 +119,7 @@ impl Node {
         let directory = {
             let config = config.clone();
             let file_access = Arc::clone(&components.file_access);
-            // Opening a database also repairs it after a crash, which blocks.
+            // Opening the directory reads all of its files, which blocks.
             blocking(move || Ok(Directory::open(&config, file_access))).await.map_err(storage_error)??
         };
         let Directory { disk, marker, log, log_closed, state, snapshots, lock } = directory;
@@ -193,6 +193,11 @@ impl Node {
     async fn resume_or_found(&self, formation: &Formation) -> Result<(), StartError> {
         let is_founded = self.group().is_initialized().await.map_err(raft_error)?;
         let has_no_name = self.membership.name.get().is_none();
+        // A founder writes its log before its name. Without that log, it would wait for ever to be added.
+        if *formation == Formation::Alone && !has_no_name && !is_founded {
+            let reason = "it has no entries".to_owned();
+            return Err(StartError::Damaged { file: self.directory.join(LOG_FILE), reason });
+        }
         if has_no_name && (is_founded || *formation == Formation::Alone) {
             self.membership.found().await.map_err(raft_error)?;
         }

@@ -1,7 +1,9 @@
 //! Errors of starting and running a member.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+
+use crate::store::layout::{SNAPSHOT_FILE, STATE_FILE};
 
 /// Why a member did not start.
 #[derive(Debug, thiserror::Error)]
@@ -22,10 +24,13 @@ pub enum StartError {
     /// entries that it acknowledged.
     #[error("the data directory {} is incomplete: {missing} is missing", directory.display())]
     Incomplete { directory: PathBuf, missing: &'static str },
+    /// A file is empty, fails its checksums, or is an older copy.
+    #[error("{} is damaged: {reason}", file.display())]
+    Damaged { file: PathBuf, reason: String },
     /// The raft settings contradict each other.
     #[error("invalid raft settings: {0}")]
     Settings(#[from] openraft::ConfigError),
-    /// A file could not be read or written, or is damaged.
+    /// A file could not be read or written.
     #[error("the data directory {} cannot be used: {source}", directory.display())]
     Storage { directory: PathBuf, source: io::Error },
     /// The files of the directory could not be opened or created for lack of space.
@@ -34,6 +39,28 @@ pub enum StartError {
     /// Raft did not start.
     #[error("raft did not start: {0}")]
     Raft(String),
+}
+
+/// What brings back a member whose files are damaged or missing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Recovery<'a> {
+    /// Removing this file. It is derived from the others, and the next start rebuilds it.
+    Rebuild(&'a Path),
+    /// A new directory, filled by the other members or from a backup.
+    Replace,
+}
+
+impl StartError {
+    /// How to recover, if the cause is a damaged or missing file.
+    pub fn recovery(&self) -> Option<Recovery<'_>> {
+        match self {
+            Self::Damaged { file, .. } if file.ends_with(STATE_FILE) || file.ends_with(SNAPSHOT_FILE) => {
+                Some(Recovery::Rebuild(file))
+            }
+            Self::Damaged { .. } | Self::Incomplete { .. } => Some(Recovery::Replace),
+            _ => None,
+        }
+    }
 }
 
 /// The member has stopped.

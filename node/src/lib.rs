@@ -29,6 +29,7 @@
 //!
 //! After a crash, entries applied since the last checkpoint are applied again. No entry is lost: a checkpoint covers
 //! everything that the log has purged. The tests cut the power in the middle of all of this (`testing::power`).
+//! Every start verifies all files, and tells what a crash leaves from damage: see `directory`.
 
 mod app;
 mod blocking;
@@ -52,7 +53,7 @@ pub mod testing;
 pub use app::Node;
 pub use config::{Compaction, Components, Config, Formation, Timing};
 pub use directory::check_format;
-pub use error::{StartError, Stopped};
+pub use error::{Recovery, StartError, Stopped};
 pub use local_metadata::LocalMeta;
 pub use membership::{MembershipChanges, MembershipError, NewMember};
 pub use restore::{RestoreError, is_unused, restore};

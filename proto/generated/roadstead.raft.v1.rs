@@ -300,6 +300,9 @@ pub struct NodeMarker {
     /// `joins_after` of the request that added the member; 0 for a founder
     #[prost(uint64, tag = "4")]
     pub joined_after: u64,
+    /// The SHA-256 of the rest of the file. It is written first, so that a file that is cut short still has it.
+    #[prost(bytes = "vec", tag = "5")]
+    pub sha256: ::prost::alloc::vec::Vec<u8>,
 }
 /// The format of a database file, stored in that file.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -112,10 +112,7 @@ fn stage(cluster: &StatusResponse, node: u64) -> Option<String> {
 pub(super) async fn remove(admin: &NodeAdmin, node: u64) -> Result<String> {
     let mut client = admin.client()?;
     admin.response("remove the node", CALL_TIMEOUT, client.remove_node(RemoveNodeRequest { node })).await?;
-    Ok(format!(
-        "Removed node {node} from the cluster. Stop it, and do not reuse its data directory. A replacement node \
-         needs a new ID.\n"
-    ))
+    Ok(format!("Removed node {node} from the cluster. Stop it. A replacement node needs an empty data directory.\n"))
 }
 
 /// Declares that gateways which have lost contact are gone for good.

@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use crate::directory;
 use crate::settings::Overrides;
 use crate::startup::certificate_reload::Certificates;
-use crate::startup::error::{CLOSE_FAILED, NODE_FAILED};
+use crate::startup::error::{CLOSE_FAILED, NODE_FAILED, member_failed};
 use crate::startup::{listen, process, process_metrics};
 pub(crate) use help::{AFTER_LONG_HELP, LONG_ABOUT};
 use probes::Probes;
@@ -57,7 +57,8 @@ async fn serve(settings: Settings, shutdown: CancellationToken) -> Result<()> {
     let components = Components { dialer: Dialer::new(identity.clone()), ..Components::default() };
     let unusable = |source| StartError::Storage { directory: options.data_dir.clone(), source };
     directory::prepare(&options.data_dir).map_err(unusable).context(NODE_FAILED)?;
-    let node = Arc::new(Node::start(config, components).await.context(NODE_FAILED)?);
+    let started = Node::start(config, components).await;
+    let node = Arc::new(started.map_err(|error| member_failed(error, &options.data_dir, options.node_id, &address))?);
 
     let admin_has_tls = certificate.is_some();
     let admin_stop = CancellationToken::new();

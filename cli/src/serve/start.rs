@@ -26,7 +26,7 @@ use crate::startup::admin_token::put_admin_token;
 use crate::startup::banner::Banner;
 use crate::startup::bootstrap::{ConfigureError, Configured, configure};
 use crate::startup::certificate_reload::Certificates;
-use crate::startup::error::{GATEWAY_FAILED, NODE_FAILED};
+use crate::startup::error::{GATEWAY_FAILED, NODE_FAILED, server_failed};
 use crate::startup::first_start::FirstStart;
 use crate::startup::http_clients::HttpClients;
 use crate::startup::listen::Listeners;
@@ -77,7 +77,8 @@ pub(crate) async fn start(plan: Plan, listeners: &Listeners, stop: &Cancellation
     let node_components = roadstead_node::Components { clock: clock.clone(), ..Default::default() };
     let meter = telemetry.meter();
     let id = node_config.node_id;
-    let node = Node::start(node_config, node_components).await.context(NODE_FAILED)?;
+    let node =
+        Node::start(node_config, node_components).await.map_err(|error| server_failed(error, &directory.node()))?;
     Certificates::default().with_pulls(&settings, &clients).watch(telemetry.expiries(), stop.clone());
 
     if node.status().voters.iter().any(|voter| *voter != id) {

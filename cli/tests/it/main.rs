@@ -10,6 +10,7 @@
 mod backups;
 mod client;
 mod cluster;
+mod damaged_files;
 mod drain;
 mod endpoint_reference;
 mod expiry;

@@ -94,7 +94,7 @@ spec:
           ports:
             - {name: cluster, containerPort: 7000}
             - {name: node-admin, containerPort: 7001}
-          # The probes are answered once the metadata is open.
+          # The probes are answered once the node has verified its files, for which this allows 30 minutes.
           startupProbe:
             httpGet: {path: /livez, port: node-admin}
             periodSeconds: 2

@@ -67,7 +67,7 @@ pub enum MembershipError {
     /// A member lost its data directory.
     #[error(
         "node {node} is a member, but its data directory was lost, and it cannot safely rejoin without its votes; \
-             remove it, then add it again"
+             remove it, then add it again with an empty data directory"
     )]
     DataLost {
         /// The id of the member that lost its data directory.

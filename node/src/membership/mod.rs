@@ -40,7 +40,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tracing::{info, warn};
 
 pub(crate) use self::address_check::remote_error;
-use self::address_check::verify_address;
+use self::address_check::{verify_address, verify_log};
 pub(crate) use self::error::JoinError;
 pub use self::error::MembershipError;
 use self::error::{Result, no_quorum, not_leader, unavailable};
@@ -173,7 +173,10 @@ impl MembershipChanges {
             // An existing member is only checked, and not invited again. If it has lost its data directory it looks
             // like a new node, but it must not rejoin: it has forgotten its votes, and could vote twice in one term.
             Some(existing) if new.node != self.id => {
-                self.verify_address(new.node, &existing.addr, self.timing.change_timeout).await?
+                let time_limit = self.timing.change_timeout;
+                let acknowledged = metrics.replication.as_ref().and_then(|members| *members.get(&new.node)?);
+                self.verify_address(new.node, &existing.addr, time_limit).await?;
+                verify_log(&self.dialer, new.node, &existing.addr, acknowledged.map(|id| id.index), time_limit).await?;
             }
             Some(_) => {}
             None => {

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 
 use openraft::LogIdOptionExt as _;
@@ -26,6 +27,8 @@ pub(crate) struct LogFile {
     pub(super) database: OpenDatabase,
     compactor: Arc<Compactor>,
     tail: Mutex<PendingLog>,
+    /// The index after the last entry that is durable in the file.
+    pub(crate) synced_end: Arc<AtomicU64>,
     /// The first write error. After it, the file cannot be written.
     write_error: OnceLock<String>,
 }
@@ -106,7 +109,8 @@ impl LogFile {
         let tail = load_tail(&database.begin_read().map_err(failed)?)?;
         let growth = tail.estimate_bytes_after(covered, std::fs::metadata(&path)?.len());
         let compactor = Arc::new(Compactor::new(compaction.clone(), growth));
-        Ok((Self { database, compactor, tail: Mutex::new(tail), write_error: OnceLock::new() }, closed))
+        let synced_end = Arc::new(AtomicU64::new(tail.last.next_index()));
+        Ok((Self { database, compactor, tail: Mutex::new(tail), synced_end, write_error: OnceLock::new() }, closed))
     }
 
     pub(crate) fn compactor(&self) -> &Arc<Compactor> {
@@ -139,6 +143,11 @@ impl LogFile {
 
     pub(crate) fn last_index(&self) -> Option<u64> {
         self.tail().last.index()
+    }
+
+    /// The index of the last entry that compaction has discarded.
+    pub(crate) fn purged_index(&self) -> Option<u64> {
+        self.tail().purged.index()
     }
 
     /// Number of entries in the log.

@@ -9,6 +9,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::storage::IOFlushed;
@@ -275,7 +276,7 @@ impl Job {
 /// Writes a batch in one transaction with one fsync. Returns the commit index that it saved, if any.
 fn write_batch(file: &LogFile, batch: &[Job], committed: Option<LogId>) -> io::Result<Option<LogId>> {
     let transaction = file.database.begin_write().map_err(failed)?;
-    let saved = {
+    let (saved, last) = {
         let mut entries = transaction.open_table(ENTRIES).map_err(failed)?;
         let mut facts = transaction.open_table(FACTS).map_err(failed)?;
         for job in batch {
@@ -291,10 +292,11 @@ fn write_batch(file: &LogFile, batch: &[Job], committed: Option<LogId>) -> io::R
         if let Some(committed) = saved {
             facts.insert(COMMITTED, committed.encode().as_slice()).map_err(failed)?;
         }
-        saved
+        (saved, last)
     };
 
     transaction.commit().map_err(failed)?;
+    file.synced_end.store(last.map_or(0, |index| index + 1), Ordering::Release);
     Ok(saved)
 }
 

@@ -36,10 +36,10 @@ pub(crate) struct Snapshots {
 }
 
 impl Snapshots {
-    /// Opens the current snapshot of a directory, if there is one.
+    /// Opens and verifies the current snapshot of a directory, if there is one.
     pub(crate) fn open(directory: &Path) -> io::Result<Self> {
         let path = directory.join(SNAPSHOT_FILE);
-        let current = if path.exists() { Some(SnapshotReader::open(File::open(path)?)?.meta()?) } else { None };
+        let current = if path.exists() { Some(verify(File::open(path)?)?) } else { None };
         Ok(Self { directory: directory.to_owned(), current: Mutex::new(current), part_count: AtomicU64::new(0) })
     }
 
@@ -150,6 +150,21 @@ impl Snapshots {
         *current = Some(meta);
         Ok(())
     }
+}
+
+/// Reads a whole snapshot file, and returns its metadata. Every error that the operating system did not cause counts as
+/// damage, even an unknown format: the directory's marker has already named the format.
+fn verify(file: File) -> io::Result<SnapshotMeta> {
+    let verified = SnapshotReader::open(file).and_then(|mut reader| {
+        while reader.next_row()?.is_some() {}
+        reader.meta()
+    });
+
+    verified.map_err(|error| match error.kind() {
+        _ if error.raw_os_error().is_some() => error,
+        io::ErrorKind::UnexpectedEof => damaged("it is empty or cut short"),
+        _ => damaged("its content does not match its checksum"),
+    })
 }
 
 /// An open raft snapshot file. It is either being sent to another member, or was received and awaits installation.

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use prost::Message;
-use redb::{Builder, Database, ReadableDatabase, TableError, WriteTransaction};
+use redb::{Builder, Database, DatabaseError, ReadableDatabase, StorageError, TableError, WriteTransaction};
 use roadstead_proto::format_version::{FORMAT_VERSION, OtherFormat};
 use roadstead_rpc::pb::raft::v1 as pb;
 use tokio::sync::oneshot;
@@ -25,28 +25,9 @@ pub(crate) fn damaged(message: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, message.into())
 }
 
-/// Calls `open`, and adds the path of the file to any error. redb reports some damage by a panic, which is caught here.
-pub(crate) fn with_path<T>(path: &Path, open: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
-    // `AssertUnwindSafe` is sound here, because whatever `open` has built is dropped after a panic and never used.
-    let opened = std::panic::catch_unwind(std::panic::AssertUnwindSafe(open));
-    match opened {
-        Ok(Ok(value)) => Ok(value),
-        Ok(Err(error)) => Err(io::Error::new(error.kind(), FileError { path: path.to_owned(), error })),
-        Err(panic) => {
-            let text = panic.downcast_ref::<&str>().map(ToString::to_string);
-            let text = text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_default();
-            Err(damaged(format!("{} is damaged: {text}", path.display())))
-        }
-    }
-}
-
-/// An error with the path of its file.
-#[derive(Debug, thiserror::Error)]
-#[error("{} cannot be used: {error}", path.display())]
-struct FileError {
-    path: PathBuf,
-    #[source]
-    error: io::Error,
+/// Whether the error is about the content of a file, and not about the access to it.
+pub(crate) fn is_damage(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof)
 }
 
 /// Makes the directory entries durable. Otherwise a created or renamed file may be missing after a power loss, even if
@@ -109,47 +90,75 @@ impl Closed {
 /// Creates the tables of a new database.
 pub(crate) type CreateTables = fn(&WriteTransaction) -> Result<(), TableError>;
 
-/// Opens the database at `path`, or creates it, and checks its format.
+/// Opens and verifies the database at `path`, or creates it if there is no such file.
 pub(crate) fn open_database(
     disk: &Arc<Disk>,
     path: &Path,
     cache: usize,
     create_tables: CreateTables,
 ) -> io::Result<(OpenDatabase, Closed)> {
-    let is_new = !path.exists();
-    let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
-
     let mut builder = Builder::new();
     builder.set_cache_size(cache);
-    let database = disk.open(&builder, file, path).map_err(failed)?;
-    check_format(&database, create_tables)?;
-
-    if is_new {
-        sync_directory(path.parent().unwrap_or(Path::new(".")))?;
-    }
+    let database =
+        if path.exists() { open_verified(disk, builder, path)? } else { create(disk, &builder, path, create_tables)? };
 
     let (sender, receiver) = oneshot::channel();
     Ok((OpenDatabase { database, _closed: sender }, Closed(receiver)))
 }
 
-fn check_format(database: &Database, create_tables: CreateTables) -> io::Result<()> {
+/// Opens an existing database, and verifies the checksum of every page in use. Ordinary reads verify nothing.
+///
+/// redb falls back to the previous commit in one case: the file was not closed, its last commit had a single fsync, and
+/// only pages of that commit are wrong. A power loss during the commit leaves exactly that. Only the log has such
+/// commits. `Database::check_integrity` would verify the same pages, but only after an open that trusts the file.
+fn open_verified(disk: &Arc<Disk>, mut builder: Builder, path: &Path) -> io::Result<Database> {
+    let file = OpenOptions::new().read(true).write(true).open(path)?;
+    // redb would create a new database in an empty file.
+    if file.metadata()?.len() == 0 {
+        return Err(damaged("it is empty"));
+    }
+
+    builder.set_check_integrity_on_open(true);
+    let database = disk.open(&builder, file, path).map_err(open_error)?;
+    check_format(&database)?;
+    Ok(database)
+}
+
+/// Creates a database under a temporary name, so that a crash never leaves an empty or partial file at `path`.
+fn create(disk: &Arc<Disk>, builder: &Builder, path: &Path, create_tables: CreateTables) -> io::Result<Database> {
+    let part = part_of(path);
+    let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).open(&part)?;
+    let database = disk.open(builder, file, path).map_err(open_error)?;
+
+    let write = database.begin_write().map_err(failed)?;
+    let format = pb::FileFormat { version: FORMAT_VERSION }.encode_to_vec();
+    write.open_table(FACTS).map_err(failed)?.insert(FORMAT, format.as_slice()).map_err(failed)?;
+    create_tables(&write).map_err(failed)?;
+    write.commit().map_err(failed)?;
+
+    replace(&part, path)?;
+    Ok(database)
+}
+
+fn open_error(error: DatabaseError) -> io::Error {
+    match error {
+        DatabaseError::Storage(StorageError::Io(error)) => error,
+        // Roadstead has never written an older version of redb's format.
+        DatabaseError::Storage(StorageError::Corrupted(_)) | DatabaseError::UpgradeRequired(_) => {
+            damaged(format!("it failed the integrity check ({error})"))
+        }
+        _ => failed(error),
+    }
+}
+
+fn check_format(database: &Database) -> io::Result<()> {
     let found = match database.begin_read().map_err(failed)?.open_table(FACTS) {
         Ok(facts) => redb::ReadableTable::get(&facts, FORMAT).map_err(failed)?.map(|value| value.value().to_vec()),
         Err(TableError::TableDoesNotExist(_)) => None,
         Err(error) => return Err(failed(error)),
     };
 
-    match found {
-        Some(bytes) => {
-            let version = pb::FileFormat::decode(bytes.as_slice()).map_err(failed)?.version;
-            OtherFormat::check(version).map_err(failed)
-        }
-        None => {
-            let write = database.begin_write().map_err(failed)?;
-            let format = pb::FileFormat { version: FORMAT_VERSION }.encode_to_vec();
-            write.open_table(FACTS).map_err(failed)?.insert(FORMAT, format.as_slice()).map_err(failed)?;
-            create_tables(&write).map_err(failed)?;
-            write.commit().map_err(failed)
-        }
-    }
+    let bytes = found.ok_or_else(|| damaged("it has no format version"))?;
+    let version = pb::FileFormat::decode(bytes.as_slice()).map_err(failed)?.version;
+    OtherFormat::check(version).map_err(failed)
 }

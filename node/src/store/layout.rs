@@ -6,7 +6,7 @@
 //! | `log.redb` | `entries` | log index | `Entry` |
 //! | `log.redb` | `facts` | `format`, `vote`, `committed`, `purged` | `FileFormat`, `Vote`, `LogId`, `LogId` |
 //! | `state.redb` | `rows` | table id (2 bytes, big-endian), row key | as in `roadstead_state::table` |
-//! | `state.redb` | `facts` | `format`, `applied`, `membership` | `FileFormat`, `LogId`, `StoredMembership` |
+//! | `state.redb` | `facts` | `format`, `applied`, `membership`, `logged` | `FileFormat`, `LogId`, `StoredMembership`, `UInt64Value` |
 //! | `snapshot` | – | – | length-delimited `SnapshotRecord` |
 //! | `marker` | – | – | `NodeMarker` |
 //!
@@ -48,6 +48,9 @@ pub(crate) const PURGED: &str = "purged";
 pub(crate) const APPLIED: &str = "applied";
 /// The key of the last applied raft membership in the [`FACTS`] table of the state file.
 pub(crate) const MEMBERSHIP: &str = "membership";
+/// The key of the number of applied entries that were durable in the log file at the last checkpoint, in the [`FACTS`]
+/// table of the state file.
+pub(crate) const LOGGED: &str = "logged";
 
 /// The page cache size of `log.redb`. It is small, because only the end of the raft log is read, to apply and to
 /// replicate it.

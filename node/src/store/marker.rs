@@ -7,8 +7,9 @@ use std::path::Path;
 use prost::Message;
 use roadstead_proto::format_version::{FORMAT_VERSION, OtherFormat};
 use roadstead_rpc::pb::raft::v1 as pb;
+use sha2::{Digest as _, Sha256};
 
-use super::files::{failed, part_of, replace};
+use super::files::{damaged, failed, part_of, replace};
 use super::layout::{LOCK_FILE, MARKER_FILE};
 
 /// Held while the process uses the directory. The operating system releases it with the process, so that a crash leaves
@@ -47,7 +48,7 @@ pub(crate) struct Marker {
 }
 
 /// Reads the marker file, which names the owner of a data directory. Returns `None` if the directory was never
-/// completely set up.
+/// completely set up, and an [`io::ErrorKind::InvalidData`] error if the file is damaged.
 pub(crate) fn read(directory: &Path) -> io::Result<Option<Marker>> {
     let path = directory.join(MARKER_FILE);
     let bytes = match fs::read(&path) {
@@ -56,9 +57,31 @@ pub(crate) fn read(directory: &Path) -> io::Result<Option<Marker>> {
         Err(error) => return Err(error),
     };
 
-    let marker = pb::NodeMarker::decode(bytes.as_slice()).map_err(failed)?;
+    if bytes.is_empty() {
+        return Err(damaged("it is empty"));
+    }
+    let marker = pb::NodeMarker::decode(bytes.as_slice()).map_err(|error| damaged(error.to_string()))?;
+    if !is_intact(&marker, &bytes) {
+        return Err(damaged("its content does not match its checksum"));
+    }
+
     OtherFormat::check(marker.format).map_err(failed)?;
     Ok(Some(Marker { cluster: marker.cluster, node: marker.node, joined_after: marker.joined_after }))
+}
+
+/// Whether `bytes`, from which `marker` was decoded, are those that were written.
+fn is_intact(marker: &pb::NodeMarker, bytes: &[u8]) -> bool {
+    // The first markers had no checksum. One whose checksum field is damaged encodes to other bytes.
+    if marker.sha256.is_empty() {
+        return marker.encode_to_vec() == bytes;
+    }
+
+    let content = bytes.strip_prefix(checksum_field(&marker.sha256).as_slice());
+    content.is_some_and(|content| Sha256::digest(content)[..] == marker.sha256)
+}
+
+fn checksum_field(sha256: &[u8]) -> Vec<u8> {
+    pb::NodeMarker { sha256: sha256.to_vec(), ..pb::NodeMarker::default() }.encode_to_vec()
 }
 
 /// Durably writes the marker file, which names the owner of a data directory. This is the last step of setting up a
@@ -71,10 +94,13 @@ pub(crate) fn write(directory: &Path, marker: &Marker) -> io::Result<()> {
         cluster: marker.cluster.clone(),
         node: marker.node,
         joined_after: marker.joined_after,
+        sha256: Vec::new(),
     };
+    let content = message.encode_to_vec();
 
     let mut file = File::create(&part)?;
-    file.write_all(&message.encode_to_vec())?;
+    file.write_all(&checksum_field(&Sha256::digest(&content)))?;
+    file.write_all(&content)?;
     file.sync_all()?;
     replace(&part, &path)
 }
@@ -82,6 +108,30 @@ pub(crate) fn write(directory: &Path, marker: &Marker) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_changed_bit_and_every_truncation_is_detected() {
+        let directory = tempfile::tempdir().unwrap();
+        let marker = Marker { cluster: "3f2a".repeat(8), node: 2, joined_after: 700 };
+        write(directory.path(), &marker).unwrap();
+        assert_eq!(read(directory.path()).unwrap(), Some(marker));
+
+        let path = directory.path().join(MARKER_FILE);
+        let intact = fs::read(&path).unwrap();
+        let is_detected = |content: &[u8]| {
+            fs::write(&path, content).unwrap();
+            read(directory.path()).is_err_and(|error| error.kind() == io::ErrorKind::InvalidData)
+        };
+
+        for position in 0..intact.len() {
+            assert!(is_detected(&intact[..position]), "cut off at {position}");
+            for bit in 0..8 {
+                let mut changed = intact.clone();
+                changed[position] ^= 1 << bit;
+                assert!(is_detected(&changed), "bit {bit} of byte {position}");
+            }
+        }
+    }
 
     #[test]
     fn a_copy_of_the_descriptor_does_not_keep_the_directory_locked() {

@@ -5,8 +5,8 @@
 //! commit with fsync. A checkpoint has to cover a log entry before a snapshot with that entry is published, and before
 //! the entry is deleted from the log.
 //!
-//! Checkpoints also save redb's allocator state ("quick repair"). This costs a second fsync, but makes the time to open
-//! the file after a crash independent of its size. Without it redb scans the whole file three times.
+//! Checkpoints are two-phase commits (redb's "quick repair"). This costs a second fsync, but a crash then cannot leave
+//! a partial commit, so redb reports a wrong checksum as damage instead of falling back to the previous commit.
 
 use std::io;
 use std::ops::Bound;
@@ -21,7 +21,7 @@ use roadstead_rpc::pb::raft::v1 as pb;
 
 use super::files::{Closed, OpenDatabase, failed, open_database, part_of, replace};
 use super::full_disk::Disk;
-use super::layout::{APPLIED, FACTS, MEMBERSHIP, ROWS, STATE_CACHE_BYTES, STATE_FILE};
+use super::layout::{APPLIED, FACTS, LOGGED, MEMBERSHIP, ROWS, STATE_CACHE_BYTES, STATE_FILE};
 use super::rows::{ReadRows, TableRows, WriteRows};
 
 /// How far the raft log has been applied to the state file, and the raft membership at that point.
@@ -61,6 +61,8 @@ pub(crate) struct StateFile {
     durable: AtomicU64,
     /// The raft log entries below this index are applied to the state file.
     applied: AtomicU64,
+    /// The raft log entries below this index are durable in the log file. Checkpoints record it: see [`Self::logged`].
+    log_end: Arc<AtomicU64>,
 }
 
 impl StateFile {
@@ -75,7 +77,23 @@ impl StateFile {
             maintenance: Mutex::new(()),
             durable: AtomicU64::new(applied_state.count()),
             applied: AtomicU64::new(applied_state.count()),
+            log_end: Arc::default(),
         })
+    }
+
+    /// Makes checkpoints record how far the log file reaches, which its writer publishes in `log_end`.
+    pub(crate) fn with_log_end(self, log_end: Arc<AtomicU64>) -> Self {
+        Self { log_end, ..self }
+    }
+
+    /// The number of entries that were both applied and durable in the log file at the last checkpoint. Raft never
+    /// truncates applied entries, so a log that ends earlier has lost some. The applied index alone would not show that,
+    /// because an entry can be applied before this member has synced it.
+    pub(crate) fn logged(&self) -> io::Result<u64> {
+        let view = self.read()?;
+        let facts = view.transaction.open_table(FACTS).map_err(failed)?;
+        let Some(bytes) = facts.get(LOGGED).map_err(failed)? else { return Ok(0) };
+        u64::decode(bytes.value()).map_err(failed)
     }
 
     fn database(&self) -> io::Result<Arc<OpenDatabase>> {
@@ -131,8 +149,11 @@ impl StateFile {
         // The applied log index is read inside the write transaction, so that it is exactly the index that this commit
         // makes durable.
         let covered = {
-            let facts = write.open_table(FACTS).map_err(failed)?;
-            count(applied(&facts)?.as_ref())
+            let mut facts = write.open_table(FACTS).map_err(failed)?;
+            let covered = count(applied(&facts)?.as_ref());
+            let logged = covered.min(self.log_end.load(Ordering::Acquire));
+            facts.insert(LOGGED, logged.encode_to_vec().as_slice()).map_err(failed)?;
+            covered
         };
 
         write.commit().map_err(failed)?;

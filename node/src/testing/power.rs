@@ -64,6 +64,11 @@ impl Power {
         self.0.lock().syncs
     }
 
+    /// Whether another handle exists, such as that of an open database.
+    pub fn is_in_use(&self) -> bool {
+        Arc::strong_count(&self.0) > 1
+    }
+
     /// Whether the power is on.
     pub fn is_on(&self) -> bool {
         self.0.lock().is_on

@@ -4,6 +4,7 @@ mod certificates;
 mod cluster;
 mod conformance;
 mod crash;
+mod damage;
 mod full_disk;
 mod group;
 mod leases;
