@@ -105,6 +105,18 @@ pub struct SnapshotPiece {
     #[prost(bytes = "vec", tag = "1")]
     pub data: ::prost::alloc::vec::Vec<u8>,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DiscardSecretsRequest {
+    /// Whether to change nothing, and only return the configuration.
+    #[prost(bool, tag = "1")]
+    pub dry_run: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DiscardSecretsResponse {
+    /// as it was before the call
+    #[prost(message, optional, tag = "1")]
+    pub configuration: ::core::option::Option<super::super::meta::v1::Configuration>,
+}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum NodeRole {
@@ -395,6 +407,31 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("roadstead.admin.v1.Admin", "Snapshot"));
             self.inner.server_streaming(req, path, codec).await
         }
+        /// Discards everything that is encrypted with the secret key, because that key is lost. It can be repeated.
+        pub async fn discard_secrets(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DiscardSecretsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DiscardSecretsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/roadstead.admin.v1.Admin/DiscardSecrets",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("roadstead.admin.v1.Admin", "DiscardSecrets"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -458,6 +495,14 @@ pub mod admin_server {
             &self,
             request: tonic::Request<super::SnapshotRequest>,
         ) -> std::result::Result<tonic::Response<Self::SnapshotStream>, tonic::Status>;
+        /// Discards everything that is encrypted with the secret key, because that key is lost. It can be repeated.
+        async fn discard_secrets(
+            &self,
+            request: tonic::Request<super::DiscardSecretsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DiscardSecretsResponse>,
+            tonic::Status,
+        >;
     }
     #[derive(Debug)]
     pub struct AdminServer<T> {
@@ -839,6 +884,51 @@ pub mod admin_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/roadstead.admin.v1.Admin/DiscardSecrets" => {
+                    #[allow(non_camel_case_types)]
+                    struct DiscardSecretsSvc<T: Admin>(pub Arc<T>);
+                    impl<
+                        T: Admin,
+                    > tonic::server::UnaryService<super::DiscardSecretsRequest>
+                    for DiscardSecretsSvc<T> {
+                        type Response = super::DiscardSecretsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DiscardSecretsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::discard_secrets(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DiscardSecretsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

@@ -44,6 +44,9 @@ pub(crate) enum Command {
     Call(NodeCommand),
     /// Create the data directory for a new cluster's first node from a backup or a snapshot file; works offline
     Restore(Restore),
+    /// Discard the stored passwords, webhook secrets and signing keys after the secret key was lost; also for a single
+    /// server
+    DiscardSecrets(DiscardSecrets),
 }
 
 // The commands that call a running node. Not a doc comment: clap would print it.
@@ -185,4 +188,18 @@ pub(crate) struct Restore {
     /// The address at which other nodes will reach that node
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) address: HostPort,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct DiscardSecrets {
+    /// The data directory of a stopped `roadstead serve`, to use instead of connecting to a node
+    #[arg(long, value_name = "DIRECTORY", conflicts_with = "node")]
+    pub(crate) data_dir: Option<PathBuf>,
+
+    /// Discard the secrets; without this flag, the command only lists them, and fails
+    #[arg(short, long)]
+    pub(crate) yes: bool,
+
+    #[command(flatten)]
+    pub(crate) access: NodeAccess,
 }

@@ -8,6 +8,7 @@ mod backup;
 pub(crate) mod call;
 mod flags;
 pub(crate) mod members;
+mod secrets;
 mod status;
 
 use std::ffi::OsString;
@@ -16,11 +17,12 @@ use std::path::PathBuf;
 use anyhow::{Context as _, Result};
 use backup::Origin;
 use call::NodeAdmin;
-use flags::{Command, NodeAccess, NodeCommand, Restore};
+use flags::{Command, DiscardSecrets, NodeAccess, NodeCommand, Restore};
 use roadstead_cli_common::arguments::Format;
 use roadstead_cli_common::exit::sentence;
 use roadstead_proto::clock::{Clock as _, SystemClock};
 use roadstead_rpc::ProcessRole;
+use secrets::Metadata;
 
 use crate::gateway;
 use crate::settings::tls::ClusterTlsOptions;
@@ -42,22 +44,34 @@ pub(crate) enum Plan {
     Call(NodeAdmin, NodeCommand),
     /// Restores the metadata into a data directory, without calling a node.
     Restore(Restore, Origin),
+    /// Discards the stored secrets, or only lists them if it is not confirmed.
+    DiscardSecrets { metadata: Metadata, is_confirmed: bool },
 }
 
 /// Validates the command and reads the certificates.
 pub(crate) fn plan(flags: Flags, variable: impl Fn(&str) -> Option<OsString>) -> Result<Plan> {
-    let command = match flags.command {
-        Command::Call(command) => command,
+    match flags.command {
+        Command::Call(command) => Ok(Plan::Call(node_admin(command.access().clone(), variable)?, command)),
         Command::Restore(restore) => {
             let origin = match &restore.snapshot {
                 Some(file) => Origin::File(file.clone()),
                 None => Origin::Store(Box::new(gateway::backup_source(restore.config.as_deref(), &variable)?)),
             };
-            return Ok(Plan::Restore(restore, origin));
+            Ok(Plan::Restore(restore, origin))
         }
-    };
+        Command::DiscardSecrets(DiscardSecrets { data_dir, yes, access }) => {
+            let metadata = match data_dir {
+                Some(path) => Metadata::Server(path),
+                None => Metadata::Cluster(node_admin(access, variable)?),
+            };
+            Ok(Plan::DiscardSecrets { metadata, is_confirmed: yes })
+        }
+    }
+}
 
-    let NodeAccess { node, cluster_tls } = command.access().clone();
+/// Creates the client for the node that the flags or the environment name.
+fn node_admin(access: NodeAccess, variable: impl Fn(&str) -> Option<OsString>) -> Result<NodeAdmin> {
+    let NodeAccess { node, cluster_tls } = access;
     let node = match (node, variable(NODE_VARIABLE)) {
         (Some(node), _) => node,
         (None, Some(text)) if !text.is_empty() => {
@@ -83,7 +97,7 @@ pub(crate) fn plan(flags: Flags, variable: impl Fn(&str) -> Option<OsString>) ->
         error.context(text)
     })?;
 
-    Ok(Plan::Call(NodeAdmin::new(node, identity), command))
+    Ok(NodeAdmin::new(node, identity))
 }
 
 /// Executes the command and prints the result.
@@ -92,6 +106,7 @@ pub(crate) async fn run(plan: Plan) -> Result<()> {
     let output = match plan {
         Plan::Call(admin, command) => perform(&admin, command).await?,
         Plan::Restore(restore, origin) => backup::restore(&restore, origin).await?,
+        Plan::DiscardSecrets { metadata, is_confirmed } => secrets::discard(&metadata, is_confirmed).await?,
     };
     Ok(roadstead_cli_common::exit::print(&output)?)
 }

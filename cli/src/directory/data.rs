@@ -54,6 +54,14 @@ impl DataDirectory {
         directory.with_folder(Self::spool)?.with_folder(Self::audit)
     }
 
+    /// Opens and locks the data directory of a `roadstead serve` that has run before.
+    pub(crate) fn open_existing(path: &Path) -> Result<Self> {
+        if roadstead_node::is_unused(&path.join(NODE)).map_err(access_error(path))? {
+            bail!("{} has no metadata; set --data-dir to the data directory of `roadstead serve`", path.display());
+        }
+        Self::open(path)
+    }
+
     /// Creates the folder for blobs in the data directory.
     pub(crate) fn with_blobs(self) -> Result<Self> {
         self.with_folder(Self::blobs)

@@ -28,7 +28,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) struct JoinCredentials<'a> {
     /// The gateway's settings. The upstreams that they list are used only if the cluster has no configuration yet.
     pub(crate) settings: &'a Settings,
-    /// The secret key, which must be able to decrypt the stored upstream passwords.
+    /// The secret key, which must be able to decrypt the stored secrets.
     pub(crate) key: &'a SecretKey,
     /// The gateway's admin token, if it has one. It replaces the admin token that the cluster has stored.
     pub(crate) token: Option<&'a Secret>,
@@ -96,7 +96,7 @@ async fn join_with_quorum(
 
     let mut configured = configure(meta, &stored, settings, &key.keyring, *token).await?;
     configured.warnings.extend(first_start.finish(clearance, store, &configured.configuration, region).await?);
-    // Checks a second time that this gateway's key decrypts the stored passwords. Another gateway may have stored the
+    // Checks a second time that this gateway's key decrypts the stored secrets. Another gateway may have stored the
     // initial configuration meanwhile, with a different key.
     credentials.key.prove(&configured.configuration)?;
 

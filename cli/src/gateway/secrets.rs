@@ -18,7 +18,8 @@ pub(crate) fn key(environment: Option<&Secret>, file: Option<&Path>, default: Pa
     let key = secret_key::read(&path, environment)?;
     let missing = format!(
         "there is no secret key; all gateways in a cluster must share one. Create it once (openssl rand -hex 32), \
-         then set {SECRET_KEY_VARIABLE}, or write it to {} or to the file that --secret-key-file names",
+         then set {SECRET_KEY_VARIABLE}, or write it to {} or to the file that --secret-key-file names. If \
+         the cluster's key is lost, run `roadstead cluster discard-secrets --node HOST:PORT` first",
         path.display()
     );
     key.context(missing)

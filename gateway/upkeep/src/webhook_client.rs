@@ -91,9 +91,19 @@ impl WebhookClient {
         address: Option<Secret>,
         secret: Option<Secret>,
     ) -> Result<Destination, FieldError> {
+        // The stored values are not needed then, and may have been discarded.
+        if let Some(address) = &address
+            && secret.is_some()
+        {
+            return self.seal(address, secret).await;
+        }
+
         let opened = self.keyring.open(Purpose::Webhook, &webhook.sealed);
         let opened = opened.map_err(|error| {
-            FieldError::new("address", format!("cannot be decrypted: {error}; create the webhook again"))
+            FieldError::new(
+                "address",
+                format!("cannot be decrypted: {error}; run `roadstead webhook create --replace`"),
+            )
         })?;
         let (stored_secret, stored_address) = opened.expose().split_once(' ').unwrap_or_default();
 

@@ -257,7 +257,8 @@ impl UpstreamClient {
     pub fn failing_sources(&self, gateway: &str) -> Vec<SourceStatus> {
         let now = self.clock.monotonic();
         let status = |(group, source, at, fault): (GroupId, SourceId, Monotonic, UpstreamFault)| {
-            let refuses_credentials = matches!(fault, UpstreamFault::CredentialsRefused(..));
+            let refuses_credentials =
+                matches!(fault, UpstreamFault::CredentialsRefused(..) | UpstreamFault::CredentialsSealed(_));
             let failure = SourceFailure {
                 gateway: gateway.to_owned(),
                 age: now.since(at),

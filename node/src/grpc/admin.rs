@@ -4,9 +4,11 @@
 use std::pin::Pin;
 
 use futures::{Stream, StreamExt};
+use roadstead_proto::limits;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::{MetaError, MetaStore as _};
+use roadstead_proto::wire::Record as _;
 use roadstead_rpc::pb::admin::v1 as pb;
 use roadstead_rpc::pb::admin::v1::admin_client::AdminClient;
 use roadstead_rpc::pb::admin::v1::admin_server::Admin;
@@ -19,6 +21,7 @@ use tonic::{Request, Response, Result, Status};
 use super::Service;
 use crate::membership::{MembershipError, NewMember};
 use crate::raft::export;
+use crate::secrets::discard_secrets;
 
 /// The header that counts how often a call was forwarded to another member. `HOPS_MAX` prevents endless forwarding
 /// while the leader keeps changing.
@@ -174,6 +177,27 @@ impl Admin for Service {
         let status =
             if request.get_ref().local { self.node.own_status().await } else { self.node.group_status().await };
         Ok(Response::new(status))
+    }
+
+    async fn discard_secrets(
+        &self,
+        request: Request<pb::DiscardSecretsRequest>,
+    ) -> Result<Response<pb::DiscardSecretsResponse>> {
+        self.admit_admin(&request)?;
+        let stored = match self.meta.configuration(Consistency::Linearizable).await {
+            Ok(stored) => stored,
+            Err(MetaError::NotLeader { leader: Some(leader) }) => {
+                let (client, request) = self.prepare_forward(&leader, request)?;
+                return client.max_decoding_message_size(limits::RPC_MESSAGE_MAX).discard_secrets(request).await;
+            }
+            Err(error) => return Err(Status::unavailable(error.to_string())),
+        };
+
+        if !request.get_ref().dry_run {
+            discard_secrets(&*self.meta, &stored).await.map_err(|error| Status::unavailable(error.to_string()))?;
+            tracing::warn!("an administrator has discarded the stored secrets");
+        }
+        Ok(Response::new(pb::DiscardSecretsResponse { configuration: Some(stored.to_message()) }))
     }
 
     type SnapshotStream = SnapshotPieces;

@@ -42,6 +42,9 @@ async fn each_role_may_call_only_the_services_that_it_needs() {
         assert!(status.is_ok(), "status by {role}");
         let removal = AdminClient::new(channel.clone()).remove_node(admin::RemoveNodeRequest { node: 9 }).await;
         assert_eq!(refused(removal.err().map(|status| status.code())), !admin_allowed, "admin by {role}");
+        let discard = admin::DiscardSecretsRequest { dry_run: true };
+        let discard = AdminClient::new(channel.clone()).discard_secrets(discard).await;
+        assert_eq!(refused(discard.err().map(|status| status.code())), !admin_allowed, "discarding by {role}");
         let proposal = MetaClient::new(channel.clone()).propose(meta::Proposal::default()).await;
         assert_eq!(refused(proposal.err().map(|status| status.code())), !meta_allowed, "proposals by {role}");
         let session = LeasesClient::new(channel).keep_alive(meta::KeepAliveRequest::default()).await;

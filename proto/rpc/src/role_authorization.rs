@@ -10,7 +10,7 @@ use crate::identity::{Identity, ProcessRole};
 /// The category of a gRPC call, which determines the roles that may make it.
 #[derive(Debug, Clone, Copy)]
 pub enum CallKind {
-    /// Changes of the raft group's membership.
+    /// Changes of the raft group's membership, and discarding the stored secrets.
     Administration,
     /// The status of a node.
     Status,

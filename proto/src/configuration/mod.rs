@@ -11,6 +11,7 @@ pub mod prefix;
 pub mod registry;
 pub mod rule;
 pub mod secret;
+pub mod stored_secret;
 pub mod team;
 pub mod token;
 pub mod upstream;

@@ -38,6 +38,16 @@ pub struct SealedSecret {
     pub ciphertext: Vec<u8>,
 }
 
+impl SealedSecret {
+    /// Takes the place of a secret whose key was lost. No key decrypts it, so whatever needs the secret fails until it
+    /// is set again. Removing the secret instead would, for example, make an upstream anonymous.
+    pub const DISCARDED: Self = Self { key_id: [0; 8], nonce: [0; 12], ciphertext: Vec::new() };
+
+    pub fn is_discarded(&self) -> bool {
+        *self == Self::DISCARDED
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -48,6 +48,9 @@ pub enum Command {
         /// Also send a notice when a tag moves
         #[arg(long)]
         moves: bool,
+        /// Replace the webhook of this name, and its signing secret; its undelivered notices are kept
+        #[arg(long)]
+        replace: bool,
         #[command(flatten)]
         consent: Consent,
     },
@@ -171,7 +174,7 @@ pub async fn run(api: &Api, command: Command) -> Result {
             };
             CommandOutput::one(&COLUMNS, all.take(index))
         }
-        Command::Create { target: Target { name, group }, teams, moves, consent } => {
+        Command::Create { target: Target { name, group }, teams, moves, replace, consent } => {
             let address = Some(read_address()?);
             let text = format!(
                 "The webhook was added. To send a test message, run `roadstead webhook test {}`.\n",
@@ -180,7 +183,7 @@ pub async fn run(api: &Api, command: Command) -> Result {
             let spec = WebhookSpec { name: WebhookName { name }, address, secret: None, teams, reports_moves: moves };
             let group = find::group(api, group).await?;
             let existing = api.call("list the webhooks", v1::LIST_WEBHOOKS.id(group.clone())).await?;
-            if existing.iter().any(|webhook| webhook.name == spec.name.name) {
+            if !replace && existing.iter().any(|webhook| webhook.name == spec.name.name) {
                 let name = shell_word(&spec.name.name);
                 bail!("the webhook {name} already exists; change it with `roadstead webhook update {name}`");
             }

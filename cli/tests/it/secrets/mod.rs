@@ -2,6 +2,7 @@
 
 mod configured;
 mod kept;
+mod lost_key;
 mod search;
 mod told;
 

@@ -7,6 +7,7 @@ use std::fmt;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::{digest, hmac};
 use roadstead_proto::configuration::secret::{SealedSecret, Secret};
+use roadstead_proto::configuration::stored_secret::StoredSecret;
 use roadstead_proto::configuration::upstream::{CredentialId, Credentials};
 use roadstead_proto::image::digest::{decode_hex, encode_hex};
 use zeroize::Zeroizing;
@@ -80,6 +81,9 @@ pub enum SealError {
     /// The secret was encrypted with a key that is not in the keyring.
     #[error("encrypted with another key: restore the key that was in use when the credentials were stored")]
     OtherKey,
+    /// The secret is [`SealedSecret::DISCARDED`].
+    #[error("the secret was discarded after the secret key was lost, and must be set again")]
+    Discarded,
     /// The ciphertext was changed.
     #[error("the sealed secret is damaged")]
     Damaged,
@@ -168,8 +172,22 @@ impl Keyring {
 
     /// Decrypts a secret.
     pub fn open(&self, purpose: Purpose, sealed: &SealedSecret) -> Result<Secret, SealError> {
+        if sealed.is_discarded() {
+            return Err(SealError::Discarded);
+        }
+
         let plain = self.open_bytes(purpose.bytes(), sealed.clone())?;
         Ok(Secret::new(std::str::from_utf8(&plain).map_err(|_| SealError::Damaged)?))
+    }
+
+    /// Decrypts a secret of the configuration.
+    pub fn open_stored(&self, secret: StoredSecret<'_>) -> Result<Secret, SealError> {
+        let purpose = match secret {
+            StoredSecret::Password(..) => Purpose::UpstreamPassword,
+            StoredSecret::Webhook(..) => Purpose::Webhook,
+            StoredSecret::SigningKey(_) => Purpose::SigningKey,
+        };
+        self.open(purpose, secret.sealed())
     }
 
     /// Encrypts the content of an object for the object store. The result consists of the key's id, the nonce and the

@@ -271,6 +271,8 @@ impl<'a> UpstreamRequest<'a> {
     /// Sends the request, and follows redirects and answers authentication challenges until a response is final.
     pub(super) async fn exchange(&self, client: &UpstreamClient, view: &UpstreamView) -> RequestResult {
         if let UpstreamCredentials::Sealed(reason) = &view.sign_in {
+            // A new password is a new account, for which the gauge starts at zero.
+            client.metrics.credentials_refused(view.upstream.id, true);
             return Err(UpstreamFault::CredentialsSealed(reason.clone()));
         }
 
