@@ -74,6 +74,7 @@ acceptHazards: []
 
 # Restore the metadata from a backup in the bucket: either `newest` or a backup's name. The nodes need new volumes.
 # Pass this with `--set` for a single `helm upgrade --install`. See docs/running/helm.md#restore-a-backup.
+# To promote a region after losing the home region, use `learner`. See docs/running/regions.md#promote-another-region.
 restore: ""
 
 # The name of a PersistentVolumeClaim to store images in, instead of a bucket. All gateways mount it.
@@ -102,8 +103,8 @@ certificates:
   gatewaySecret: ""
   nodeSecret: ""
 
-# Join an existing cluster as an additional region. Also set `nodes.replicas` to 0, or to 1 to run a learner.
-# See docs/running/regions.md.
+# Join an existing cluster as an additional region. Also set `nodes.replicas` to 1 and `nodes.external`, so that the
+# region runs a learner and keeps serving pulls when it is cut off. See docs/running/regions.md.
 join:
   # The addresses of the existing cluster's nodes, as HOST:PORT.
   nodes: []
@@ -205,7 +206,8 @@ gateways:
 
 # The pods that store Roadstead's metadata.
 nodes:
-  # Use 3 or 5 in production. One node is enough for evaluation. With `join`, use 0 or 1.
+  # Use 3 or 5 in production. One node is enough for evaluation. With `join`, use 1 for the region's learner.
+  # You can also use 0 with `join`, but the region then depends on the nodes of other regions.
   replicas: 3
   # Require a different machine for each node. If false, different machines are preferred but not required.
   separateMachines: false

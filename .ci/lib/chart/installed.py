@@ -65,7 +65,7 @@ def server(port, *command):
 @contextlib.contextmanager
 def bucket_and_upstream(directory):
     """Yields the process of the upstream. It has IMAGE, which can run."""
-    for bucket in ("images", "images-us"):
+    for bucket in ("images", "images-us", "images-ap"):
         (directory / "buckets" / bucket).mkdir(parents=True)
     registry = {"version": "0.1", "storage": {"filesystem": {"rootdirectory": f"{directory}/registry"}}, "http": {"addr": f"{MACHINE}:5000"}}
     (directory / "registry.json").write_text(json.dumps(registry))
@@ -127,6 +127,9 @@ class Release:
         commands = re.search(rf"(?s)<!-- commands: {name} -->\n```console\n(.*?)```", PAGES)[1]
         (self.directory / "values.yaml").write_text(json.dumps(self.values))
         script = re.sub(r"(?m)^\$ ", "", commands).replace("deploy/helm", str(CHART))
+        # Each region of the page has a Kubernetes cluster. Here, it has a namespace.
+        script = re.sub(r" --(kube-)?context \w+", "", script)
+        script = re.sub(r"(-n|--namespace) roadstead\b", rf"\1 {self.namespace}", script)
         environment = os.environ | {"PATH": f"{PROGRAMS}:{os.environ['PATH']}"} | variables
         return run("bash", "-euo", "pipefail", "-c", script, cwd=self.directory, env=environment).stdout
 

@@ -17,7 +17,7 @@ SHARED_DIRECTORY = {"sharedDirectoryClaim": "blobs"}
 
 def documented(name):
     """The values in the block of the page after `<!-- values: NAME -->`."""
-    return yaml.safe_load(re.search(rf"(?s)<!-- values: {name} -->\n```yaml\n(.*?)```", PAGES)[1])
+    return yaml.safe_load(re.search(rf"(?s)<!-- values: {name} -->\n *```yaml\n(.*?) *```", PAGES)[1])
 
 
 def merged(values, other):

@@ -4,7 +4,7 @@ import json
 import os
 import re
 
-from installed import BUCKET, KUBERNETES_DIR, MACHINE, UPSTREAM, Release, bucket_and_upstream, loop_of_pulls, pull, run, wait_until
+from installed import BUCKET, KUBERNETES_DIR, MACHINE, PROGRAMS, UPSTREAM, Release, bucket_and_upstream, loop_of_pulls, pull, run, wait_until
 from releases import PAGES, documented, merged
 
 ONE_NODE = {"nodes": {"replicas": 1}}
@@ -176,33 +176,105 @@ def test_the_bucket_and_the_secret_key_restore_everything(directory):
         restore()
 
 
-def test_a_second_release_joins_as_a_region_with_a_learner(directory):
-    buckets = {"eu": {"s3": BUCKET}, "us": {"s3": BUCKET | {"bucket": "images-us"}}}
+def region(name):
+    """The values of a region, with the nodes and Secrets of the page. The home region is `eu`."""
+    buckets = {"eu": {"s3": BUCKET}} | {other: {"s3": BUCKET | {"bucket": f"images-{other}"}} for other in ("us", "ap")}
+    own = buckets.pop(name)
+    values = {"config": {"cluster": {"region": name}, "storage": own | {"regions": buckets}}}
+    if name == "eu":
+        return values | merged({"nodes": documented("eu")["nodes"]}, ONE_NODE)
+    values |= {key: documented("us")[key] for key in ("existingSecret", "certificates", "join", "nodes")}
+    third = {"join": {"learnerId": 102}, "nodes": {"external": {"domain": "ap.roadstead.example.com"}}}
+    return merged(values, third if name == "ap" else {})
 
-    def region(name, other):
-        return {"config": {"cluster": {"region": name}, "storage": buckets[name] | {"regions": {other: buckets[other]}}}}
 
-    def install(release, number):
-        """The cluster IP of a node's Service stands in for its load balancer."""
-        release.with_values("install")
-        address = release.kubectl("get", "service", f"roadstead-node-{number}", "--output", "jsonpath={.spec.clusterIP}")
-        add_host(address, f"node-{number}.{release.values['nodes']['external']['domain']}")
-        release.wait()
+def publish_nodes(release, *numbers):
+    """Creates the DNS records of nodes. The cluster IP of a node's Service stands in for its load balancer."""
+    hosts = KUBERNETES_DIR / "hosts"
+    for number in numbers:
+        name = f"node-{number}.{release.values['nodes']['external']['domain']}"
+        hosts.write_text("".join(line for line in hosts.read_text().splitlines(keepends=True) if name not in line))
+        add_host(release.kubectl("get", "service", f"roadstead-node-{number}", "--output", "jsonpath={.spec.clusterIP}"), name)
 
-    first = region("eu", "us") | merged({"nodes": documented("eu")["nodes"]}, ONE_NODE)
-    second = {key: documented("us")[key] for key in ("existingSecret", "certificates", "join")} | documented("learner") | region("us", "eu")
-    with bucket_and_upstream(directory) as upstream, Release(directory, first) as eu, Release(directory, second, "us") as us:
-        install(eu, 1)
-        assert pull(eu.url(), token := create_token(eu)) is None
+
+def install_region(release, node, home=None):
+    if home:
         names, jq = re.search(r"get secret ([\w -]+) -o json \|\s+jq '(.*?)'", PAGES).groups()
-        us.kubectl("create", "--filename", "-", input=run("jq", jq, input=eu.kubectl("get", "secret", *names.split(), "-o", "json")).stdout)
-        install(us, 101)
-        assert {node["node"]: node["voter"] for node in eu.status()["nodes"]} == {1: True, 101: False}
+        release.kubectl("create", "--filename", "-", input=run("jq", jq, input=home.kubectl("get", "secret", *names.split(), "-o", "json")).stdout)
+    release.with_values("install")
+    publish_nodes(release, node)
+    release.wait()
+
+
+def members(release):
+    return {node["node"]: node["voter"] for node in release.status()["nodes"] if not node["error"]}
+
+
+def test_a_second_release_joins_as_a_region_with_a_learner(directory):
+    with bucket_and_upstream(directory) as upstream, Release(directory, region("eu")) as eu, Release(directory, region("us"), "us") as us:
+        install_region(eu, 1)
+        assert pull(eu.url(), token := create_token(eu)) is None
+        install_region(us, 101, eu)
+        assert members(eu) == {1: True, 101: False}
         upstream.kill()
         assert pull(us.url(), token) is None
 
         # Values that would abandon the first cluster.
-        assert "this release runs the voters" in eu.with_values("upgrade", second, check=False).stderr
+        assert "this release runs the voters" in eu.with_values("upgrade", region("us"), check=False).stderr
         assert "would start an empty cluster" in eu.with_values("upgrade", {"fullnameOverride": "other"}, check=False).stderr
         eu.kubectl("delete", "secret", "roadstead")
         assert "restore the Secret roadstead" in eu.with_values("upgrade", check=False).stderr
+
+
+def test_a_region_is_promoted_and_the_lost_home_region_returns(directory):
+    workloads = ("statefulset/roadstead-node", "deployment/roadstead-gateway")
+    is_refused = lambda release, token: (pull(release.url(), token) or "").startswith("401")
+    with (
+        bucket_and_upstream(directory),
+        Release(directory, region("eu")) as eu,
+        Release(directory, region("us"), "us") as us,
+        Release(directory, region("ap"), "ap") as ap,
+    ):
+        install_region(eu, 1)
+        install_region(us, 101, eu)
+        install_region(ap, 102, eu)
+        # These tokens are newer than any backup.
+        token, leaked = create_token(eu), eu.roadstead("token", "create", "leaked", "--role", "reader")["token"]
+        for release in (eu, us, ap):
+            wait_until(lambda: pull(release.url(), leaked) is None, "the region has the tokens")
+        eu.kubectl("scale", *workloads, "--replicas", "0")
+        eu.kubectl("wait", "--for", "delete", "pod/roadstead-node-1", "--timeout", "2m")
+
+        with loop_of_pulls(us.url(), token), loop_of_pulls(ap.url(), token):
+            us.values = merged(us.values, documented("promoted"))
+            assert "add --set restore=learner" in us.with_values("upgrade", check=False).stderr
+
+            # A failed attempt leaves the learner running, and so does the command that prepares the next one.
+            assert us.with_values("upgrade", {"restore": "2020-01-01T000000Z"}, check=False).returncode
+            refusal = us.with_values("upgrade", {"restore": "learner"}, check=False).stderr
+            run(*re.search("first run: (kubectl .*)", refusal)[1].split())
+
+            us.follow_page("promote")
+            publish_nodes(us, 1, 2, 3)
+            us.follow_page("promoted")
+            us.wait()
+            assert members(us) == {1: True, 2: True, 3: True}
+
+            # The command fails if it cannot reach the gateways of the other regions, but revokes the token all the same.
+            run(PROGRAMS / "roadstead", "token", "revoke", "leaked", env=us.access(), check=False)
+            wait_until(lambda: is_refused(us, leaked), "the token is revoked")
+            assert pull(ap.url(), leaked) is None
+            ap.values = merged(ap.values, documented("rejoin"))
+            ap.follow_page("rejoin")
+            ap.wait()
+            wait_until(lambda: is_refused(ap, leaked), "the third region knows of the revocation")
+
+            eu.kubectl("scale", *workloads, "--replicas", "1")
+            wait_until(lambda: pull(eu.url(), leaked) is None, "the old region is back, without the revocation")
+            eu.follow_page("returned")
+            eu.values = merged(merged(eu.values, documented("returned")), documented("rejoin"))
+            eu.follow_page("rejoin")
+            publish_nodes(eu, 101)
+            eu.wait()
+            assert members(us) == {1: True, 2: True, 3: True, 101: False, 102: False}
+            assert is_refused(eu, leaked) and pull(eu.url(), token) is None

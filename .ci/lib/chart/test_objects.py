@@ -50,8 +50,8 @@ EVERYTHING = {
 }
 DIGEST = "sha256:" + "ab" * 32
 FIRST_REGION, SECOND_REGION, PLACED = documented("eu"), documented("us"), documented("placement")
-LEARNER = merged(SECOND_REGION, documented("learner"))
-ALL_VALUES = [merged(FIRST_REGION, PLACED), SHARED_DIRECTORY, EVERYTHING, LEARNER]
+WITHOUT_LEARNER = SECOND_REGION | {"nodes": {"replicas": 0}}
+ALL_VALUES = [merged(FIRST_REGION, PLACED), SHARED_DIRECTORY, EVERYTHING, SECOND_REGION]
 
 
 # ------------------------------------------------------------------------------------------------ rendered objects
@@ -254,8 +254,8 @@ def test_nodes_are_exposed_on_request_only(_):
 
 
 def test_a_release_without_nodes_has_only_objects_of_gateways(_):
-    assert {name for _, name in render(SECOND_REGION)} == {"roadstead", "roadstead-gateway", "roadstead-test"}
-    issued = render(SECOND_REGION | {"certificates": {}} | documented("issuer"))
+    assert {name for _, name in render(WITHOUT_LEARNER)} == {"roadstead", "roadstead-gateway", "roadstead-test"}
+    issued = render(WITHOUT_LEARNER | {"certificates": {}} | documented("issuer"))
     assert [o["metadata"]["name"] for o in of_kind(issued, "Certificate", "Issuer", "Secret")] == ["roadstead-gateway-tls"]
 
 
@@ -287,18 +287,19 @@ def test_wrong_values_are_refused_with_a_clear_message(_):
         (BUCKET | {"machines": {"mirrors": ["ghcr.io"]}}, "Roadstead's own image"),
         (BUCKET | {"machines": {"mirrors": ["docker.io"]}, "image": {"repository": "team/roadstead"}}, "Roadstead's own image"),
         (BUCKET | {"restore": "newest"}, "create the Secret roadstead first"),
+        (BUCKET | {"restore": "learner"}, "no learner to restore from"),
         (BUCKET | {"nodes": {"replicas": 0}}, "set join.nodes"),
         (merged(FIRST_REGION, {"nodes": {"external": {"sourceRanges": []}}}), "set nodes.external.sourceRanges"),
         (merged(FIRST_REGION, {"nodes": {"external": {"domain": ""}}}), "set nodes.external.domain"),
         (SECOND_REGION | {"join": {"nodes": ["node.example"]}}, "/join/nodes/0"),
-        (SECOND_REGION | {"nodes": {}}, "set nodes.replicas to 0"),
+        (SECOND_REGION | {"nodes": {}}, "set nodes.replicas to 1"),
         (SECOND_REGION | {"nodes": {"replicas": 1}}, "the leader can connect to the learner"),
-        (SECOND_REGION | {"groups": [{"path": "default"}]}, "they can only be set in the first release"),
+        (SECOND_REGION | {"groups": [{"path": "default"}]}, "they can only be set in the home region's release"),
         (SECOND_REGION | BUCKET, "set config.cluster.region"),
         (SECOND_REGION | {"existingSecret": ""}, "the same secret key"),
         (SECOND_REGION | {"certManager": True}, "two certificate sources"),
         (SECOND_REGION | {"certManager": True, "certificates": {}}, "their own CA"),
-        (merged(LEARNER, {"nodes": {"replicas": 0}}), "remove nodes.external"),
+        (merged(SECOND_REGION, {"nodes": {"replicas": 0}}), "remove nodes.external"),
     ]:
         try:
             render(values)

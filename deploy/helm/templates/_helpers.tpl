@@ -65,6 +65,13 @@ annotations: {{- toYaml . | nindent 2 }}
 {{ empty .Values.join.nodes | ternary 1 .Values.join.learnerId }}
 {{- end }}
 
+{{- /* The ID of the learner that the release runs before this change, if any. Only works when Helm talks to Kubernetes. */}}
+{{- define "roadstead.installedLearner" -}}
+{{- $nodes := lookup "apps/v1" "StatefulSet" .Release.Namespace (printf "%s-node" (include "roadstead.name" .)) }}
+{{- $first := dig "spec" "ordinals" "start" 1 $nodes | int }}
+{{- if gt $first 1 }}{{ $first }}{{ end }}
+{{- end }}
+
 {{- /* The address of a node in the list of the cluster's members: (list . NUMBER). */}}
 {{- define "roadstead.memberAddress" -}}
 {{- with (first .).Values.nodes.external.domain -}}
@@ -83,6 +90,11 @@ node-{{ last $ }}.{{ . }}:7000
 {{- define "roadstead.nodeAddress" -}}
 {{- $name := include "roadstead.name" (first .) -}}
 {{ $name }}-node-{{ last . }}.{{ $name }}-node.{{ include "roadstead.domain" (first .) }}:7000
+{{- end }}
+
+{{- /* An address that resolves to all nodes of this release. */}}
+{{- define "roadstead.anyNodeAddress" -}}
+{{ include "roadstead.name" . }}-node.{{ include "roadstead.domain" . }}:7000
 {{- end }}
 
 {{- define "roadstead.nodeVolume" -}}
@@ -306,7 +318,7 @@ affinity: {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- $nodes := .Values.join.nodes }}
 {{- if .Values.nodes.replicas }}
-  {{- $nodes = prepend $nodes (printf "%s-node.%s:7000" (include "roadstead.name" .) (include "roadstead.domain" .)) }}
+  {{- $nodes = prepend $nodes (include "roadstead.anyNodeAddress" .) }}
 {{- end }}
 {{- $cluster := dict "nodes" $nodes "peer_listen" (printf "%s:7100" (include "roadstead.anyAddress" .)) }}
 {{- with .Values.sharedDirectoryClaim }}

@@ -44,22 +44,22 @@
 
 {{- if .Values.join.nodes }}
   {{- if or .Values.registries .Values.groups .Values.prune .Values.restore }}
-    {{- fail "with join.nodes, remove registries, groups, prune and restore: they can only be set in the first release" }}
+    {{- fail "with join.nodes, remove registries, groups, prune and restore: they can only be set in the home region's release" }}
   {{- end }}
   {{- if gt $replicas 1 }}
-    {{- fail "with join.nodes, set nodes.replicas to 0 (only gateways) or 1 (a learner): only the first release runs voters" }}
+    {{- fail "with join.nodes, set nodes.replicas to 1 for this region's learner: only the home region runs voters" }}
   {{- end }}
   {{- if not (dig "cluster" "region" "" .Values.config) }}
     {{- fail "with join.nodes, set config.cluster.region to the name of this region: each region has its own bucket" }}
   {{- end }}
   {{- if not .Values.existingSecret }}
-    {{- fail "with join.nodes, set existingSecret to a copy of the first release's Secret: all gateways need the same secret key" }}
+    {{- fail "with join.nodes, set existingSecret to a copy of the home region's Secret: all gateways need the same secret key" }}
   {{- end }}
   {{- if not (or $certificates.issuerRef $certificates.gatewaySecret) }}
     {{- fail "with join.nodes, set certificates.gatewaySecret or certificates.issuerRef: the nodes only accept certificates issued by their own CA" }}
   {{- end }}
   {{- if and $replicas (not $external.domain) }}
-    {{- fail "set nodes.external.domain so that the leader can connect to the learner, or set nodes.replicas to 0" }}
+    {{- fail "set nodes.external.domain so that the leader can connect to the learner" }}
   {{- end }}
 {{- else if not $replicas }}
   {{- fail "gateways need nodes: set join.nodes to the node addresses of an existing cluster, or set nodes.replicas to 3" }}
@@ -67,6 +67,9 @@
 
 {{- /* Reject values that would abandon a running cluster. These checks use `lookup`, so they only work when Helm talks to Kubernetes. */}}
 {{- $name := include "roadstead.name" . }}
+{{- if and (include "roadstead.installedLearner" .) (not (or .Values.join.nodes .Values.restore)) }}
+  {{- fail "this release runs a learner, and removing join.nodes would replace it with an empty cluster: to promote this region, add --set restore=learner" }}
+{{- end }}
 {{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
   {{- $labels := .spec.selector.matchLabels | default dict }}
   {{- $isOwn := and (eq (get $labels "app.kubernetes.io/instance") $.Release.Name) (hasPrefix "roadstead-" (dig "metadata" "labels" "helm.sh/chart" "" .)) }}
