@@ -69,8 +69,11 @@ class Instance:
         ip(f"link add instance{number} up master vpc type veth peer name eth0 address {self.mac} netns {self.pid}", prefix=self.region.exec)
         ip(f"address add {self.addresses[0]}/{self.region.cidr.prefixlen} dev eth0", "link set eth0 up", f"route add default via {self.region.router}",
            prefix=self.exec)
+        self.apply_security_group()
+
+    def apply_security_group(self):
         rules = ["*filter", ":INPUT DROP", ":OUTPUT DROP", ":ingress -", "-A INPUT -i lo -j ACCEPT", "-A OUTPUT -o lo -j ACCEPT",
-                 f"-A OUTPUT -d {METADATA_SERVICE} -j ACCEPT", f"-A INPUT -d {self.addresses[0]} -j ingress"]
+                 f"-A OUTPUT -d {METADATA_SERVICE} -j ACCEPT", *(f"-A INPUT -d {address} -j ingress" for address in self.addresses)]
         for kind, chain, side in (("ingress", "ingress", "-s"), ("egress", "OUTPUT", "-d")):
             rules.append(f"-A {chain} -m conntrack --ctstate ESTABLISHED,RELATED -j ACCEPT")
             for rule in self.cloud.state.all(f"aws_vpc_security_group_{kind}_rule", security_group_id=self.security_group["id"]):

@@ -1,7 +1,10 @@
 """An account of moto, with the few additions that the modules need. Importing this directs boto3 and Terraform to it."""
 
+import copy
+import json
 import logging
 import os
+import re
 
 REGION = "eu-central-1"
 # moto reads its settings when it is imported.
@@ -18,13 +21,18 @@ from moto.ec2.responses.launch_templates import LaunchTemplates
 from moto.ec2.responses.subnets import Subnets
 from moto.ec2.utils import parse_user_data
 from moto.iam.access_control import PermissionResult
+from moto.moto_server.werkzeug_app import DomainDispatcherApplication
 from moto.s3.models import FakeBucket
+from moto.secretsmanager.models import FakeSecret
+from moto.secretsmanager.responses import SecretsManagerResponse
 from moto.server import ThreadedMotoServer
 from moto.ssm.models import ssm_backends
 
 from network import ip, run
 
 refreshed_groups = []
+# The API of these regions refuses every request.
+lost_regions, refused_requests = set(), []
 
 
 def after(handler):
@@ -73,7 +81,40 @@ def start_instance_refresh(request):
     return ActionResult({"InstanceRefreshId": "1"})
 
 
+def stop_replication_to_replica(request):
+    """moto lacks this call. As in AWS, the secret keeps its ARN, its key and its values."""
+    secrets = request.backend.secrets
+    replica = secrets[request._get_param("SecretId")]
+    secret = copy.copy(replica.source)
+    secret.arn, secret.region, secret.kms_key_id, secret.replicas = replica.arn, replica.region, replica.config["KmsKeyId"], []
+    secret.versions = copy.deepcopy(secret.versions)
+    del secrets[replica.arn]
+    secrets[secret.name] = secret
+    return json.dumps({"ARN": secret.arn})
+
+
+def create_replicas(secret, regions, force_overwrite, original=FakeSecret.create_replicas):
+    """moto forgets the key of a replica."""
+    replicas = original(secret, regions, force_overwrite)
+    for replica, region in zip(replicas, regions):
+        replica.config["KmsKeyId"] = region["KmsKeyId"]
+    return replicas
+
+
+def serve_unless_lost(application, environment, respond, original=DomainDispatcherApplication.__call__):
+    scope = re.search(r"Credential=[^/]+/\d+/([^/]+)/([^/]+)/", environment.get("HTTP_AUTHORIZATION", ""))
+    if not scope or scope[1] not in lost_regions:
+        return original(application, environment, respond)
+    refused_requests.append(f"{scope[2]} in {scope[1]}")
+    # Clients would retry a 503 for a long time.
+    respond("403 Forbidden", [("Content-Length", "0"), ("Connection", "close")])
+    return []
+
+
 def start(work):
+    DomainDispatcherApplication.__call__ = serve_unless_lost
+    SecretsManagerResponse.stop_replication_to_replica = stop_replication_to_replica
+    FakeSecret.create_replicas = create_replicas
     AutoScalingResponse.start_instance_refresh = start_instance_refresh
     # moto returns only the descriptions of rules for networks.
     SecurityGroupRule.description = property(lambda rule: rule.ip_range.get("Description") or rule.source_group.get("Description"))
@@ -87,10 +128,10 @@ def start(work):
     ThreadedMotoServer("127.0.0.1", 5000, verbose=False).start()
 
 
-def publish_ubuntu(image_id):
+def publish_ubuntu(image_id, region=REGION):
     """The API refuses names that begin with /aws, so this stores the parameter under another name, and moves it."""
     name = "/aws/service/canonical/ubuntu/server/24.04/stable/current/amd64/hvm/ebs-gp3/ami-id"
-    boto3.client("ssm").put_parameter(Name="ubuntu", Value=image_id, Type="String")
-    parameters = ssm_backends[ACCOUNT][REGION]._parameters
+    boto3.client("ssm", region_name=region).put_parameter(Name="ubuntu", Value=image_id, Type="String")
+    parameters = ssm_backends[ACCOUNT][region]._parameters
     parameters[name] = parameters.pop("ubuntu")
     parameters[name][0].name = name

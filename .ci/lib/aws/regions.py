@@ -11,7 +11,7 @@ import re
 import socket
 import subprocess
 import time
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
 
 from checks import IS_LONG, WORK, check, equal
@@ -368,3 +368,58 @@ if IS_LONG:
         wait_for("the gateway", lambda: status()["gateways"])
         change_configuration(europe)
         pull(europe, "first", token)
+
+with check("the home region is lost, and the learner has a token that is in no backup"):
+    kill(f"haproxy-{america.name}")
+    survivor = Instance(cloud, america, gateway.group).run_user_data().wait_for_report()
+    start_load_balancer(america, [survivor])
+    token = api(europe, "v1/tokens", "--json", json.dumps({"name": "late", "group_id": 1, "role": "reader"}))["token"]
+    wait_for("the learner", lambda: len({node["applied"] for node in status()["nodes"]}) == 1)
+    link.is_cut = True
+    kill(f"haproxy-{europe.name}")
+    for instance in (gateway, nodes[1], nodes[2], nodes[3]):
+        instance.terminate(is_sudden=True)
+    for backup in (WORK / "s3").glob("*/backups"):
+        run("rm", "-r", backup)
+    pull(america, "first", token)
+
+with check("node 1 restores the learner's volume in the second region, and no pull fails meanwhile"), ThreadPoolExecutor() as pool:
+    # What ../../../deploy/terraform/aws/lost-region does.
+    learner_volume = cloud.state.one("aws_ebs_volume", region=america.name)["id"]
+    cloud.state = State(WORK / "two-regions.json", "promoted")
+    cloud.devices[cloud.state.one("aws_ebs_volume", tags={"Name": "roadstead-node-1-metadata"})["id"]] = cloud.devices[learner_volume]
+    cloud.secrets = {arn.replace(europe.name, america.name): value for arn, value in cloud.secrets.items()}
+    cloud.operator_secrets = {METRICS_SECRET.replace(europe.name, america.name): METRICS_TOKEN}
+
+    def promote():
+        nodes.pop(4).terminate()
+        for number in nodes:
+            nodes[number] = Instance(cloud, america, nodes[number].group).run_user_data().wait_for_report()
+
+    promoted = pool.submit(promote)
+    while not wait([promoted], timeout=1).done:
+        pull(america, "first", token)
+    promoted.result()
+    previous, cluster_id = cluster_id, status()["cluster"]
+    assert cluster_id != previous and is_complete(), status()
+    equal(["lost+found", "node"], nodes[1].run("ls", "/var/lib/private/roadstead").split())
+
+with check("the running gateway uses the new voters, and they renew its certificate"):
+    wait_for("the gateway", lambda: survivor.id in [each["gateway"] for each in status()["gateways"]])
+    change_configuration(america)
+    before = certificate_of(survivor, 7100)
+    survivor.run("systemctl", "start", "roadstead-renew.service")
+    wait_for("the new certificate", lambda: certificate_of(survivor, 7100) != before)
+
+with check("the lost region returns with a learner and a new gateway, which accepts a token of the new home region"):
+    token = api(america, "v1/tokens", "--json", json.dumps({"name": "promoted", "group_id": 1, "role": "reader"}))["token"]
+    cloud.state, link.is_cut = State(WORK / "two-regions.json", "returned"), False
+    # Terraform also opens the security group of the running voters to the region.
+    for node in nodes.values():
+        node.apply_security_group()
+    nodes[4], gateway = Instance(cloud, europe, "roadstead-node-4"), Instance(cloud, europe, gateway.group)
+    start_all([nodes[4], gateway])
+    assert is_complete(), status()
+    start_load_balancer(europe, [gateway])
+    pull(europe, "first", token)
+    equal([], cloud.denied)

@@ -64,3 +64,40 @@ run "restore" {
     restore = "newest"
   }
 }
+
+# After a promotion, the secrets are those of the second region. promotion.py tests how Terraform's state gets there.
+run "promoted" {
+  state_key = "promoted"
+
+  variables {
+    regions = ["us-east-2"]
+  }
+
+  override_resource {
+    target = module.cluster.aws_secretsmanager_secret.this["authority"]
+    values = { arn = "arn:aws:secretsmanager:us-east-2:111122223333:secret:roadstead/authority-1" }
+  }
+
+  override_resource {
+    target = module.cluster.aws_secretsmanager_secret.this["gateway-certificate"]
+    values = { arn = "arn:aws:secretsmanager:us-east-2:111122223333:secret:roadstead/gateway-certificate-1" }
+  }
+
+  override_resource {
+    target = module.cluster.aws_secretsmanager_secret.this["secret-key"]
+    values = { arn = "arn:aws:secretsmanager:us-east-2:111122223333:secret:roadstead/secret-key-1" }
+  }
+
+  override_resource {
+    target = module.cluster.aws_secretsmanager_secret.this["admin-token"]
+    values = { arn = "arn:aws:secretsmanager:us-east-2:111122223333:secret:roadstead/admin-token-1" }
+  }
+}
+
+run "returned" {
+  state_key = "promoted"
+
+  variables {
+    regions = ["us-east-2", "eu-central-1"]
+  }
+}

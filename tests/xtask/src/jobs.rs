@@ -108,7 +108,7 @@ pub const JOBS: &[Job] = &[
         "the container image and the compose project", &[BUILD, ".ci/image"]),
     job("chart", Guards(&["deploy/helm/", "deploy/config/", "deploy/monitoring/", "deploy/rootfs.sh", "docs/running/helm.md", "docs/running/regions.md", "docs/guides/kubernetes-nodes.md", "cli/src/", ".ci/helm", ".ci/lib/"]),
         "the Helm chart, on a real Kubernetes", &[TOOLS, BUILD, ".ci/helm \"$@\""]),
-    job("aws", Guards(&["deploy/terraform/", "deploy/debian/", "deploy/systemd/", "cli/src/", ".ci/aws", ".ci/lib/"]),
+    job("aws", Guards(&["deploy/terraform/", "deploy/debian/", "deploy/systemd/", "docs/running/aws.md", "cli/src/", ".ci/aws", ".ci/lib/"]),
         "the Terraform modules for AWS", &[BUILD, ".ci/aws \"$@\""]),
     job("load-balancers", Guards(&["docs/running/load-balancers.md", "docs/running/cluster.md", "gateway/base/src/http_server/", "tests/e2e/src/load_balancers.rs"]),
         "the documented HAProxy and nginx", &[TOOLS, BUILD, e2e!("test(/^load_balancers::/)")]),

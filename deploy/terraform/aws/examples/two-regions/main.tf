@@ -1,4 +1,5 @@
-# One cluster in two regions, with a new VPC in each. See docs/running/aws.md for a monthly cost estimate.
+# One cluster in two regions, with a new VPC in each. The home region runs three voters, and the other one a learner.
+# See docs/running/aws.md for a monthly cost estimate, and for what to do if you lose the home region.
 
 terraform {
   required_version = ">= 1.9"
@@ -7,35 +8,40 @@ terraform {
   }
 }
 
+locals {
+  home  = var.regions[0]
+  cidrs = { eu-central-1 = "10.80.0.0/16", us-east-2 = "10.81.0.0/16" }
+
+  networks = merge(
+    { for region, vpc in module.network : region => vpc.network },
+    { for peering in module.peering : peering.accepter.region => peering.accepter },
+  )
+}
+
 provider "aws" {
-  region = "eu-central-1"
+  region = local.home
 }
 
 module "network" {
-  source = "../../modules/network"
-  region = "eu-central-1"
-  zones  = ["eu-central-1a", "eu-central-1b", "eu-central-1c"]
-  cidr   = "10.80.0.0/16"
-}
-
-module "second_network" {
-  source = "../../modules/network"
-  region = "us-east-2"
-  zones  = ["us-east-2a", "us-east-2b", "us-east-2c"]
-  cidr   = "10.81.0.0/16"
+  source   = "../../modules/network"
+  for_each = toset(var.regions)
+  region   = each.key
+  zones    = [for zone in ["a", "b", "c"] : "${each.key}${zone}"]
+  cidr     = local.cidrs[each.key]
 }
 
 module "peering" {
   source    = "../../modules/peering"
-  requester = module.network.network
-  accepter  = module.second_network.network
+  count     = length(var.regions) - 1
+  requester = module.network["eu-central-1"].network
+  accepter  = module.network["us-east-2"].network
 }
 
 module "certificate" {
   source         = "../../modules/certificate"
   hostname       = var.hostname
   public_zone_id = var.public_zone_id
-  regions        = ["eu-central-1", "us-east-2"]
+  regions        = var.regions
 }
 
 module "cluster" {
@@ -45,16 +51,9 @@ module "cluster" {
   deletion_protection = var.deletion_protection
   restore             = var.restore
 
-  regions = {
-    eu-central-1 = {
-      first_node      = 1
-      network         = module.network.network
-      certificate_arn = module.certificate.arns["eu-central-1"]
-    }
-    us-east-2 = {
-      first_node      = 4
-      network         = module.peering.accepter
-      certificate_arn = module.certificate.arns["us-east-2"]
-    }
-  }
+  regions = { for region in var.regions : region => {
+    first_node      = region == local.home ? 1 : 4
+    network         = local.networks[region]
+    certificate_arn = module.certificate.arns[region]
+  } }
 }

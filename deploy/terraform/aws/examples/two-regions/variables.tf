@@ -13,6 +13,12 @@ variable "package" {
   type        = string
 }
 
+variable "regions" {
+  description = "The regions in use, beginning with the home region. Change this only to promote a region, or when a lost region comes back."
+  type        = list(string)
+  default     = ["eu-central-1", "us-east-2"]
+}
+
 variable "deletion_protection" {
   description = "Whether to protect the cluster from deletion. To destroy it, first set this to `false` and apply."
   type        = bool

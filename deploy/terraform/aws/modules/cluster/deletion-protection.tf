@@ -4,7 +4,8 @@ resource "terraform_data" "deletion_protection" {
   input = var.deletion_protection
 
   # Also stops an apply that would replace the secret key, the bucket with the backups, or the volumes of the voters.
-  triggers_replace = [aws_secretsmanager_secret.this["secret-key"].arn, module.storage[local.primary].bucket, local.voter_subnets[*].zone]
+  # ../../lost-region writes the same list.
+  triggers_replace = [aws_secretsmanager_secret.this["secret-key"].arn, module.storage[local.primary].bucket, local.voter_subnets[*].id]
 
   provisioner "local-exec" {
     when    = destroy

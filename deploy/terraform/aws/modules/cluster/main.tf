@@ -68,6 +68,8 @@ resource "aws_secretsmanager_secret" "this" {
   name_prefix = "${var.name}/${each.key}-"
   description = each.value
   kms_key_id  = module.storage[local.primary].key_arn
+  # After a promotion, the other regions still have their copies from the previous home region.
+  force_overwrite_replica_secret = true
 
   dynamic "replica" {
     for_each = local.others
@@ -78,10 +80,11 @@ resource "aws_secretsmanager_secret" "this" {
   }
 }
 
-# Keeps AWS from giving the address of a node to a load balancer or another instance.
+# Keeps AWS from giving the address of a node to a load balancer or another instance. A region with a learner uses only one of
+# its three addresses, but needs the others if it is promoted.
 resource "aws_ec2_subnet_cidr_reservation" "node" {
-  for_each = merge([for name, subnets in local.node_subnets : {
-    for index, subnet in subnets : "${name}/${index}" => merge(subnet, { region = name })
+  for_each = merge([for name, region in var.regions : {
+    for index, subnet in region.network.subnets : "${name}/${index}" => merge(subnet, { region = name })
   }]...)
   region           = each.value.region
   subnet_id        = each.value.id

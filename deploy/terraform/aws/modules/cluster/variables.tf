@@ -33,8 +33,8 @@ variable "regions" {
   description = <<-TEXT
     The cluster's regions, keyed by AWS region name.
 
-    first_node       Use 1 for the primary region, which runs voters 1 to 3. In any other region, this is the learner's node ID (4 to 99).
-                     Never change this value for an existing region.
+    first_node       Use 1 for the home region, which runs voters 1 to 3. Every other region runs a learner with this node ID (4 to 99).
+                     Never change this value for an existing region, except to promote it as docs/running/aws.md describes.
     network          The output of the `network` module, or your own VPC with three private subnets in different zones. `node_address`
                      must be an unused IP address in its subnet.
     certificate_arn  An AWS Certificate Manager certificate for `hostname`, in the same region.

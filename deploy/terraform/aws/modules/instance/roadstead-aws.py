@@ -28,6 +28,9 @@ SETTINGS = json.loads(Path("/etc/roadstead-aws/settings.json").read_text())
 # In memory, so that no secret is written to a disk.
 RUN = Path("/run/roadstead")
 DATA = Path("/var/lib/private/roadstead")
+# Marks the volume of a learner. When its region is promoted, node 1 gets this volume, and moves the learner's files to LEARNER_DATA.
+LEARNER_ID = DATA / "learner-id"
+LEARNER_DATA = DATA / "learner"
 SERVICE = f"roadstead-{SETTINGS['role']}"
 VALIDITY = "90d"
 OTHER_VOTERS = itertools.cycle(SETTINGS.get("voters", []))
@@ -212,6 +215,14 @@ def status(node):
     return json.loads(cluster(node, "status", "--json"))
 
 
+def is_running(node):
+    try:
+        status(node)
+    except RuntimeError:
+        return False
+    return True
+
+
 def has_quorum(voter):
     """Counts the voters that answer, because a leader without followers still reports that it leads."""
     try:
@@ -221,21 +232,68 @@ def has_quorum(voter):
     return 2 * sum(role in ("leader", "follower", "candidate") for role in roles) > len(roles)
 
 
+def record_learner():
+    if not SETTINGS["is_voter"]:
+        LEARNER_ID.write_text(str(SETTINGS["number"]))
+
+
+def restore(*source):
+    node = ("--data-dir", DATA / "node", "--node-id", str(SETTINGS["number"]), "--address", f"{SETTINGS['address']}:7000")
+    print(run("roadstead", "cluster", "restore", "--if-empty", *source, *node), flush=True)
+
+
 def restore_backup():
-    """Changes neither a volume with data nor a cluster that works, in case the variable `restore` is left set."""
-    restore = SETTINGS["restore"]
-    if not restore:
-        return
-    if any(map(has_quorum, SETTINGS["voters"])):
-        print("no backup is restored, because the other voters have a quorum", flush=True)
-        return
+    bucket, backup = SETTINGS["restore"]["bucket"], SETTINGS["restore"]["backup"]
     with tempfile.TemporaryDirectory(dir=RUN) as directory:
         key, configuration = Path(directory, "secret-key"), Path(directory, "gateway.toml")
         key.touch(0o600)
         key.write_text(read_secret("secret-key"))
-        configuration.write_text(f'cluster.secret_key_file = "{key}"\n[storage.s3]\nbucket = "{restore["bucket"]}"\nregion = "{SETTINGS["region"]}"\n')
-        node = ("--data-dir", DATA / "node", "--node-id", str(SETTINGS["number"]), "--address", f"{SETTINGS['address']}:7000")
-        print(run("roadstead", "cluster", "restore", "--if-empty", "--config", configuration, *node, "--backup", restore["backup"]), flush=True)
+        configuration.write_text(f'cluster.secret_key_file = "{key}"\n[storage.s3]\nbucket = "{bucket}"\nregion = "{SETTINGS["region"]}"\n')
+        restore("--config", configuration, "--backup", backup)
+
+
+def restore_learner():
+    """Only a running node can write a snapshot, so this starts the learner once more, where no other instance can reach it."""
+    snapshot = LEARNER_DATA / "metadata.snapshot"
+    options = ("--node-id", LEARNER_ID.read_text(), "--data-dir", LEARNER_DATA / "node", "--listen", "127.0.0.1:7000")
+    with subprocess.Popen(["roadstead", "node", "--config", "/etc/roadstead-aws/node.toml", *options]) as learner:
+        try:
+            while not is_running("127.0.0.1"):
+                if learner.poll() is not None:
+                    raise RuntimeError("the learner does not start; to use this region's backup instead, apply with restore=newest")
+                time.sleep(1)
+            snapshot.with_suffix(".snapshot.part").unlink(missing_ok=True)
+            cluster("127.0.0.1", "snapshot", "--local", "--out", snapshot)
+        finally:
+            learner.terminate()
+    restore("--snapshot", snapshot)
+
+
+def restore_metadata():
+    """Restores a backup if the variable `restore` is set, and otherwise the learner's metadata if this voter has a learner's volume.
+
+    Changes neither the data of a voter nor a cluster that works, in case `restore` is left set.
+    """
+    is_promoted = SETTINGS["is_voter"] and LEARNER_ID.exists()
+    if not (is_promoted or SETTINGS["restore"]):
+        return
+    if is_promoted and not (LEARNER_DATA / "node").exists():
+        LEARNER_DATA.mkdir(mode=0o700, exist_ok=True)
+        (DATA / "node").mkdir(exist_ok=True)
+        (DATA / "node").rename(LEARNER_DATA / "node")
+
+    if any(map(has_quorum, SETTINGS["voters"])):
+        print("nothing is restored, because the other voters have a quorum", flush=True)
+    elif SETTINGS["restore"]:
+        restore_backup()
+    else:
+        restore_learner()
+
+    # The learner's metadata becomes outdated now, and must never be restored again.
+    if is_promoted:
+        LEARNER_ID.unlink()
+        os.sync()
+        shutil.rmtree(LEARNER_DATA)
 
 
 def create_cluster():
@@ -280,8 +338,8 @@ def fetch_secrets():
 
 STEPS = {
     ("node", "start"): [
-        install_package, mount_volume, take_address, create_authority, issue_certificates, restore_backup, start_service,
-        create_cluster, join_cluster, wait_until_ready, report_ready,
+        install_package, mount_volume, record_learner, take_address, create_authority, issue_certificates, restore_metadata,
+        start_service, create_cluster, join_cluster, wait_until_ready, report_ready,
     ],
     ("node", "renew"): [issue_certificates],
     ("gateway", "start"): [install_package, fetch_certificate, fetch_secrets, start_service, wait_until_ready, check_storage, report_ready],
