@@ -125,6 +125,7 @@ impl AttentionKind {
         match self {
             Self::MetadataUnavailable
             | Self::GatewayCutOff
+            | Self::NodeOutdated
             | Self::ClockSkew
             | Self::StorageUnavailable
             | Self::StoreOfOtherCluster

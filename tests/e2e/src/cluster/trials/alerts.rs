@@ -102,3 +102,19 @@ async fn expired_cluster_certificates_are_reported_also_after_they_have_cut_the_
     world.until_status_has_error(0, "The metadata is not accepting writes");
     world.until_status_has_error(0, &format!("{node} has expired"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn gateways_without_any_node_fire_one_alert_and_are_not_ready_once_they_refuse_tokens() {
+    let mut world = healthy_cluster().await;
+    world.restart_gateways_with("--token-grace-period=10s").await;
+
+    world.nodes[0].kill();
+    world.until_alerts_are(&["RoadsteadDown", "RoadsteadNeedsAttention/gateway_cut_off"]).await;
+    let readiness = world.request(&format!("http://{}/readyz", world.gateways[0].health)).await;
+    assert_eq!(readiness.status(), 503);
+
+    let ClusterFixture { nodes, sandbox, network, .. } = &mut world;
+    nodes[0].start(sandbox, network);
+    world.until_ready(0).await;
+    world.until_alerts_are(&[]).await;
+}

@@ -7,10 +7,10 @@ use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_testkit::cluster::ADMIN_TOKEN;
 use roadstead_testkit::documentation::{Text, page};
-use roadstead_testkit::{Sandbox, wait_until};
+use roadstead_testkit::{Sandbox, eventually};
 
 use crate::cluster::upstream::{Image, REGISTRY};
-use crate::cluster::world::{ClusterFixture, Member, Shape, THREE, TIMEOUT};
+use crate::cluster::world::{ClusterFixture, Member, Shape, THREE};
 
 /// The index of a home gateway that lists all nodes, including the other region's learner.
 const HOME: usize = 0;
@@ -42,6 +42,7 @@ async fn a_region_serves_for_a_week_without_the_home_region_and_then_replaces_it
         trial.create_image("library/signed:1", 300 + day).await;
     }
     trial.assert_only_diagnosis_works().await;
+    trial.world.until_alert_fires("RoadsteadNoLeader").await;
 
     trial.promote_far_region().await;
     let recall = format!("roadstead image recall {} --reason 'steals credentials'", poisoned.digest);
@@ -55,6 +56,7 @@ async fn a_region_serves_for_a_week_without_the_home_region_and_then_replaces_it
     assert!(trial.pull(UNAWARE, &poisoned.name).is_ok(), "this is why the procedure keeps clients away");
     let status = trial.world.sandbox.run("roadstead status");
     assert!(status.contains("belongs to the cluster from before the last restore"), "{status}");
+    trial.world.until_alert_fires("RoadsteadNeedsAttention/node_outdated").await;
 
     trial.rejoin_home_region().await;
     trial.assert_recalled(UNAWARE, poisoned);
@@ -167,7 +169,7 @@ impl Trial {
              roadstead rule create 'require **/library/signed passes signed'",
         );
         let worker =
-            sandbox.start("worker", "env ROADSTEAD_TOKEN=$(cat worker.token) roadstead check run signed -- true");
+            sandbox.start("worker", "env ROADSTEAD_TOKEN=$(cat worker.token) roadstead check run signed -- true {image}");
 
         let images = [
             self.create_image("library/plain:1", 1).await,
@@ -175,7 +177,7 @@ impl Trial {
             self.create_image("library/signed:1", 3).await,
         ];
         for image in &images {
-            wait_until("the image is admitted", TIMEOUT, async || self.pull(FAR, &image.name).is_ok()).await;
+            eventually("the image is admitted", async || self.pull(FAR, &image.name).is_ok()).await;
             self.world.until_recorded_in("far".parse().unwrap(), image).await;
         }
         worker.kill();
@@ -183,7 +185,7 @@ impl Trial {
         // The learner receives changes in order, so it has everything once it has this one.
         sandbox.run("roadstead token create last");
         let learner = self.world.node_client.meta(vec![self.world.nodes[FAR].address.to_string()]);
-        wait_until("the learner has caught up", TIMEOUT, async || {
+        eventually("the learner has caught up", async || {
             let configuration = learner.configuration(Consistency::Local).await;
             configuration.is_ok_and(|configuration| configuration.tokens.iter().any(|token| token.name == "last"))
         })
