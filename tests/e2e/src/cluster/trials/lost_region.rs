@@ -168,8 +168,8 @@ impl Trial {
              roadstead rule create 'cooldown **/library/aged 1s strict'
              roadstead rule create 'require **/library/signed passes signed'",
         );
-        let worker =
-            sandbox.start("worker", "env ROADSTEAD_TOKEN=$(cat worker.token) roadstead check run signed -- true {image}");
+        let worker = sandbox
+            .start("worker", "env ROADSTEAD_TOKEN=$(cat worker.token) roadstead check run signed -- true {image}");
 
         let images = [
             self.create_image("library/plain:1", 1).await,
