@@ -8,6 +8,7 @@ use roadstead_proto::metadata::MetaError;
 use roadstead_proto::metadata::fleet::{Fleet, FleetMember};
 use roadstead_proto::records::statistics::LostGateway;
 use roadstead_proto::time::Timestamp;
+use roadstead_rpc::pb::admin::v1::NodeStatus;
 use tokio::time::{Instant, sleep};
 
 use crate::call::ReportCall;
@@ -15,15 +16,19 @@ use crate::services::newest_available;
 
 /// How long a change waits for the gateways. They normally confirm within two keep-alives.
 const CONFIRMATION_WAIT: Duration = Duration::from_secs(8);
+/// How long a change also waits for a node that responds, but has not applied it yet.
+const NODE_CATCH_UP: Duration = Duration::from_secs(2);
+const POLL_EVERY: Duration = Duration::from_millis(100);
 /// For at least this long, a gateway that has lost contact is assumed to be still serving. One that was killed and
 /// replaced under another name looks the same, and must not fail changes for long.
 const LOST_GATEWAY_SERVES: Duration = Duration::from_hours(1);
 
-/// Stands for the gateways that have lost contact, if their list cannot be read. No gateway can have this name.
+/// Stands for the gateways that have lost contact, if their list cannot be read.
 const UNKNOWN_GATEWAYS: &str = "any that have lost contact";
 
 /// Waits until all gateways have applied the metadata up to `revision`, and have recorded their earlier pulls. Returns
 /// the sorted names of those that have not applied it, including gateways without contact that may still be serving.
+/// Gateways whose names cannot be known are described by a phrase with spaces, which no name has.
 ///
 /// This cannot fail, because the change has already been made, and the response may hold the only copy of a secret.
 pub(crate) async fn unconfirmed_gateways(call: &ReportCall, revision: Revision) -> Vec<String> {
@@ -34,14 +39,16 @@ pub(crate) async fn unconfirmed_gateways(call: &ReportCall, revision: Revision) 
     // The list is read on both sides of the wait, because a gateway may return or lose contact during it.
     let before = lost_gateways(call).await;
     wait_for_gateways(call, revision, !before.as_ref().is_ok_and(Vec::is_empty)).await;
+    let stale_nodes = stale_nodes(call, revision).await;
     let after = lost_gateways(call).await;
-    let is_incomplete = after.is_err();
+    let is_incomplete = after.is_err() || stale_nodes.is_none();
+    let stale_nodes = stale_nodes.unwrap_or_default();
     let lost = before.into_iter().chain(after).flatten();
 
     let fleet = call.services.session.fleet();
     let own = call.services.session.gateway();
     let mut unconfirmed: BTreeSet<String> =
-        lost.filter(|lost| may_serve(call, &fleet, lost)).map(|lost| lost.gateway).collect();
+        lost.filter(|lost| may_serve(call, &fleet, lost, !stale_nodes.is_empty())).map(|lost| lost.gateway).collect();
     for member in &fleet.gateways {
         let name = &member.registration.gateway.0;
         if has_applied(member, revision) {
@@ -56,7 +63,31 @@ pub(crate) async fn unconfirmed_gateways(call: &ReportCall, revision: Revision) 
     if call.common.snapshots.applied_revision() < revision {
         unconfirmed.insert(own.0.clone());
     }
-    unconfirmed.into_iter().chain(is_incomplete.then(|| UNKNOWN_GATEWAYS.to_owned())).collect()
+
+    // A gateway can start from a learner that is cut off, and is then unknown to the cluster. That is also true of a
+    // voter, but a voter that is merely down must not fail every change.
+    let mut unconfirmed = Vec::from_iter(unconfirmed);
+    for learner in stale_nodes.iter().filter(|node| !node.voter) {
+        unconfirmed.push(format!("any that use the learner at {}", learner.address));
+    }
+    unconfirmed.extend(is_incomplete.then(|| UNKNOWN_GATEWAYS.to_owned()));
+    unconfirmed
+}
+
+/// The nodes that are not known to have applied `revision`. `None` if the leader cannot be asked.
+async fn stale_nodes(call: &ReportCall, revision: Revision) -> Option<Vec<NodeStatus>> {
+    let Some(client) = &call.services.nodes else { return Some(Vec::new()) };
+    let end = Instant::now() + NODE_CATCH_UP;
+    loop {
+        let mut nodes = client.member_statuses().await?;
+        nodes.retain(|node| node.applied < Some(revision.0));
+
+        let is_catching_up = nodes.iter().any(|node| node.applied.is_some());
+        if !is_catching_up || Instant::now() >= end {
+            return Some(nodes);
+        }
+        sleep(POLL_EVERY).await;
+    }
 }
 
 async fn lost_gateways(call: &ReportCall) -> Result<Vec<LostGateway>, MetaError> {
@@ -88,21 +119,25 @@ async fn wait_for_gateways(call: &ReportCall, revision: Revision, gateways_may_r
         if !fleet.gateways.is_empty() && fleet.gateways.iter().all(has_confirmed) {
             return;
         }
-        sleep(Duration::from_millis(100)).await;
+        sleep(POLL_EVERY).await;
     }
 }
 
 /// Whether a gateway that has lost contact may still be serving.
 ///
 /// It is assumed to be gone once it would have stopped accepting tokens. That does not hold if it may still reach a
-/// node: the learner of a region that is silent as a whole, or a node from before a restore.
-fn may_serve(call: &ReportCall, fleet: &Fleet, lost: &LostGateway) -> bool {
+/// node that lacks the change: a member that is cut off, or a node from before a restore. Nor does it hold if its whole
+/// region is silent, because no gateway can have replaced it then.
+fn may_serve(call: &ReportCall, fleet: &Fleet, lost: &LostGateway, has_stale_node: bool) -> bool {
     if lost.is_accounted_for {
         return false;
+    }
+    if has_stale_node || lost.is_from_before_restore {
+        return true;
     }
 
     let serves_for = LOST_GATEWAY_SERVES.max(call.common.snapshots.contact().grace_period());
     let has_region_contact = lost.region == call.services.session.region().as_str()
         || fleet.gateways.iter().any(|member| member.registration.region.as_str() == lost.region);
-    lost.is_from_before_restore || !has_region_contact || call.now().since(Timestamp(lost.at)) < serves_for
+    !has_region_contact || call.now().since(Timestamp(lost.at)) < serves_for
 }

@@ -98,6 +98,8 @@ pub struct AccessServices {
 /// The services for the handlers that report what is cached and what was pulled.
 pub struct ReportServices {
     pub session: Arc<Session>,
+    /// The client for the metadata nodes. `None` if the metadata store runs in this process.
+    pub nodes: Option<GrpcMeta>,
     pub statistics: Arc<Statistics>,
     pub audit_reader: Arc<AuditReader>,
     pub stories: Arc<StoryLog>,

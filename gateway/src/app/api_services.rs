@@ -84,6 +84,7 @@ pub(super) fn api_services(services: &Services) -> api::Services {
         }),
         reports: Arc::new(api::ReportServices {
             session: Arc::clone(&services.fetch.session),
+            nodes: services.nodes.clone(),
             statistics: Arc::clone(&services.statistics),
             audit_reader: Arc::clone(&services.audit_reader),
             stories: Arc::clone(&services.stories),

@@ -115,3 +115,33 @@ async fn a_gateway_with_the_previous_admin_token_starts_and_does_not_bring_it_ba
         process.stop();
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_revocation_is_unconfirmed_while_a_learner_lacks_it() {
+    let cluster = Cluster::new().await;
+    let voter = cluster.create();
+    let learner = cluster.start_node(2);
+    cluster.ask(&voter, &["add", "--learner", "--id", "2", "--address", &learner.address]);
+    let mut gateway = cluster.private_gateway("gw-a", &[&voter]);
+    gateway.env("ROADSTEAD_ADMIN_TOKEN", ADMIN);
+    let gateway = Roadstead::start(gateway);
+    let create_and_revoke = |name| {
+        let run = |verb| {
+            let mut command = command(&cluster.world.path(""), &["token", verb, name, "--url", &gateway.url]);
+            command.env("ROADSTEAD_TOKEN", ADMIN).output().unwrap()
+        };
+        assert!(run("create").status.success());
+        run("revoke")
+    };
+    assert!(create_and_revoke("first").status.success());
+
+    // The voter cannot tell this from a cut link, behind which unknown gateways may have started.
+    let address = learner.address.clone();
+    learner.process.kill();
+    let revoked = create_and_revoke("second");
+    let error = String::from_utf8_lossy(&revoked.stderr);
+    assert!(!revoked.status.success() && error.contains(&format!("any that use the learner at {address}")), "{error}");
+
+    cluster.ask(&voter, &["remove", "--id", "2"]);
+    assert!(create_and_revoke("third").status.success());
+}

@@ -46,6 +46,7 @@ use roadstead_proto::time::Timestamp;
 use roadstead_proto::trace::TraceContext;
 use roadstead_proto::wire::{AwaitRelease, DecodeError, KeepAlive, ReadRequest, Record};
 use roadstead_rpc::Dialer;
+use roadstead_rpc::pb::admin::v1::NodeStatus;
 use roadstead_rpc::restore::NodeChannel;
 use roadstead_rpc::revision::{put_revision, revision_of};
 use roadstead_rpc::spans::{client_span, traced_request};
@@ -91,6 +92,12 @@ impl GrpcMeta {
     /// the raft group.
     pub async fn probe_nodes(&self, query: StorageQuery) -> NodeProbes {
         probe::all(&self.members, &Query::Storage(query)).await
+    }
+
+    /// The status of every member of the raft group, including those that this client is not configured with. `None` if
+    /// the leader is unknown or does not respond.
+    pub async fn member_statuses(&self) -> Option<Vec<NodeStatus>> {
+        probe::members_by_leader(&self.members).await
     }
 
     /// Calls every node once, so that later calls use the newest restore among those that answer. A running

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use roadstead_proto::epoch::Revision;
+use roadstead_proto::limits;
 use roadstead_proto::metadata::MetaError;
 use roadstead_proto::metadata::query::{Consistency, Query};
 use roadstead_proto::time::Timestamp;
@@ -91,6 +92,11 @@ pub(super) async fn all(members: &Members, query: &Query) -> NodeProbes {
         }
     }
     NodeProbes { configured: probes, outdated, group }
+}
+
+/// The status of every member of the raft group, as the leader reports it. `None` if it does not respond.
+pub(super) async fn members_by_leader(members: &Members) -> Option<Vec<NodeStatus>> {
+    group_status(members, &members.leader()?, Instant::now() + limits::META_LEADER_TIMEOUT).await
 }
 
 async fn group_status(members: &Members, address: &str, deadline: Instant) -> Option<Vec<NodeStatus>> {

@@ -60,6 +60,9 @@ fn unhealthy_node(cluster: &Cluster, node: &ClusterNode) -> Option<AttentionItem
     }
 
     let tolerance = match cluster.spare_voters() {
+        _ if node.is_voter == Some(false) => {
+            "It is a learner. Without it, its region cannot serve for long if it is cut off from the voters.".to_owned()
+        }
         None => "Check that it is running and that the gateways can reach it.".to_owned(),
         Some(0) => "If another voter fails, configuration changes will be refused.".to_owned(),
         Some(spare) => format!("The cluster can tolerate the loss of {}.", counted(spare as u64, "more voter")),
