@@ -44,7 +44,12 @@ async fn writes_and_pulls_continue_when_the_disk_of_the_leader_is_full() {
     );
     world.pull_with_clients(&image, world.balancer, 6, TIMEOUT).await;
     assert!(world.nodes[1].is_running(), "the node with the full disk has exited");
-    world.until_alerts_are(&["RoadsteadNodeMissing"]).await;
+    // Whether the node still hears from the new leader depends on whether it had room to store its vote.
+    let is_reported = async || {
+        let firing = world.firing_alerts().await;
+        firing == ["RoadsteadNodeMissing"] || firing == ["RoadsteadNoLeader"]
+    };
+    wait_until("one alert reports the node", TIMEOUT, is_reported).await;
 
     let expected = applied(&world, 0).await;
     assert!(applied(&world, 1).await < expected, "the node with the full disk records nothing");

@@ -67,6 +67,8 @@ async fn a_region_serves_for_a_week_without_the_home_region_and_then_replaces_it
 struct Trial {
     world: ClusterFixture,
     page: Text,
+    /// The path of libfaketime. Only servers load it, because it fails now and then in a shell's subprocesses.
+    faketime: String,
 }
 
 /// Replaces the value that follows `flag`.
@@ -86,18 +88,20 @@ impl Trial {
     async fn start() -> Self {
         let sandbox = Sandbox::new();
         sandbox.write("time", "+0\n");
-        sandbox.set("LD_PRELOAD", sandbox.run("ls /usr/lib/*/faketime/libfaketimeMT.so.1"));
+        let faketime = sandbox.run("ls /usr/lib/*/faketime/libfaketimeMT.so.1");
+        sandbox.set("LD_PRELOAD", &faketime);
         sandbox.set("FAKETIME_TIMESTAMP_FILE", sandbox.path("time"));
         for variable in ["FAKETIME_NO_CACHE", "FAKETIME_DONT_FAKE_MONOTONIC", "NO_FAKE_STAT"] {
             sandbox.set(variable, "1");
         }
 
         let world = ClusterFixture::start_in(sandbox, Shape { region: Some("far"), ..THREE }).await;
+        world.sandbox.set("LD_PRELOAD", "");
         world.sandbox.set("ROADSTEAD_URL", format!("http://{}", world.gateways[FAR].pulls));
         world.sandbox.set("ROADSTEAD_TOKEN", ADMIN_TOKEN);
         world.use_admin_certificate();
 
-        let mut trial = Self { world, page: page("fixing/lost-region") };
+        let mut trial = Self { world, page: page("fixing/lost-region"), faketime };
         let nodes = trial.world.node_addresses();
         for (gateway, nodes) in [(UNAWARE, &nodes[..FAR]), (FAR, &nodes[..])] {
             let member = &mut trial.world.gateways[gateway];
@@ -112,7 +116,9 @@ impl Trial {
 
     async fn start_gateway(&mut self, gateway: usize) {
         let ClusterFixture { gateways, sandbox, network, .. } = &mut self.world;
+        sandbox.set("LD_PRELOAD", &self.faketime);
         gateways[gateway].start(sandbox, network);
+        sandbox.set("LD_PRELOAD", "");
         self.world.until_ready(gateway).await;
     }
 
@@ -125,7 +131,16 @@ impl Trial {
 
     fn start_node(&mut self, node: usize) {
         let ClusterFixture { nodes, sandbox, network, .. } = &mut self.world;
+        sandbox.set("LD_PRELOAD", &self.faketime);
         nodes[node].start(sandbox, network);
+        sandbox.set("LD_PRELOAD", "");
+    }
+
+    async fn start_empty_node(&mut self, id: usize) -> String {
+        self.world.sandbox.set("LD_PRELOAD", &self.faketime);
+        let address = self.world.start_empty_node(id).await;
+        self.world.sandbox.set("LD_PRELOAD", "");
+        address
     }
 
     /// Each day is a little longer than the TTL of a tag.
@@ -245,8 +260,8 @@ impl Trial {
         self.run_documented("restore", &[("node-101", "node-3"), ("--node-id 101", "--node-id 3")]);
         self.start_node(FAR);
 
-        let second = self.world.start_empty_node(102).await;
-        let third = self.world.start_empty_node(103).await;
+        let second = self.start_empty_node(102).await;
+        let third = self.start_empty_node(103).await;
         self.run_documented("voters", &[("10.2.0.2:7000", &second), ("10.2.0.3:7000", &third)]);
         self.world.sandbox.until("roadstead token list");
     }
@@ -269,7 +284,7 @@ impl Trial {
             self.world.nodes[home].kill();
         }
 
-        let learner = self.world.start_empty_node(104).await;
+        let learner = self.start_empty_node(104).await;
         self.run_documented("learner", &[("10.1.0.1:7000", &learner)]);
         let nodes = self.world.node_addresses();
         set_nodes(&mut self.world.gateways[UNAWARE], &nodes[FAR..]);
