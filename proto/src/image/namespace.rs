@@ -105,7 +105,9 @@ impl FromStr for Namespace {
 
     fn from_str(text: &str) -> Result<Self, NamespaceError> {
         let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b".-:[]".contains(&byte);
-        let valid = (1..=limits::NAME_MAX).contains(&text.len()) && text.bytes().all(allowed);
+        let valid = (1..=limits::NAME_MAX).contains(&text.len()) && text.bytes().all(allowed)
+            // Clients use the name as a folder, and `..` would lead out of their configuration.
+            && text.starts_with(|char: char| char.is_ascii_alphanumeric() || char == '[');
         if valid { Ok(Self(text.to_ascii_lowercase().into())) } else { Err(NamespaceError) }
     }
 }
@@ -123,7 +125,7 @@ mod tests {
         for text in ["docker.io", "localhost:5000", "[::1]:5000", "127.0.0.1", "Registry.Example", "localhost"] {
             assert!(Namespace::host(text).is_ok(), "{text}");
         }
-        for text in ["", "a/b", "a b", "http://a", "ä.io", "a\r\nb", &"a".repeat(256)] {
+        for text in ["", ".", "..", "-a.example", "a/b", "a b", "http://a", "ä.io", "a\r\nb", &"a".repeat(256)] {
             assert_eq!(text.parse::<Namespace>(), Err(NamespaceError), "{text}");
         }
         assert_eq!(Namespace::host("hub"), Err(NamespaceError));
