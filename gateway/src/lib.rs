@@ -5,6 +5,7 @@
 mod app;
 mod health;
 mod pull;
+mod status_line;
 mod token_endpoint;
 
 pub use app::{Backend, Components, Gateway, ProviderSignIn, StartError, WebSessions};

@@ -18,7 +18,7 @@ use roadstead_access::authentication::credentials::PresentedCredentials;
 use roadstead_access::authentication::error::AuthError;
 use roadstead_access::authentication::jwt::{self, JwtGrant, Subject};
 use roadstead_access::authentication::scope::Scopes;
-use roadstead_access::authentication::{AuthenticatedPrincipal, Authenticator, Principal};
+use roadstead_access::authentication::{Authenticator, Principal};
 use roadstead_access::authorization::{self, ImageRequest};
 use roadstead_api::iso8601;
 use roadstead_base::config::AnonymousPull;
@@ -31,7 +31,6 @@ use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::configuration::secret::Secret;
-use roadstead_proto::configuration::token::TokenHash;
 use roadstead_proto::limits;
 use roadstead_proto::records::story::{Cause, Step};
 use roadstead_proto::trace::Trace;
@@ -41,6 +40,8 @@ use roadstead_records::story::{RunningStory, StoryLog, StoryRequest, trace_paren
 use serde::Serialize;
 use tracing::{info, warn};
 use url::form_urlencoded;
+
+use crate::status_line;
 
 pub struct TokenEndpoint {
     pub(crate) buffers: Arc<BufferBudget>,
@@ -143,21 +144,19 @@ impl TokenEndpoint {
     /// the client, the record says whether the token has expired. The group (tenant) that owns the token can read the
     /// record.
     fn explain(&self, reason: &TokenRefusal, request: &TokenRequest, story: &mut RunningStory) {
-        let snapshot = self.snapshots.current();
-        let password = request.password.as_ref().and_then(|password| password.as_ref().ok());
-        let token = password.and_then(|password| snapshot.tokens.presented(&TokenHash::of(password.expose())));
-        story.principal = token.map(|token| Principal::Authenticated(AuthenticatedPrincipal::of_token(token)));
+        if let (TokenRefusal::Credentials(AuthError::Unknown), Some(Ok(password))) = (reason, &request.password)
+            && let Some(token) = self.authenticator.rejected_token(password, &self.snapshots.current())
+        {
+            story.reject(&token);
+            return;
+        }
 
-        let expires_at = token.and_then(|token| token.expires_at);
-        let step = match (reason, expires_at) {
-            (TokenRefusal::Credentials(AuthError::Unknown), Some(at)) => {
-                Step::failure(Cause::SignIn, format!("The client's token expired at {}.", iso8601::format(at)))
-            }
-            (TokenRefusal::Credentials(AuthError::Malformed | AuthError::Unknown), _) => Step::failure(
+        let step = match reason {
+            TokenRefusal::Credentials(AuthError::Malformed | AuthError::Unknown) => Step::failure(
                 Cause::SignIn,
                 "The client's password is not a valid token: it is unknown, revoked or expired.",
             ),
-            (TokenRefusal::Credentials(AuthError::NoRule(job)), _) => {
+            TokenRefusal::Credentials(AuthError::NoRule(job)) => {
                 Step::failure(Cause::SignIn, "The CI job's token is valid, but matches no sign-in rule.")
                     .with_detail(job)
             }
@@ -363,12 +362,14 @@ fn refusal(reason: &TokenRefusal, id: &HeaderValue) -> Response {
         warn!(%error, "an identity cannot be checked");
     }
 
-    let (status, code, message) = describe(reason);
-    let message = format!("{message} (request {})", id.to_str().unwrap_or("-"));
+    let (status, code, reason) = describe(reason);
+    let id = id.to_str().unwrap_or("-");
+    let message = format!("{reason} (request {id})");
     // The message is repeated in `details`, because that is the field that Docker displays.
     let body = serde_json::json!({ "errors": [{ "code": code, "message": message }], "details": message });
 
     let mut response = json(status, &body);
+    status_line::explain(&mut response, &reason, id);
     match status {
         StatusCode::UNAUTHORIZED => {
             let challenge = HeaderValue::from_static("Basic realm=\"roadstead\", charset=\"UTF-8\"");

@@ -7,6 +7,7 @@ use std::task::Poll;
 use http::request::Parts;
 use roadstead_access::authentication::challenge::{self, ChallengeReason, PublicUrl};
 use roadstead_access::authentication::error::AuthError;
+use roadstead_access::authentication::outdated_secrets::RejectedToken;
 use roadstead_access::authentication::{Authenticator, Principal};
 use roadstead_access::authorization::{self, AccessError, Candidates, NoCandidate, OngoingPermit, Permit};
 use roadstead_api::NO_FALLBACK_HEADER;
@@ -23,7 +24,7 @@ use tracing::{debug, warn};
 
 use super::client_limit::{UnfinishedRequests, address_key};
 use super::error::PullError;
-use super::request::RequestHead;
+use super::request::{RequestHead, credentials, has_jwt};
 use super::route::{self, Pull, PullRequest};
 
 /// Decides who may pull what. See `roadstead_access::authorization` for the rules.
@@ -158,7 +159,19 @@ impl PullAuthorizer {
         // own base path, so the token endpoint can tell from its URL which registry the image name belongs to.
         let (base, address) = as_written(head);
         let api = format!("{}{base}", self.public_url.of(head));
-        PullError::SignIn { reason, challenge: challenge::bearer(&api, reason, address.as_ref()) }
+        let is_runner = head.headers.contains_key(NO_FALLBACK_HEADER);
+        let challenge = if is_runner && reason == ChallengeReason::Invalid && !has_jwt(head) {
+            challenge::without_retry(&api)
+        } else {
+            challenge::bearer(&api, reason, address.as_ref())
+        };
+        PullError::SignIn { reason, challenge, is_runner }
+    }
+
+    /// The token whose outdated secret has caused `error`, if there is one.
+    pub(super) fn rejected_token(&self, error: &PullError, request: RequestHead<'_>) -> Option<RejectedToken> {
+        let PullError::SignIn { reason: ChallengeReason::Invalid, .. } = error else { return None };
+        self.authenticator.rejected_token(credentials(request.head)?.secret(), &self.snapshots.current())
     }
 
     /// The reason for a challenge to a request without credentials.

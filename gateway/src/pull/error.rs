@@ -9,7 +9,6 @@ use axum::body::Body;
 use axum::response::Response;
 use http::header::{ALLOW, CONTENT_RANGE, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use http::{HeaderName, HeaderValue, StatusCode};
-use hyper::ext::ReasonPhrase;
 use roadstead_access::authentication::challenge::ChallengeReason;
 use roadstead_access::authorization::{CheckProgress, Denial};
 use roadstead_api::unknown_host;
@@ -28,6 +27,7 @@ use serde::Serialize;
 
 use super::range::PARTS_MAX;
 use super::route::RouteError;
+use crate::status_line;
 
 /// Why a pull failed.
 #[derive(Debug)]
@@ -37,6 +37,8 @@ pub(super) enum PullError {
     SignIn {
         reason: ChallengeReason,
         challenge: String,
+        /// Whether the client is an enforcing runner, whose token `docker login` cannot change.
+        is_runner: bool,
     },
     /// The identity provider is unreachable.
     IdentityUnavailable,
@@ -191,20 +193,15 @@ impl PullError {
 pub(super) fn render(error: &PullError, id: &HeaderValue) -> Response {
     let ErrorResponse { status, code, message, header } = describe(error);
     let id = id.to_str().unwrap_or("-");
-    let message = format!("{message} (request {id})");
-    let body = OciErrorBody { errors: [OciError { code, message: &message }] };
+    let body = OciErrorBody { errors: [OciError { code, message: &format!("{message} (request {id})") }] };
     let body = serde_json::to_vec(&body).unwrap_or_default();
 
     let mut response = Response::new(Body::from(body));
     *response.status_mut() = status;
 
-    // For a 5xx response, docker and containerd print only the status line, so the request id goes into the reason
-    // phrase too.
-    if status.is_server_error()
-        && let Some(reason) = status.canonical_reason()
-        && let Ok(phrase) = ReasonPhrase::try_from(format!("{reason} (request {id})"))
-    {
-        response.extensions_mut().insert(phrase);
+    match error {
+        PullError::Denied { denial, .. } => status_line::explain(&mut response, &denial.summary(), id),
+        _ => status_line::explain(&mut response, &message, id),
     }
 
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
@@ -224,7 +221,19 @@ fn describe(error: &PullError) -> ErrorResponse {
 
     match error {
         PullError::Route(error) => describe_route_error(error),
-        PullError::SignIn { reason, challenge } => ErrorResponse::plain(
+        PullError::SignIn { reason, challenge, is_runner: true } => ErrorResponse::plain(
+            StatusCode::UNAUTHORIZED,
+            OciCode::Unauthorized,
+            match reason {
+                ChallengeReason::InsufficientScope => reason.as_str(),
+                _ => {
+                    "this runner's token is missing or no longer valid: run `roadstead client-config install` with \
+                     the current token"
+                }
+            },
+        )
+        .with_header(WWW_AUTHENTICATE, challenge),
+        PullError::SignIn { reason, challenge, is_runner: false } => ErrorResponse::plain(
             StatusCode::UNAUTHORIZED,
             OciCode::Unauthorized,
             format!(

@@ -39,7 +39,7 @@ use self::error::{PullError, render};
 pub(crate) use self::manifest::ManifestResponder;
 use self::metrics::PullMetrics;
 use self::not_found_hint::pull_error;
-use self::request::RequestHead;
+use self::request::{RequestHead, has_jwt};
 use self::response::{NO_CONTENT, OtherImage, PullResponse};
 use self::route::{Operation, Pull, PullRequest};
 use self::story::PullStory;
@@ -155,7 +155,10 @@ impl PullHandler {
             Ok(response) => response,
             Err(failure) => {
                 let (error, other_image) = *failure;
-                story.fail(&error);
+                match self.authorizer.rejected_token(&error, request) {
+                    Some(token) => story.reject(&token),
+                    None => story.fail(&error),
+                }
                 PullResponse { other_image, ..Box::pin(self.refuse(&error, request)).await }
             }
         };
@@ -338,7 +341,7 @@ impl PullHandler {
         let mut refusal = None;
         let mut unknown_host = None;
         match error {
-            PullError::SignIn { reason: ChallengeReason::Invalid, .. } if !request.has_jwt() => {
+            PullError::SignIn { reason: ChallengeReason::Invalid, .. } if !has_jwt(request.head) => {
                 Box::pin(self.refused_sign_ins.add(request.client, request.id)).await;
             }
             PullError::UnknownNamespace { registry_id, namespace, .. } => {

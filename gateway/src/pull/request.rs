@@ -19,14 +19,15 @@ pub struct RequestHead<'a> {
     pub(super) authorized: &'a Authorized,
 }
 
-impl RequestHead<'_> {
-    /// Whether the request's credentials are a JWT. A refused JWT does not count as a failed sign-in, because clients
-    /// normally keep using one until it has expired and is refused.
-    pub(super) fn has_jwt(&self) -> bool {
-        let Some(value) = self.head.headers.get(AUTHORIZATION) else { return false };
-        let Some(credentials) = value.to_str().ok().and_then(PresentedCredentials::parse) else { return false };
-        CredentialKind::of(credentials.secret().expose()) == CredentialKind::Jwt
-    }
+/// Whether the request's credentials are a JWT. A refused JWT does not count as a failed sign-in, because clients
+/// normally keep using one until it has expired and is refused.
+pub(super) fn has_jwt(head: &Parts) -> bool {
+    credentials(head).is_some_and(|sent| CredentialKind::of(sent.secret().expose()) == CredentialKind::Jwt)
+}
+
+/// `None` if the request has no credentials, or malformed ones.
+pub(super) fn credentials(head: &Parts) -> Option<PresentedCredentials> {
+    PresentedCredentials::parse(head.headers.get(AUTHORIZATION)?.to_str().ok()?)
 }
 
 impl<'a> From<&'a IncomingRequest> for RequestHead<'a> {

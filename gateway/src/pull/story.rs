@@ -7,13 +7,14 @@ use std::time::Instant;
 use http::header::AUTHORIZATION;
 use roadstead_access::authentication::Principal;
 use roadstead_access::authentication::challenge::ChallengeReason;
+use roadstead_access::authentication::outdated_secrets::RejectedToken;
 use roadstead_access::authorization::{Candidates, ImageRequest};
 use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::trace::Trace;
 use roadstead_records::story::{RunningStory, StoryLog, StoryRequest, trace_parent};
 
 use super::error::PullError;
-use super::request::RequestHead;
+use super::request::{RequestHead, has_jwt};
 use super::route::Pull;
 
 pub(super) struct PullStory<'a> {
@@ -77,13 +78,17 @@ impl<'a> PullStory<'a> {
         // without credentials, and the refusal of a JWT, after which the client fetches a new one.
         if let PullError::SignIn { reason, .. } = error {
             let is_challenge = !head.headers.contains_key(AUTHORIZATION);
-            let is_refused_jwt = *reason == ChallengeReason::Invalid && self.request.has_jwt();
+            let is_refused_jwt = *reason == ChallengeReason::Invalid && has_jwt(head);
             if is_challenge || is_refused_jwt {
                 return;
             }
         }
 
         self.running().fail(error.step());
+    }
+
+    pub(super) fn reject(&mut self, token: &RejectedToken) {
+        self.running().reject(token);
     }
 
     /// Returns the pull's diagnostic record if one was started, so that the caller can continue it while the response is

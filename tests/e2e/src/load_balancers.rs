@@ -106,6 +106,10 @@ async fn pull_through(marker: &str, (file, command): (&str, &str), options: &str
     sandbox.until(&format!("{CURL} -I {REPOSITORY}/manifests/1 | grep -i '^www-authenticate: .*realm=\"https://images.example.com/jwt/auth\"'"));
     pull(&sandbox, &image);
 
+    // Docker and containerd use HTTP/1.1, and print only the status line of a refusal.
+    let refusal = sandbox.run(&format!("{CURL} --http1.1 -I {REPOSITORY}/manifests/1"));
+    assert!(refusal.starts_with("HTTP/1.1 401 Unauthorized from Roadstead: authentication is required"), "{refusal}");
+
     // No pull fails while a gateway restarts.
     let is_restarted = AtomicBool::new(false);
     let _first = std::thread::scope(|threads| {

@@ -39,7 +39,7 @@ use roadstead_proto::time::Timestamp;
 
 use crate::authentication::error::AuthError;
 use crate::authentication::identity_providers::IdentityProviders;
-use crate::authentication::outdated_secrets::OutdatedSecrets;
+use crate::authentication::outdated_secrets::{OutdatedSecrets, RejectedToken};
 
 pub use principal::{AuthenticatedPrincipal, Principal, PrincipalKind, PrincipalName};
 
@@ -127,6 +127,11 @@ impl Authenticator {
         }
 
         self.sign_in(token, snapshot, client, now).await
+    }
+
+    /// The token that a refused password belongs to, if it is an outdated secret that this gateway remembers.
+    pub fn rejected_token(&self, password: &Secret, snapshot: &Snapshot) -> Option<RejectedToken> {
+        self.outdated.identify(&TokenHash::of(password.expose()), &snapshot.tokens)
     }
 
     /// Verifies a password: a stored access token, a GitLab job token, or an OIDC ID token. A JWT that Roadstead issued

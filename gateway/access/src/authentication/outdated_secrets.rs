@@ -42,6 +42,22 @@ pub struct OutdatedSecrets {
     of_fleet: Mutex<(Vec<OutdatedSecretUse>, Monotonic)>,
 }
 
+/// A known token whose secret was refused.
+#[derive(Debug)]
+pub struct RejectedToken {
+    /// The token as it appears to a client with this secret.
+    pub token: Arc<Token>,
+    pub reason: Rejection,
+}
+
+/// Why a secret no longer works.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Rejection {
+    Expired(Timestamp),
+    Rotated,
+    Revoked,
+}
+
 struct OwnUse {
     /// The token as it appears to a client with this secret.
     token: Arc<Token>,
@@ -94,13 +110,30 @@ impl OutdatedSecrets {
 
     /// Notes that the secret with this hash was refused.
     pub(super) fn refused(&self, hash: &TokenHash, tokens: &TokenIndex, client: IpAddr) {
-        if let Some(expired) = tokens.presented(hash) {
-            self.record(expired, true, client);
-        } else if let Some((token, dropped_at)) = self.dropped.get(hash)
-            && self.clock.monotonic().since(dropped_at) < DROPPED_SECRET_KEPT
-        {
-            self.record(&token, true, client);
+        if let Some(rejected) = self.identify(hash, tokens) {
+            self.record(&rejected.token, true, client);
         }
+    }
+
+    /// The token that a refused secret belongs to or has belonged to. `None` for a stranger's secret.
+    pub(super) fn identify(&self, hash: &TokenHash, tokens: &TokenIndex) -> Option<RejectedToken> {
+        let token = match tokens.presented(hash) {
+            Some(token) => Arc::clone(token),
+            None => {
+                let (token, dropped_at) = self.dropped.get(hash)?;
+                if self.clock.monotonic().since(dropped_at) >= DROPPED_SECRET_KEPT {
+                    return None;
+                }
+                token
+            }
+        };
+
+        let reason = match tokens.of(token.id) {
+            None => Rejection::Revoked,
+            Some(current) if current.hash == *hash => Rejection::Expired(token.expires_at?),
+            Some(_) => Rejection::Rotated,
+        };
+        Some(RejectedToken { token, reason })
     }
 
     fn record(&self, token: &Arc<Token>, was_refused: bool, client: IpAddr) {

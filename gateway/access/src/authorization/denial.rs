@@ -150,6 +150,34 @@ impl Denial {
         }
     }
 
+    /// A short form of the `Display` text, for where there is little room. It has no digests, and the reason that a
+    /// person has given comes early, so that it survives if the text is cut.
+    pub fn summary(&self) -> String {
+        let subject = if self.replacement.is_some() { "the replacement image" } else { "the image" };
+        match &self.reason {
+            Reason::Rule(rule) if !matches!(rule.rule.effect, Effect::Replace | Effect::Pin) => {
+                let advice = rule.advice();
+                if advice.is_empty() {
+                    format!("{subject} is blocked by {rule}")
+                } else {
+                    format!("{subject} is blocked{advice}")
+                }
+            }
+            Reason::Held { rule, until } => {
+                format!("{subject} is new, and held until {}{}", time_text(*until), rule.advice())
+            }
+            Reason::Unchecked(rule, Unchecked { check, progress: CheckProgress::Failed(cause), .. }) => {
+                format!("{subject} has failed the check `{check}`{} ({cause})", rule.advice())
+            }
+            Reason::Unchecked(_, Unchecked { check, .. }) => {
+                format!("{subject} is waiting for the check `{check}`; retry later")
+            }
+            Reason::Recalled(Verdict { reason: Some(reason), .. }) => format!("{subject} was recalled: {reason}"),
+            Reason::Recalled(_) => format!("{subject} was recalled"),
+            Reason::Rule(_) | Reason::NotAllowed { .. } | Reason::Unconfirmed(_) | Reason::Worker => self.to_string(),
+        }
+    }
+
     /// The recall that causes this denial, if one does.
     pub fn recall(&self) -> Option<&Verdict> {
         if let Reason::Recalled(recall) = &self.reason { Some(recall) } else { None }

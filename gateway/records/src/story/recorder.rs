@@ -14,8 +14,10 @@ use http::header::CONTENT_LENGTH;
 use http::request::Parts;
 use http::{HeaderValue, Method, StatusCode};
 use http_body::{Body as _, Frame, SizeHint};
-use roadstead_access::authentication::Principal;
+use roadstead_access::authentication::outdated_secrets::{RejectedToken, Rejection};
+use roadstead_access::authentication::{AuthenticatedPrincipal, Principal};
 use roadstead_access::authorization::{self, Candidates, ImageRequest};
+use roadstead_api::iso8601;
 use roadstead_base::headers::client_address::OverTls;
 use roadstead_base::telemetry::steps;
 use roadstead_proto::configuration::registry::{GroupId, RegistryId};
@@ -102,6 +104,20 @@ impl RunningStory {
     /// Notes why the client does not get what it requested.
     pub fn fail(&mut self, step: Step) {
         self.failure = Some(Step { after: self.trace.elapsed(), ..step });
+    }
+
+    /// Notes that the client has sent an outdated secret. The record is attributed to that token, so that its group can
+    /// read it. The client itself is not told which token it was.
+    pub fn reject(&mut self, RejectedToken { token, reason }: &RejectedToken) {
+        let text = match reason {
+            Rejection::Expired(at) => format!("The client's token expired at {}.", iso8601::format(*at)),
+            Rejection::Rotated => {
+                "The client's token has been rotated, and its previous secret is rejected.".to_owned()
+            }
+            Rejection::Revoked => "The client's token has been revoked.".to_owned(),
+        };
+        self.principal = Some(Principal::Authenticated(AuthenticatedPrincipal::of_token(token)));
+        self.fail(Step::failure(Cause::SignIn, text));
     }
 
     /// Notes that the request was refused with `status`, and stops tracking it.

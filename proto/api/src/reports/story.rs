@@ -241,7 +241,10 @@ impl Cause {
                 "Retry the pull: the image is served as soon as it passes the check. `roadstead check status` shows \
                  whether workers are keeping up."
             }
-            Self::SignIn => "Run `docker login` with a valid token. An admin can create one.",
+            Self::SignIn => {
+                "On a runner, run `roadstead client-config install` with the pool's current token. Elsewhere, run \
+                 `docker login` with a valid token. An admin can create one."
+            }
             Self::InvalidRequest => "Correct the image name. `roadstead registry list` shows the prefixes.",
             Self::Overload => {
                 "Retry the pull later. If this keeps happening, an operator needs to raise the limit or add gateways."

@@ -17,6 +17,7 @@ use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::configuration::team::ANONYMOUS;
 use roadstead_proto::configuration::token::Role;
 use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image_reference::ImageReference;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::records::story::search::{FoundStories, STORIES_FOUND_MAX, StoryQuery};
@@ -35,6 +36,8 @@ const STORIES_DEFAULT: usize = 20;
 /// How long an anonymous caller waits before each search of the recorded pull failures. Such searches also run one at a
 /// time, because each reads all records.
 const ANONYMOUS_SEARCH_PAUSE: Duration = Duration::from_millis(200);
+/// The longest time between a refused request and the client's anonymous retry.
+const RETRY_WITHIN: Duration = Duration::from_mins(1);
 const WENT_ON: &str = " The client printed a different error: when a mirror fails, the client falls back to the next \
                        registry and reports only that registry's error.";
 const NAME_THE_IMAGE: &str =
@@ -133,7 +136,15 @@ async fn find_cause<F: Future<Output = (FoundStories, bool)>>(
     caller: Option<&AuthenticatedPrincipal>,
     search: impl Fn(StoryQuery) -> F,
 ) -> Why {
-    let (found, is_complete) = search(query.clone()).await;
+    let (mut found, is_complete) = search(query.clone()).await;
+
+    if let Some(retry) = found.stories.first().filter(|_| caller.is_some())
+        && let Some(attempt) = attempt_with_token(retry, &query, &search).await
+    {
+        let is_certain = query.terms.identify(retry);
+        found.stories.insert(0, attempt);
+        return Why { is_certain, ..build_answer(&SearchTerms::default(), found, is_complete, caller) };
+    }
 
     // The user's error text may not come from Roadstead: if a mirror fails, the client tries the next registry and
     // prints only that registry's error. So recent failures of the same image are searched too.
@@ -158,6 +169,42 @@ async fn find_cause<F: Future<Output = (FoundStories, bool)>>(
 
     let why = build_answer(&query.terms, found, is_complete, caller);
     Why { is_certain: why.is_certain && !is_from_hub, advice: why.advice + hint, ..why }
+}
+
+/// If `retry` was refused for lack of a token, finds the request before it in which the same machine has sent one.
+///
+/// When Docker or containerd has a token in a hand-written `hosts.toml` and gets 401, it tries again anonymously. The
+/// job's log then names only that second request.
+async fn attempt_with_token<F: Future<Output = (FoundStories, bool)>>(
+    retry: &story::Story,
+    query: &StoryQuery,
+    search: impl Fn(StoryQuery) -> F,
+) -> Option<story::Story> {
+    if retry.cause != Cause::SignIn || retry.account != ANONYMOUS {
+        return None;
+    }
+
+    let repository = retry.repository.clone()?;
+    let image = ImageReference { registry: retry.registry, namespace: None, repository, reference: None };
+    let of_machine = StoryQuery {
+        terms: SearchTerms::of_image(image),
+        client: Some(retry.client),
+        cause: Some(Cause::SignIn),
+        now: query.now,
+        limit: STORIES_FOUND_MAX,
+        ..StoryQuery::default()
+    };
+    let (found, _) = search(of_machine).await;
+
+    let attempts = found.stories.into_iter().filter(|story| story.account != ANONYMOUS);
+    attempts.filter(|story| story.at.distance(retry.at) <= RETRY_WITHIN).min_by_key(|story| story.at.distance(retry.at))
+}
+
+/// Names the token of a request that was refused with 401. This is the only case in which readers learn the name
+/// of another client, because whoever reads the job's log has to report which pool is broken.
+fn rejected_token(story: &story::Story) -> Option<String> {
+    let name = story.account.strip_prefix("token:")?;
+    (story.cause == Cause::SignIn).then(|| format!("The token is `{name}`. "))
 }
 
 async fn search_anonymous(call: &AnonymousCall, query: StoryQuery) -> (FoundStories, bool) {
@@ -222,9 +269,11 @@ fn build_answer(
         None => without_cause.to_owned(),
     };
 
+    let hint = stories.first().and_then(|story| rejected_token(story).or_else(|| unknown_prefix(story)));
+
     Why {
         cause,
-        advice: stories.first().and_then(unknown_prefix).unwrap_or_default() + &advice,
+        advice: hint.unwrap_or_default() + &advice,
         summary,
         is_certain,
         is_complete,

@@ -186,6 +186,23 @@ async fn each_answer_of_an_upstream_has_its_cause() {
 }
 
 #[tokio::test]
+async fn the_status_line_of_a_refusal_has_its_reason_and_leads_to_its_story() {
+    let (office, image) = with_image().await;
+    let recall = json!({ "digests": [image.digest()], "reason": "steals credentials" });
+    assert_eq!(office.admin().post("/api/v1/groups/1/verdicts/recall", recall).await.status, 200);
+
+    let response = office.world.begin(&manifest("a", "1")).await;
+
+    let phrase = response.extensions().get::<hyper::ext::ReasonPhrase>().unwrap();
+    let phrase = std::str::from_utf8(phrase.as_bytes()).unwrap();
+    assert!(
+        phrase.starts_with("Forbidden from Roadstead: the image was recalled: steals credentials (request "),
+        "{phrase}"
+    );
+    assert_eq!(office.reader().story(&format!("403 {phrase}")).await["cause"], "rule");
+}
+
+#[tokio::test]
 async fn the_status_line_of_a_server_error_leads_to_its_story() {
     let (office, _) = with_image().await;
     office.world.upstream().set_faults([Fault::status(500, "UNKNOWN")]);
