@@ -20,6 +20,7 @@ use super::verdict::ensure_confirmed;
 use crate::consent::Consent;
 use crate::error::{InputError, Result};
 use crate::find::{Named, identify};
+use crate::machines;
 use crate::names::{NamedColumn, Names};
 use crate::output::{CommandOutput, cell, joined, properties, time, time_or};
 
@@ -49,7 +50,7 @@ pub enum Command {
         #[arg(long)]
         group: Option<GroupName>,
     },
-    /// Show a token, without its secret
+    /// Show a token without its secret, and the machines that still use a previous secret
     Show {
         /// The token, by ID or name
         token: String,
@@ -144,11 +145,7 @@ pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Re
             let none = "No tokens; create one with `roadstead token create NAME`.";
             CommandOutput::list(&names.columns(&COLUMNS), all, none)
         }
-        Command::Show { token } => {
-            let token = identify::<Token>(api, &token).await?;
-            let found = api.call(format!("show token {token}"), v1::SHOW_TOKEN.id(token.id)).await?;
-            CommandOutput::one(&Names::of_groups(api).await?.columns(&COLUMNS), found)
-        }
+        Command::Show { token } => show(api, &token).await?,
         Command::Update { .. } => bail!(InputError::Invalid(
             "a token cannot be updated. To change when it expires, run `roadstead token rotate NAME --expires-in \
              DURATION`. To change its name, role or group, create a new token and revoke the old one"
@@ -201,6 +198,18 @@ pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Re
         Command::Rotate(flags) => return rotate(api, flags, say).await,
     });
     Ok(())
+}
+
+async fn show(api: &Api, token: &str) -> Result {
+    let token = identify::<Token>(api, token).await?;
+    let found = api.call(format!("show token {token}"), v1::SHOW_TOKEN.id(token.id)).await?;
+    let outdated = api.call("look for previous secrets in use", v1::SHOW_OUTDATED_MACHINES.id(token.id)).await?;
+
+    let text = properties(&Names::of_groups(api).await?.columns(&COLUMNS), &found)
+        + &machines::text("These machines still use a previous secret:", &outdated);
+    let mut json = found.into_json();
+    json["outdated_machines"] = outdated.into_json();
+    Ok(CommandOutput::new(text, json))
 }
 
 async fn revoke(api: &Api, token: &str, say: impl Fn(CommandOutput)) -> Result<()> {

@@ -13,6 +13,7 @@ mod frozen;
 mod hazards;
 mod image_names;
 mod login;
+mod machines;
 mod nouns;
 mod refusals;
 mod round_trip;

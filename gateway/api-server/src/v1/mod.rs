@@ -29,6 +29,7 @@ pub(super) fn routes() -> Vec<Route> {
         maintenance::storage::routes(),
         diagnosis::recent_activity::routes(),
         reports::pullers::routes(),
+        reports::machines::routes(),
         policy::verdicts::routes(),
         policy::checks::routes(),
         policy::held::routes(),

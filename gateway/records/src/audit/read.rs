@@ -5,7 +5,7 @@
 //! of data. If it reaches that bound or takes too long, the page says how far back it looked, and the client can
 //! continue with a query for earlier records.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -65,6 +65,8 @@ pub struct AuditSearch {
     pub skip: usize,
     /// Page size.
     pub take: usize,
+    /// Keeps only the newest pull of each token at each address, so that a busy machine does not fill the page.
+    pub is_one_per_machine: bool,
 }
 
 /// Conditions on a record. `None` matches everything.
@@ -86,6 +88,10 @@ pub struct AuditFilter {
     pub error: Option<String>,
     /// Matches only mirror requests that failed because no upstream stands for this host, or for any host if it is empty.
     pub unknown_host: Option<String>,
+    /// Matches only the records of this token.
+    pub token: Option<u64>,
+    /// Matches only successful pulls of these digests, and merged records that may include one.
+    pub served: Option<BTreeSet<String>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -126,6 +132,8 @@ impl AuditFilter {
             && self.image.as_ref().is_none_or(|image| matches_image(image, record))
             && self.error.as_ref().is_none_or(|text| has_error(record, self.kind, text))
             && self.unknown_host.as_ref().is_none_or(|host| has_unknown_host(record, host))
+            && matches(self.token, record.principal.id)
+            && self.served.as_ref().is_none_or(|digests| may_have_served(record, digests))
             && self.principal.as_ref().is_none_or(|text| self.matches_principal(text, record))
     }
 
@@ -151,6 +159,12 @@ fn has_error(record: &Record, wanted: Option<RecordKind>, text: &str) -> bool {
         RecordBody::Pull(pull) => pull.error.as_ref().is_some_and(|error| error.contains(text)),
         RecordBody::Change(change) => wanted.is_some() && change.outcome != "ok" && change.outcome.contains(text),
     }
+}
+
+fn may_have_served(record: &Record, digests: &BTreeSet<String>) -> bool {
+    let RecordBody::Pull(pull) = &record.body else { return false };
+    pull.reference == SEVERAL
+        || (pull.status < 400 && pull.digest.as_ref().is_some_and(|digest| digests.contains(digest)))
 }
 
 fn has_unknown_host(record: &Record, wanted: &str) -> bool {
@@ -208,10 +222,9 @@ async fn scan_lines(
     }
 
     let AuditSearch { from, to, filter, .. } = query.clone();
-    let max_records = found.max_records;
+    let mut newest = NewestRecords::new(found.max_records, query);
     let floor = found.floor();
     let scan = offload(move || {
-        let mut newest = NewestRecords { max_records, records: BTreeMap::new() };
         for (position, line) in tail.lines_backwards() {
             let Some(at) = time_of(line).filter(|at| (from..to).contains(at)) else { continue };
             let is_too_old = Some(at) <= floor.max(newest.floor());
@@ -236,14 +249,37 @@ async fn scan_lines(
 /// The newest matching records found so far, at most `max_records`.
 struct NewestRecords {
     max_records: usize,
-    records: BTreeMap<(Timestamp, usize, usize), Record>,
+    records: BTreeMap<RecordOrder, Record>,
+    /// The newest record of each machine, if only that one is kept.
+    by_machine: Option<HashMap<Machine, RecordOrder>>,
 }
 
+/// The time of a record, the inverted number of its file, and its position in that file.
+type RecordOrder = (Timestamp, usize, usize);
+/// The ID of a token and the address of its client.
+type Machine = (Option<u64>, Option<String>);
+
 impl NewestRecords {
+    fn new(max_records: usize, query: &AuditSearch) -> Self {
+        Self { max_records, records: BTreeMap::new(), by_machine: query.is_one_per_machine.then(HashMap::new) }
+    }
+
     fn add(&mut self, at: Timestamp, source: usize, position: usize, record: Record) {
         // Among records of the same time, the one written later counts as newer. The order between gateways is
         // arbitrary.
-        self.records.insert((at, usize::MAX - source, position), record);
+        self.insert((at, usize::MAX - source, position), record);
+    }
+
+    fn insert(&mut self, order: RecordOrder, record: Record) {
+        if let (Some(by_machine), RecordBody::Pull(pull)) = (&mut self.by_machine, &record.body) {
+            let newest = by_machine.entry((record.principal.id, pull.client.clone())).or_insert(order);
+            if *newest > order {
+                return;
+            }
+            self.records.remove(&std::mem::replace(newest, order));
+        }
+
+        self.records.insert(order, record);
         if self.records.len() > self.max_records {
             self.records.pop_first();
         }
@@ -264,10 +300,9 @@ impl NewestRecords {
     }
 
     /// Merges two sets and keeps the newest records of both.
-    fn merge(&mut self, mut others: Self) {
-        self.records.append(&mut others.records);
-        while self.records.len() > self.max_records {
-            self.records.pop_first();
+    fn merge(&mut self, others: Self) {
+        for (order, record) in others.records {
+            self.insert(order, record);
         }
     }
 }
@@ -304,8 +339,7 @@ impl AuditReader {
 
         // One record more than the page needs is collected, to find out whether another page follows.
         let max_records = query.skip.saturating_add(query.take).saturating_add(1).min(limits::AUDIT_RECORDS_MAX + 1);
-        let mut state =
-            ScanState { newest: NewestRecords { max_records, records: BTreeMap::new() }, back_to: query.to };
+        let mut state = ScanState { newest: NewestRecords::new(max_records, query), back_to: query.to };
         let is_complete = match timeout(limits::SCAN_TIMEOUT, self.scan_files(query, &mut state)).await {
             Ok(scanned) => matches!(scanned?, ScanEnd::Complete),
             Err(_) => false,

@@ -36,6 +36,12 @@ pub struct AuditedPull {
 }
 
 impl AuditedPull {
+    /// `None` unless the client has used a token that was rotated before it got its secret.
+    fn secret_generation(&self) -> Option<u64> {
+        let Principal::Authenticated(principal) = &self.principal else { return None };
+        Some(principal.token()?.generation()).filter(|generation| *generation > 0)
+    }
+
     /// Whether the registry's owner, a group (tenant), may read this audit record. A refused request from another
     /// group's principal is hidden, because the record would reveal that principal's name.
     pub fn is_visible_to(&self, group: GroupId) -> bool {
@@ -191,6 +197,7 @@ impl PullRecord {
         let line = line.text(r#","bytes":"#).value(bytes);
         let line = line.text(r#","duration_ms":"#).value(millis(*duration));
         let line = if *is_partial { line.text(r#","is_partial":true"#) } else { line };
+        let line = line.optional(r#","secret_generation":"#, pull.secret_generation());
         line.text(r#","client":"#).value(pull.client).text("}\n").0
     }
 }

@@ -257,7 +257,7 @@ impl ManagementWorld {
                 admins(plain, Some(json!({})))
             }
             "createToken" => admins(plain, Some(token(number, group))),
-            "revokeToken" | "showToken" => {
+            "revokeToken" | "showToken" | "showOutdatedMachines" => {
                 admins(filled(&self.made("/api/v1/tokens", token(number, group)).await.to_string()), None)
             }
             "rotateToken" => {

@@ -13,12 +13,13 @@ use crate::{
     Expiry, Explanation, ExplanationQuery, FilterList, FullRegistry, FullRegistryFields, FullUpstream, Garbage,
     GarbageFields, GitLab, GitLabChange, Group, GroupName, GroupQuery, GroupSpec, HeldQuery, HeldTags,
     IdentityProvider, IdentityProviderSpec, ImageDetails, ImageDetailsQuery, ImagePurgeFields, ImageQuery, Images,
-    Link, LoginToken, NewToken, PullLimitUse, Pulled, PulledQuery, Pullers, PullersQuery, PurgedImage, Recall, Record,
-    Refusals, Release, Resealed, Revocation, RotateToken, RotatedToken, Rule, RuleChange, RuleTrial, RuleTrialQuery,
-    Savings, SavingsQuery, ScheduledWarmUp, Scrub, Secrets, SharedLinkFields, SigningKey, Storage, StorageQuery,
-    StoredBackup, Teams, Token, TokenSpec, Traffic, TrafficFilter, TrafficQuery, UndoVerdicts, UnlinkedUpstreamFields,
-    UpstreamOrder, UpstreamSpec, Usage, UsageQuery, VerdictEffects, VoidChecks, VoidedChecks, WarmUpFields, WarmUpSpec,
-    WarmedImage, Webhook, WebhookChange, WebhookName, WebhookSecret, WebhookSpec, Why, WhyQuery,
+    Link, LoginToken, Machines, NewToken, PullLimitUse, Pulled, PulledQuery, Pullers, PullersQuery, PurgedImage,
+    Recall, Record, Refusals, Release, Resealed, Revocation, RotateToken, RotatedToken, Rule, RuleChange, RuleTrial,
+    RuleTrialQuery, Savings, SavingsQuery, ScheduledWarmUp, Scrub, Secrets, SharedLinkFields, SigningKey, Storage,
+    StorageQuery, StoredBackup, Teams, Token, TokenSpec, Traffic, TrafficFilter, TrafficQuery, UndoVerdicts,
+    UnlinkedUpstreamFields, UpstreamOrder, UpstreamSpec, Usage, UsageQuery, VerdictEffects, VoidChecks, VoidedChecks,
+    WarmUpFields, WarmUpSpec, WarmedImage, Webhook, WebhookChange, WebhookName, WebhookSecret, WebhookSpec, Why,
+    WhyQuery,
 };
 
 // Groups, and the caller.
@@ -193,6 +194,12 @@ pub const CREATE_TOKEN: Endpoint<(), TokenSpec, NewToken> =
         .may_be_missing();
 pub const SHOW_TOKEN: Endpoint<u64, (), Token> =
     Endpoint::get("showToken", "/api/v1/tokens/{id}", "Show a token").role(Role::Admin);
+pub const SHOW_OUTDATED_MACHINES: Endpoint<u64, (), Machines> = Endpoint::get(
+    "showOutdatedMachines",
+    "/api/v1/tokens/{id}/outdated_machines",
+    "Show the machines that still use a previous secret of a token",
+)
+.role(Role::Admin);
 pub const ROTATE_TOKEN: Endpoint<u64, RotateToken, RotatedToken> =
     Endpoint::post("rotateToken", "/api/v1/tokens/{id}/rotate", "Rotate a token; its new secret is shown only once")
         .role(Role::Admin);

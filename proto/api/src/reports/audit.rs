@@ -106,6 +106,10 @@ pub struct PullLine {
     /// then follows.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_partial: bool,
+    /// For a token that has been rotated, the number of the secret that the client used. Absent for the first secret,
+    /// whose number is 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret_generation: Option<u64>,
     /// The IP address of the client.
     pub client: Option<String>,
 }

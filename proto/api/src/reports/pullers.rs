@@ -53,6 +53,31 @@ pub struct Pullers {
     /// empty if the request was refused before it was known.
     #[serde(default)]
     pub refused: Vec<Puller>,
+    /// The machines behind the tokens in `pullers`. Absent unless the query names a digest.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub machines: Option<Machines>,
+}
+
+/// The machines that have used a shared token, according to the audit log.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Machines {
+    /// The machines, with the most recently seen one first.
+    pub found: Vec<Machine>,
+    /// One sentence for each reason why machines may be missing.
+    pub missing: Vec<String>,
+}
+
+/// An address from which a token was used.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Machine {
+    /// The group of the registry.
+    pub group_id: u64,
+    /// The token, such as `token:linux-pool`.
+    pub principal: String,
+    /// The IP address. Machines behind the same NAT gateway share one.
+    pub address: String,
+    /// The time of the last matching request.
+    pub last_at: Time,
 }
 
 /// How many of the images in use were covered by a search for a finding.
@@ -158,15 +183,26 @@ impl Pullers {
         format!("{} in {}", counted(clients, "client"), counted(teams, "team"))
     }
 
+    fn addresses_of(&self, puller: &Puller) -> Vec<&str> {
+        let machines = self.machines.iter().flat_map(|machines| &machines.found);
+        let own =
+            machines.filter(|machine| machine.group_id == puller.group_id && machine.principal == puller.principal);
+        own.map(|machine| machine.address.as_str()).collect()
+    }
+
     pub fn to_csv(&self) -> String {
         let served = self.pullers.iter().map(|puller| (puller, "served"));
         let refused = self.refused.iter().map(|puller| (puller, "refused"));
 
-        let mut text = "group_id,team,principal,name,tags,digest,first_at,last_at,pulls,outcome\r\n".to_owned();
+        let mut text =
+            "group_id,team,principal,name,tags,digest,first_at,last_at,pulls,addresses,outcome\r\n".to_owned();
         for (puller, outcome) in served.chain(refused) {
             let Puller { group_id, team, principal, name, tags, digest, first_at, last_at, pulls, .. } = puller;
             let tags = Vec::from_iter(tags.iter().cloned()).join(" ");
-            text += &csv::line(&[group_id, team, principal, name, &tags, digest, first_at, last_at, pulls, &outcome]);
+            let addresses = if outcome == "served" { self.addresses_of(puller).join(" ") } else { String::new() };
+            text += &csv::line(&[
+                group_id, team, principal, name, &tags, digest, first_at, last_at, pulls, &addresses, &outcome,
+            ]);
         }
         text
     }

@@ -10,6 +10,7 @@ use serde_json::json;
 use crate::commands::usage;
 use crate::error::Result;
 use crate::find::ImageNames;
+use crate::machines;
 use crate::output::{Column, CommandOutput, cell, joined, rows, time};
 
 // Not a doc comment: clap would print it.
@@ -21,7 +22,7 @@ pub struct Filter {
     /// Start of the period: a date such as 2026-11-01, a time in UTC, or a duration before now [default: 90d]
     #[arg(long, value_name = "TIME", value_parser = usage::time)]
     from: Option<String>,
-    /// End of the period, in the same formats as --from
+    /// End of the period, in the same formats as --from; also use it to continue a search for machines
     #[arg(long, value_name = "TIME", value_parser = usage::time)]
     to: Option<String>,
 }
@@ -91,10 +92,14 @@ pub(super) async fn run(api: &Api, Flags { image, filter, group, csv }: Flags) -
     let answer = filter.read(api, Some(image), group).await?;
     if csv {
         eprint!("{}", incomplete(&answer));
+        eprint!("{}", answer.machines.as_ref().map(machines::gaps).unwrap_or_default());
         return Ok(CommandOutput::new(answer.to_csv(), json!(answer)));
     }
 
     let mut report = text(&answer);
+    if let Some(found) = &answer.machines {
+        report += &machines::text("The tokens were used from these machines:", found);
+    }
     if let Some(scans) = answer.scans.as_ref().filter(|scans| scans.unscanned == 0) {
         report += &format!("\nImages in use: {}. Without a current scan: 0.\n", count(scans.images_in_use));
     }

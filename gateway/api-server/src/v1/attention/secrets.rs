@@ -6,6 +6,7 @@ use std::time::Duration;
 use roadstead_api::AttentionItem;
 use roadstead_api::AttentionKind::{PreviousSecretInUse, TokenRefused};
 use roadstead_api::AttentionSeverity::Error;
+use roadstead_proto::configuration::registry::TokenId;
 use roadstead_proto::configuration::token::Token;
 use roadstead_proto::metadata::fleet::OutdatedSecretUse;
 use roadstead_proto::text::counted;
@@ -39,10 +40,13 @@ fn refused(scope: &Scope<'_>, used: &OutdatedSecretUse) -> AttentionItem {
             command = Some(format!("roadstead token rotate {}", token.id));
             (format!("Clients are being refused because {title} has expired."), "Give them a new secret.")
         }
-        Some(_) => (
-            format!("Clients are being refused because they present a previous secret of {title}."),
-            "Give them the current secret.",
-        ),
+        Some(token) => {
+            command = Some(list_machines(token.id));
+            (
+                format!("Clients are being refused because they present a previous secret of {title}."),
+                "Give them the current secret.",
+            )
+        }
         None => (
             format!("Clients are being refused because {title} no longer exists."),
             "Give them another token, unless they are meant to be locked out.",
@@ -68,7 +72,13 @@ fn still_in_use(scope: &Scope<'_>, used: &OutdatedSecretUse) -> Option<Attention
         ago(used.age)
     );
     let subject = subject(Some(used.group), Some(used.token.0), &used.name);
-    Some(AttentionItem { subject, ..item(PreviousSecretInUse, Error, summary, advice) })
+    let command = Some(list_machines(used.token));
+    Some(AttentionItem { subject, command, ..item(PreviousSecretInUse, Error, summary, advice) })
+}
+
+/// The command that lists the machines that still use a previous secret.
+fn list_machines(token: TokenId) -> String {
+    format!("roadstead token show {token}")
 }
 
 /// The token that now has this name. It is not found by ID, because the admin token gets a new ID with each secret.

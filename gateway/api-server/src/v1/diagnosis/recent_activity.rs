@@ -35,7 +35,8 @@ pub(crate) fn routes() -> Vec<Route> {
 
 /// Reads the newest audit records from `from` until now.
 async fn search(call: &DiagnosisCall, filter: AuditFilter, from: Timestamp) -> Result<Vec<Record>, AuditError> {
-    let query = AuditSearch { from, to: Timestamp(call.now().0 + 1), filter, skip: 0, take: RECORDS_MAX };
+    let query =
+        AuditSearch { from, to: Timestamp(call.now().0 + 1), filter, take: RECORDS_MAX, ..AuditSearch::default() };
     Ok(call.services.audit_reader.read(call.caller.group, &query).await?.records)
 }
 

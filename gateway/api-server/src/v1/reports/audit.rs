@@ -39,6 +39,7 @@ async fn list(call: ReportCall, query: AuditQuery) -> Result<Reply, ApiError> {
         teams: configuration.groups.iter().map(|group| (group.id.0, group.teams.clone())).collect(),
         error: query.error,
         unknown_host: query.unknown_host,
+        ..AuditFilter::default()
     };
 
     let skip = usize::try_from(page.page - 1).unwrap_or(usize::MAX).saturating_mul(size);
@@ -50,7 +51,7 @@ async fn list(call: ReportCall, query: AuditQuery) -> Result<Reply, ApiError> {
         ));
     }
 
-    let search = AuditSearch { from, to, filter, skip, take: size };
+    let search = AuditSearch { from, to, filter, skip, take: size, is_one_per_machine: false };
     let found = call.services.audit_reader.read(call.caller.group, &search).await.map_err(read_error)?;
 
     let reply = call.paged(&found.records, ListExtent { has_next: found.has_next, total: None })?;

@@ -5,6 +5,7 @@ pub(crate) mod audit;
 mod filters;
 pub(crate) mod image;
 pub(crate) mod images;
+pub(crate) mod machines;
 pub(crate) mod pullers;
 mod savings;
 pub(crate) mod storage;

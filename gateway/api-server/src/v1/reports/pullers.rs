@@ -20,6 +20,7 @@ use roadstead_records::statistics::pullers::{sum, to_json};
 
 use super::filters::span;
 use super::images::listing_of_all;
+use super::machines;
 use super::usage::INCOMPLETE;
 use crate::call::ReportCall;
 use crate::error::ApiError;
@@ -78,6 +79,11 @@ async fn show(call: ReportCall, query: api::PullersQuery) -> Result<Reply, ApiEr
     }
 
     answer.digest = digest.map(|digest| digest.to_string());
+    if let Some(digest) = &answer.digest {
+        let group = group.map(|id| id.0);
+        answer.machines = Some(machines::behind(&call, group, digest, &answer.pullers, Timestamp(to)).await);
+    }
+
     let verdicts = verdicts(&configuration, group).filter(|verdict| Some(verdict.digest) == digest);
     answer.verdict = verdicts
         .min_by_key(|verdict| (verdict.kind != VerdictKind::Recalled, verdict.group, verdict.cause))
@@ -240,7 +246,7 @@ pub(crate) async fn pullers(
     let missing = reasons_for_gaps(call, &page, search.from, until);
     let (pullers, refused) =
         (sum(page.rows, &page.recalled, configuration), sum(page.refusals, &page.recalled, configuration));
-    Ok(Pullers { missing, digest: None, verdict: None, scans: None, pullers, refused })
+    Ok(Pullers { missing, digest: None, verdict: None, scans: None, pullers, refused, machines: None })
 }
 
 /// The reasons why pulls between the times `from` and `until` may be missing.

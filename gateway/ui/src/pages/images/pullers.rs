@@ -8,8 +8,8 @@ use axum::response::{IntoResponse as _, Redirect};
 use http::StatusCode;
 use roadstead_api::forecast::recall_sentence;
 use roadstead_api::{
-    DigestVerdict, GroupName, Puller, Pullers, PullersQuery, PullersSubject, UsageFormat, VerdictEffects, VerdictKind,
-    v1,
+    DigestVerdict, GroupName, Machines, Puller, Pullers, PullersQuery, PullersSubject, UsageFormat, VerdictEffects,
+    VerdictKind, v1,
 };
 
 use super::forecast::past_time;
@@ -40,6 +40,7 @@ struct WhoPage<'a> {
     pulled_digests: Vec<&'a Puller>,
     digest_rows: Pager,
     rows: Pager,
+    machine_rows: Pager,
     form: Form,
     effects: Option<VerdictEffects>,
 }
@@ -118,6 +119,7 @@ pub(super) async fn page(visit: &Visit, form: Form, effects: Option<VerdictEffec
         _ => image.to_owned(),
     };
     let pulled_digests = if answer.digest.is_some() { Vec::new() } else { one_per_digest(&answer.pullers) };
+    let machines = answer.machines.as_ref().map_or(0, |machines| machines.found.len());
     let page = WhoPage {
         visit,
         title: &title,
@@ -127,6 +129,7 @@ pub(super) async fn page(visit: &Visit, form: Form, effects: Option<VerdictEffec
         digest_rows: Pager::first(DIGESTS_SHOWN, PATH, &visit.query, "digests", pulled_digests.len()),
         pulled_digests,
         rows: Pager::page(PATH, &visit.query, "clients", answer.pullers.len()),
+        machine_rows: Pager::page(PATH, &visit.query, "machines", machines),
         form,
         effects,
     };
@@ -232,6 +235,11 @@ impl WhoPage<'_> {
     fn csv_address(&self) -> Option<String> {
         let has_rows = !self.answer.pullers.is_empty() || !self.answer.refused.is_empty();
         has_rows.then(|| self.visit.query.clone().with("csv", "yes").link(PATH))
+    }
+
+    /// `None` if there is nothing to say about machines.
+    fn machines(&self) -> Option<&Machines> {
+        self.answer.machines.as_ref().filter(|machines| **machines != Machines::default())
     }
 
     fn is_release(&self) -> bool {

@@ -1,0 +1,160 @@
+//! Finds the machines behind a token that a pool of runners shares.
+//!
+//! The metadata counts pulls by token. Only the audit log has addresses, so an answer covers as much of the log as one
+//! query may read, and says where it stopped.
+
+use std::collections::{BTreeSet, HashSet};
+use std::time::Duration;
+
+use roadstead_api::{Machine, Machines, Puller, Record, RecordBody, RecordKind, Time, v1};
+use roadstead_proto::configuration::registry::TokenId;
+use roadstead_proto::configuration::rule::time_text;
+use roadstead_proto::configuration::token::Token;
+use roadstead_proto::limits;
+use roadstead_proto::records::story::Cause;
+use roadstead_proto::records::story::search::{STORIES_FOUND_MAX, StoryQuery};
+use roadstead_proto::time::Timestamp;
+use roadstead_records::audit::read::{AuditFilter, AuditSearch};
+use tracing::warn;
+
+use crate::call::ReportCall;
+use crate::error::ApiError;
+use crate::reply::Reply;
+use crate::router::Route;
+
+/// Widens the searched period, because the statistics and the audit log do not take the time at the same moment.
+const MARGIN: Duration = Duration::from_mins(2);
+
+pub(crate) fn routes() -> Vec<Route> {
+    vec![Route::new(v1::SHOW_OUTDATED_MACHINES, outdated)]
+}
+
+/// The machines from which the tokens among `pullers` got `digest`, or a digest that `pullers` lists in its place.
+pub(super) async fn behind(
+    call: &ReportCall,
+    group: Option<u64>,
+    digest: &str,
+    pullers: &[Puller],
+    to: Timestamp,
+) -> Machines {
+    let tokens: Vec<_> = pullers.iter().filter(|puller| puller.principal.starts_with("token:")).collect();
+    let times = tokens.iter().flat_map(|puller| [&puller.first_at, &puller.last_at]);
+    let times: BTreeSet<Timestamp> = times.filter_map(|time| Time::parse(time.as_str())).collect();
+    let (Some(first), Some(last)) = (times.first(), times.last()) else { return Machines::default() };
+
+    let digests = tokens.iter().map(|puller| puller.digest.clone()).chain([digest.to_owned()]);
+    let filter = AuditFilter { group, served: Some(digests.collect()), ..AuditFilter::default() };
+    let (records, missing) = last_pulls(call, filter, first.before(MARGIN), last.after(MARGIN).min(to)).await;
+
+    let listed: HashSet<_> = tokens.iter().map(|puller| (puller.group_id, &puller.principal)).collect();
+    let mut found: Vec<Machine> = records.iter().filter_map(machine_of).collect();
+    found.retain(|machine| listed.contains(&(machine.group_id, &machine.principal)));
+    Machines { found, missing }
+}
+
+/// Lists the machines that have sent a secret after it was replaced, and not the current one after that.
+async fn outdated(call: ReportCall) -> Result<Reply, ApiError> {
+    let configuration = call.configuration().await?;
+    let token = configuration.tokens.iter().find(|token| token.id == TokenId(call.id())).ok_or(ApiError::NotFound)?;
+    if token.rotation.is_none() {
+        return Reply::json(&Machines::default());
+    }
+
+    let filter = AuditFilter { token: Some(token.id.0), ..AuditFilter::default() };
+    let is_first_rotation = token.generation() == 1;
+    let from =
+        if is_first_rotation { token.issued_at() } else { token.issued_at().before(limits::TOKEN_OVERLAP_DEFAULT) };
+    let (mut records, missing) = last_pulls(&call, filter, from, call.now().after(MARGIN)).await;
+
+    // A machine that was up to date until the last rotation may be gone. One that was already behind is still listed.
+    records.retain(|record| record.time() >= Some(token.issued_at()) || generation(record) + 1 < token.generation());
+    let (current, previous): (Vec<_>, Vec<_>) =
+        records.iter().partition(|record| generation(record) == token.generation());
+
+    let mut seen: Vec<(Machine, bool)> = Vec::new();
+    seen.extend(current.into_iter().filter_map(machine_of).map(|machine| (machine, false)));
+    seen.extend(previous.into_iter().filter_map(machine_of).map(|machine| (machine, true)));
+    seen.extend(refused(&call, token).await.into_iter().map(|machine| (machine, true)));
+    seen.sort_by(|(left, _), (right, _)| right.last_at.as_str().cmp(left.last_at.as_str()));
+
+    // A machine's latest request decides.
+    let mut addresses = HashSet::new();
+    seen.retain(|(machine, is_outdated)| addresses.insert(machine.address.clone()) && *is_outdated);
+    Reply::json(&Machines { found: seen.into_iter().map(|(machine, _)| machine).collect(), missing })
+}
+
+/// The number of the secret with which a pull was made.
+fn generation(record: &Record) -> u64 {
+    match &record.body {
+        RecordBody::Pull(pull) => pull.secret_generation.unwrap_or_default(),
+        RecordBody::Change(_) => 0,
+    }
+}
+
+/// The machines whose secret has been rejected since the last rotation. A 401 is no pull, so it is not in the audit log.
+async fn refused(call: &ReportCall, token: &Token) -> Vec<Machine> {
+    let query = StoryQuery {
+        account: Some(format!("token:{}", token.name)),
+        group: Some(token.group),
+        cause: Some(Cause::SignIn),
+        now: call.now(),
+        limit: STORIES_FOUND_MAX,
+        ..StoryQuery::default()
+    };
+    let (found, _) = call.services.stories.search(&query).await;
+
+    let recent = found.stories.into_iter().filter(|story| story.at >= token.issued_at());
+    recent
+        .map(|story| Machine {
+            group_id: token.group.0,
+            principal: story.account,
+            address: story.client.to_string(),
+            last_at: story.at.into(),
+        })
+        .collect()
+}
+
+/// The newest matching pull of each token at each address, and the reasons why some may be missing.
+async fn last_pulls(
+    call: &ReportCall,
+    filter: AuditFilter,
+    from: Timestamp,
+    to: Timestamp,
+) -> (Vec<Record>, Vec<String>) {
+    let filter = AuditFilter { kind: Some(RecordKind::Pull), ..filter };
+    let search = AuditSearch { from, to, filter, skip: 0, take: limits::AUDIT_RECORDS_MAX, is_one_per_machine: true };
+    let page = match call.services.audit_reader.read(call.caller.group, &search).await {
+        Ok(page) => page,
+        Err(error) => {
+            warn!(error = &error as &dyn std::error::Error, "the audit log cannot be read");
+            return (Vec::new(), vec!["The audit log, which has the addresses, cannot be read right now.".to_owned()]);
+        }
+    };
+
+    let mut missing = Vec::new();
+    let oldest_listed = page.records.last().filter(|_| page.has_next).and_then(Record::time);
+    if let Some(at) = oldest_listed.or(page.looked_back_to) {
+        missing.push(format!("The audit log was searched only back to {}.", time_text(at)));
+    }
+
+    let session = &call.services.session;
+    let fleet = session.fleet();
+    let neighbours = session.neighbours(&fleet).count();
+    if neighbours > 0 && to > call.now().before(limits::AUDIT_SEGMENT_AGE) {
+        missing.push("Pulls at other gateways take about a minute to appear in the audit log.".to_owned());
+    }
+    if fleet.gateways.len() > neighbours + 1 {
+        missing.push("Only this region's audit log was searched. Ask a gateway in each other region too.".to_owned());
+    }
+    (page.records, missing)
+}
+
+fn machine_of(record: &Record) -> Option<Machine> {
+    let RecordBody::Pull(pull) = &record.body else { return None };
+    Some(Machine {
+        group_id: record.group_id?,
+        principal: record.principal.short(),
+        address: pull.client.clone()?,
+        last_at: record.time()?.into(),
+    })
+}
