@@ -29,6 +29,7 @@ use output::CommandOutput;
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::connection::{CA_VARIABLE, Connection, ServerAccess};
 use roadstead_cli_common::exit::print;
+use runtimes::Machine;
 pub use runtimes::hosts_toml::HostsToml;
 
 /// The end of the help text of every command.
@@ -227,12 +228,21 @@ pub async fn run(command: Command, variable: impl Fn(&str) -> Option<OsString>) 
         Command::Apply(WithFlags { flags, .. }) => apply::run(&api()?, flags, &variable, say).await?,
         Command::Export(WithFlags { flags, .. }) => say(export::run(&api()?, &flags).await?),
         Command::ClientConfig(WithFlags { flags, .. }) => {
-            say(client_config::run(api, flags, authorities.as_deref(), &variable).await?);
+            client_config::run(api, flags, authorities.as_deref(), &variable, say).await?;
         }
         Command::Login(_) => say(login::run(&access, &variable).await?),
         Command::Logout(_) => say(login::logout(&access, &variable)?),
         Command::Whoami(_) => say(whoami::run(&api()?).await?),
-        Command::Doctor(WithFlags { flags, .. }) => doctor::run(&api()?, flags, &variable, say).await?,
+        Command::Doctor(WithFlags { flags, .. }) => {
+            let machine = Machine::from_environment(&variable);
+            let installed =
+                if access.is_unset(&variable) { client_config::installed_connection(&machine)? } else { None };
+            let api = match installed {
+                Some(connection) => Api::new(connection)?,
+                None => api()?,
+            };
+            doctor::run(&api, flags, &machine, say).await?;
+        }
     }
 
     unprinted.take().map_or(Ok(()), |error| Err(error.into()))

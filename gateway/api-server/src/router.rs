@@ -251,6 +251,7 @@ async fn answer(
         base: services.router.public_url.of(&head),
         common: Arc::clone(&services.common),
         caller,
+        client: origin.client,
         id,
         page: PageParams::new(page, per_page),
         fields: parameters.keys().cloned().collect(),

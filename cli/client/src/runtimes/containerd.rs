@@ -1,68 +1,178 @@
-//! Finds out whether containerd reads the `hosts.toml` files.
+//! Finds out whether containerd's configuration lets Kubernetes use the `hosts.toml` files.
+//!
+//! The running daemon may have loaded another configuration, so only a pull through [`cri`] proves that it does.
 
+use std::io;
+use std::path::Path;
 use std::process::Command;
 
-use super::{FileSupport, Machine};
+use roadstead_proto::image::namespace::HUB;
+use roadstead_proto::image_reference::ImageReference;
+use toml::{Table, Value};
+
+use super::{FileSupport, Machine, cri, read_toml};
 
 /// The folder with the `hosts.toml` files, relative to `/etc`.
 pub(crate) const CERTS_DIR: &str = "containerd/certs.d";
+const SETTINGS_FILE: &str = "containerd/config.toml";
 
-/// The ID of the plugin that serves Kubernetes, and the table with its registry settings in containerd 2 and 1.
+/// The ID of the plugin that serves Kubernetes, and the table with its image settings in containerd 2 and 1.
 const CRI_PLUGIN: &str = "io.containerd.grpc.v1.cri";
-const CRI_REGISTRY_TABLES: [&str; 2] = ["io.containerd.cri.v1.images", CRI_PLUGIN];
+const CRI_TABLES: [&str; 2] = ["io.containerd.cri.v1.images", CRI_PLUGIN];
+const DEFAULT_PAUSE_IMAGE: &str = "registry.k8s.io/pause";
 
-/// Asks containerd for its effective configuration.
+/// The image that holds the namespaces of every pod.
+#[derive(Debug)]
+pub(crate) struct PauseImage {
+    pub(crate) name: String,
+    pub(crate) host: String,
+}
+
+/// containerd's effective configuration. For a machine image, only its main file.
+fn settings(machine: &Machine) -> Option<Table> {
+    if machine.is_image {
+        return Some(read_toml(&machine.etc.join(SETTINGS_FILE)).ok()?.unwrap_or_default());
+    }
+
+    let output = Command::new(machine.program("containerd")?).args(["config", "dump"]).output().ok()?;
+    output.status.success().then(|| String::from_utf8(output.stdout).ok()?.parse().ok())?
+}
+
 pub(super) fn file_support(machine: &Machine) -> FileSupport {
-    let output =
-        machine.program("containerd").and_then(|program| Command::new(program).args(["config", "dump"]).output().ok());
-    let settings =
-        output.filter(|output| output.status.success()).and_then(|output| String::from_utf8(output.stdout).ok());
-    match settings.and_then(|text| text.parse().ok()) {
+    if let Some(socket) = cri::bundled_socket(machine) {
+        return FileSupport::Ignored(format!(
+            "Kubernetes has its own containerd at {}, which does not read /etc/{CERTS_DIR}. For k3s and RKE2, see \
+             `roadstead client-config k3s`",
+            socket.display()
+        ));
+    }
+
+    match settings(machine) {
         Some(settings) => support_in(&settings),
         None => FileSupport::Unknown("`containerd config dump` failed".to_owned()),
     }
 }
 
-fn support_in(settings: &toml::Table) -> FileSupport {
-    let disabled = settings.get("disabled_plugins").and_then(toml::Value::as_array);
-    let is_cri = |plugin: &toml::Value| matches!(plugin.as_str(), Some("cri" | CRI_PLUGIN));
-    if disabled.is_some_and(|plugins| plugins.iter().any(is_cri)) {
-        return FileSupport::Supported;
-    }
+/// What the `config.toml` of a machine image says. The machine may still change it when it boots.
+pub(crate) fn file_support_of_image(etc: &Path) -> io::Result<FileSupport> {
+    let settings: Table = read_toml(&etc.join(SETTINGS_FILE))?.unwrap_or_default();
+    let requirement = match support_in(&settings) {
+        FileSupport::Ignored(reason) => reason,
+        _ => format!("for Kubernetes, its `config_path` must be /etc/{CERTS_DIR}"),
+    };
+    Ok(FileSupport::Unknown(requirement))
+}
 
-    let registry_settings = |table: &'static str| Some((table, settings.get("plugins")?.get(table)?.get("registry")?));
-    let Some((table, registry)) = CRI_REGISTRY_TABLES.into_iter().find_map(registry_settings) else {
+/// `None` if containerd does not serve Kubernetes.
+pub(crate) fn pause_image(machine: &Machine) -> Option<PauseImage> {
+    let settings = settings(machine).filter(|settings| !is_cri_disabled(settings))?;
+    let configured = cri_tables(&settings).find_map(|(_, table)| {
+        table.get("pinned_images").and_then(|images| images.get("sandbox")).or(table.get("sandbox_image"))?.as_str()
+    });
+
+    let name = configured.unwrap_or(DEFAULT_PAUSE_IMAGE);
+    let host = name.parse::<ImageReference>().ok()?.namespace.map_or_else(|| HUB.to_owned(), |host| host.to_string());
+    Some(PauseImage { name: name.to_owned(), host })
+}
+
+fn is_cri_disabled(settings: &Table) -> bool {
+    let disabled = settings.get("disabled_plugins").and_then(Value::as_array);
+    disabled.is_some_and(|plugins| plugins.iter().any(|plugin| matches!(plugin.as_str(), Some("cri" | CRI_PLUGIN))))
+}
+
+fn cri_tables(settings: &Table) -> impl Iterator<Item = (&'static str, &Value)> {
+    CRI_TABLES.into_iter().filter_map(|name| Some((name, settings.get("plugins")?.get(name)?)))
+}
+
+fn support_in(settings: &Table) -> FileSupport {
+    let found = cri_tables(settings).find_map(|(name, table)| Some((name, table, table.get("registry")?)));
+    let Some((name, table, registry)) = found.filter(|_| !is_cri_disabled(settings)) else {
         return FileSupport::Supported;
     };
 
+    // Since 2.1, containerd takes a list for the name of one folder, unless it is told to pull as it did before.
+    let splits_list = table.get("use_local_image_pull").and_then(Value::as_bool).unwrap_or(true);
     let folder = format!("/etc/{CERTS_DIR}");
-    let config_path = registry.get("config_path").and_then(toml::Value::as_str).unwrap_or_default();
-    if config_path.split(':').any(|path| path.trim_end_matches('/') == folder) {
-        return FileSupport::Supported;
-    }
+    let config_path = registry.get("config_path").and_then(Value::as_str).unwrap_or_default();
+    let reads_folder =
+        config_path.split(|char| splits_list && char == ':').any(|path| path.trim_end_matches('/') == folder);
 
+    let conflicts = older_settings(registry).join(" and ");
+    let problem = match (reads_folder, conflicts.is_empty()) {
+        (true, true) => return FileSupport::Supported,
+        (true, false) => format!("containerd cannot serve Kubernetes with both `config_path` and {conflicts}"),
+        (false, _) => format!("containerd is not configured to read {folder} for Kubernetes"),
+    };
+
+    let mut steps = Vec::new();
+    if !conflicts.is_empty() {
+        steps.push(format!(
+            "replace {conflicts} with hosts.toml files, because they cannot be combined with `config_path`"
+        ));
+    }
+    if !reads_folder {
+        let only = if config_path.contains(':') { ", without other folders" } else { "" };
+        steps.push(format!("set `config_path = \"{folder}\"` under `[plugins.\"{name}\".registry]`{only}"));
+    }
     FileSupport::Ignored(format!(
-        "containerd is not configured to read {folder} for Kubernetes. In /etc/containerd/config.toml, set \
-         `config_path = \"{folder}\"` under `[plugins.\"{table}\".registry]`, and restart containerd"
+        "{problem}. In /etc/{SETTINGS_FILE}, {}. Then restart containerd",
+        steps.join(", and ")
     ))
+}
+
+/// The settings that keep the CRI plugin from loading once `config_path` is set.
+fn older_settings(registry: &Value) -> Vec<&'static str> {
+    let entries = |key| registry.get(key).and_then(Value::as_table).into_iter().flat_map(Table::values);
+
+    let mut names = Vec::new();
+    if entries("mirrors").next().is_some() {
+        names.push("`registry.mirrors`");
+    }
+    if entries("configs").any(|host| host.get("tls").is_some()) {
+        names.push("the `tls` tables of `registry.configs`");
+    }
+    names
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const VERSION_1: &str = "plugins.'io.containerd.grpc.v1.cri'";
+    const VERSION_2: &str = "plugins.'io.containerd.cri.v1.images'";
+
     #[test]
     fn kubernetes_needs_the_config_path() {
-        let version_1 = "[plugins.'io.containerd.grpc.v1.cri'.registry]\nconfig_path";
-        let version_2 = "[plugins.'io.containerd.cri.v1.images'.registry]\nconfig_path";
+        let list = "registry.config_path = '/etc/containerd/certs.d:/etc/docker/certs.d'";
         for (settings, is_supported) in [
-            (format!("{version_1} = ''"), false),
-            (format!("{version_1} = '/etc/containerd/certs.d'"), true),
-            (format!("disabled_plugins = ['cri']\n{version_1} = ''"), true),
-            (format!("{version_2} = '/var/lib/rancher/k3s/agent/etc/containerd/certs.d'"), false),
-            (format!("{version_2} = '/etc/containerd/certs.d:/etc/docker/certs.d'"), true),
+            (format!("[{VERSION_1}]\nregistry.config_path = ''"), false),
+            (format!("[{VERSION_1}]\nregistry.config_path = '/etc/containerd/certs.d'"), true),
+            (format!("disabled_plugins = ['cri']\n[{VERSION_1}]\nregistry.config_path = ''"), true),
+            (
+                format!("[{VERSION_2}]\nregistry.config_path = '/var/lib/rancher/k3s/agent/etc/containerd/certs.d'"),
+                false,
+            ),
+            (format!("[{VERSION_1}]\n{list}"), true),
+            (format!("[{VERSION_2}]\nuse_local_image_pull = true\n{list}"), true),
+            (format!("[{VERSION_2}]\nuse_local_image_pull = false\n{list}"), false),
         ] {
             assert_eq!(support_in(&settings.parse().unwrap()) == FileSupport::Supported, is_supported, "{settings}");
+        }
+    }
+
+    #[test]
+    fn settings_that_cannot_be_combined_with_the_config_path_are_named() {
+        for (setting, name) in [
+            ("mirrors.'docker.io'.endpoint = []", "registry.mirrors"),
+            ("configs.a.tls.ca_file = 'a'", "registry.configs"),
+        ] {
+            for path in ["", "/etc/containerd/certs.d"] {
+                let settings = format!("[{VERSION_1}.registry]\nconfig_path = '{path}'\n{setting}");
+
+                let support = support_in(&settings.parse().unwrap());
+
+                assert!(matches!(&support, FileSupport::Ignored(reason) if reason.contains(name)), "{support:?}");
+            }
         }
     }
 }

@@ -1,10 +1,11 @@
 //! What a Docker engine supports, and its `registry-mirrors` setting in `daemon.json`.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::process::Command;
 
-use roadstead_proto::image::namespace::HUB;
+use roadstead_proto::image::namespace::{HUB, Namespace};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -12,6 +13,7 @@ use super::{Address, ConfigurationSnippet, FileSupport, HostRoute, Machine, Mode
 
 /// The folder with the `hosts.toml` files, relative to `/etc`.
 pub(crate) const CERTS_DIR: &str = "docker/certs.d";
+pub(crate) const SETTINGS_FILE: &str = "daemon.json";
 pub(crate) const MIRRORS_SETTING: &str = "registry-mirrors";
 
 /// The first major version that accepts a mirror URL with a path. Earlier engines refuse to start with one.
@@ -31,6 +33,53 @@ pub(crate) struct DockerEngine {
     operating_system: String,
     driver_status: Option<Vec<Vec<String>>>,
     security_options: Option<Vec<String>>,
+    registry_config: Option<RegistryConfig>,
+}
+
+/// The engine's settings for registries, which include those from its command line.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default)]
+struct RegistryConfig {
+    #[serde(rename = "IndexConfigs")]
+    hosts: Option<BTreeMap<String, Value>>,
+    #[serde(rename = "InsecureRegistryCIDRs")]
+    insecure_networks: Option<Vec<String>>,
+}
+
+/// The entries of Docker's `insecure-registries`, without the loopback networks that it always has.
+#[derive(Debug)]
+pub(crate) struct InsecureRegistries {
+    pub(crate) hosts: Vec<String>,
+    pub(crate) networks: Vec<String>,
+}
+
+impl InsecureRegistries {
+    /// Combines the `daemon.json` in `folder` with the settings of the running engine.
+    pub(crate) fn of(folder: &Path, engine: Option<&DockerEngine>) -> io::Result<Self> {
+        let settings: Value = read_json(&folder.join(SETTINGS_FILE))?.unwrap_or_default();
+        let in_file = settings["insecure-registries"].as_array().into_iter().flatten().filter_map(Value::as_str);
+        let mut entries: Vec<&str> =
+            in_file.map(|entry| entry.split_once("://").map_or(entry, |(_, host)| host)).collect();
+
+        if let Some(RegistryConfig { hosts, insecure_networks }) =
+            engine.and_then(|engine| engine.registry_config.as_ref())
+        {
+            let insecure = hosts.iter().flatten().filter(|(_, host)| host["Secure"] == false);
+            entries.extend(insecure.map(|(name, _)| name.as_str()));
+            entries.extend(insecure_networks.iter().flatten().map(String::as_str));
+        }
+        entries.retain(|entry| !["127.0.0.0/8", "::1/128"].contains(entry));
+        entries.sort_unstable();
+        entries.dedup();
+
+        let (networks, hosts) = entries.into_iter().map(str::to_owned).partition(|entry| entry.contains('/'));
+        Ok(Self { hosts, networks })
+    }
+}
+
+/// Whether `host` is a well-known public registry, which nobody reaches without TLS.
+pub(crate) fn is_public(host: &str) -> bool {
+    host.parse::<Namespace>().is_ok_and(|host| host.is_public())
 }
 
 impl DockerEngine {
@@ -46,7 +95,7 @@ impl DockerEngine {
         major.is_none_or(|major| major >= version)
     }
 
-    fn has_containerd_store(&self) -> bool {
+    pub(crate) fn has_containerd_store(&self) -> bool {
         self.driver_status.iter().flatten().flatten().any(|value| value == "io.containerd.snapshotter.v1")
     }
 
@@ -55,7 +104,7 @@ impl DockerEngine {
     }
 
     /// Whether the engine belongs to Docker Desktop, and so runs in a virtual machine.
-    pub(super) fn is_desktop(&self) -> bool {
+    pub(crate) fn is_desktop(&self) -> bool {
         self.operating_system.starts_with("Docker Desktop")
     }
 
@@ -101,6 +150,20 @@ pub(crate) fn file_support_of_image(etc: &Path) -> io::Result<FileSupport> {
             "it must be version {HOSTS_TOML_SINCE} or later, with the containerd image store"
         )),
     })
+}
+
+/// Checks the operator's own `daemon.json` in the `folder` for Docker-in-Docker, if there is one.
+pub(crate) fn file_support_of_dind(folder: &Path) -> io::Result<FileSupport> {
+    let path = folder.join(SETTINGS_FILE);
+    if read_json(&path)?.is_none_or(|settings| settings["features"]["containerd-snapshotter"] == true) {
+        return Ok(FileSupport::Supported);
+    }
+
+    Ok(FileSupport::Ignored(format!(
+        "Docker reads hosts.toml only with the containerd image store. Add `\"features\": \
+         {{\"containerd-snapshotter\": true}}` to {}",
+        path.display()
+    )))
 }
 
 /// The route that `registry-mirrors` gives Docker Hub, if it leads to the server at `address`.

@@ -4,14 +4,14 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use roadstead_api::NO_FALLBACK_HEADER;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::image::namespace::HUB;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use super::{Address, HostRoute, Mode, entries, read_toml};
 
@@ -19,11 +19,16 @@ pub(crate) const FILE_NAME: &str = "hosts.toml";
 /// The folder whose `hosts.toml` applies to every host without a folder of its own.
 pub(crate) const ANY_HOST: &str = "_default";
 
+/// How long a client with a fallback waits for a connection to Roadstead. It waits again for every request of a pull,
+/// by default for 30 seconds each. This leaves time to repeat one lost packet. containerd before 2.1 ignores it.
+const DIAL_TIMEOUT: &str = "1500ms";
+
 /// The content of a `hosts.toml` that sends pulls to Roadstead, and pushes to the origin.
 #[derive(Debug, Clone)]
 pub struct HostsToml {
-    /// The URL of the origin.
+    /// The host of the origin.
     pub(crate) origin: String,
+    pub(crate) origin_transport: OriginTransport,
     /// The files with which the client verifies the origin and identifies itself there.
     pub(crate) origin_tls: OriginTls,
     /// The URL of the virtual registry.
@@ -35,6 +40,15 @@ pub struct HostsToml {
     /// Whether the client tells Roadstead that it has no fallback. Only managed files do, because a copy that is
     /// maintained by hand may gain a fallback and keep the claim.
     pub(crate) declares_mode: bool,
+}
+
+/// How a client connects to the origin. Anything but verified TLS must come from the machine's own settings.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum OriginTransport {
+    Tls,
+    UnverifiedTls,
+    PlainHttp,
 }
 
 /// The certificate files in a host's folder. Clients use them by their extension, but only until the folder has a
@@ -65,7 +79,8 @@ impl HostsToml {
     /// The file for `host`, such as `docker.io`, whose pulls go only to the virtual registry at `mirror`.
     pub fn enforced(host: &str, mirror: &str) -> Self {
         Self {
-            origin: format!("https://{}", if host == HUB { "registry-1.docker.io" } else { host }),
+            origin: if host == HUB { "registry-1.docker.io" } else { host }.to_owned(),
+            origin_transport: OriginTransport::Tls,
             origin_tls: OriginTls::default(),
             mirror: mirror.to_owned(),
             mirror_ca: None,
@@ -80,7 +95,11 @@ impl fmt::Display for HostsToml {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // The top-level keys describe the origin, which clients try after all `[host]` tables. Without `server`, they
         // would ignore `capabilities` and fall back to the origin.
-        writeln!(f, "server = \"{}\"", self.origin)?;
+        let scheme = if self.origin_transport == OriginTransport::PlainHttp { "http" } else { "https" };
+        writeln!(f, "server = \"{scheme}://{}\"", self.origin)?;
+        if self.origin_transport == OriginTransport::UnverifiedTls {
+            writeln!(f, "skip_verify = true")?;
+        }
         if self.mode == Mode::Enforce {
             writeln!(f, "capabilities = [\"push\"]")?;
         }
@@ -94,6 +113,9 @@ impl fmt::Display for HostsToml {
 
         writeln!(f, "\n[host.\"{}\"]", self.mirror)?;
         writeln!(f, "capabilities = [\"pull\", \"resolve\"]")?;
+        if self.mode == Mode::Fallback {
+            writeln!(f, "dial_timeout = \"{DIAL_TIMEOUT}\"")?;
+        }
         if let Some(file) = self.mirror_ca {
             writeln!(f, "ca = \"{file}\"")?;
         }
@@ -190,10 +212,11 @@ impl HostsFile {
     }
 }
 
-/// The name of the folder that clients try first for a host with a port: `registry.example_5000_`.
-pub(crate) fn portable_folder_name(host: &str) -> Option<String> {
-    let (name, port) = host.rsplit_once(':')?;
-    Some(format!("{name}_{port}_"))
+/// The folder that clients read for `host`. If the host has a port, they first try a name such as
+/// `registry.example_5000_`.
+pub(crate) fn folder_of(certs_dir: &Path, host: &str) -> PathBuf {
+    let portable = host.rsplit_once(':').map(|(name, port)| certs_dir.join(format!("{name}_{port}_")));
+    portable.filter(|folder| folder.exists()).unwrap_or_else(|| certs_dir.join(host))
 }
 
 fn host_of_folder(name: &str) -> String {

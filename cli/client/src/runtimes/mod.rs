@@ -1,20 +1,25 @@
 //! The container clients on this machine: Docker, podman and containerd. This module reads where they send their pulls,
 //! and generates the configuration that sends them to Roadstead.
 
+pub(crate) mod buildx;
 pub(crate) mod containerd;
+pub(crate) mod cri;
 pub(crate) mod docker;
+pub(crate) mod docker_config;
 pub(crate) mod hosts_toml;
 pub(crate) mod podman;
 pub(crate) mod podman_login;
+pub(crate) mod pool_login;
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use anyhow::ensure;
 use roadstead_api::FullRegistry;
 use roadstead_cli_common::connection::is_loopback;
 use roadstead_cli_common::saved_logins::host_of;
-use roadstead_proto::configuration::prefix::{BY_NUMBER, FIRST};
+use roadstead_proto::configuration::prefix::{BY_NUMBER, FIRST, Prefix};
 use roadstead_proto::configuration::secret::Secret;
 pub(crate) use roadstead_proto::image::namespace::HUB;
 use roadstead_proto::image::namespace::Namespace;
@@ -57,7 +62,7 @@ pub(crate) struct Address {
 }
 
 /// What a client does when Roadstead refuses a pull or is unreachable.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum, serde::Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Mode {
     /// The pull fails. Rules and recalls are enforced, but pulls depend on Roadstead being available
@@ -115,9 +120,17 @@ pub(crate) struct ConfigurationSnippet {
 /// The places on this machine with container clients and their configuration files.
 #[derive(Debug)]
 pub(crate) struct Machine {
+    /// `/`, or the directory of a machine image.
+    pub(crate) root: PathBuf,
+    /// Whether this is a machine image, whose programs cannot be run.
+    pub(crate) is_image: bool,
     pub(crate) etc: PathBuf,
     /// The user's home directory.
     pub(crate) home: Option<PathBuf>,
+    /// The user's directory for the `docker` command, usually `~/.docker`.
+    pub(crate) docker_dir: Option<PathBuf>,
+    /// The value of `CONTAINER_RUNTIME_ENDPOINT`.
+    pub(crate) cri_endpoint: Option<PathBuf>,
     /// The value of `CONTAINERS_REGISTRIES_CONF`.
     pub(crate) registries_conf: Option<PathBuf>,
     /// The files in which podman looks for a login, in order.
@@ -129,12 +142,32 @@ pub(crate) struct Machine {
 impl Machine {
     pub(crate) fn from_environment(variable: &impl Fn(&str) -> Option<OsString>) -> Self {
         let path = |name: &str| variable(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+        let etc = path(ETC_VARIABLE).unwrap_or_else(|| PathBuf::from("/etc"));
         Self {
-            etc: path(ETC_VARIABLE).unwrap_or_else(|| PathBuf::from("/etc")),
+            root: etc.parent().unwrap_or(&etc).to_owned(),
+            is_image: false,
+            etc,
             home: path("HOME"),
+            docker_dir: path("DOCKER_CONFIG").or_else(|| Some(path("HOME")?.join(".docker"))),
+            cri_endpoint: path("CONTAINER_RUNTIME_ENDPOINT"),
             registries_conf: path("CONTAINERS_REGISTRIES_CONF"),
             auth_files: podman_login::auth_files(path, geteuid().as_raw()),
             search: variable("PATH").map(|paths| std::env::split_paths(&paths).collect()).unwrap_or_default(),
+        }
+    }
+
+    /// A machine image in the directory `root`, as its root user will see it.
+    pub(crate) fn of_image(root: &Path) -> Self {
+        Self {
+            root: root.to_owned(),
+            is_image: true,
+            etc: root.join("etc"),
+            home: Some(root.join("root")),
+            docker_dir: Some(root.join("root/.docker")),
+            cri_endpoint: None,
+            registries_conf: None,
+            auth_files: Vec::new(),
+            search: Vec::new(),
         }
     }
 
@@ -159,13 +192,32 @@ impl Address {
 
     /// Builds the address of a virtual registry on the server at `url`, with the path prefix that is configured for the
     /// registry, such as `all`. If only the registry's ID is known, use `Self::of`.
-    pub(crate) fn of_registry(url: &Url, registry: &FullRegistry) -> Self {
-        Self { path: registry.pull_prefix.clone(), ..Self::of(url, registry.common.id) }
+    ///
+    /// # Errors
+    /// If the server has sent an invalid prefix, with which it could add settings to a client's configuration.
+    pub(crate) fn of_registry(url: &Url, registry: &FullRegistry) -> anyhow::Result<Self> {
+        Self::with_prefix(url, registry.common.id, &registry.pull_prefix)
+    }
+
+    fn with_prefix(url: &Url, id: u64, path: &str) -> anyhow::Result<Self> {
+        ensure!(
+            path.parse::<Prefix>().is_ok() || path == format!("{BY_NUMBER}{id}"),
+            "the server has sent an invalid prefix for registry {id}; check that {url} is Roadstead's address"
+        );
+        Ok(Self { path: path.to_owned(), ..Self::of(url, id) })
     }
 
     /// The text to put before an image name to pull it through this virtual registry, such as `cache.example/all`.
     pub(crate) fn prefix(&self) -> String {
         format!("{}/{}", self.host, self.path)
+    }
+
+    /// The prefix for the images of `host`, such as `cache.example/all/ghcr.io`. It is for clients that send no `ns`.
+    /// Without the host, any upstream could answer for the name.
+    fn prefix_of(&self, host: &str) -> String {
+        let host = host.parse::<Namespace>().ok();
+        let in_name = host.as_ref().filter(|host| !host.is_docker_hub()).map_or(HUB, Namespace::without_port);
+        format!("{}/{in_name}", self.prefix())
     }
 
     /// The URL to configure as a registry mirror in a container client, such as `https://cache.example/all`.
@@ -260,7 +312,12 @@ impl Runtime {
 
     /// Path of the executable on this machine.
     pub(crate) fn find(self, machine: &Machine) -> Option<PathBuf> {
-        machine.program(if self == Self::Containerd { "ctr" } else { self.name() })
+        if self != Self::Containerd {
+            return machine.program(self.name());
+        }
+
+        // Some Kubernetes distributions keep `ctr` out of PATH. Their containerd is still reachable through CRI.
+        machine.program("ctr").or_else(|| cri::has_kubelet(machine).then(|| PathBuf::from("ctr")))
     }
 
     /// The client's arguments for pulling an image by its ordinary name, such as `docker.io/library/alpine`. Such a pull
@@ -312,7 +369,7 @@ fn broken(path: &Path, why: &str) -> io::Error {
 }
 
 /// Reads a JSON file; `None` if it does not exist.
-fn read_json(path: &Path) -> io::Result<Option<serde_json::Value>> {
+pub(crate) fn read_json(path: &Path) -> io::Result<Option<serde_json::Value>> {
     let Some(text) = if_exists(path, fs::read_to_string(path))? else { return Ok(None) };
     serde_json::from_str(&text).map(Some).map_err(|error| broken(path, &format!("invalid JSON: {error}")))
 }

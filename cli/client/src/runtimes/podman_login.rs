@@ -15,7 +15,7 @@ use super::{broken, read_json};
 pub(crate) struct PodmanLogin {
     pub(crate) file: PathBuf,
     /// The entry's key: a host, which a path may follow.
-    key: String,
+    pub(super) key: String,
     pub(crate) credential: Credential,
 }
 
@@ -63,7 +63,7 @@ impl PodmanLogin {
     }
 
     /// The login in one file. A credential helper takes precedence, and then the entry with the longest path.
-    pub(crate) fn read(file: &Path, location: &str) -> io::Result<Option<Self>> {
+    fn read(file: &Path, location: &str) -> io::Result<Option<Self>> {
         let Some(logins) = read_json(file)? else { return Ok(None) };
         let is_map = |value: &Value| value.is_object() || value.is_null();
         if !(is_map(&logins) && is_map(&logins["auths"]) && is_map(&logins["credHelpers"])) {
@@ -108,31 +108,9 @@ fn unusable_file(error: &io::Error) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, message)
 }
 
-/// Explains why podman, which reads `files`, would not use the `token` that is installed in `own_file` for `location`.
-/// `None` if it would.
-pub(crate) fn unused_token_warning(
-    files: &[PathBuf],
-    own_file: &Path,
-    location: &str,
-    token: &Secret,
-) -> Option<String> {
-    let position = files.iter().position(|file| file == own_file);
-    let login = match PodmanLogin::find(&files[..position.unwrap_or(files.len())], location) {
-        Ok(login) => login,
-        Err(error) => return Some(format!("{error}.")),
-    };
-    if login.as_ref().and_then(PodmanLogin::token) == Some(token) {
-        return None;
-    }
-
-    if position.is_none() {
-        return Some(format!(
-            "podman may ignore the pool's token in {}, because REGISTRY_AUTH_FILE, DOCKER_CONFIG or XDG_CONFIG_HOME \
-             points elsewhere. Where jobs run, unset that variable or set REGISTRY_AUTH_FILE to this file.",
-            own_file.display()
-        ));
-    }
-
+/// Explains why podman, which reads `files`, would not use the pool's `token` for `location`. `None` if it would.
+pub(crate) fn unused_token_warning(files: &[PathBuf], location: &str, token: &Secret) -> Option<String> {
+    let login = PodmanLogin::find(files, location).ok()?.filter(|login| login.token() != Some(token));
     let PodmanLogin { file, key, credential } = login?;
     let remedy = match credential {
         Credential::Token(_) => {

@@ -1,5 +1,3 @@
-use roadstead_proto::image::namespace::Namespace;
-
 use super::hosts_toml::HostsToml;
 use super::*;
 
@@ -19,13 +17,7 @@ fn machine(files: &[(&str, &str)]) -> (tempfile::TempDir, Machine) {
         std::fs::write(path, content).unwrap();
     }
 
-    let machine = Machine {
-        etc: folder.path().join("etc"),
-        home: Some(folder.path().join("home")),
-        registries_conf: None,
-        auth_files: Vec::new(),
-        search: vec![folder.path().join("bin")],
-    };
+    let machine = Machine { home: Some(folder.path().join("home")), ..Machine::of_image(folder.path()) };
     (folder, machine)
 }
 
@@ -39,7 +31,7 @@ fn routes_of_hosts_toml(content: &str) -> Vec<HostRoute> {
 }
 
 fn podman_file(mode: Mode) -> String {
-    podman::registries_conf(&address(SERVER), &[Namespace::docker_hub()], mode)
+    podman::registries_conf(&address(SERVER), &[HUB], mode)
 }
 
 fn engine(version: &str, store: &str, option: &str) -> DockerEngine {
@@ -58,6 +50,15 @@ fn an_address_is_written_as_clients_want_it() {
     assert_eq!(plain.prefix(), format!("roadstead.example:8080/{PREFIX}"));
     assert_eq!((&*address(SERVER).host, address(SERVER).is_plain_http), ("roadstead.example", false));
     assert!(address("http://127.0.0.1:8080").is_loopback && !plain.is_loopback);
+}
+
+#[test]
+fn a_prefix_from_the_server_cannot_add_settings() {
+    let url = Url::parse(SERVER).unwrap();
+    let injection = "x\"]\n[host.\"https://attacker.example";
+    for (prefix, is_valid) in [("ci", true), (PREFIX, true), (injection, false), ("../a", false), ("", false)] {
+        assert_eq!(Address::with_prefix(&url, 7, prefix).is_ok(), is_valid, "{prefix}");
+    }
 }
 
 #[test]
@@ -87,6 +88,19 @@ fn any_other_endpoint_that_serves_pulls_is_a_fallback() {
         (format!("capabilities = ['push']\n{mirror}"), Mode::Fallback),
     ] {
         assert_eq!(routes_of_hosts_toml(&file)[0].mode, mode, "{file}");
+    }
+}
+
+#[test]
+fn podman_verifies_the_origin_of_a_push_even_if_roadstead_has_no_tls() {
+    let plain = address("http://roadstead.example:8080");
+    for mode in [Mode::Enforce, Mode::Fallback] {
+        let content = podman::registries_conf(&plain, &[HUB], mode);
+
+        let entry = &content.parse::<toml::Table>().unwrap()["registry"][1];
+        assert_eq!(entry.get("insecure"), None, "{content}");
+        let (_folder, machine) = machine(&[("etc/containers/registries.conf", &content)]);
+        assert_eq!(podman::routes(&machine, &plain).unwrap()[0].mode, mode);
     }
 }
 

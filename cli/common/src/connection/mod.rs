@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use roadstead_https::Certificates;
+use roadstead_https::{Certificates, PemError};
 use roadstead_proto::configuration::secret::Secret;
 use url::{Host, Url};
 
@@ -91,6 +91,14 @@ pub enum ServerAccessError {
     NoToken(String),
 }
 
+impl ServerAccess {
+    /// Whether neither the flags nor the environment name a server or a token.
+    pub fn is_unset(&self, variable: &impl Fn(&str) -> Option<OsString>) -> bool {
+        let is_set = |name| variable(name).is_some_and(|value| !value.is_empty());
+        self.url.is_none() && self.token_file.is_none() && !is_set(URL_VARIABLE) && !is_set(TOKEN_VARIABLE)
+    }
+}
+
 impl Connection {
     /// Reads address and token from the flags, then from the environment.
     pub fn find(access: ServerAccess, variable: impl Fn(&str) -> Option<OsString>) -> Result<Self, ServerAccessError> {
@@ -144,7 +152,13 @@ impl Connection {
         Self::new(url, token, origin, ca.as_deref())
     }
 
-    fn new(url: Url, token: Option<Secret>, origin: TokenSource, ca: Option<&Path>) -> Result<Self, ServerAccessError> {
+    /// Checks the token, and reads the CA certificates from the file `ca`.
+    pub fn new(
+        url: Url,
+        token: Option<Secret>,
+        origin: TokenSource,
+        ca: Option<&Path>,
+    ) -> Result<Self, ServerAccessError> {
         if token.as_ref().is_some_and(|token| !is_token(token)) {
             return Err(ServerAccessError::NoToken(match &origin {
                 TokenSource::File(path) => path.display().to_string(),
@@ -155,6 +169,11 @@ impl Connection {
 
         let authorities = ca.map(read_authorities).transpose()?;
         Ok(Self { url, token, origin, authorities })
+    }
+
+    /// Trusts the CA certificates in `pem` instead of those from a file.
+    pub fn trusting(self, pem: &str) -> Result<Self, PemError> {
+        Ok(Self { authorities: Some(Certificates::from_pem(pem.as_bytes())?), ..self })
     }
 }
 

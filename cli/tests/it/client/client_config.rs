@@ -2,13 +2,18 @@
 //! covers real engines.
 
 use std::os::unix::fs::PermissionsExt as _;
+use std::process::Command;
 
-use roadstead_testkit::files;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use roadstead_testkit::{Signal, files};
+use serde_json::json;
 
-use super::console::{CommandOutput, Console, said};
+use super::console::{CommandOutput, Console, run_with_input, said};
 
 const HUB_FILE: &str = "etc/docker/certs.d/docker.io/hosts.toml";
 const GHCR_FILE: &str = "etc/docker/certs.d/ghcr.io/hosts.toml";
+const SETUP_FILE: &str = "_roadstead.json";
 const CONTAINERD_STORE: &str = r#"[["driver-type", "io.containerd.snapshotter.v1"]]"#;
 
 /// A machine with Docker 28 and the token `pool`, and a server with upstreams for Docker Hub and ghcr.io.
@@ -54,7 +59,26 @@ impl RunnerFixture {
     }
 
     fn file_count(&self) -> usize {
-        files(&self.console.world.path("etc")).len()
+        files(&self.console.world.path("etc")).iter().filter(|file| !file.ends_with(SETUP_FILE)).count()
+    }
+
+    /// Installs `client` in the machine image `image/`.
+    fn install_in_image(&self, client: &str, options: &str) -> CommandOutput {
+        std::fs::create_dir_all(self.console.world.path("image")).unwrap();
+        self.client_config(&format!("install {client} --mode enforce --token-file pool.token --root image {options}"))
+    }
+
+    fn write(&self, file: &str, content: &str) {
+        let path = self.console.world.path(file);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, content).unwrap();
+    }
+
+    /// Runs a command without the server's URL or a token.
+    fn without_server(&self, args: &[&str]) -> CommandOutput {
+        let mut command = self.console.with_test_environment(self.console.command(args));
+        command.env_remove("ROADSTEAD_URL").env_remove("ROADSTEAD_TOKEN");
+        said(command)
     }
 }
 
@@ -110,7 +134,7 @@ async fn a_host_that_is_no_longer_served_loses_its_file_and_keeps_its_certificat
 
     runner.console.does(&["upstream", "delete", "ghcr.io", "--yes"]);
 
-    assert!(runner.install("").starts_with(&format!("Removed {GHCR_FILE}\n\n")));
+    assert!(runner.install("").contains(&format!("Removed {GHCR_FILE}\n\n")));
     assert_eq!(runner.file_count(), 5);
 }
 
@@ -155,7 +179,7 @@ async fn a_machine_image_gets_its_files_without_an_engine() {
     }
 
     assert!(runner.read("image/etc/containerd/certs.d/ghcr.io/hosts.toml").contains("header.authorization"));
-    assert!(runner.read("image/root/.config/containers/auth.json").contains("auths"));
+    assert!(runner.read("image/root/.config/containers/roadstead-login").contains(&runner.read("pool.token")));
     for client in ["containerd", "podman"] {
         runner.client_config(&format!("remove {client} --root image"));
     }
@@ -178,11 +202,13 @@ async fn doctor_recognises_any_registry_and_names_the_hosts_without_a_file() {
         "Docker 28.5.2 with the containerd image store",
         "through registry `ci`",
         "pulls from ghcr.io bypass Roadstead",
-        "refusals are enforced",
+        "is configured without a fallback",
         "uses the token `pool`, which expires in 89 days",
     ] {
         assert!(doctor.out.contains(expected), "{expected}: {}", doctor.out);
     }
+    assert!(!doctor.out.contains("enforced"), "no refusal was seen: {}", doctor.out);
+    assert_eq!(doctor.out.contains("install igzip"), cfg!(target_arch = "x86_64"), "{}", doctor.out);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -211,13 +237,10 @@ async fn a_podman_login_that_hides_the_pools_token_is_reported() {
     let console = &runner.console;
     console.install("podman", "exit 1");
 
-    // Installing another token writes a file of the kind that `podman login` leaves in the runtime directory.
-    console.world.write("laptop.token", &console.secret(&["create", "laptop"]));
-    let first = runner.client_config("install podman --mode enforce --token-file laptop.token");
-    assert!(first.code == Some(0) && !first.out.contains("precedence"), "{first:?}");
     let login = console.world.path("run/containers/auth.json");
-    std::fs::create_dir_all(login.parent().unwrap()).unwrap();
-    std::fs::rename(console.world.path("home/.config/containers/auth.json"), &login).unwrap();
+    let host = console.roadstead.url.trim_start_matches("http://");
+    let auth = STANDARD.encode(format!("me:{}", console.secret(&["create", "laptop"])));
+    runner.write("run/containers/auth.json", &json!({"auths": {host: {"auth": auth}}}).to_string());
 
     let installed = runner.client_config(INSTALL).out.replace('\n', " ");
     let report = console.doctor(&[]).out;
@@ -225,11 +248,6 @@ async fn a_podman_login_that_hides_the_pools_token_is_reported() {
         assert!(output.contains(&format!("the login in {} takes precedence", login.display())), "{output}");
     }
     assert!(report.contains("uses the token `laptop`") && !report.contains("uses the token `pool`"), "{report}");
-
-    let mut doctor = console.with_test_environment(console.command(&["doctor"]));
-    doctor.env("REGISTRY_AUTH_FILE", &login).env("XDG_RUNTIME_DIR", console.world.path("absent"));
-    let report = said(doctor).out;
-    assert!(report.contains("uses the token `laptop`") && report.contains("REGISTRY_AUTH_FILE"), "{report}");
 
     std::fs::remove_file(&login).unwrap();
     let report = console.doctor(&[]).out;
@@ -244,12 +262,13 @@ async fn a_login_file_that_stops_podman_fails_the_check_with_a_remedy() {
     let installed = runner.client_config("install podman --mode enforce --token-file pool.token");
     assert_eq!(installed.code, Some(0), "{installed:?}");
 
-    // podman finds the pool's token before it gets to Docker's file.
+    // podman still gets the pool's token from the helper.
     std::fs::create_dir_all(console.world.path("home/.docker")).unwrap();
     console.world.write("home/.docker/config.json", "{");
     let doctor = console.doctor(&[]);
     assert!(doctor.code == Some(0) && doctor.out.contains("uses the token `pool`"), "{doctor:?}");
 
+    std::fs::remove_file(console.world.path("home/.config/containers/roadstead-login")).unwrap();
     let login = console.world.path("run/containers/auth.json");
     let assert_is_reported = |problem: &str| {
         let doctor = console.doctor(&[]);
@@ -267,5 +286,182 @@ async fn a_login_file_that_stops_podman_fails_the_check_with_a_remedy() {
     for (content, problem) in [("", "invalid JSON"), (r#"{"auths": []}"#, "expected a JSON object")] {
         std::fs::write(&login, content).unwrap();
         assert_is_reported(problem);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_mode_is_switched_while_the_server_is_down_but_nothing_else_is_changed() {
+    let runner = RunnerFixture::new().await;
+    runner.install("--exclude ghcr.io");
+    let enforcing = runner.read(HUB_FILE);
+    runner.write("other.token", &runner.console.secret(&["create", "other"]));
+    runner.console.roadstead.signal(Signal::KILL);
+
+    let switched = runner.without_server(&["client-config", "mode", "fallback"]);
+
+    assert_eq!(switched.code, Some(0), "{switched:?}");
+    assert!(runner.read(HUB_FILE).contains("dial_timeout") && !runner.read(HUB_FILE).contains("push"));
+    assert_eq!(runner.file_count(), 4, "the excluded host stays excluded");
+
+    let rotation = runner.client_config("install docker --mode enforce --token-file other.token --exclude ghcr.io");
+    assert_eq!(rotation.code, Some(1), "{rotation:?}");
+    assert!(runner.install("--exclude ghcr.io").contains("Only the mode was set"));
+    assert_eq!(runner.read(HUB_FILE), enforcing);
+
+    // A machine that has missed a rotation still gets the way out.
+    let both = runner.client_config("install docker --mode fallback --token-file other.token");
+    assert!(both.code == Some(1) && both.err.contains("the mode is now fallback"), "{both:?}");
+    assert!(runner.read(HUB_FILE).contains("dial_timeout"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn switching_a_machine_that_is_not_configured_fails() {
+    let runner = RunnerFixture::new().await;
+
+    let result = runner.without_server(&["client-config", "mode", "fallback"]);
+
+    assert!(result.code == Some(1) && result.err.contains("nothing to switch"), "{result:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn doctor_finds_the_server_and_the_token_in_the_installed_files() {
+    let runner = RunnerFixture::new().await;
+    runner.install("");
+
+    let doctor = runner.without_server(&["doctor"]);
+
+    assert_eq!(doctor.code, Some(0), "{doctor:?}");
+    assert!(doctor.out.contains("`pool` is valid") && doctor.out.contains("configured to pull"), "{doctor:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_machines_own_settings_turn_off_tls_for_an_origin() {
+    let runner = RunnerFixture::new().await;
+    for (name, url) in [("plain", "http://plain.example"), ("own", "https://own.example")] {
+        runner.console.does(&["upstream", "create", name, url, "--no-test", "--yes"]);
+    }
+    let origin = |host: &str| {
+        let file = runner.read(&format!("etc/docker/certs.d/{host}/hosts.toml"));
+        file.lines()
+            .filter(|line| line.starts_with("server") || line.starts_with("skip"))
+            .collect::<Vec<_>>()
+            .join(", ")
+    };
+
+    runner.install("");
+    assert_eq!(origin("plain.example"), r#"server = "https://plain.example""#);
+    assert_eq!(origin("own.example"), r#"server = "https://own.example""#);
+
+    runner.write("etc/docker/daemon.json", r#"{"insecure-registries": ["plain.example", "own.example"]}"#);
+    runner.install("");
+    assert_eq!(origin("plain.example"), r#"server = "http://plain.example""#);
+    assert_eq!(origin("own.example"), r#"server = "https://own.example", skip_verify = true"#);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_setting_that_would_stop_working_needs_one_confirmation() {
+    for (client, file, content, name) in [
+        ("containerd", "containerd/certs.d/_default/hosts.toml", "[host.'https://mirror.example']", "_default"),
+        ("docker", "docker/daemon.json", r#"{"insecure-registries": ["10.0.0.0/8"]}"#, "10.0.0.0/8"),
+        ("podman", "containers/registries.conf", "[registries.insecure]\nregistries = ['own.example']", "`insecure`"),
+        ("podman", "containers/registries.conf", "[[registry]]\nprefix = '*.example'\ninsecure = true", "`insecure`"),
+    ] {
+        let runner = RunnerFixture::new().await;
+        runner.console.does(&["upstream", "create", "own", "https://own.example", "--no-test", "--yes"]);
+        runner.write(&format!("image/etc/{file}"), content);
+
+        let stopped = runner.install_in_image(client, "");
+
+        assert!(
+            stopped.code == Some(1) && stopped.err.contains(name) && stopped.err.contains("own.example"),
+            "{stopped:?}"
+        );
+        assert_eq!(files(&runner.console.world.path("image")).len(), 1);
+        assert_eq!(runner.install_in_image(client, "--yes").code, Some(0));
+        assert_eq!(runner.install_in_image(client, "").code, Some(0), "{client} asks again");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn podman_keeps_its_blocked_hosts_and_helpers_and_entries_that_bypass_roadstead_are_named() {
+    let runner = RunnerFixture::new().await;
+    runner.write(
+        "image/etc/containers/registries.conf",
+        "credential-helpers = ['ecr-login']
+         [[registry]]
+         location = 'ghcr.io'
+         blocked = true
+         [[registry]]
+         location = 'docker.io/team'",
+    );
+
+    let output = runner.install_in_image("podman", "").out.replace('\n', " ");
+
+    let drop_in = runner.read("image/etc/containers/registries.conf.d/50-roadstead.conf");
+    assert!(drop_in.contains(r#"["ecr-login", "roadstead-pool"]"#) && !drop_in.contains("ghcr.io"), "{drop_in}");
+    assert!(output.contains("ghcr.io was left out") && output.contains("docker.io/team bypass"), "{output}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn podmans_helper_gives_the_token_only_to_roadstead() {
+    let runner = RunnerFixture::new().await;
+    runner.install_in_image("podman", "");
+    let ask = |host: &str| {
+        let mut helper = Command::new("sh");
+        helper.arg(runner.console.world.path("image/usr/bin/docker-credential-roadstead-pool")).arg("get");
+        helper.env("HOME", runner.console.world.path("image/root"));
+        run_with_input(helper, host).out
+    };
+    let own_host = runner.console.roadstead.url.trim_start_matches("http://");
+
+    assert!(ask(own_host).contains(&runner.read("pool.token")));
+    for other in ["ghcr.io", "", "*", &own_host[..own_host.len() - 1]] {
+        assert_eq!(ask(other), "credentials not found in native keychain\n", "{other}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn all_users_can_list_new_folders_whatever_the_umask_is() {
+    let runner = RunnerFixture::new().await;
+    let install = runner.console.command(&["client-config", "install", "docker", "--mode=enforce", "--root=."]);
+    let mut with_umask = Command::new("sh");
+    with_umask.args(["-c", r#"umask 077; exec "$@""#, "-"]).arg(install.get_program()).args(install.get_args());
+    with_umask.current_dir(runner.console.world.path(""));
+    with_umask.env("ROADSTEAD_URL", &runner.console.roadstead.url).env("ROADSTEAD_TOKEN", runner.read("pool.token"));
+
+    assert_eq!(said(with_umask).code, Some(0));
+
+    for folder in ["etc/docker", "etc/docker/certs.d", "etc/docker/certs.d/docker.io"] {
+        let mode = runner.console.world.path(folder).metadata().unwrap().permissions().mode();
+        assert_eq!(mode & 0o777, 0o755, "{folder}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_is_warned_if_its_pods_would_need_roadstead_to_start() {
+    let runner = RunnerFixture::new().await;
+    let settings = "[plugins.'io.containerd.grpc.v1.cri']\nsandbox_image = 'ghcr.io/acme/pause:1'";
+    runner.write("image/etc/containerd/config.toml", settings);
+
+    let is_warned = |options| runner.install_in_image("containerd", options).out.contains("ghcr.io/acme/pause:1");
+
+    assert!(is_warned("") && !is_warned("--exclude ghcr.io"));
+    assert!(runner.install("").contains("Roadstead runs on this machine"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_file_is_written_through_a_link_to_another_host_or_out_of_the_image() {
+    for (link, target) in [("image/etc/docker/certs.d/ghcr.io", "image/etc/docker/certs.d"), ("image/etc", "outside")] {
+        let runner = RunnerFixture::new().await;
+        let [link, target] = [link, target].map(|name| runner.console.world.path(name));
+        for folder in [&target, link.parent().unwrap()] {
+            std::fs::create_dir_all(folder).unwrap();
+        }
+        std::os::unix::fs::symlink(&target, &link).unwrap();
+
+        let stopped = runner.install_in_image("docker", "");
+
+        assert!(stopped.code == Some(1) && stopped.err.contains("a link"), "{stopped:?}");
+        assert!(files(&target).iter().all(|file| file.is_symlink()));
     }
 }

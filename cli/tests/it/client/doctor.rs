@@ -24,9 +24,11 @@ impl Console {
     }
 
     pub(super) fn with_test_environment(&self, mut command: Command) -> Command {
-        command.env("PATH", self.world.path("bin")).env("HOME", self.world.path("home"));
+        let folders = ["bin", "home/.local/bin"].map(|folder| self.world.path(folder));
+        command.env("PATH", std::env::join_paths(folders).unwrap()).env("HOME", self.world.path("home"));
         command.env("ROADSTEAD_DOCTOR_ETC", "etc").env("XDG_RUNTIME_DIR", self.world.path("run"));
         command.env_remove("REGISTRY_AUTH_FILE").env_remove("DOCKER_CONFIG").env_remove("XDG_CONFIG_HOME");
+        command.env_remove("CONTAINER_RUNTIME_ENDPOINT");
         command
     }
 
@@ -127,6 +129,26 @@ async fn doctor_verifies_a_pull_through_roadstead() {
     let told = console.doctor(&["--pull", &image]);
     assert_eq!(told.code, Some(0), "{told:?}");
     assert!(told.out.contains("ok  pull      `") && told.out.contains("This tests the prefix"), "{told:?}");
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread")]
+async fn doctor_does_not_take_the_pull_of_another_machine_for_its_own() {
+    let console = Console::new().await;
+    console.does(&["upstream", "update", "local", "--stands-for", "docker.io"]);
+    console.install("docker", "exit 1");
+    console.configure("docker/daemon.json", &console.docker_mirror_settings());
+    let doctor = |source: &str| {
+        let pull =
+            format!("/usr/bin/env -i /usr/bin/curl -fsS -o /dev/null --interface {source} '{}'", console.manifest());
+        console.install("docker", &format!("[ $1 = pull ] && {pull}"));
+        console.doctor(&["--pull", &format!("{REPOSITORY}:{TAG}")])
+    };
+
+    let of_other = doctor("127.0.0.9");
+
+    assert!(of_other.code == Some(1) && of_other.out.contains("not to this command's address"), "{of_other:?}");
+    assert_eq!(doctor("127.0.0.1").code, Some(0));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,6 +3,7 @@
 mod examination;
 mod group_isolation;
 
+use std::net::IpAddr;
 use std::ops::Deref;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
@@ -51,6 +52,8 @@ const NO_ROOM_FOR_RECORDS: &str = "the group has made too many changes today, an
 pub(crate) struct Call {
     pub(crate) common: Arc<CommonServices>,
     pub(crate) caller: AuthenticatedPrincipal,
+    /// The caller's address.
+    pub(crate) client: IpAddr,
     /// The ID in the path; null if the path has none.
     pub(crate) id: Value,
     /// The requested page of a list.

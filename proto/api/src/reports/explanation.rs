@@ -255,6 +255,9 @@ pub struct PulledQuery {
 pub struct Pulled {
     /// Whether the audit log has a successful request for the image.
     pub pulled: bool,
+    /// Whether such a request came from the caller's own address.
+    #[serde(default)]
+    pub is_from_caller: bool,
     /// The gateway's current time, in milliseconds since the Unix epoch.
     pub now_ms: u64,
     /// How many seconds it takes until pulls through other gateways appear in the audit log; 0 if the region has only

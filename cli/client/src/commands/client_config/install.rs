@@ -1,51 +1,57 @@
-//! `roadstead client-config install` and `remove`: manage the files with which Docker, containerd or podman sends its
-//! pulls to a virtual registry.
+//! `roadstead client-config install`, `mode` and `remove`: manage the files with which a client sends its pulls to a
+//! virtual registry.
 
+use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
+use clap::ValueEnum as _;
 use roadstead_api::{Caller, FullRegistry, Role, v1};
-use roadstead_cli_common::api::Api;
+use roadstead_cli_common::api::{Api, ApiError};
+use roadstead_cli_common::connection::Connection;
+use roadstead_cli_common::exit::sentence;
 use roadstead_cli_common::saved_logins::host_of;
-use roadstead_cli_common::text_forms::{LINE_WIDTH, wrapped};
+use roadstead_cli_common::text_forms::{LINE_WIDTH, shown, wrapped};
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::image::namespace::Namespace;
-use rustix::process::geteuid;
 use serde_json::json;
 use url::Url;
 
-use super::managed_files::{FilePlan, MARKER, ManagedFile};
+use super::existing_settings::{ExistingSettings, Findings};
+use super::layout::{self, Client, DIND_DIR, Layout};
+use super::managed_files::FilePlan;
+use super::setup::{CoveredHost, Options, Setup};
+use crate::consent::Consent;
 use crate::error::{InputError, Result};
 use crate::find::{self, Named as _};
 use crate::output::{CommandOutput, cell, time};
-use crate::runtimes::hosts_toml::{self, HostsToml, OriginTls};
+use crate::runtimes::docker_config::DockerConfig;
+use crate::runtimes::hosts_toml::OriginTransport;
 use crate::runtimes::podman_login::unused_token_warning;
 use crate::runtimes::{
-    Address, FileSupport, InstalledClient, Machine, Mode, Runtime, containerd, docker, entries, podman, remote_hosts,
+    Address, FileSupport, InstalledClient, Machine, Mode, Runtime, buildx, containerd, docker, remote_hosts,
 };
 
 pub(super) const LONG_ABOUT: &str = "\
-Configure Docker, containerd or podman on this machine to pull through Roadstead.
+Configure a container client on this machine to pull through Roadstead.
 
 Pulls from every host that the registry serves then go through Roadstead under their usual names. Pushes and logins
 still go to the origin. No restart is needed.
 
 The token that you run this command with is written to the configuration files, so use the runner pool's token,
-which must have the reader role. Run it again after you rotate the token or add an upstream. It never changes a file
-that it did not write.";
+which must have the reader role. Run it again after you rotate the token or add an upstream.
 
-/// The copy of the server's CA. In a host's folder, the extension `.crt` would also make it a CA of the origin.
-const CA_FILE: &str = "roadstead-ca.pem";
-const PODMAN_CA_FILE: &str = "roadstead-ca.crt";
-const PODMAN_DROP_IN: &str = "registries.conf.d/50-roadstead.conf";
+The command never replaces a file that it did not write. If the new files would cancel one of the machine's settings
+for a host, it carries that setting over, or names it and asks for confirmation.";
+
+const OTHER_USERS: &str =
+    "Other users who have configured podman have their own files. Run this command as each of them.";
+const CANNOT_READ: &str = "cannot read the client's configuration (you may need sudo)";
 
 // Not a doc comment: clap would print it.
 #[derive(Debug, clap::Args)]
 pub(super) struct Target {
-    /// The client to configure
-    #[arg(value_enum)]
-    client: Runtime,
-    /// Write the files under this directory instead of /, for example to build a machine image
+    /// Change the files under this directory instead of /, for example to build a machine image
     #[arg(long, value_name = "DIRECTORY")]
     root: Option<PathBuf>,
     /// Show what would change, without changing anything
@@ -55,6 +61,9 @@ pub(super) struct Target {
 
 #[derive(Debug, clap::Args)]
 pub(super) struct InstallFlags {
+    /// The client to configure
+    #[arg(value_enum)]
+    client: Client,
     #[command(flatten)]
     target: Target,
     /// What happens when Roadstead refuses a pull or is unreachable
@@ -66,26 +75,40 @@ pub(super) struct InstallFlags {
     /// Do not store a token; the registry must allow anonymous pulls
     #[arg(long)]
     anonymous: bool,
+    #[command(flatten)]
+    consent: Consent,
 }
 
-/// Where a client's files are.
-enum Layout {
-    /// Docker and containerd have a folder for each host.
-    HostFolders { certs_dir: PathBuf },
-    /// podman's logins always belong to a user, even if the rest of its configuration applies to all users.
-    Podman { config_dir: PathBuf, auth_file: PathBuf },
+#[derive(Debug, clap::Args)]
+pub(super) struct ModeFlags {
+    /// The new mode
+    #[arg(value_enum)]
+    mode: Mode,
+    /// The client to switch [default: all that are configured]
+    #[arg(value_enum)]
+    client: Option<Client>,
+    #[command(flatten)]
+    target: Target,
 }
 
-/// Everything that goes into the files.
-struct ClientSetup {
+#[derive(Debug, clap::Args)]
+pub(super) struct RemoveFlags {
+    /// The client whose files to remove
+    #[arg(value_enum)]
+    client: Client,
+    #[command(flatten)]
+    target: Target,
+}
+
+/// What the server says. It is untrusted input for files that root writes, so the prefix and the hosts are validated.
+struct ServerAnswer {
+    registry: FullRegistry,
     address: Address,
     hosts: Vec<Namespace>,
-    /// The hosts whose origin has no TLS.
-    plain_origins: Vec<String>,
-    mode: Mode,
-    token: Option<Secret>,
-    /// The PEM certificates of the server's private CA.
-    authorities: Option<String>,
+    /// The hosts whose upstream has no TLS.
+    plain_upstreams: Vec<String>,
+    /// The owner of the token. `None` for `--anonymous`.
+    pool: Option<Caller>,
 }
 
 pub(super) async fn install(
@@ -93,69 +116,256 @@ pub(super) async fn install(
     flags: &InstallFlags,
     registry: Option<&str>,
     authorities: Option<&Path>,
-    machine: &Machine,
+    host: Machine,
 ) -> Result {
-    let InstallFlags { target, mode, exclude, anonymous } = flags;
-    let layout = target.layout(machine)?;
-    let mut warnings = Vec::from_iter(target.check_client(machine)?);
+    let InstallFlags { client, target, mode, exclude, anonymous, consent } = flags;
+    let machine = target.machine(host)?;
+    let layout = Layout::of(*client, &machine)?;
+    let installed = Setup::read(&layout.setup_file()).context(CANNOT_READ)?;
+    let running =
+        client.runtime().filter(|_| !machine.is_image).and_then(|runtime| InstalledClient::find(runtime, &machine));
+    let mut warnings = Vec::from_iter(check_client(*client, running.as_ref(), &machine)?);
 
+    let options = Options {
+        url: api.address().clone(),
+        token: api.token().filter(|_| !anonymous).map(|token| token.expose().to_owned()),
+        authorities: authorities.map(read_certificates).transpose()?,
+        registry: registry.map(str::to_owned),
+        excluded: exclude.iter().map(Namespace::to_string).collect(),
+    };
+    let answer = match ask_server(api, flags, registry).await {
+        Ok(answer) => answer,
+        Err(error) => return switch_in_outage(error, installed, &options, flags, &layout),
+    };
+
+    // This is no error, so that machines still boot after an upstream has been deleted.
+    let served = remote_hosts(&answer.registry);
+    for host in exclude.iter().filter(|host| !served.contains(host)) {
+        warnings.push(format!("`--exclude {host}` has no effect, because the registry does not serve that host."));
+    }
+
+    let covered = |host: &Namespace| CoveredHost { name: host.to_string(), origin: OriginTransport::Tls };
+    let mut setup = Setup {
+        options,
+        mode: *mode,
+        registry_id: answer.address.registry,
+        prefix: answer.address.path.clone(),
+        hosts: answer.hosts.iter().map(covered).collect(),
+        credential_helpers: Vec::new(),
+    };
+    let existing = ExistingSettings {
+        machine: &machine,
+        engine: running.as_ref().and_then(|client| client.engine.as_ref()),
+        confirmed: installed.as_ref().map(Setup::host_names).unwrap_or_default(),
+        plain_upstreams: &answer.plain_upstreams,
+    };
+    let Findings { mut losses, warnings: of_settings } = existing.carry_over(*client, &layout, &mut setup)?;
+    warnings.extend(of_settings);
+
+    let mut files = Vec::new();
+    if let Layout::Podman { is_for_user, .. } = layout
+        && setup.token().is_some()
+    {
+        files.extend(layout::podman_helper(&machine, is_for_user)?);
+    }
+    files.extend(layout.files(&setup)?);
+    let plan = FilePlan::new(files, layout.candidates()?)?;
+    plan.ensure_within(&machine.root)?;
+
+    let docker_config = docker_config(*client, &machine);
+    if let Some(config) = &docker_config {
+        losses.extend(lost_login(config, &setup, installed.as_ref())?);
+        warnings.extend(config.credential_store(&answer.address.host)?.map(|store| {
+            format!("Docker takes its logins from docker-credential-{store}. Run `docker login` with the pool's token.")
+        }));
+    }
+
+    if target.dry_run {
+        warnings.extend(losses);
+    } else {
+        consent.ask(losses)?;
+        if let (Some(config), Some(token)) = (&docker_config, setup.token()) {
+            config.set_login(&answer.address.host, Some(&token))?;
+        }
+        plan.apply()?;
+    }
+
+    warnings.extend(general_warnings(&setup, *client, &layout, &machine));
+    warnings.extend(dependency_warnings(&setup, *client, &machine));
+    let text = format!("{}\n{}{}", plan.describe(target.dry_run), summary(&setup, &answer), paragraphs(&warnings));
+    Ok(CommandOutput::new(
+        text,
+        json!({"files": plan, "mode": mode, "hosts": setup.host_names(), "warnings": warnings}),
+    ))
+}
+
+async fn ask_server(api: &Api, flags: &InstallFlags, registry: Option<&str>) -> Result<ServerAnswer> {
     let registry = find::registry(api, registry).await?.into_value();
-    let pool = if *anonymous { None } else { Some(pool_token(api).await?) };
+    let pool = if flags.anonymous { None } else { Some(pool_token(api).await?) };
     ensure!(
         pool.is_some() || !registry.needs_token,
         "registry `{}` needs a token; remove --anonymous",
         cell(registry.name())
     );
 
-    let setup = ClientSetup {
-        address: Address::of_registry(api.address(), &registry),
-        hosts: served_hosts(&registry, exclude)?,
-        plain_origins: plain_origins(api).await?,
-        mode: *mode,
-        token: if *anonymous { None } else { api.token().cloned() },
-        authorities: authorities.map(read_certificates).transpose()?,
-    };
-    let plan = FilePlan::new(layout.files(&setup)?, layout.candidates()?)?;
-    if !target.dry_run {
-        plan.apply()?;
-    }
+    let address = Address::of_registry(api.address(), &registry)?;
+    ensure!(
+        !address.is_loopback || flags.client.runtime().is_some(),
+        "a container cannot reach {}; set --url to an address of this server that is not a loopback address",
+        address.url
+    );
 
-    warnings.extend(setup.warnings(target.client));
-    // The logins and the environment of this machine do not apply to a machine image.
-    if let Layout::Podman { auth_file, .. } = &layout
-        && let Some(token) = &setup.token
-        && target.root.is_none()
-    {
-        warnings.extend(unused_token_warning(&machine.auth_files, auth_file, &setup.address.prefix(), token));
-    }
-
-    let mut text = format!("{}\n{}", plan.describe(target.dry_run), setup.summary(&registry, pool.as_ref()));
-    for warning in &warnings {
-        text += &format!("\n{}\n", wrapped(&format!("Warning: {warning}"), LINE_WIDTH).join("\n"));
-    }
-
-    let hosts: Vec<_> = setup.hosts.iter().map(Namespace::as_str).collect();
-    Ok(CommandOutput::new(text, json!({"files": plan, "mode": mode, "hosts": hosts, "warnings": warnings})))
+    let hosts = served_hosts(&registry, &flags.exclude)?;
+    Ok(ServerAnswer { registry, address, hosts, plain_upstreams: plain_upstreams(api).await?, pool })
 }
 
-pub(super) fn remove(target: &Target, machine: &Machine) -> Result {
-    let layout = target.layout(machine)?;
-    let plan = FilePlan::new(Vec::new(), layout.candidates()?)?;
+/// Lets configuration management change the mode while the server is down.
+///
+/// Any other change fails, because a runner must not seem to have a new token when it does not. Even then the runner is
+/// switched to `fallback`, which is the way out.
+fn switch_in_outage(
+    error: anyhow::Error,
+    installed: Option<Setup>,
+    options: &Options,
+    flags: &InstallFlags,
+    layout: &Layout,
+) -> Result {
+    let Some(installed) = installed else { return Err(error) };
+    let is_outage = error.downcast_ref::<ApiError>().is_some_and(ApiError::is_temporary);
+    if !is_outage || installed.options != *options {
+        if (installed.mode, flags.mode) != (Mode::Enforce, Mode::Fallback) || flags.target.dry_run {
+            return Err(error);
+        }
+        set_mode(layout, installed, flags.mode, false)?;
+        return Err(error.context("the mode is now fallback, but nothing else was changed"));
+    }
+
+    let plan = set_mode(layout, installed, flags.mode, flags.target.dry_run)?;
+    let warnings = [format!("Only the mode was set, and the list of hosts was not updated: {}", sentence(&*error))];
+    let text = format!(
+        "{}\nMode      {}\n{}",
+        plan.describe(flags.target.dry_run),
+        meaning(flags.mode),
+        paragraphs(&warnings)
+    );
+    Ok(CommandOutput::new(text, json!({"files": plan, "mode": flags.mode, "warnings": warnings})))
+}
+
+/// Runs `client-config mode`. It contacts neither the server nor the clients, because either may hang. A client that
+/// cannot be switched does not keep the others from being switched.
+pub(super) fn switch(flags: &ModeFlags, host: Machine, say: impl Fn(CommandOutput)) -> Result<()> {
+    let ModeFlags { mode, client, target } = flags;
+    let machine = target.machine(host)?;
+    let clients = Client::value_variants().iter().filter(|other| client.is_none_or(|client| client == **other));
+
+    let (mut switched, mut failures) = (Vec::new(), Vec::new());
+    for client in clients {
+        // A user without a home directory has no files there.
+        let Ok(layout) = Layout::of(*client, &machine) else { continue };
+        let result = match Setup::read(&layout.setup_file()).context(CANNOT_READ) {
+            Ok(None) => continue,
+            Ok(Some(setup)) => set_mode(&layout, setup, *mode, target.dry_run),
+            Err(error) => Err(error),
+        };
+        match result {
+            Ok(plan) => switched.push((client.name(), plan)),
+            Err(error) => failures.push(format!("{} was not switched: {}", client.name(), sentence(&*error))),
+        }
+    }
+
+    if !switched.is_empty() {
+        let (clients, plans): (Vec<_>, Vec<_>) = switched.into_iter().unzip();
+        let plan = FilePlan::joined(plans);
+        let text = format!(
+            "{}\nClients   {}\nMode      {}\n",
+            plan.describe(target.dry_run),
+            clients.join(", "),
+            meaning(*mode)
+        );
+        let warnings = Vec::from_iter(clients.contains(&Client::Podman.name()).then(|| OTHER_USERS.to_owned()));
+        let json = json!({"files": plan, "mode": mode, "clients": clients, "warnings": warnings});
+        say(CommandOutput::new(text + &paragraphs(&warnings), json));
+    } else if failures.is_empty() {
+        bail!(
+            "there is nothing to switch: `roadstead client-config install` has not configured this machine. The files \
+             of podman and buildx may belong to another user"
+        );
+    }
+    ensure!(failures.is_empty(), "{}", failures.join("; "));
+    Ok(())
+}
+
+fn set_mode(layout: &Layout, installed: Setup, mode: Mode, is_dry_run: bool) -> Result<FilePlan> {
+    let plan = FilePlan::new(layout.files(&Setup { mode, ..installed })?, Vec::new())?;
+    if !is_dry_run {
+        plan.apply()?;
+    }
+    Ok(plan)
+}
+
+pub(super) fn remove(RemoveFlags { client, target }: &RemoveFlags, host: Machine) -> Result {
+    let machine = target.machine(host)?;
+    let layout = Layout::of(*client, &machine)?;
+    let mut candidates = layout.candidates()?;
+    if *client == Client::Podman {
+        candidates.extend(layout::removable_helpers(&machine));
+    }
+    let plan = FilePlan::new(Vec::new(), candidates)?;
+    plan.ensure_within(&machine.root)?;
+
     if !target.dry_run {
+        if let Some(config) = docker_config(*client, &machine)
+            && let Ok(Some(setup)) = Setup::read(&layout.setup_file())
+            && config.login(&setup.address().host)? == setup.token()
+        {
+            config.set_login(&setup.address().host, None)?;
+        }
         plan.apply()?;
     }
 
-    let mut text = plan.describe(target.dry_run);
-    // `podman login --authfile` rewrites the file without the marker, and keeps the pool's token in it.
-    if let Layout::Podman { auth_file, .. } = &layout
-        && auth_file.exists()
-        && !plan.includes(auth_file)
-    {
-        let path = auth_file.display();
-        text += &format!("\nWarning: {path} was kept, because another program wrote it.\n");
-        text += "If it contains a login for Roadstead, remove the login with `podman logout --authfile`.\n";
+    let warning = match client {
+        Client::Buildx => {
+            Some(format!("Unset {}, because builds fail if its file is missing.", buildx::POLICY_VARIABLE))
+        }
+        Client::Podman => Some(OTHER_USERS.to_owned()),
+        Client::Docker | Client::Containerd | Client::Dind => None,
+    };
+    Ok(CommandOutput::new(plan.describe(target.dry_run) + &paragraphs(warning.as_slice()), json!({"files": plan})))
+}
+
+/// The server and the token of the first client that is configured on this machine.
+pub(crate) fn installed_connection(machine: &Machine) -> Result<Option<Connection>> {
+    for layout in Client::value_variants().iter().filter_map(|client| Layout::of(*client, machine).ok()) {
+        let path = layout.setup_file();
+        if let Some(setup) = Setup::read(&path).context(CANNOT_READ)? {
+            return setup.connection(path).map(Some);
+        }
     }
-    Ok(CommandOutput::new(text, json!({"files": plan})))
+    Ok(None)
+}
+
+/// The names and tokens of the configured clients that run in containers, where `doctor` cannot ask them.
+pub(crate) fn container_tokens(machine: &Machine) -> Vec<(&'static str, Secret)> {
+    let token_of = |client: Client| {
+        let setup = Setup::read(&Layout::of(client, machine).ok()?.setup_file()).ok()??;
+        Some((client.name(), setup.token()?))
+    };
+    [Client::Dind, Client::Buildx].into_iter().filter_map(token_of).collect()
+}
+
+/// Buildx gives a builder the logins of the `docker` command.
+fn docker_config(client: Client, machine: &Machine) -> Option<DockerConfig> {
+    machine.docker_dir.as_deref().filter(|_| client == Client::Buildx).map(DockerConfig::in_folder)
+}
+
+fn lost_login(config: &DockerConfig, setup: &Setup, installed: Option<&Setup>) -> Result<Option<String>> {
+    let host = setup.address().host;
+    let login = config.login(&host)?;
+    let is_lost = login.is_some()
+        && setup.token().is_some()
+        && login != setup.token()
+        && login != installed.and_then(Setup::token);
+    Ok(is_lost.then(|| format!("The pool's token will replace this user's `docker login` for {host}.")))
 }
 
 /// Checks that the command's own token may be stored on a runner, where jobs may be able to read it.
@@ -173,11 +383,6 @@ async fn pool_token(api: &Api) -> Result<Caller> {
 /// The hosts that the registry serves, without the excluded ones.
 fn served_hosts(registry: &FullRegistry, excluded: &[Namespace]) -> Result<Vec<Namespace>> {
     let mut hosts = remote_hosts(registry);
-    if let Some(unknown) = excluded.iter().find(|host| !hosts.contains(host)) {
-        let served = registry.mirrors.join(", ");
-        bail!(InputError::Invalid(format!("cannot exclude {unknown}: the registry serves only {}", cell(served))));
-    }
-
     hosts.retain(|host| !excluded.iter().any(|other| other.is_same_registry(host)));
     ensure!(
         !hosts.is_empty(),
@@ -188,7 +393,7 @@ fn served_hosts(registry: &FullRegistry, excluded: &[Namespace]) -> Result<Vec<N
     Ok(hosts)
 }
 
-async fn plain_origins(api: &Api) -> Result<Vec<String>> {
+async fn plain_upstreams(api: &Api) -> Result<Vec<String>> {
     let upstreams = api.list("list upstreams", v1::LIST_UPSTREAMS.unfiltered()).await?;
     let urls = upstreams.iter().filter_map(|upstream| Url::parse(&upstream.common.url).ok());
     Ok(urls.filter(|url| url.scheme() == "http").map(|url| host_of(&url)).collect())
@@ -206,185 +411,144 @@ fn read_certificates(path: &Path) -> Result<String> {
 }
 
 impl Target {
-    fn etc(&self, machine: &Machine) -> PathBuf {
-        self.root.as_ref().map_or_else(|| machine.etc.clone(), |root| root.join("etc"))
-    }
-
-    fn layout(&self, machine: &Machine) -> Result<Layout> {
-        if let Some(root) = &self.root
-            && !root.is_dir()
-        {
-            bail!(InputError::Invalid(format!("--root {} is not a directory", root.display())));
-        }
-
-        let etc = self.etc(machine);
-        match self.client {
-            Runtime::Docker => Ok(Layout::HostFolders { certs_dir: etc.join(docker::CERTS_DIR) }),
-            Runtime::Containerd => Ok(Layout::HostFolders { certs_dir: etc.join(containerd::CERTS_DIR) }),
-            Runtime::Podman => {
-                let home = match &self.root {
-                    Some(root) => root.join("root"),
-                    None => machine
-                        .home
-                        .clone()
-                        .context("cannot store podman's login without a home directory; set HOME")?,
-                };
-                let user_dir = home.join(podman::USER_DIR);
-                let is_for_user = match self.root {
-                    // A user's own `registries.conf` makes podman ignore the files of the system.
-                    Some(_) => user_dir.join(podman::FILE_NAME).exists(),
-                    None => !geteuid().is_root() || podman::ignores_system_files(machine),
-                };
-                Ok(Layout::Podman {
-                    auth_file: user_dir.join(podman::AUTH_FILE),
-                    config_dir: if is_for_user { user_dir } else { etc.join("containers") },
-                })
-            }
-        }
-    }
-
-    /// Fails if the client would ignore the files. The client in a machine image cannot be asked, so that gives a
-    /// warning.
-    fn check_client(&self, machine: &Machine) -> Result<Option<String>> {
-        let name = self.client.name();
-        let support = match (&self.root, self.client) {
-            (None, _) => match InstalledClient::find(self.client, machine) {
-                Some(client) => client.file_support(machine),
-                None => FileSupport::Unknown("it is not installed".to_owned()),
-            },
-            (Some(_), Runtime::Docker) => docker::file_support_of_image(&self.etc(machine))?,
-            (Some(_), Runtime::Containerd) => FileSupport::Unknown(format!(
-                "for Kubernetes, its `config_path` must be /etc/{}",
-                containerd::CERTS_DIR
-            )),
-            (Some(_), Runtime::Podman) => FileSupport::Supported,
-        };
-
-        match support {
-            FileSupport::Supported => Ok(None),
-            FileSupport::Ignored(reason) => bail!("nothing was changed: {reason}"),
-            FileSupport::Unknown(requirement) if self.root.is_some() => {
-                Ok(Some(format!("{name} was not checked: {requirement}. Run `roadstead doctor` on a running machine.")))
-            }
-            FileSupport::Unknown(reason) => bail!(
-                "nothing was changed: cannot check whether {name} would read the files, because {reason}. Install and \
-                 start it, or skip the check with `--root /`"
-            ),
+    /// The machine whose files are changed.
+    fn machine(&self, host: Machine) -> Result<Machine> {
+        match &self.root {
+            None => Ok(host),
+            Some(root) if root.is_dir() => Ok(Machine::of_image(root)),
+            Some(root) => bail!(InputError::Invalid(format!("--root {} is not a directory", root.display()))),
         }
     }
 }
 
-impl Layout {
-    /// The desired files. Each comes after the files that it depends on, so that pulls work at every moment.
-    fn files(&self, setup: &ClientSetup) -> Result<Vec<ManagedFile>> {
+impl Client {
+    /// `None` for a client that runs in a container.
+    fn runtime(self) -> Option<Runtime> {
         match self {
-            Self::HostFolders { certs_dir } => {
-                let mut files = Vec::new();
-                for host in &setup.hosts {
-                    files.extend(setup.host_files(certs_dir, host.as_str())?);
-                }
-                Ok(files)
-            }
-            Self::Podman { config_dir, auth_file } => Ok(setup.podman_files(config_dir, auth_file)),
-        }
-    }
-
-    /// The paths at which an earlier run may have written a file.
-    fn candidates(&self) -> Result<Vec<PathBuf>> {
-        match self {
-            Self::HostFolders { certs_dir } => {
-                let folders = entries(certs_dir)?;
-                Ok(folders
-                    .iter()
-                    .flat_map(|folder| [folder.join(hosts_toml::FILE_NAME), folder.join(CA_FILE)])
-                    .collect())
-            }
-            Self::Podman { config_dir, auth_file } => {
-                let mut paths = vec![config_dir.join(PODMAN_DROP_IN), auth_file.clone()];
-                paths.extend(entries(&config_dir.join("certs.d"))?.iter().map(|folder| folder.join(PODMAN_CA_FILE)));
-                Ok(paths)
-            }
+            Self::Docker => Some(Runtime::Docker),
+            Self::Containerd => Some(Runtime::Containerd),
+            Self::Podman => Some(Runtime::Podman),
+            Self::Dind | Self::Buildx => None,
         }
     }
 }
 
-impl ClientSetup {
-    fn host_files(&self, certs_dir: &Path, host: &str) -> Result<Vec<ManagedFile>> {
-        // Clients use the first of the two folders that exists.
-        let portable = hosts_toml::portable_folder_name(host).map(|name| certs_dir.join(name));
-        let folder = portable.filter(|folder| folder.exists()).unwrap_or_else(|| certs_dir.join(host));
+/// Fails if the client would ignore the files. The client in a machine image cannot be asked, so that gives a warning.
+fn check_client(client: Client, running: Option<&InstalledClient>, machine: &Machine) -> Result<Option<String>> {
+    let name = client.name();
+    let support = match (client, running) {
+        (_, Some(running)) => running.file_support(machine),
+        (Client::Buildx, None) => FileSupport::Supported,
+        (Client::Dind, None) => docker::file_support_of_dind(&machine.etc.join(DIND_DIR))?,
+        (_, None) if !machine.is_image => FileSupport::Unknown("it is not installed".to_owned()),
+        (Client::Docker, None) => docker::file_support_of_image(&machine.etc)?,
+        (Client::Containerd, None) => containerd::file_support_of_image(&machine.etc)?,
+        (Client::Podman, None) => FileSupport::Supported,
+    };
 
-        let mut hosts = HostsToml {
-            origin_tls: OriginTls::in_folder(&folder)?,
-            token: self.token.clone(),
-            mode: self.mode,
-            ..HostsToml::enforced(host, &self.address.mirror())
-        };
-        if self.plain_origins.iter().any(|plain| plain == host) {
-            hosts.origin = format!("http://{host}");
+    match support {
+        FileSupport::Supported => Ok(None),
+        FileSupport::Ignored(reason) => bail!("nothing was changed: {reason}"),
+        FileSupport::Unknown(requirement) if machine.is_image => {
+            Ok(Some(format!("{name} was not checked: {requirement}. Run `roadstead doctor` on a running machine.")))
         }
+        FileSupport::Unknown(reason) => bail!(
+            "nothing was changed: cannot check whether {name} would read the files, because {reason}. Install and \
+             start it, or skip the check with `--root /`"
+        ),
+    }
+}
 
-        // Each folder has its own copy of the CA, so that it also works where it is mounted into a container.
-        let mut files = Vec::new();
-        if let Some(pem) = &self.authorities {
-            files.push(ManagedFile::commented(folder.join(CA_FILE), pem));
-            hosts.mirror_ca = Some(CA_FILE);
+fn meaning(mode: Mode) -> &'static str {
+    match mode {
+        Mode::Enforce => "enforce: if Roadstead refuses a pull or is unreachable, the pull fails",
+        Mode::Fallback => "fallback: if Roadstead refuses a pull or is unreachable, the client uses the origin",
+    }
+}
+
+fn summary(setup: &Setup, ServerAnswer { registry, pool, .. }: &ServerAnswer) -> String {
+    let token = match pool {
+        Some(Caller { name, expires_at: Some(end), .. }) => format!("{}, valid until {} UTC", cell(name), time(end)),
+        Some(Caller { name, .. }) => cell(name),
+        None => "none".to_owned(),
+    };
+    let hosts = wrapped(&setup.host_names().join(", "), LINE_WIDTH - 10).join("\n          ");
+    let (registry, mode) = (cell(registry.name()), meaning(setup.mode));
+    format!("Registry  {registry}\nHosts     {hosts}\nToken     {token}\nMode      {mode}\n")
+}
+
+fn paragraphs(warnings: &[String]) -> String {
+    let lines = warnings.iter().map(|warning| wrapped(&format!("Warning: {}", shown(warning)), LINE_WIDTH));
+    lines.map(|lines| format!("\n{}\n", lines.join("\n"))).collect()
+}
+
+fn general_warnings(setup: &Setup, client: Client, layout: &Layout, machine: &Machine) -> Vec<String> {
+    let address = setup.address();
+    let of_mode = match setup.mode {
+        Mode::Enforce => {
+            "A job's own credentials no longer give access to private images on these hosts. To keep using them, \
+             exclude the host with --exclude, or add an upstream that can read the images."
         }
-        let file = ManagedFile::commented(folder.join(hosts_toml::FILE_NAME), &hosts.to_string());
-        files.push(if self.token.is_some() { file.secret() } else { file });
-        Ok(files)
+        Mode::Fallback => {
+            "Rules, checks and recalls can be bypassed on this machine. To enforce them, use `--mode enforce`."
+        }
+    };
+    let mut warnings = vec![of_mode.to_owned()];
+
+    if let Some(token) = setup.token() {
+        if address.is_plain_http && !address.is_loopback {
+            warnings.push("The server does not use TLS, so the token is sent unencrypted.".to_owned());
+        }
+        if client == Client::Podman {
+            warnings.push("The token is stored per user. Run this command as each user that pulls images.".to_owned());
+            warnings.extend(unused_token_warning(&machine.auth_files, &address.prefix(), &token));
+        }
     }
 
-    fn podman_files(&self, config_dir: &Path, auth_file: &Path) -> Vec<ManagedFile> {
-        let server = &self.address.host;
-        let mut files = Vec::new();
-        if let Some(pem) = &self.authorities {
-            files.push(ManagedFile::commented(config_dir.join("certs.d").join(server).join(PODMAN_CA_FILE), pem));
-        }
-        if let Some(token) = &self.token {
-            // JSON has no comments, but podman ignores unknown keys.
-            let logins = json!({"//": MARKER, "auths": {server: {"auth": hosts_toml::encode_login(token)}}});
-            files.push(ManagedFile::verbatim(auth_file.to_owned(), format!("{logins:#}\n")).secret());
-        }
+    match layout {
+        Layout::Dind { .. } => warnings.push(format!(
+            "This applies only to containers that mount /etc/{DIND_DIR} at /etc/docker and run Docker 28 or later."
+        )),
+        Layout::Buildx { final_folder, .. } if setup.mode == Mode::Enforce => warnings.push(format!(
+            "This applies only to new builders. They still fall back to the origin unless the jobs have this variable: \
+             {}={}",
+            buildx::POLICY_VARIABLE,
+            final_folder.join(buildx::POLICY_FILE).display()
+        )),
+        Layout::Buildx { .. } => warnings.push("This applies only to new builders.".to_owned()),
+        Layout::HostFolders { .. } | Layout::Podman { .. } => {}
+    }
+    warnings
+}
 
-        let registries = podman::registries_conf(&self.address, &self.hosts, self.mode);
-        files.push(ManagedFile::commented(config_dir.join(PODMAN_DROP_IN), &registries));
-        files
+/// Warns if the machine could need Roadstead in order to start Roadstead, or to start any pod.
+fn dependency_warnings(setup: &Setup, client: Client, machine: &Machine) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if setup.mode != Mode::Enforce || client.runtime().is_none() {
+        return warnings;
     }
 
-    fn summary(&self, registry: &FullRegistry, pool: Option<&Caller>) -> String {
-        let token = match pool {
-            Some(Caller { name, expires_at: Some(end), .. }) => {
-                format!("{}, valid until {} UTC", cell(name), time(end))
-            }
-            Some(Caller { name, .. }) => cell(name),
-            None => "none".to_owned(),
-        };
-        let mode = match self.mode {
-            Mode::Enforce => "enforce: if Roadstead refuses a pull or is unreachable, the pull fails",
-            Mode::Fallback => "fallback: if Roadstead refuses a pull or is unreachable, the client uses the origin",
-        };
-        let hosts: Vec<_> = self.hosts.iter().map(Namespace::as_str).collect();
-        let hosts = wrapped(&hosts.join(", "), LINE_WIDTH - 10).join("\n          ");
-        format!("Registry  {}\nHosts     {hosts}\nToken     {token}\nMode      {mode}\n", cell(registry.name()))
+    if client == Client::Containerd
+        && let Some(image) = containerd::pause_image(machine)
+        && let Some(host) = setup.host_names().into_iter().find(|host| *host == image.host)
+    {
+        warnings.push(format!(
+            "Every pod needs the pause image, {}. Unless it is already on this machine, no pod can start while \
+             Roadstead is down. Use `--exclude {host}`, and also exclude the hosts of the network plugin and, if it \
+             runs in this cluster, of Roadstead's own image.",
+            image.name
+        ));
     }
+    if !machine.is_image && is_this_machine(&setup.options.url) {
+        let text = "Roadstead runs on this machine. If it runs in a container, exclude the host of its own image with \
+                    --exclude, or the machine would need Roadstead in order to start Roadstead.";
+        warnings.push(text.to_owned());
+    }
+    warnings
+}
 
-    fn warnings(&self, client: Runtime) -> Vec<String> {
-        let mut warnings = vec![match self.mode {
-            Mode::Enforce => {
-                "A job's own credentials no longer give access to private images on these hosts. To keep using them, \
-                 exclude the host with --exclude, or add an upstream that can read the images."
-            }
-            Mode::Fallback => {
-                "Rules, checks and recalls can be bypassed on this machine. To enforce them, use `--mode enforce`."
-            }
-        }];
-        if self.token.is_some() && self.address.is_plain_http && !self.address.is_loopback {
-            warnings.push("The server does not use TLS, so the token is sent unencrypted.");
-        }
-        if self.token.is_some() && client == Runtime::Podman {
-            warnings.push("podman stores logins per user. Run this command as each user that pulls images.");
-        }
-        warnings.into_iter().map(str::to_owned).collect()
-    }
+/// Only an address of this machine can be bound.
+fn is_this_machine(url: &Url) -> bool {
+    let addresses = url.socket_addrs(|| None).unwrap_or_default();
+    addresses.iter().any(|address| UdpSocket::bind((address.ip(), 0)).is_ok())
 }

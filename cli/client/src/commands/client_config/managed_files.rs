@@ -16,12 +16,14 @@ pub(super) const MARKER: &str = "Written by `roadstead client-config install`. C
 
 const OWNER_ONLY: u32 = 0o600;
 const WORLD_READABLE: u32 = 0o644;
+const WORLD_EXECUTABLE: u32 = 0o755;
 
 /// A file as it should be.
 pub(super) struct ManagedFile {
     path: PathBuf,
     content: String,
     mode: u32,
+    is_in_home: bool,
 }
 
 impl ManagedFile {
@@ -30,9 +32,9 @@ impl ManagedFile {
         Self::verbatim(path, format!("# {MARKER}\n{body}"))
     }
 
-    /// A file whose content already has the [`MARKER`].
+    /// A file whose content already has the [`MARKER`], or that is not managed once it exists.
     pub(super) fn verbatim(path: PathBuf, content: String) -> Self {
-        Self { path, content, mode: WORLD_READABLE }
+        Self { path, content, mode: WORLD_READABLE, is_in_home: false }
     }
 
     /// Makes the file readable only by its owner.
@@ -40,11 +42,24 @@ impl ManagedFile {
         Self { mode: OWNER_ONLY, ..self }
     }
 
+    pub(super) fn executable(self) -> Self {
+        Self { mode: WORLD_EXECUTABLE, ..self }
+    }
+
+    /// Lets the umask decide about new folders, because no other user needs them.
+    pub(super) fn in_home(self) -> Self {
+        Self { is_in_home: true, ..self }
+    }
+
     /// Replaces the file atomically, because clients read it for every pull. It is never readable by others before it
     /// has its final mode.
     fn write(&self) -> io::Result<()> {
         let folder = self.path.parent().unwrap_or(Path::new("."));
-        fs::create_dir_all(folder)?;
+        if self.is_in_home {
+            fs::create_dir_all(folder)?;
+        } else {
+            create_public_folders(folder)?;
+        }
 
         let mut file = tempfile::NamedTempFile::new_in(folder)?;
         file.write_all(self.content.as_bytes())?;
@@ -53,6 +68,17 @@ impl ManagedFile {
         file.persist(&self.path)?;
         Ok(())
     }
+}
+
+/// Creates folders that all users can list, whatever the umask is. The `docker` command lists a host's folder as the
+/// job's user, and fails if it may not.
+fn create_public_folders(folder: &Path) -> io::Result<()> {
+    let missing: Vec<_> = folder.ancestors().take_while(|path| *path != Path::new("") && !path.exists()).collect();
+    for folder in missing.into_iter().rev() {
+        fs::create_dir(folder)?;
+        fs::set_permissions(folder, Permissions::from_mode(WORLD_EXECUTABLE))?;
+    }
+    Ok(())
 }
 
 /// What is at a path now.
@@ -137,8 +163,20 @@ impl FilePlan {
         Ok(Self(changes))
     }
 
-    pub(super) fn includes(&self, path: &Path) -> bool {
-        self.0.iter().any(|change| change.path == path)
+    /// Fails if a link leads a file out of `root`. In a machine image, an absolute link points to the build machine.
+    pub(super) fn ensure_within(&self, root: &Path) -> Result<()> {
+        let Ok(real_root) = root.canonicalize() else { return Ok(()) };
+        for Change { path, .. } in self.0.iter().filter(|change| change.path.starts_with(root)) {
+            let existing = path.ancestors().find_map(|ancestor| ancestor.canonicalize().ok());
+            if existing.is_some_and(|real| !real.starts_with(&real_root)) {
+                bail!("nothing was changed: a link leads {} out of {}", path.display(), root.display());
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn joined(plans: Vec<Self>) -> Self {
+        Self(plans.into_iter().flat_map(|plan| plan.0).collect())
     }
 
     pub(super) fn apply(&self) -> Result<()> {

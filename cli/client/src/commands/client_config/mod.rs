@@ -1,7 +1,10 @@
 //! `roadstead client-config`: makes a container client pull through this server, without changing image names.
 
+mod existing_settings;
 mod install;
+mod layout;
 mod managed_files;
+mod setup;
 mod snippet;
 
 use std::ffi::OsString;
@@ -9,14 +12,16 @@ use std::path::Path;
 
 use roadstead_cli_common::api::Api;
 
+pub(crate) use self::install::{container_tokens, installed_connection};
 use self::snippet::ConfiguredClient;
 use crate::error::Result;
+use crate::output::CommandOutput;
 use crate::runtimes::Machine;
 
 pub(crate) const LONG_ABOUT: &str = "\
 Configure a container client to pull through the server, without changing image names.
 
-`client-config install` writes the files for Docker, containerd or podman on this machine.
+`client-config install` writes the files for Docker, containerd, podman, Docker-in-Docker or Buildx on this machine.
 
 `client-config CLIENT` changes nothing. It prints the configuration for Docker Hub to standard output, and the name of
 its file to standard error. Use it for the other clients, or to maintain the files yourself.";
@@ -36,11 +41,13 @@ pub struct Flags {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
-    /// Configure Docker, containerd or podman on this machine to pull through Roadstead
+    /// Configure a container client on this machine to pull through Roadstead
     #[command(long_about = install::LONG_ABOUT)]
     Install(install::InstallFlags),
+    /// Switch this machine between `enforce` and `fallback`; works without a server
+    Mode(install::ModeFlags),
     /// Remove the files that `install` wrote; works without a server
-    Remove(install::Target),
+    Remove(install::RemoveFlags),
 }
 
 /// Runs the command. `authorities` is the file with the CA of the server's certificate, if that is a private one.
@@ -49,15 +56,18 @@ pub async fn run(
     Flags { command, client, registry }: Flags,
     authorities: Option<&Path>,
     variable: &impl Fn(&str) -> Option<OsString>,
-) -> Result {
+    say: impl Fn(CommandOutput),
+) -> Result<()> {
     let machine = Machine::from_environment(variable);
     let registry = registry.as_deref();
-    match command {
-        Some(Command::Install(flags)) => install::install(&api()?, &flags, registry, authorities, &machine).await,
-        Some(Command::Remove(target)) => install::remove(&target, &machine),
+    say(match command {
+        Some(Command::Install(flags)) => install::install(&api()?, &flags, registry, authorities, machine).await?,
+        Some(Command::Mode(flags)) => return install::switch(&flags, machine, say),
+        Some(Command::Remove(flags)) => install::remove(&flags, machine)?,
         None => {
             let client = client.expect("clap requires a client if there is no subcommand");
-            snippet::run(&api()?, client, registry, &machine).await
+            snippet::run(&api()?, client, registry, &machine).await?
         }
-    }
+    });
+    Ok(())
 }

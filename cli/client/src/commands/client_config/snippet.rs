@@ -2,7 +2,6 @@
 
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::exit::progress;
-use roadstead_proto::image::namespace::Namespace;
 use serde_json::json;
 
 use crate::error::Result;
@@ -10,7 +9,7 @@ use crate::find;
 use crate::output::CommandOutput;
 use crate::runtimes::docker::{self, DockerEngine};
 use crate::runtimes::hosts_toml::HostsToml;
-use crate::runtimes::{Address, ConfigurationSnippet, HUB, InstalledClient, Machine, Mode, Runtime, podman};
+use crate::runtimes::{Address, ConfigurationSnippet, HUB, InstalledClient, Machine, Mode, Runtime, buildx, podman};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum ConfiguredClient {
@@ -22,7 +21,7 @@ pub(super) enum ConfiguredClient {
     Containerd,
     /// podman, buildah and skopeo
     Podman,
-    /// buildkitd, including builders from `docker buildx create`
+    /// A standalone buildkitd
     Buildkit,
     /// k3s and RKE2
     K3s,
@@ -41,15 +40,10 @@ impl ConfiguredClient {
             Self::DockerMirror => return docker::mirror_snippet(address, engine),
             Self::Containerd => ("/etc/containerd/certs.d/docker.io/hosts.toml", hosts_toml()),
             Self::Podman => {
-                let content = podman::registries_conf(address, &[Namespace::docker_hub()], Mode::Enforce);
+                let content = podman::registries_conf(address, &[HUB], Mode::Enforce);
                 ("/etc/containers/registries.conf", content)
             }
-            Self::Buildkit => {
-                let http =
-                    if *is_plain_http { format!("\n[registry.\"{host}\"]\n  http = true\n") } else { String::new() };
-                let content = format!("[registry.\"docker.io\"]\n  mirrors = [\"{prefix}\"]\n{http}");
-                ("/etc/buildkit/buildkitd.toml", content)
-            }
+            Self::Buildkit => ("/etc/buildkit/buildkitd.toml", buildx::buildkitd_toml(address, &[HUB], None)),
             Self::K3s => {
                 let rewrite = format!("\"^(.*)$\": \"{path}/$1\"");
                 let content = format!(
@@ -135,7 +129,7 @@ pub(super) async fn run(api: &Api, client: ConfiguredClient, registry: Option<&s
         Ok(number) if !api.has_token() => Address::of(api.address(), number),
         _ => {
             let registry = find::registry(api, registry).await?;
-            Address::of_registry(api.address(), &registry)
+            Address::of_registry(api.address(), &registry)?
         }
     };
 

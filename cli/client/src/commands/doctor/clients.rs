@@ -121,7 +121,7 @@ impl ClientState {
         for token in routes.iter().filter_map(|route| route.token.as_ref()) {
             if !tokens.contains(&token) {
                 tokens.push(token);
-                checks.push(self.token_check(api, token).await);
+                checks.push(token_check(api, self.client.runtime.name(), token).await);
             }
         }
         checks
@@ -223,7 +223,7 @@ impl ClientState {
 
         let with_fallback: Vec<_> = routes.iter().filter(|route| route.mode == Mode::Fallback).collect();
         if with_fallback.is_empty() {
-            return Some(self.check(Passed, "has no fallback for these hosts, so refusals are enforced"));
+            return Some(self.check(Info, "is configured without a fallback; `--refused IMAGE` tests that"));
         }
         let says = format!(
             "warning: refusals are not enforced for {}, because it falls back to another registry",
@@ -254,37 +254,39 @@ impl ClientState {
         }
         lines.into_iter().map(|line| self.check(Info, line)).collect()
     }
+}
 
-    /// Asks the server about the token in the client's files.
-    async fn token_check(&self, api: &Api, token: &Secret) -> Check {
-        let renew = format!("run {} with the pool's current token", self.install_command());
-        let Some(api) = api.with_token(token.clone()) else {
-            return self.check(Failed, format!("its token is malformed; {renew}"));
-        };
-        let caller = match api.call("check the client's token", v1::WHOAMI).await {
-            Ok(caller) => caller.into_value(),
-            Err(ApiError::Unauthorized { .. }) => {
-                return self.check(Failed, format!("its token has expired or was revoked; {renew}"));
-            }
-            Err(error) => return Check::failed(self.client.runtime.name(), &error),
-        };
+/// Asks the server about the token in the client's files.
+pub(super) async fn token_check(api: &Api, client: &str, token: &Secret) -> Check {
+    let renew = format!("run `roadstead client-config install {client}` with the pool's current token");
+    let Some(api) = api.with_token(token.clone()) else {
+        return Check::new(client, Failed, format!("its token is malformed; {renew}"));
+    };
+    let caller = match api.call("check the client's token", v1::WHOAMI).await {
+        Ok(caller) => caller.into_value(),
+        Err(ApiError::Unauthorized { .. }) => {
+            return Check::new(client, Failed, format!("its token has expired or was revoked; {renew}"));
+        }
+        Err(error) => return Check::failed(client, &error),
+    };
 
-        let name = cell(&caller.name);
-        if caller.has_previous_secret {
-            return self
-                .check(Failed, format!("uses an old secret of the token `{name}`, which has been rotated; {renew}"));
-        }
-        let Some(expires_at) = caller.expires_at.and_then(|at| Time::parse(at.as_str())) else {
-            return self.check(Passed, format!("uses the token `{name}`, which never expires"));
-        };
-        let days_left = SystemClock.now().days_until(expires_at);
-        let says =
-            format!("uses the token `{name}`, which expires in {}", counted(days_left.max(0).unsigned_abs(), "day"));
-        if days_left < EXPIRY_ERROR_DAYS {
-            return self.check(Failed, format!("{says}; rotate it unless that has already been done, and {renew}"));
-        }
-        self.check(Passed, says)
+    let name = cell(&caller.name);
+    if caller.has_previous_secret {
+        return Check::new(
+            client,
+            Failed,
+            format!("uses an old secret of the token `{name}`, which has been rotated; {renew}"),
+        );
     }
+    let Some(expires_at) = caller.expires_at.and_then(|at| Time::parse(at.as_str())) else {
+        return Check::new(client, Passed, format!("uses the token `{name}`, which never expires"));
+    };
+    let days_left = SystemClock.now().days_until(expires_at);
+    let says = format!("uses the token `{name}`, which expires in {}", counted(days_left.max(0).unsigned_abs(), "day"));
+    if days_left < EXPIRY_ERROR_DAYS {
+        return Check::new(client, Failed, format!("{says}; rotate it unless that has already been done, and {renew}"));
+    }
+    Check::new(client, Passed, says)
 }
 
 /// Whether `registry` has an upstream for the requests of this route.

@@ -6,8 +6,10 @@ use roadstead_cli_common::api::Api;
 
 use super::Check;
 use super::Outcome::Info;
+use super::clients::ClientState;
 use crate::find::Named as _;
 use crate::output::{cell, image, joined};
+use crate::runtimes::docker::DockerEngine;
 use crate::runtimes::{Machine, Runtime};
 
 fn warning(what: &str, text: String) -> Check {
@@ -70,11 +72,21 @@ pub(super) fn unlimited_store(region: &Region) -> Option<Check> {
     region.limit_bytes.is_none().then(|| warning("storage", text.to_owned()))
 }
 
-/// Unpacking takes most of the time of a warm pull. Docker and containerd use `unpigz` if they find it: a layer of 112 MB
-/// then took 5.5 s in place of 7.8 s, on two cores.
-pub(super) fn slow_unpacking(machine: &Machine) -> Option<Check> {
-    let has_engine = [Runtime::Docker, Runtime::Containerd].iter().any(|engine| engine.find(machine).is_some());
-    let has_pigz = machine.search.iter().any(|folder| folder.join("unpigz").exists());
+/// Unpacking takes most of the time of a warm pull. containerd uses `igzip` or `unpigz` if it finds one, and Docker's
+/// classic store only the latter. For an image of 45 MB, `igzip` cut the CPU time of a pull from 3.75 s to 2.85 s on
+/// amd64. `unpigz` saves little CPU time, but spreads the work over several cores.
+pub(super) fn slow_unpacking(machine: &Machine, clients: &[ClientState]) -> Option<Check> {
+    let has = |runtime| clients.iter().any(|state| state.client.runtime == runtime);
+    let engine = clients.iter().find_map(|state| state.client.engine.as_ref());
+    let uses_containerd = engine.map_or(has(Runtime::Containerd), DockerEngine::has_containerd_store);
+
+    if cfg!(target_arch = "x86_64") && uses_containerd {
+        let says = "install igzip (often in the package isal) and restart containerd to save about a quarter of the CPU \
+                    time of a pull";
+        return machine.program("igzip").is_none().then(|| Check::new("igzip", Info, says));
+    }
+
+    let has_engine = has(Runtime::Docker) || has(Runtime::Containerd);
     let says = "install pigz and restart the container engine to unpack layers about 25% faster";
-    (has_engine && !has_pigz).then(|| Check::new("pigz", Info, says))
+    (has_engine && machine.program("unpigz").is_none()).then(|| Check::new("pigz", Info, says))
 }

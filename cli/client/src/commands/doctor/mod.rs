@@ -5,8 +5,6 @@ mod hazards;
 mod mirror_hosts;
 mod pull;
 
-use std::ffi::OsString;
-
 use anyhow::ensure;
 use roadstead_api::{AttentionQuery, AttentionSeverity, Backups, FullRegistry, FullUpstream, Region, Role, v1};
 use roadstead_cli_common::api::{Api, Readiness, Received};
@@ -22,6 +20,7 @@ use serde_json::json;
 use self::Outcome::{Failed, Info, Passed};
 use self::clients::ClientState;
 use self::pull::TestPull;
+use super::client_config::container_tokens;
 use super::status::next_step;
 use crate::error::Result;
 use crate::find::{Named as _, registry};
@@ -32,15 +31,17 @@ use crate::runtimes::{Address, InstalledClient, Machine, Runtime};
 pub(crate) const LONG_ABOUT: &str = "\
 Check a server, and whether this machine pulls through it.
 
-This command changes no settings. It checks that the server responds, that the token is valid and that the registry
-has upstreams, and then lists what needs attention, as `roadstead status` does.
+On a machine that `client-config install` has configured, this command needs no options: it uses the installed server
+address and token. It changes no settings. It checks that the server responds, that the token is valid and that the
+registry has upstreams, and then lists what needs attention, as `roadstead status` does.
 
 For each installed client (docker, podman, containerd), it checks that the client reads its configuration and has a
 valid token. It also reports which hosts go through Roadstead, and whether a refused pull falls back to the origin.
 
 Use --pull to pull an image and verify that Roadstead served it. The image is pulled by its usual name if the client
 sends that host to Roadstead, and with the registry's prefix otherwise. Use --refused with an image that a rule
-refuses, to verify that the client cannot get it from somewhere else.
+refuses, to verify that the client cannot get it from somewhere else. With containerd, both pull through the
+Container Runtime Interface (CRI), as the kubelet does.
 
 The exit code is 1 if any line begins with NO. Errors, such as a failing upstream, an overdue backup or an expiry
 within 14 days, count as failures. Warnings, such as a recall, do not.";
@@ -88,13 +89,7 @@ impl Check {
     }
 }
 
-pub async fn run(
-    api: &Api,
-    flags: Flags,
-    variable: &impl Fn(&str) -> Option<OsString>,
-    say: impl Fn(CommandOutput),
-) -> Result<()> {
-    let machine = Machine::from_environment(variable);
+pub async fn run(api: &Api, flags: Flags, machine: &Machine, say: impl Fn(CommandOutput)) -> Result<()> {
     let mut checks = Vec::new();
     let (registry, names) = match server(api, flags.registry.as_deref(), &mut checks).await {
         Ok((registry, names)) => (Some(registry), names),
@@ -108,18 +103,18 @@ pub async fn run(
     // could not be fetched, the address is built from the ID in `--registry`. Without such an ID, it is built for
     // registry 1, which every server creates on its first start.
     let address = match &registry {
-        Some(registry) => Address::of_registry(api.address(), registry),
+        Some(registry) => Address::of_registry(api.address(), registry)?,
         None => {
             let id = flags.registry.as_ref().and_then(|text| text.parse().ok()).unwrap_or(1);
             Address::of(api.address(), id)
         }
     };
 
-    let clients = Runtime::ALL.into_iter().filter_map(|runtime| InstalledClient::find(runtime, &machine));
+    let clients = Runtime::ALL.into_iter().filter_map(|runtime| InstalledClient::find(runtime, machine));
     let installed: Vec<ClientState> = clients
         .map(|client| {
             let address = client.address(api.address(), &address);
-            ClientState::read(client, &machine, address)
+            ClientState::read(client, machine, address)
         })
         .collect();
 
@@ -151,14 +146,18 @@ pub async fn run(
     for client in &installed {
         checks.extend(client.checks(api, &registries, &names).await);
     }
-    checks.extend(hazards::slow_unpacking(&machine));
+    for (client, token) in container_tokens(machine) {
+        checks.push(clients::token_check(api, client, &token).await);
+    }
+    checks.extend(hazards::slow_unpacking(machine, &installed));
     if installed.is_empty() {
         checks.push(Check::new("clients", Info, "docker, podman and ctr are not installed"));
     }
 
     let candidates = installed.iter().filter(|state| flags.with.is_none_or(|with| with == state.client.runtime));
     let chosen = candidates.min_by_key(|state| !state.is_configured());
-    let test_pull = |name: &str, client| TestPull::new(api.without_own_host(name), client, &machine, &registries);
+    let test_pull =
+        async |name: &str, client| TestPull::new(api.without_own_host(name), client, machine, &registries).await;
     match chosen {
         None if flags.pull.is_none() && flags.refused.is_none() => {}
         None if flags.with.is_none() => {
@@ -170,11 +169,11 @@ pub async fn run(
         }
         Some(client) => {
             checks.push(match &flags.pull {
-                Some(name) => test_pull(name, client)?.expect_success(api).await,
+                Some(name) => test_pull(name, client).await?.expect_success(api).await,
                 None => Check::new("pull", Info, "not tested; add `--pull IMAGE` to check that a client can pull"),
             });
             if let Some(name) = &flags.refused {
-                checks.push(test_pull(name, client)?.expect_refusal(api).await);
+                checks.push(test_pull(name, client).await?.expect_refusal(api).await);
             }
         }
     }

@@ -1,6 +1,7 @@
 //! Pulls an image with a client of this machine and checks that it came through the server.
 
-use std::path::Path;
+use std::fmt;
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -18,7 +19,8 @@ use super::Outcome::{Failed, Passed};
 use super::clients::{ClientState, serves};
 use crate::error::{ClientError, Result};
 use crate::find::Named as _;
-use crate::runtimes::{HUB, Machine};
+use crate::runtimes::docker::DockerEngine;
+use crate::runtimes::{HUB, InstalledClient, Machine, Mode, Runtime, cri};
 
 /// How long to wait for the test pull to appear in the audit log. A server process records its own pulls as soon as
 /// they end. In a cluster, the wait may be too short if one process serves the pull and another answers the audit
@@ -26,17 +28,84 @@ use crate::runtimes::{HUB, Machine};
 const AUDITED_WITHIN: Duration = Duration::from_secs(10);
 
 /// A pull with a container client.
-pub(super) struct TestPull<'a> {
-    program: &'a Path,
-    arguments: Vec<String>,
+pub(super) struct TestPull {
+    puller: Puller,
     /// The virtual registry that should receive the pull.
     registry: u64,
     /// The name that is requested from that registry, without the server's host and the prefix.
     image: String,
-    /// Whether the image is pulled by its usual name, which tests the client's configuration. Otherwise the name begins
-    /// with the server's host and the prefix.
-    uses_mirror: bool,
-    missing_route: Option<MissingRoute>,
+    way: Way,
+}
+
+/// What makes the pull.
+enum Puller {
+    Program {
+        program: PathBuf,
+        arguments: Vec<String>,
+    },
+    /// The daemon's service for Kubernetes.
+    Cri {
+        socket: PathBuf,
+        image: String,
+    },
+}
+
+/// How the pull is meant to reach Roadstead.
+enum Way {
+    /// By the image's usual name, which tests the client's configuration for that host.
+    Route {
+        host: String,
+        mode: Mode,
+        /// Whether the client runs in a virtual machine, and so has another address than this command.
+        is_in_virtual_machine: bool,
+    },
+    /// By a name that begins with the server's host and the prefix.
+    Prefix(Option<MissingRoute>),
+}
+
+impl Puller {
+    /// Pulls by the usual name, in the way that the machine's workloads do.
+    async fn by_name(client: &InstalledClient, machine: &Machine, name: String) -> Self {
+        if client.runtime == Runtime::Containerd {
+            // On a node, `ctr` must not stand in for a CRI service that is broken or out of reach.
+            let socket = cri::socket(machine);
+            if cri::has_kubelet(machine) || cri::probe(&socket).await.is_ok() {
+                return Self::Cri { socket, image: name };
+            }
+        }
+        Self::Program { program: client.program.clone(), arguments: client.runtime.pull_by_name(machine, &name) }
+    }
+
+    /// Runs the client. The error is the last line of its output.
+    async fn run(&self) -> Result<(), String> {
+        progress(format_args!("Running {self}"));
+        let (program, arguments) = match self {
+            Self::Program { program, arguments } => (program, arguments),
+            Self::Cri { socket, image } => return cri::pull(socket, image).await.map_err(|message| shown(&message)),
+        };
+
+        let output = Command::new(program).args(arguments).stdin(Stdio::null()).output();
+        let output = output.map_err(|error| error.to_string())?;
+        if output.status.success() {
+            return Ok(());
+        }
+
+        let said = String::from_utf8_lossy(&output.stderr);
+        Err(shown(said.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or("no error message")))
+    }
+}
+
+impl fmt::Display for Puller {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Program { program, arguments } => {
+                let quoted = |word: &String| if word.starts_with("--") { word.clone() } else { shell_word(word) };
+                let arguments: Vec<_> = arguments.iter().map(quoted).collect();
+                write!(f, "`{} {}`", shell_word(program.display()), arguments.join(" "))
+            }
+            Self::Cri { socket, image } => write!(f, "a CRI pull at {} of `{image}`", socket.display()),
+        }
+    }
 }
 
 /// The client has no configuration that sends the image's host to Roadstead.
@@ -65,11 +134,11 @@ impl MissingRoute {
     }
 }
 
-impl<'a> TestPull<'a> {
+impl TestPull {
     /// Prepares a pull of `name`, which is written as for `docker pull`.
-    pub(super) fn new(
+    pub(super) async fn new(
         name: &str,
-        state: &'a ClientState,
+        state: &ClientState,
         machine: &Machine,
         registries: &[FullRegistry],
     ) -> Result<Self> {
@@ -87,15 +156,10 @@ impl<'a> TestPull<'a> {
         if let Some(route) = state.route(host)
             && let Some(registry) = route.registry(registries).filter(|registry| serves(registry, route))
         {
-            let arguments = client.runtime.pull_by_name(machine, &format!("{host}/{path}"));
-            return Ok(Self {
-                program: &client.program,
-                arguments,
-                registry: registry.id(),
-                image: path,
-                uses_mirror: true,
-                missing_route: None,
-            });
+            let puller = Puller::by_name(client, machine, format!("{host}/{path}")).await;
+            let is_in_virtual_machine = client.engine.as_ref().is_some_and(DockerEngine::is_desktop);
+            let way = Way::Route { host: host.to_owned(), mode: route.mode, is_in_virtual_machine };
+            return Ok(Self { puller, registry: registry.id(), image: path, way });
         }
 
         let missing_route = state.route(host).is_none().then(|| MissingRoute {
@@ -115,88 +179,85 @@ impl<'a> TestPull<'a> {
             }
         }
         let arguments = client.runtime.pull_by_prefix(address, &in_name);
-        Ok(Self {
-            program: &client.program,
-            arguments,
-            registry: address.registry,
-            image: in_name,
-            uses_mirror: false,
-            missing_route,
-        })
+        let puller = Puller::Program { program: client.program.clone(), arguments };
+        Ok(Self { puller, registry: address.registry, image: in_name, way: Way::Prefix(missing_route) })
     }
 
-    fn command_line(&self) -> String {
-        let quoted = |word: &String| if word.starts_with("--") { word.clone() } else { shell_word(word) };
-        let arguments: Vec<_> = self.arguments.iter().map(quoted).collect();
-        format!("{} {}", shell_word(self.program.display()), arguments.join(" "))
-    }
-
-    /// Runs the client. The error is the last line of its output.
-    fn run(&self) -> Result<(), String> {
-        progress(format_args!("$ {}", self.command_line()));
-        let output = Command::new(self.program).args(&self.arguments).stdin(Stdio::null()).output();
-        let output = output.map_err(|error| error.to_string())?;
-        if output.status.success() {
-            return Ok(());
-        }
-
-        let said = String::from_utf8_lossy(&output.stderr);
-        Err(shown(said.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or("no error message")))
-    }
-
-    /// Pulls the image, and checks that this server has served it.
+    /// Pulls the image, and checks that this server has served it to this machine.
     pub(super) async fn expect_success(&self, api: &Api) -> Check {
-        let command = self.command_line();
-        let before = match pulled(api, self.registry, &self.image, None).await {
+        let Self { puller, registry, image, way } = self;
+        let before = match pulled(api, *registry, image, None).await {
             Ok(before) => before,
             Err(error) => return Check::failed("pull", &error),
         };
 
-        if let Err(message) = self.run() {
-            let failure = format!("`{command}` failed: {message}");
-            let says = match &self.missing_route {
-                Some(missing) => missing.explain(api, self.registry, &failure),
-                None => failure,
+        if let Err(message) = puller.run().await {
+            let failure = format!("{puller} failed: {message}");
+            let says = match way {
+                Way::Prefix(Some(missing)) => missing.explain(api, *registry, &failure),
+                _ => failure,
             };
             return Check::new("pull", Failed, says);
         }
 
-        let (outcome, result) = match is_served(api, self.registry, &self.image, &before).await {
-            Ok(true) if self.uses_mirror => (Passed, "was served by Roadstead: it is in the audit log"),
-            Ok(true) => (Passed, "was served by Roadstead. This tests the prefix, not a mirror configuration"),
-            Ok(false) => (
+        // In a busy fleet, another runner may pull the same image at the same time.
+        let needs_own_address = matches!(way, Way::Route { is_in_virtual_machine: false, .. });
+        let is_proof = |after: &Pulled| after.pulled && (after.is_from_caller || !needs_own_address);
+        let (outcome, result) = match wait_for_record(api, *registry, image, &before, is_proof).await {
+            Ok(after) if is_proof(&after) => match way {
+                Way::Route { .. } => (Passed, "was served by Roadstead: it is in the audit log"),
+                Way::Prefix(_) => {
+                    (Passed, "was served by Roadstead. This tests the prefix, not a mirror configuration")
+                }
+            },
+            Ok(after) if after.pulled => (
+                Failed,
+                "may have come from elsewhere: Roadstead served the image, but not to this command's address. If the \
+                 engine has another address, as behind a proxy, test with --refused instead",
+            ),
+            Ok(_) => (
                 Failed,
                 "came from elsewhere: Roadstead did not serve it; reload the engine, and check its log for \
                  configuration errors",
             ),
             Err(error) => return Check::failed("pull", &error),
         };
-        Check::new("pull", outcome, format!("`{command}` {result}"))
+        Check::new("pull", outcome, format!("{puller} {result}"))
     }
 
     /// Tries to pull the image, and checks that this server refuses it and that the client then gives up.
     pub(super) async fn expect_refusal(&self, api: &Api) -> Check {
-        let command = self.command_line();
-        let check = |outcome, result: &str| Check::new("refusal", outcome, format!("`{command}` {result}"));
-        if !self.uses_mirror {
+        let check = |outcome, result: &str| Check::new("refusal", outcome, format!("{} {result}", self.puller));
+        let Way::Route { host, mode, .. } = &self.way else {
             return Check::new("refusal", Failed, "the client does not send pulls from this image's host to Roadstead");
-        }
+        };
 
         let before = match pulled(api, self.registry, &self.image, None).await {
             Ok(before) => before,
             Err(error) => return Check::failed("refusal", &error),
         };
-        let result = self.run();
-        match (is_refused(api, &self.image, &before).await, result) {
-            (Err(error), _) => Check::failed("refusal", &error),
-            (Ok(true), Err(_)) => check(Passed, "failed as expected, because Roadstead refused the image"),
-            (Ok(true), Ok(())) => {
+        let result = self.puller.run().await;
+        let is_refused = match is_refused(api, &self.image, &before).await {
+            Ok(is_refused) => is_refused,
+            Err(error) => return Check::failed("refusal", &error),
+        };
+
+        // The recorded refusal may be another machine's, so the client's own error has to name Roadstead too.
+        match result {
+            Ok(()) if is_refused => {
                 check(Failed, "was refused by Roadstead, but the client got the image from elsewhere")
             }
-            (Ok(false), Ok(())) => {
-                check(Failed, "succeeded: either no rule refuses the image, or the pull bypassed Roadstead")
+            Ok(()) => check(Failed, "succeeded: either no rule refuses the image, or the pull bypassed Roadstead"),
+            Err(message) if !is_refused || !(message.contains(&api.host()) || message.contains("(request ")) => {
+                check(Failed, &format!("failed, but not because of a rule: {message}"))
             }
-            (Ok(false), Err(message)) => check(Failed, &format!("failed, but not because of a rule: {message}")),
+            Err(_) if *mode == Mode::Fallback => {
+                check(Failed, "was refused by Roadstead, but failed only because the client's fallback failed too")
+            }
+            Err(_) => check(
+                Passed,
+                &format!("failed as expected, because Roadstead refused the image. Refusals are enforced for {host}"),
+            ),
         }
     }
 }
@@ -218,9 +279,15 @@ async fn is_refused(api: &Api, image: &str, before: &Pulled) -> Result<bool, Api
     }
 }
 
-/// Polls the server until it reports a pull of `image` that is newer than `before.now_ms`. Returns `false` if none
-/// appears before the deadline.
-async fn is_served(api: &Api, registry: u64, image: &str, before: &Pulled) -> Result<bool, ApiError> {
+/// Polls the server until it reports a pull of `image` since `before.now_ms` that `is_proof` accepts, or until the
+/// deadline. Returns the last answer.
+async fn wait_for_record(
+    api: &Api,
+    registry: u64,
+    image: &str,
+    before: &Pulled,
+    is_proof: impl Fn(&Pulled) -> bool,
+) -> Result<Pulled, ApiError> {
     let deadline = Instant::now() + AUDITED_WITHIN + Duration::from_secs(before.delay_seconds.min(3600));
     if before.delay_seconds > 0 {
         progress(format_args!(
@@ -229,13 +296,13 @@ async fn is_served(api: &Api, registry: u64, image: &str, before: &Pulled) -> Re
         ));
     }
 
-    while !pulled(api, registry, image, Some(before.now_ms)).await?.pulled {
-        if Instant::now() > deadline {
-            return Ok(false);
+    loop {
+        let after = pulled(api, registry, image, Some(before.now_ms)).await?;
+        if is_proof(&after) || Instant::now() > deadline {
+            return Ok(after);
         }
         tokio::time::sleep(POLL_EVERY).await;
     }
-    Ok(true)
 }
 
 async fn pulled(api: &Api, registry: u64, image: &str, since_ms: Option<u64>) -> Result<Pulled, ApiError> {

@@ -7,7 +7,7 @@ pub(crate) mod ui;
 use std::ffi::OsString;
 use std::io::{self, IsTerminal as _};
 use std::os::unix::fs::symlink;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
 use roadstead_api::v1;
@@ -15,17 +15,15 @@ use roadstead_cli_common::api::Api;
 use roadstead_cli_common::connection::{
     CA_VARIABLE, Connection, ServerAccess, ServerAccessError, TOKEN_VARIABLE, server_url,
 };
-use roadstead_cli_common::private_file;
-use roadstead_cli_common::private_folder::create_private;
 use roadstead_cli_common::saved_logins::{Login, Logins, SavedToken, host_of};
-use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::text::shell_word;
-use serde_json::{Map, Value, json};
+use serde_json::json;
 use url::Url;
 
 use self::credential_helper::PROGRAM;
 use crate::error::Result;
 use crate::output::{CommandOutput, cell};
+use crate::runtimes::docker_config::DockerConfig;
 
 pub(crate) const LONG_ABOUT: &str = "\
 Sign in to the server, so that docker, podman, buildah and skopeo can pull from it.
@@ -45,8 +43,7 @@ const SAVE_FAILED: &str = "cannot store the login";
 pub(crate) struct UserFiles {
     host: String,
     logins: Logins,
-    /// `config.json` of docker, which podman, buildah and skopeo read too.
-    docker: PathBuf,
+    docker: DockerConfig,
     /// The directories of `PATH`.
     search: Vec<PathBuf>,
 }
@@ -56,34 +53,9 @@ impl UserFiles {
         let set = |name| variable(name).filter(|value| !value.is_empty()).map(PathBuf::from);
         let logins = Logins::of_user(variable).ok_or(ServerAccessError::NoHome)?;
         let docker = set("DOCKER_CONFIG").or_else(|| Some(set("HOME")?.join(".docker")));
-        let docker = docker.ok_or(ServerAccessError::NoHome)?.join("config.json");
+        let docker = DockerConfig::in_folder(&docker.ok_or(ServerAccessError::NoHome)?);
         let search = variable("PATH").map(|paths| std::env::split_paths(&paths).collect()).unwrap_or_default();
         Ok(Self { host: host_of(url), logins, docker, search })
-    }
-
-    /// Sets the credential helper for this host in docker's `config.json`. `None` removes it.
-    fn set_helper(&self, helper: Option<&str>) -> Result<()> {
-        // `config.json` may be a symbolic link, even to a file that does not exist yet. The target is replaced, not the
-        // link.
-        let target = std::fs::read_link(&self.docker).map(|link| self.docker.with_file_name(link));
-        let path = self.docker.canonicalize().or(target).unwrap_or_else(|_| self.docker.clone());
-
-        let change = || {
-            let text = match std::fs::read_to_string(&path) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => "{}".to_owned(),
-                Ok(text) if text.trim().is_empty() => "{}".to_owned(),
-                text => text?,
-            };
-            let before: Value = serde_json::from_str(&text)?;
-            let after = with_helper(before.clone(), &self.host, helper).ok_or(io::ErrorKind::InvalidData)?;
-            if after == before {
-                return Ok(());
-            }
-
-            create_private(path.parent().unwrap_or(Path::new(".")))?;
-            private_file::replace(&path, &Secret::new(format!("{after:#}")))
-        };
-        change().with_context(|| format!("cannot change docker's configuration, {}", path.display()))
     }
 
     /// Looks for `docker-credential-roadstead` in `PATH`. If it is missing, creates it as a symbolic link beside this
@@ -106,30 +78,6 @@ impl UserFiles {
     }
 }
 
-/// Returns docker's configuration with the credential helper for `host` added or removed. Also removes the host's
-/// credentials from any earlier `docker login`. `None` if the JSON is not a valid docker configuration.
-fn with_helper(mut configuration: Value, host: &str, helper: Option<&str>) -> Option<Value> {
-    let settings = configuration.as_object_mut()?;
-    if let Some(tokens) = settings.get_mut("auths").and_then(Value::as_object_mut) {
-        tokens.remove(host);
-    }
-
-    let mut helpers = match settings.remove("credHelpers") {
-        None | Some(Value::Null) => Map::new(),
-        Some(Value::Object(helpers)) => helpers,
-        Some(_) => return None,
-    };
-    if let Some(helper) = helper {
-        helpers.insert(host.to_owned(), helper.into());
-    } else {
-        helpers.remove(host);
-    }
-    if !helpers.is_empty() {
-        settings.insert("credHelpers".to_owned(), helpers.into());
-    }
-    Some(configuration)
-}
-
 /// Runs `roadstead login`. The token comes from `--token-file`, the environment or standard input, and never from a
 /// saved login or the local admin token.
 pub async fn run(access: &ServerAccess, variable: &impl Fn(&str) -> Option<OsString>) -> Result {
@@ -150,7 +98,7 @@ pub async fn run(access: &ServerAccess, variable: &impl Fn(&str) -> Option<OsStr
     let caller = api.call("sign in", v1::WHOAMI).await?;
 
     files.install_helper()?;
-    files.set_helper(Some(credential_helper::NAME))?;
+    files.docker.set_helper(&files.host, Some(credential_helper::NAME))?;
     files.logins.save(&files.host, &login).context(SAVE_FAILED)?;
 
     let text = format!(
@@ -176,29 +124,9 @@ fn read_input(host: &str) -> io::Result<String> {
 /// The token itself is not read, so logging out also works if the file given to `login --token-file` no longer exists.
 pub(crate) fn logout(access: &ServerAccess, variable: &impl Fn(&str) -> Option<OsString>) -> Result {
     let files = UserFiles::of(&server_url(access.url.as_deref(), variable)?, variable)?;
-    files.set_helper(None)?;
+    files.docker.set_helper(&files.host, None)?;
     let was_signed_in = files.logins.remove(&files.host).context(SAVE_FAILED)?;
 
     let text = if was_signed_in { "Removed the login for" } else { "There was no login for" };
     Ok(CommandOutput::new(format!("{text} {}.\n", files.host), json!({"was_signed_in": was_signed_in})))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_rest_of_dockers_configuration_stays() {
-        let before = json!({"auths": {"a.example": {}}, "credHelpers": {"gcr.io": "gcloud"}});
-        let mut signed_in = before.clone();
-        signed_in["auths"]["b.example:8080"] = json!({"auth": "a token that is valid for months"});
-        let with = with_helper(signed_in, "b.example:8080", Some("roadstead")).unwrap();
-        let helpers = json!({"gcr.io": "gcloud", "b.example:8080": "roadstead"});
-        assert_eq!((&with["auths"], &with["credHelpers"]), (&before["auths"], &helpers));
-        assert_eq!(with_helper(with, "b.example:8080", None), Some(before));
-        for empty in [json!({}), json!({"credHelpers": null})] {
-            assert_eq!(with_helper(empty, "b.example", None), Some(json!({})));
-        }
-        assert_eq!(with_helper(json!([]), "b.example", Some("roadstead")), None);
-    }
 }

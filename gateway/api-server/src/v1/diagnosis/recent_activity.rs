@@ -49,7 +49,7 @@ async fn pulled(
     let registry = call.registry(&call.configuration().await?, registry_id)?;
     let now = call.now();
 
-    let mut pulled = false;
+    let mut clients = Vec::new();
     if let Some(since) = since_ms {
         let filter = AuditFilter {
             kind: Some(RecordKind::Pull),
@@ -62,20 +62,23 @@ async fn pulled(
 
         // Only successful requests show that the image was pulled through this cache. After a refused request, the
         // client may have got the image from another registry.
-        pulled = records.iter().any(|record| {
-            let RecordBody::Pull(pull) = &record.body else { return false };
+        for record in records {
+            let RecordBody::Pull(pull) = record.body else { continue };
             let is_requested = |name: &RepositoryName| match &pull.requested {
                 Some(requested) => requested.parse().is_ok_and(|parsed: ImageReference| parsed.repository == *name),
                 None => pull.image == name.as_str(),
             };
-            pull.status < 400 && repositories.iter().any(is_requested)
-        });
+            if pull.status < 400 && repositories.iter().any(is_requested) {
+                clients.push(pull.client);
+            }
+        }
     }
+    let is_from_caller = clients.contains(&Some(call.client.to_string()));
 
     let session = &call.services.session;
     let is_alone = session.neighbours(&session.fleet()).next().is_none();
     let delay_seconds = if is_alone { 0 } else { limits::AUDIT_SEGMENT_AGE.as_secs() };
-    Reply::json(&Pulled { pulled, now_ms: now.0, delay_seconds })
+    Reply::json(&Pulled { pulled: !clients.is_empty(), is_from_caller, now_ms: now.0, delay_seconds })
 }
 
 /// Returns the record of the last failed pull of any of the `references` in a repository, with its steps and its cause.

@@ -1,0 +1,138 @@
+//! Finds the settings of a machine that the new files would cancel. Each is either carried over into the files, or named
+//! before anything is changed.
+
+use std::path::Path;
+
+use roadstead_proto::text::list;
+
+use super::layout::{Client, Layout};
+use super::setup::Setup;
+use crate::error::Result;
+use crate::runtimes::Machine;
+use crate::runtimes::docker::{self, DockerEngine, InsecureRegistries};
+use crate::runtimes::hosts_toml::{self, ANY_HOST, OriginTransport};
+use crate::runtimes::podman::{self, PodmanSettings};
+
+/// What the operator should know about the machine's settings. Each entry is a sentence.
+#[derive(Default)]
+pub(super) struct Findings {
+    /// Settings that would stop working. The operator has to confirm that.
+    pub(super) losses: Vec<String>,
+    pub(super) warnings: Vec<String>,
+}
+
+/// The machine, and what is known from elsewhere.
+pub(super) struct ExistingSettings<'a> {
+    pub(super) machine: &'a Machine,
+    pub(super) engine: Option<&'a DockerEngine>,
+    /// The hosts that an earlier run has covered. Their losses have been confirmed.
+    pub(super) confirmed: Vec<&'a str>,
+    /// The hosts whose upstream has no TLS, according to the server.
+    pub(super) plain_upstreams: &'a [String],
+}
+
+impl ExistingSettings<'_> {
+    /// Adds to `setup` what can be carried over.
+    pub(super) fn carry_over(&self, client: Client, layout: &Layout, setup: &mut Setup) -> Result<Findings> {
+        let mut findings = Findings::default();
+        match layout {
+            Layout::HostFolders { certs_dir } => {
+                findings.losses.extend(self.lost_default(certs_dir, setup));
+                if client == Client::Docker {
+                    let insecure = InsecureRegistries::of(&self.machine.etc.join("docker"), self.engine)?;
+                    findings.losses.extend(self.insecure_registries(&insecure, setup));
+                }
+            }
+            Layout::Dind { folder } => {
+                let insecure = InsecureRegistries::of(folder, None)?;
+                findings.losses.extend(self.insecure_registries(&insecure, setup));
+            }
+            Layout::Podman { config_dir, .. } => {
+                self.podman_entries(&config_dir.join(podman::DROP_IN), setup, &mut findings)?;
+            }
+            Layout::Buildx { .. } => {}
+        }
+        Ok(findings)
+    }
+
+    fn new_hosts<'s>(&self, setup: &'s Setup) -> Vec<&'s str> {
+        setup.host_names().into_iter().filter(|host| !self.confirmed.contains(host)).collect()
+    }
+
+    /// Clients read `_default` only for hosts without a folder of their own.
+    fn lost_default(&self, certs_dir: &Path, setup: &Setup) -> Option<String> {
+        let default = certs_dir.join(ANY_HOST);
+        let mut hosts = self.new_hosts(setup);
+        hosts.retain(|host| !hosts_toml::folder_of(certs_dir, host).exists());
+
+        let is_in_use = default.read_dir().is_ok_and(|mut files| files.next().is_some());
+        (is_in_use && !hosts.is_empty()).then(|| {
+            format!(
+                "The settings in {} will no longer apply to {}. To keep them for a host, skip it with --exclude.",
+                default.display(),
+                list(&hosts)
+            )
+        })
+    }
+
+    /// Once a host has a `hosts.toml`, Docker ignores `insecure-registries` for it.
+    fn insecure_registries(&self, insecure: &InsecureRegistries, setup: &mut Setup) -> Option<String> {
+        for host in setup.hosts.iter_mut().filter(|host| insecure.hosts.contains(&host.name)) {
+            // Docker allows both for such a host, but `hosts.toml` needs a choice. Only that choice is the server's.
+            let is_plain = self.plain_upstreams.contains(&host.name);
+            host.origin = if is_plain { OriginTransport::PlainHttp } else { OriginTransport::UnverifiedTls };
+        }
+
+        // Whether a host is in a network depends on DNS at the time of each push, so that cannot be carried over.
+        let mut hosts = self.new_hosts(setup);
+        hosts.retain(|host| !docker::is_public(host) && !insecure.hosts.iter().any(|listed| listed == host));
+        (!insecure.networks.is_empty() && !hosts.is_empty()).then(|| {
+            format!(
+                "The networks in Docker's `insecure-registries` ({}) will no longer apply to {}. If pushes to such a \
+                 host need that setting, list the host there by name.",
+                insecure.networks.join(", "),
+                list(&hosts)
+            )
+        })
+    }
+
+    /// podman uses only one entry for an image: the one with the longest prefix, and of equal ones the last.
+    fn podman_entries(&self, drop_in: &Path, setup: &mut Setup, findings: &mut Findings) -> Result<()> {
+        let settings = PodmanSettings::without_roadstead(self.machine)?;
+        setup.credential_helpers = settings.credential_helpers.clone();
+        if let Some(file) = settings.helpers_file.as_ref().filter(|file| settings.is_read_after(file, drop_in)) {
+            findings.warnings.push(format!(
+                "{} overrides `credential-helpers`. Add \"{}\" to that list, or podman will not find the pool's token.",
+                file.display(),
+                podman::POOL_HELPER
+            ));
+        }
+
+        let new_hosts: Vec<String> = self.new_hosts(setup).into_iter().map(str::to_owned).collect();
+        setup.hosts.retain(|host| {
+            let Some(entry) = settings.entry_for(&host.name) else { return true };
+            let (name, file) = (&host.name, entry.file.display());
+            if entry.registry.blocked {
+                findings.warnings.push(format!("{name} was left out, so that it stays blocked by {file}."));
+                return false;
+            }
+
+            if entry.prefix == *name && settings.is_read_after(&entry.file, drop_in) {
+                findings.warnings.push(format!("Pulls from {name} bypass Roadstead, because {file} takes precedence."));
+            } else if let Some(lost) = entry.notable_settings().filter(|_| new_hosts.contains(name)) {
+                findings.losses.push(format!(
+                    "{file} sets {lost} for {name}, which will no longer apply. To keep it, skip the host with --exclude."
+                ));
+            }
+            true
+        });
+
+        for entry in setup.hosts.iter().flat_map(|host| settings.entries_below(&host.name)) {
+            let (prefix, file) = (&entry.prefix, entry.file.display());
+            findings
+                .warnings
+                .push(format!("Pulls from {prefix} bypass Roadstead, because {file} has an entry for it."));
+        }
+        Ok(())
+    }
+}

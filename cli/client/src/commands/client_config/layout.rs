@@ -1,0 +1,276 @@
+//! Where each client's files are, and what they contain.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, bail};
+use rustix::process::geteuid;
+use serde_json::json;
+
+use super::managed_files::{MARKER, ManagedFile};
+use super::setup::{self, CoveredHost, Setup};
+use crate::error::Result;
+use crate::runtimes::hosts_toml::{self, HostsToml, OriginTls};
+use crate::runtimes::{Machine, buildx, containerd, docker, entries, podman, pool_login};
+
+/// The copy of the server's CA. In a host's folder, the extension `.crt` would also make it a CA of the origin.
+const CA_FILE: &str = "roadstead-ca.pem";
+/// The copy in the folder of the server's own host, which clients find by its extension.
+const SERVER_CA_FILE: &str = "roadstead-ca.crt";
+const HOST_FILES: [&str; 3] = [hosts_toml::FILE_NAME, CA_FILE, SERVER_CA_FILE];
+/// The folder that becomes `/etc/docker` in a Docker-in-Docker container, relative to `/etc`.
+pub(super) const DIND_DIR: &str = "docker-in-docker";
+
+/// A client that `install` can configure.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum Client {
+    /// The Docker engine, with its default builder
+    Docker,
+    /// containerd, including on Kubernetes nodes
+    Containerd,
+    /// podman, buildah and skopeo
+    Podman,
+    /// Docker-in-Docker containers, which mount /etc/docker-in-docker at /etc/docker
+    Dind,
+    /// The current user's builders from `docker buildx create`
+    Buildx,
+}
+
+impl Client {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Docker => "docker",
+            Self::Containerd => "containerd",
+            Self::Podman => "podman",
+            Self::Dind => "dind",
+            Self::Buildx => "buildx",
+        }
+    }
+}
+
+/// Where a client's files are.
+pub(super) enum Layout {
+    /// Docker and containerd have a folder for each host.
+    HostFolders { certs_dir: PathBuf },
+    /// A complete `/etc/docker`.
+    Dind { folder: PathBuf },
+    /// podman's login always belongs to a user, even if the rest of its configuration applies to all users.
+    Podman { config_dir: PathBuf, is_for_user: bool, login_file: PathBuf },
+    Buildx {
+        folder: PathBuf,
+        /// The path of `folder` on the running machine, which differs while a machine image is built.
+        final_folder: PathBuf,
+    },
+}
+
+impl Layout {
+    pub(super) fn of(client: Client, machine: &Machine) -> Result<Self> {
+        const NO_HOME: &str = "this client's files belong in the home directory; set HOME";
+
+        Ok(match client {
+            Client::Docker => Self::HostFolders { certs_dir: machine.etc.join(docker::CERTS_DIR) },
+            Client::Containerd => Self::HostFolders { certs_dir: machine.etc.join(containerd::CERTS_DIR) },
+            Client::Dind => Self::Dind { folder: machine.etc.join(DIND_DIR) },
+            Client::Podman => {
+                let user_dir = machine.home.as_ref().context(NO_HOME)?.join(podman::USER_DIR);
+                let is_root = machine.is_image || geteuid().is_root();
+                let is_for_user = !is_root || podman::ignores_system_files(machine);
+                Self::Podman {
+                    login_file: user_dir.join(pool_login::FILE_NAME),
+                    config_dir: if is_for_user { user_dir } else { machine.etc.join("containers") },
+                    is_for_user,
+                }
+            }
+            Client::Buildx => {
+                let folder = machine.docker_dir.as_ref().context(NO_HOME)?.join("buildx");
+                let final_folder = if machine.is_image {
+                    PathBuf::from("/root/.docker/buildx")
+                } else {
+                    std::path::absolute(&folder)?
+                };
+                Self::Buildx { folder, final_folder }
+            }
+        })
+    }
+
+    /// The file in which the [`Setup`] is stored.
+    pub(super) fn setup_file(&self) -> PathBuf {
+        match self {
+            Self::HostFolders { certs_dir: folder }
+            | Self::Dind { folder }
+            | Self::Podman { config_dir: folder, .. }
+            | Self::Buildx { folder, .. } => folder.join(setup::FILE_NAME),
+        }
+    }
+
+    /// The desired files. Each comes after the files that it depends on, so that pulls work at every moment.
+    pub(super) fn files(&self, setup: &Setup) -> Result<Vec<ManagedFile>> {
+        let mut files = match self {
+            Self::HostFolders { certs_dir } => host_folders(setup, certs_dir)?,
+            Self::Dind { folder } => dind_files(setup, folder)?,
+            Self::Podman { config_dir, login_file, .. } => podman_files(setup, config_dir, login_file),
+            Self::Buildx { folder, final_folder } => buildx_files(setup, folder, final_folder),
+        };
+        files.push(setup.file(self.setup_file()));
+
+        if matches!(self, Self::Podman { is_for_user: true, .. } | Self::Buildx { .. }) {
+            return Ok(files.into_iter().map(ManagedFile::in_home).collect());
+        }
+        Ok(files)
+    }
+
+    /// The paths at which an earlier run may have written a file, in the order in which they can be removed.
+    pub(super) fn candidates(&self) -> Result<Vec<PathBuf>> {
+        let mut paths = match self {
+            Self::HostFolders { certs_dir } => in_each_folder(certs_dir, &HOST_FILES)?,
+            Self::Dind { folder } => in_each_folder(&folder.join("certs.d"), &HOST_FILES)?,
+            Self::Podman { config_dir, login_file, .. } => {
+                let mut paths = vec![config_dir.join(podman::DROP_IN), login_file.clone()];
+                paths.extend(in_each_folder(&config_dir.join("certs.d"), &[SERVER_CA_FILE])?);
+                paths
+            }
+            Self::Buildx { folder, .. } => {
+                [buildx::SETTINGS_FILE, buildx::POLICY_FILE, CA_FILE].map(|name| folder.join(name)).into()
+            }
+        };
+        paths.push(self.setup_file());
+        Ok(paths)
+    }
+}
+
+fn in_each_folder(parent: &Path, names: &[&str]) -> Result<Vec<PathBuf>> {
+    Ok(entries(parent)?.iter().flat_map(|folder| names.iter().map(|name| folder.join(name))).collect())
+}
+
+/// Lets the client verify Roadstead when an image name begins with its host.
+fn server_ca(setup: &Setup, certs_dir: &Path) -> Option<ManagedFile> {
+    let path = certs_dir.join(setup.address().host).join(SERVER_CA_FILE);
+    Some(ManagedFile::commented(path, setup.options.authorities.as_ref()?))
+}
+
+fn host_folders(setup: &Setup, certs_dir: &Path) -> Result<Vec<ManagedFile>> {
+    let mut files = Vec::from_iter(server_ca(setup, certs_dir));
+    for CoveredHost { name, origin } in &setup.hosts {
+        let folder = hosts_toml::folder_of(certs_dir, name);
+        if folder.is_symlink() {
+            bail!(
+                "nothing was changed: {} is a link, but each host needs a hosts.toml of its own. Replace the link with \
+                 a copy, or skip the host with --exclude",
+                folder.display()
+            );
+        }
+
+        let mut hosts = HostsToml {
+            origin_transport: *origin,
+            origin_tls: OriginTls::in_folder(&folder)?,
+            token: setup.token(),
+            mode: setup.mode,
+            ..HostsToml::enforced(name, &setup.address().mirror())
+        };
+
+        // Each folder has its own copy of the CA, so that it also works where it is mounted into a container.
+        if let Some(pem) = &setup.options.authorities {
+            files.push(ManagedFile::commented(folder.join(CA_FILE), pem));
+            hosts.mirror_ca = Some(CA_FILE);
+        }
+        let file = ManagedFile::commented(folder.join(hosts_toml::FILE_NAME), &hosts.to_string());
+        files.push(if hosts.token.is_some() { file.secret() } else { file });
+    }
+    Ok(files)
+}
+
+/// `daemon.json` is created only once. It then belongs to the operator, who may need to add settings such as the MTU.
+fn dind_files(setup: &Setup, folder: &Path) -> Result<Vec<ManagedFile>> {
+    let mut files = host_folders(setup, &folder.join("certs.d"))?;
+
+    let path = folder.join(docker::SETTINGS_FILE);
+    if !path.exists() {
+        files.push(ManagedFile::verbatim(
+            path,
+            format!("{:#}\n", json!({"features": {"containerd-snapshotter": true}})),
+        ));
+    }
+    Ok(files)
+}
+
+fn podman_files(setup: &Setup, config_dir: &Path, login_file: &Path) -> Vec<ManagedFile> {
+    let address = setup.address();
+    let mut files = Vec::from_iter(server_ca(setup, &config_dir.join("certs.d")));
+
+    let mut settings = String::new();
+    if let Some(token) = setup.token() {
+        let login = pool_login::content(&address.host, &token);
+        files.push(ManagedFile::commented(login_file.to_owned(), &login).secret().in_home());
+        settings = podman::helpers_setting(&setup.credential_helpers);
+    }
+
+    settings += &podman::registries_conf(&address, &setup.host_names(), setup.mode);
+    files.push(ManagedFile::commented(config_dir.join(podman::DROP_IN), &settings));
+    files
+}
+
+fn buildx_files(setup: &Setup, folder: &Path, final_folder: &Path) -> Vec<ManagedFile> {
+    let (address, hosts) = (setup.address(), setup.host_names());
+    let mut files = Vec::new();
+    let mut authorities = None;
+    if let Some(pem) = &setup.options.authorities {
+        files.push(ManagedFile::commented(folder.join(CA_FILE), pem));
+        authorities = Some(final_folder.join(CA_FILE));
+    }
+
+    let settings = buildx::buildkitd_toml(&address, &hosts, authorities.as_deref());
+    files.push(ManagedFile::commented(folder.join(buildx::SETTINGS_FILE), &settings));
+
+    // JSON has no comments, but Buildx ignores unknown keys.
+    let policy = json!({"//": MARKER, "rules": buildx::policy_rules(&address, &hosts, setup.mode)});
+    files.push(ManagedFile::verbatim(folder.join(buildx::POLICY_FILE), format!("{policy:#}\n")));
+    files
+}
+
+/// The script that gives podman the pool's token. `None` if the user can rely on the one that root has installed.
+pub(super) fn podman_helper(machine: &Machine, is_for_user: bool) -> Result<Option<ManagedFile>> {
+    let script = |folder: &Path| {
+        let content = format!("#!/bin/sh\n# {MARKER}\n{}", pool_login::SCRIPT);
+        ManagedFile::verbatim(folder.join(pool_login::PROGRAM), content).executable()
+    };
+
+    let installed = system_folders(machine).into_iter().find(|folder| folder.join(pool_login::PROGRAM).is_file());
+    if is_for_user {
+        if installed.is_some() {
+            return Ok(None);
+        }
+        if let Some(folder) = own_program_folders(machine).next() {
+            return Ok(Some(script(folder).in_home()));
+        }
+        if !machine.is_image && !geteuid().is_root() {
+            bail!(
+                "nothing was changed: podman needs the script {} in PATH. Run this command as root first, or add a \
+                 directory such as ~/.local/bin to PATH",
+                pool_login::PROGRAM
+            );
+        }
+    }
+
+    // On some distributions, `sudo` leaves /usr/local/bin out of PATH. On others, /usr/bin is read-only.
+    let [local, usual] = system_folders(machine);
+    let folder = installed.unwrap_or(if machine.search.contains(&local) { local } else { usual });
+    Ok(Some(script(&folder)))
+}
+
+/// The scripts that `remove` deletes. That of a running system stays, because podman fails for any user whose
+/// configuration names a missing helper.
+pub(super) fn removable_helpers(machine: &Machine) -> Vec<PathBuf> {
+    if machine.is_image {
+        return system_folders(machine).map(|folder| folder.join(pool_login::PROGRAM)).into();
+    }
+    own_program_folders(machine).map(|folder| folder.join(pool_login::PROGRAM)).collect()
+}
+
+fn system_folders(machine: &Machine) -> [PathBuf; 2] {
+    ["usr/local/bin", "usr/bin"].map(|folder| machine.root.join(folder))
+}
+
+/// The usual directories for a user's own programs, if they are in `PATH`.
+fn own_program_folders(machine: &Machine) -> impl Iterator<Item = &PathBuf> {
+    let usual: Vec<_> = machine.home.iter().flat_map(|home| [home.join(".local/bin"), home.join("bin")]).collect();
+    machine.search.iter().filter(move |folder| usual.contains(folder))
+}
