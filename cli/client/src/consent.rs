@@ -8,6 +8,7 @@ use anyhow::{bail, ensure};
 use roadstead_api::hazard::{AcceptedHazards, Hazard, PreviewFields};
 use roadstead_api::{Request, v1};
 use roadstead_cli_common::api::{Api, Received};
+use roadstead_cli_common::implied_server;
 use roadstead_cli_common::text_forms::{LINE_WIDTH, shown, wrapped};
 use serde::de::DeserializeOwned;
 
@@ -33,6 +34,7 @@ impl Consent {
         if self.yes || consequences.is_empty() {
             return Ok(());
         }
+        implied_server::announce();
         if !can_ask() {
             bail!("nothing was changed. {} To confirm, run the command again with {flags}", consequences.join(" "));
         }

@@ -29,6 +29,7 @@ use output::CommandOutput;
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::connection::{CA_VARIABLE, Connection, ServerAccess};
 use roadstead_cli_common::exit::print;
+use roadstead_cli_common::implied_server;
 use runtimes::Machine;
 pub use runtimes::hosts_toml::HostsToml;
 
@@ -183,9 +184,15 @@ impl Command {
 #[tokio::main(flavor = "current_thread")]
 pub async fn run(command: Command, variable: impl Fn(&str) -> Option<OsString>) -> anyhow::Result<()> {
     let access = command.access().clone();
-    let api = || -> anyhow::Result<Api> { Ok(Api::new(Connection::find(access.clone(), &variable)?)?) };
+    let remembered = access.of_last_login(&variable);
+    let server = remembered.as_ref().unwrap_or(&access);
+    if let Some(url) = remembered.as_ref().and_then(|access| access.url.clone()) {
+        implied_server::set(url);
+    }
+
+    let api = || -> anyhow::Result<Api> { Ok(Api::new(Connection::find(server.clone(), &variable)?)?) };
     let authorities =
-        access.ca.clone().or_else(|| variable(CA_VARIABLE).filter(|path| !path.is_empty()).map(Into::into));
+        server.ca.clone().or_else(|| variable(CA_VARIABLE).filter(|path| !path.is_empty()).map(Into::into));
     let unprinted = Cell::new(None);
     let say = |output: CommandOutput| {
         if let Err(error) = print(&output.shown(access.output)) {
@@ -231,7 +238,7 @@ pub async fn run(command: Command, variable: impl Fn(&str) -> Option<OsString>) 
             client_config::run(api, flags, authorities.as_deref(), &variable, say).await?;
         }
         Command::Login(_) => say(login::run(&access, &variable).await?),
-        Command::Logout(_) => say(login::logout(&access, &variable)?),
+        Command::Logout(_) => say(login::logout(server, &variable)?),
         Command::Whoami(_) => say(whoami::run(&api()?).await?),
         Command::Doctor(WithFlags { flags, .. }) => {
             let machine = Machine::from_environment(&variable);

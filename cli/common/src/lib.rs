@@ -6,6 +6,7 @@ pub mod arguments;
 pub mod connection;
 pub mod dependency_confusion;
 pub mod exit;
+pub mod implied_server;
 pub mod own_secrets;
 pub mod private_file;
 pub mod private_folder;

@@ -12,6 +12,9 @@ use crate::own_secrets::LOGINS;
 use crate::private_file;
 use crate::private_folder::{close, create_private};
 
+/// The file that has the host of the last `roadstead login`.
+const LAST_HOST: &str = "last";
+
 /// The directory of saved logins. Each file is named after the server's host, with the port unless it is the default.
 #[derive(Debug)]
 pub struct Logins(PathBuf);
@@ -76,6 +79,17 @@ impl Logins {
         create_private(&self.0)?;
         close(&self.0)?;
         private_file::replace(&self.path(host), &Secret::new(serde_json::to_string(login)?))
+    }
+
+    /// Makes the login for `host` the one that commands use by default.
+    pub fn remember(&self, host: &str) -> io::Result<()> {
+        private_file::replace(&self.0.join(LAST_HOST), &Secret::new(host))
+    }
+
+    /// The login that was remembered last, unless it has been removed.
+    pub fn last(&self) -> io::Result<Option<Login>> {
+        let Some(host) = private_file::read(&self.0.join(LAST_HOST))? else { return Ok(None) };
+        self.get(host.content.expose())
     }
 
     /// Deletes the login for `host`. Returns whether one existed.

@@ -111,7 +111,7 @@ impl ApiError {
     ) -> Self {
         match status.as_u16() {
             300..=399 => Self::NotRoadstead { action, url, what: format!("{status}, a redirect") },
-            401 => Self::Unauthorized { action, url, advice: advice_of_token(origin) },
+            401 => Self::Unauthorized { action, advice: advice_of_token(origin, &url), url },
             403 => Self::Forbidden { action },
             404 => {
                 let what = message.map_or_else(|| "404 without a message".to_owned(), |text| format!("404: {text}"));
@@ -161,7 +161,7 @@ fn is_refusal(status: StatusCode) -> bool {
 }
 
 /// Text that follows "requires a token" in the error message.
-fn advice_of_token(origin: &TokenSource) -> String {
+fn advice_of_token(origin: &TokenSource, url: &str) -> String {
     match origin {
         TokenSource::None => format!("; set {TOKEN_VARIABLE} or --token-file"),
         TokenSource::Variable => {
@@ -170,7 +170,9 @@ fn advice_of_token(origin: &TokenSource) -> String {
             )
         }
         TokenSource::Login => {
-            ", and the saved one is unknown or has expired; run `roadstead login` with a valid token".to_owned()
+            format!(
+                ", and the saved one is unknown or has expired; run `roadstead login --url {url}` with a valid token"
+            )
         }
         TokenSource::ProviderBlock => ", and the `token` in the provider block is unknown or has expired".to_owned(),
         TokenSource::File(path) => format!(

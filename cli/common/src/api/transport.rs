@@ -12,6 +12,7 @@ use roadstead_api::hazard::{ACCEPT_HAZARDS, AcceptedHazards};
 use roadstead_proto::configuration::secret::Secret;
 use url::Url;
 
+use crate::implied_server;
 use crate::time_limits::CALL_TIMEOUT;
 
 /// Timeout of long operations that stream their progress, such as downloading or verifying many images.
@@ -65,6 +66,10 @@ impl Transport for Http {
         if self.accepted != AcceptedHazards::default() {
             let kinds = HeaderValue::from_str(&self.accepted.to_string()).expect("the names of kinds are ASCII");
             head.headers.insert(ACCEPT_HAZARDS, kinds);
+        }
+
+        if !head.method.is_safe() {
+            implied_server::announce();
         }
 
         let is_long_work = head.headers.get(ACCEPT).is_some_and(|accepted| accepted == JSON_LINES);

@@ -26,7 +26,7 @@ const TOKEN_FILE: &str = "./roadstead-data/admin-token";
 #[derive(Debug, Clone, Default, clap::Args)]
 #[command(next_help_heading = "Server")]
 pub struct ServerAccess {
-    /// The server's URL [default: http://127.0.0.1:8080] [environment: ROADSTEAD_URL]
+    /// The server's URL [default: that of the last login, or http://127.0.0.1:8080] [environment: ROADSTEAD_URL]
     #[arg(long, global = true)]
     pub url: Option<String>,
 
@@ -96,6 +96,21 @@ impl ServerAccess {
     pub fn is_unset(&self, variable: &impl Fn(&str) -> Option<OsString>) -> bool {
         let is_set = |name| variable(name).is_some_and(|value| !value.is_empty());
         self.url.is_none() && self.token_file.is_none() && !is_set(URL_VARIABLE) && !is_set(TOKEN_VARIABLE)
+    }
+
+    /// Selects the server of the last `roadstead login`. `None` if that login does not apply.
+    ///
+    /// It does not apply if a token is given, which may be meant for another server. Neither does it apply beside the
+    /// data directory of a running server, where commands mean that server.
+    pub fn of_last_login(&self, variable: &impl Fn(&str) -> Option<OsString>) -> Option<Self> {
+        if !self.is_unset(variable) || Path::new(TOKEN_FILE).parent().is_some_and(is_in_use) {
+            return None;
+        }
+
+        let Login { url, ca, .. } = Logins::of_user(variable)?.last().ok()??;
+        let given_ca =
+            self.ca.clone().or_else(|| variable(CA_VARIABLE).filter(|path| !path.is_empty()).map(PathBuf::from));
+        Some(Self { url: Some(url.as_str().trim_end_matches('/').to_owned()), ca: given_ca.or(ca), ..self.clone() })
     }
 }
 

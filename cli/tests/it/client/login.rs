@@ -92,6 +92,35 @@ async fn a_token_that_docker_stores_or_a_file_renews_is_used() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn commands_remember_the_server_of_a_login_but_only_for_its_token() {
+    let console = Console::new().await;
+    std::fs::create_dir(console.world.path("bin")).unwrap();
+    std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_roadstead"), console.world.path("bin").join(HELPER)).unwrap();
+    let signed_in = run_with_input(by_user(&console, &["login"]), &console.world.admin_token());
+    assert_eq!(signed_in.code, Some(0), "{signed_in:?}");
+    let url = &console.roadstead.url;
+    let without_url = |args: &[&str]| {
+        let mut command = by_user(&console, args);
+        command.env_remove("ROADSTEAD_URL").current_dir(console.world.path("bin"));
+        said(command)
+    };
+
+    let read = without_url(&["whoami"]);
+    assert!(read.code == Some(0) && read.err.is_empty(), "{read:?}");
+    for change in [&["token", "create", "ci"][..], &["registry", "delete", "default"]] {
+        let changed = without_url(change);
+        assert!(changed.err.starts_with(&format!("Server: {url}\n")), "{changed:?}");
+    }
+
+    // This token is valid there, but the command must not guess that.
+    let file = console.world.write("token", &console.world.admin_token());
+    assert_eq!(without_url(&["whoami", "--token-file", &file]).code, Some(1));
+
+    assert!(without_url(&["logout"]).out.starts_with("Removed"));
+    assert_eq!(without_url(&["whoami"]).code, Some(1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_token_of_a_login_is_sent_to_its_own_url_only() {
     let console = Console::new().await;
     console.world.write("token", &console.world.admin_token());
@@ -116,7 +145,7 @@ async fn clients_continue_without_credentials_whatever_is_wrong_with_a_login() {
     let silent = listener.local_addr().unwrap().to_string();
     let running = console.roadstead.url.strip_prefix("http://").unwrap();
     for (host, mut login, reason) in [
-        (running, json!({"token": "rst_revoked"}), "run `roadstead login` with a valid token"),
+        (running, json!({"token": "rst_revoked"}), "run `roadstead login --url"),
         (running, json!({"token_file": "/absent"}), "cannot read the token from /absent"),
         (running, json!({"token": "rst_x", "ca": "/absent"}), "cannot read the CA certificates"),
         (running, json!({"ca": 7}), "run `roadstead login` again"),

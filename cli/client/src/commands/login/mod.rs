@@ -29,7 +29,7 @@ pub(crate) const LONG_ABOUT: &str = "\
 Sign in to the server, so that docker, podman, buildah and skopeo can pull from it.
 
 The token is read from --token-file, ROADSTEAD_TOKEN or standard input, and saved in ~/.config/roadstead/logins.
-Other roadstead commands use this login too.
+Other roadstead commands then use this server and token, unless you give them a URL or a token.
 
 Container clients never see the token. For each pull, they run the credential helper docker-credential-roadstead,
 which is registered in ~/.docker/config.json, and get a password that allows only pulls and expires after an hour.
@@ -100,6 +100,7 @@ pub async fn run(access: &ServerAccess, variable: &impl Fn(&str) -> Option<OsStr
     files.install_helper()?;
     files.docker.set_helper(&files.host, Some(credential_helper::NAME))?;
     files.logins.save(&files.host, &login).context(SAVE_FAILED)?;
+    files.logins.remember(&files.host).context(SAVE_FAILED)?;
 
     let text = format!(
         "Signed in to {} as `{}` ({}). docker, podman, buildah and skopeo can pull from it now.\n",
