@@ -1,4 +1,4 @@
-//! `act` runs the GitHub workflow of the fleet guide, as it is written, on a real Docker engine. Docker Hub is played by
+//! `act` runs the documented GitHub workflow, as it is written, on a real Docker engine. Docker Hub is played by
 //! distribution. No action is downloaded: `act` does a checkout itself.
 
 use roadstead_testkit::Sandbox;
@@ -32,7 +32,7 @@ fn act_runs_the_workflow_of_the_fleet_guide() {
     sandbox.set("HUB", ADDRESS);
     sandbox.run(&format!("{IMAGES}; {}; {RUNNER}", remove_images("docker")));
 
-    let guide = page("guides/ci-fleet");
+    let guide = page("guides/prefix-and-mirror");
     sandbox.run(&guide.block_after("## Set up the prefix").commands().join("\n"));
     sandbox.write("repository/.github/workflows/ci.yml", &guide.block_after("<!-- workflow -->").0);
     sandbox.write("repository/Dockerfile", &guide.block_after("`Dockerfile`:").0);

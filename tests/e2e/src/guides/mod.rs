@@ -48,10 +48,9 @@ async fn a_fleet_pulls_anonymously_through_the_mirror_and_by_name_with_the_prefi
     let installation = Installation::start().await;
     installation.follow("guides/docker-hub-limit");
     let sandbox = &installation.sandbox;
+    installation.follow("guides/prefix-and-mirror");
     // The job `runners` follows the other chapters, which need a newer Docker.
-    for heading in ["Set up the mirror", "Set up the prefix", "Check the result"] {
-        follow(sandbox, &page("guides/ci-fleet").chapter(heading));
-    }
+    follow(sandbox, &page("guides/ci-fleet").chapter("Check the result"));
 
     sandbox.until("roadstead audit --kind pull --registry default | grep anonymous");
     sandbox.until("roadstead audit --kind pull --registry ci | grep runners");
@@ -78,7 +77,9 @@ async fn cloud_registries_get_the_sign_in_of_their_cloud() {
 #[tokio::test(flavor = "multi_thread")]
 async fn one_team_moves_to_a_hardened_image() {
     let installation = Installation::start().await;
-    installation.sandbox.run(&page("guides/ci-fleet").block_after("## Set up the prefix").commands().join("\n"));
+    installation
+        .sandbox
+        .run(&page("guides/prefix-and-mirror").block_after("## Set up the prefix").commands().join("\n"));
     let printed = installation.follow("guides/hardened-images");
     let [before, hardened, after] = pulled(&printed)[..] else { panic!("the guide has three pulls") };
     assert_ne!(before, hardened);
