@@ -22,6 +22,7 @@
 # start a bucket or an upstream there with `run`; it ends with the cluster. Files below KUBERNETES_DIR that a test may change at any time:
 #   hosts      /etc/hosts of the machine; CoreDNS also answers with its names. Append to it: a replaced file, as by `sed -i`, is not seen
 #   certs.d/   containerd's mirrors, REGISTRY/hosts.toml. This containerd ignores `ca` outside of a [host."…"] table
+#              The machine sees this folder as /etc/containerd/certs.d. Its other changes below /etc stay in memory
 # Further arguments are passed on from KUBELET_ARGUMENTS and APISERVER_ARGUMENTS.
 #
 # The machine offers the processors that it has. With two, the default requests of Roadstead's chart (1.75) leave no room for the
@@ -206,7 +207,7 @@ restrict_oom_score_adj = true
 disable_apparmor = true
 # Debian has the plugins here, not in /opt/cni/bin.
 cni = {bin_dir = "/usr/lib/cni", conf_dir = "$dir/cni"}
-registry = {config_path = "$dir/certs.d"}
+registry = {config_path = "/etc/containerd/certs.d"}
 TOML
 
     # hairpinMode lets a pod reach itself through a Service.
@@ -342,6 +343,12 @@ own_mounts() {
     mount -t tmpfs tmpfs /run
     mount --bind "$dir/var/lib" /var/lib
     mount --bind "$dir/var/log" /var/log
+    # `roadstead client-config` reads and writes containerd's files at their usual paths.
+    mkdir /run/etc /run/etc-work
+    mount -t overlay etc -o lowerdir=/etc,upperdir=/run/etc,workdir=/run/etc-work /etc
+    install -D -m 644 "$dir/containerd.toml" /etc/containerd/config.toml
+    mkdir -p /etc/containerd/certs.d
+    mount --bind "$dir/certs.d" /etc/containerd/certs.d
     mount --bind "$dir/hosts" /etc/hosts
     mount --bind "$dir/resolv.conf" /etc/resolv.conf
 
@@ -391,7 +398,7 @@ be_first_process() {
     own_network
     touch "$dir/started"
 
-    start containerd containerd --config "$dir/containerd.toml"
+    start containerd containerd
     start etcd etcd --data-dir /var/lib/etcd --unsafe-no-fsync --log-level warn
     # Without a default route, the API server and the kubelet cannot guess their addresses.
     start kube-apiserver kube-apiserver --etcd-servers http://127.0.0.1:2379 --advertise-address $machine --service-cluster-ip-range $services \

@@ -12,6 +12,9 @@ const ORIGIN_HOSTS: [&str; 5] =
     ["docker.io", "index.docker.io", "registry-1.docker.io", "registry.hub.docker.com", "ghcr.io"];
 pub const CONTAINERD_STORE: &str = r#"{"features": {"containerd-snapshotter": true}}"#;
 
+pub const CRI_SETTINGS: &str =
+    "version = 3\n[plugins.'io.containerd.cri.v1.images'.registry]\nconfig_path = '/etc/containerd/certs.d'\n";
+
 /// The account that may push to the origins, and pull their private images below `acme/`.
 pub const USER: &str = "acme";
 pub const PASSWORD: &str = "secret";
@@ -54,6 +57,18 @@ pub struct RunnerFixture<'a> {
 impl<'a> RunnerFixture<'a> {
     /// Starts everything. No engine is configured yet, and `ROADSTEAD_TOKEN` is the admin token.
     pub fn start(sandbox: &'a Sandbox) -> Self {
+        Self::with_containerd(sandbox, start_containerd)
+    }
+
+    /// Like [`Self::start`], but with a current podman, and with containerd 2.1 set up as on a Kubernetes node.
+    pub fn start_current(sandbox: &'a Sandbox) -> Self {
+        sandbox.run("ln -s $TOOLS/containerd/usr/bin/* $TOOLS/podman/bin/podman bin/");
+        // This build of podman ignores the system's drop-ins. With this file, the installer writes the user's instead.
+        sandbox.write(".config/containers/registries.conf", "");
+        Self::with_containerd(sandbox, start_cri)
+    }
+
+    fn with_containerd(sandbox: &'a Sandbox, start_containerd: impl Fn(&Sandbox) -> Process) -> Self {
         sandbox.run("ip address add 10.77.0.1/24 dev lo");
         sandbox.hosts(&format!("{ORIGINS_ADDRESS} {}\n{SERVER_ADDRESS} images.example.com", ORIGIN_HOSTS.join(" ")));
         create_certificate(sandbox, "origins", &ORIGIN_HOSTS);
@@ -70,6 +85,10 @@ impl<'a> RunnerFixture<'a> {
         ));
         sandbox.set("ROADSTEAD_URL", "https://images.example.com");
         sandbox.set("ROADSTEAD_TOKEN", sandbox.read("roadstead-data/admin-token"));
+
+        // The installer puts podman's credential helper there.
+        sandbox.run("mount -t tmpfs programs /usr/local/bin");
+        sandbox.set("PATH", sandbox.run("echo $PATH:/usr/local/bin"));
 
         let containerd = start_containerd(sandbox);
         let docker = start_docker_28(sandbox);
@@ -116,6 +135,13 @@ fn start_origins(sandbox: &Sandbox) -> Process {
     sandbox
         .until(&format!("curl -fsS --cacert origins.pem -A roadstead/probe -u {USER}:{PASSWORD} https://ghcr.io/v2/"));
     nginx
+}
+
+fn start_cri(sandbox: &Sandbox) -> Process {
+    sandbox.write("/etc/containerd/config.toml", CRI_SETTINGS);
+    let engine = sandbox.start("containerd", "containerd");
+    sandbox.until("ctr version");
+    engine
 }
 
 fn start_docker_28(sandbox: &Sandbox) -> Process {

@@ -1,16 +1,18 @@
 //! gitlab-ci-local runs the pipeline of the fleet guide, as it is written, on a runner in enforce mode. The build runs
-//! in a second, real Docker engine, which is the pipeline's `docker:28-dind` service.
+//! in a second, real Docker engine, which is the pipeline's `docker:28-dind` service. That engine is configured as the
+//! guide to builders describes.
 
 use roadstead_testkit::Sandbox;
 use roadstead_testkit::documentation::page;
 
-use super::fixture::{CONTAINERD_STORE, ORIGINS_ADDRESS, RunnerFixture, SERVER_ADDRESS};
+use super::fixture::{ORIGINS_ADDRESS, RunnerFixture, SERVER_ADDRESS};
+use crate::guides::installation::follow;
 use crate::support::distribution::ADDRESS;
 use crate::support::engines::remove_images;
 
 /// Shell functions that assemble an image in `root/` from installed programs. Docker keeps a layer that is already
 /// compressed, and `gzip -1` is faster than its own compression.
-const FUNCTIONS: &str = r#"
+pub const FUNCTIONS: &str = r#"
     start_image() {
         rm -rf root; mkdir -p root/{bin,tmp,usr/bin}; cp $(command -v busybox) root/bin
         for applet in $(busybox --list | grep -vx busybox); do ln -s busybox root/bin/$applet; done
@@ -28,6 +30,7 @@ const STAND_INS: &str = r#"
     publish alpine:3.20
     publish nginx:1.29 --change 'EXPOSE 80' --change 'CMD ["sh", "-c", "echo welcome >index.html; exec httpd -f"]'
     touch root/base; publish debian:12
+    touch root/denied; publish denied:1
 
     start_image; add_programs $TOOLS/docker/usr/bin/docker
     install -D {$TOOLS/docker,root}/usr/libexec/docker/cli-plugins/docker-buildx
@@ -44,6 +47,15 @@ const HELPERS: &str = r#"
     echo 'for _ in $(seq 60); do nc ${1%:*} ${1#*:} </dev/null && exit; sleep 1; done; exit 1' >root/wait.sh
     import wait:local --change 'ENTRYPOINT ["sh", "/wait.sh"]'"#;
 
+/// A further job, which passes only if the service's engine reports the refusal.
+const DENIED_JOB: &str = r#"
+denied:
+  extends: build
+  script:
+    - if docker run denied:1 true 2>error; then exit 1; fi
+    - grep "403 Forbidden" error
+"#;
+
 #[test]
 fn an_ordinary_pipeline_pulls_its_job_service_and_base_images_through_the_cache() {
     let sandbox = Sandbox::new();
@@ -51,23 +63,27 @@ fn an_ordinary_pipeline_pulls_its_job_service_and_base_images_through_the_cache(
     sandbox.set("HUB", ADDRESS);
     sandbox.run(&format!("{FUNCTIONS}; {STAND_INS}; {}; {HELPERS}", remove_images("docker")));
     runner.enforce();
+    sandbox.run("roadstead rule create 'deny docker.io/library/denied'");
+
+    let chapter = page("guides/builders").chapter("Docker-in-Docker on a machine");
+    follow(&sandbox, &chapter);
+    let settings = chapter.block_after("<!-- file: runner -->").0;
+    let volume = settings.split('"').find(|value| value.contains(":/etc/docker")).unwrap();
 
     let pipeline = page("guides/ci-fleet").block_after("<!-- pipeline -->").0;
     assert!(!pipeline.to_lowercase().contains("roadstead") && !pipeline.contains("images.example.com"), "{pipeline}");
-    sandbox.write("repository/.gitlab-ci.yml", &pipeline);
+    sandbox.write("repository/.gitlab-ci.yml", &format!("{pipeline}{DENIED_JOB}"));
     sandbox.write("repository/Dockerfile", "FROM debian:12\nCOPY Dockerfile /\n");
     sandbox.run("cd repository; git init -q; git add .");
-    sandbox.write("dind/daemon.json", CONTAINERD_STORE);
 
-    // The volumes are the guide's. The service can also reach and trust Docker Hub, so a bypass would be logged there.
+    // The service can also reach and trust Docker Hub, so a bypass would be logged there.
     let printed = sandbox.run(&format!(
         "cd repository; node $TOOLS/node_modules/.bin/gitlab-ci-local --no-color --privileged \
-         --helper-image helper:local --wait-image wait:local \
-         --volume /etc/docker/certs.d:/etc/docker/certs.d:ro --volume $HOME/dind/daemon.json:/etc/docker/daemon.json:ro \
+         --helper-image helper:local --wait-image wait:local --volume {volume} \
          --extra-host images.example.com:{SERVER_ADDRESS} \
          --extra-host registry-1.docker.io:{ORIGINS_ADDRESS} --ca-file ../origins.pem"
     ));
-    for expected in ["PASS  test", "PASS  build", "> welcome"] {
+    for expected in ["PASS  test", "PASS  build", "PASS  denied", "> welcome"] {
         assert!(printed.contains(expected), "{printed}");
     }
 

@@ -1,5 +1,7 @@
 //! Real engines, configured only by `roadstead client-config install`, use unchanged image names.
 
+mod buildx;
+mod failures;
 mod fixture;
 mod gitlab_ci;
 
@@ -195,7 +197,13 @@ async fn the_fleet_guide_leads_to_an_enforcing_runner_that_pulls_its_own_pushes(
     }
     sandbox.write("ghcr.password", PASSWORD);
 
-    for heading in ["Configure a runner", "Choose enforce or fallback", "Your own images", "Rotate the pool's token"] {
+    for heading in [
+        "Configure a runner",
+        "Choose enforce or fallback",
+        "Practise the way out",
+        "Your own images",
+        "Rotate the pool's token",
+    ] {
         follow(&sandbox, &page("guides/ci-fleet").chapter(heading));
     }
 

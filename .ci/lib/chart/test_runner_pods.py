@@ -1,0 +1,207 @@
+"""A CI runner's pod on a real Kubernetes, with Roadstead outside the cluster. This process runs on the cluster's machine.
+
+The node and the pod are configured as the guides describe. Their images are assembled from packages, and no controller takes part.
+"""
+
+import contextlib
+import gzip
+import hashlib
+import json
+import os
+import re
+import subprocess
+
+import yaml
+from installed import PROGRAMS, run, wait_until
+from releases import REPOSITORY
+
+PAGES = "".join((REPOSITORY / page).read_text() for page in ("docs/guides/builders.md", "docs/guides/provision-runners.md"))
+ORIGINS_ADDRESS, SERVER_ADDRESS = "10.77.0.2", "10.77.0.3"
+ORIGIN_HOSTS = ["registry-1.docker.io", "ghcr.io"]
+
+# Keeps the value of each parameter in a file.
+AWS = """#!/bin/bash -eu
+file=parameter${4//\\//-}
+case $2 in
+put-parameter) if [[ $8 == file://* ]]; then cat "${8#file://}"; else echo "$8"; fi >"$file" ;;
+get-parameter) cat "$file" ;;
+esac
+"""
+
+# Each of these scripts fills the folder `root` of an image, after BASE.
+BASE = """
+    rm -rf root; cp -a $KUBERNETES_DIR/images/busybox root; mkdir -p root/usr/bin
+    add_programs() {
+        cp "$@" root/usr/bin
+        for library in $(ldd "$@" | grep -o '\\s/[^ ]*' | sort -u); do install -D $library root$library; done
+    }
+"""
+# The engine trusts the origins, so that they would log a bypass.
+DIND = """
+    add_programs $DOCKER_PACKAGES/usr/{bin/docker,sbin/dockerd,sbin/docker-proxy} $(command -v containerd{,-shim-runc-v2} runc)
+    install -D {,root/etc/ssl/certs/}origins.pem
+"""
+DIND_CONFIG = {"Entrypoint": ["sh", "-c", 'exec "$@" --bridge=none --iptables=false --ip6tables=false', "sh"], "Volumes": {"/var/lib/docker": {}}}
+RUNNER = """
+    add_programs $DOCKER_PACKAGES/usr/bin/docker
+    install -D {$DOCKER_PACKAGES,root}/usr/libexec/docker/cli-plugins/docker-buildx
+    mkdir -p root/etc root/home/runner/externals
+    echo runner:x:1001:1001::/tmp:/bin/sh >root/etc/passwd; echo docker:x:123:runner >root/etc/group
+    printf '#!/bin/sh\\nexec sleep 3600\\n' | install /dev/stdin root/home/runner/run.sh
+"""
+
+
+def block_after(marker):
+    return re.search(rf"(?s)<!-- {marker} -->\n```\w+\n(.*?)```", PAGES)[1]
+
+
+class Node:
+    """The cluster's machine, with the boot script of the page."""
+
+    def __init__(self, directory):
+        self.directory = directory
+        self.environment = os.environ | {"PATH": f"{directory}:{PROGRAMS}:{os.environ['PATH']}", "HOME": str(directory)}
+        for name, script in {"aws": AWS, "configure-roadstead": block_after("file: boot")}.items():
+            (directory / name).write_text(script)
+            (directory / name).chmod(0o755)
+
+    def shell(self, script, check=True, **variables):
+        return run("bash", "-euo", "pipefail", "-c", script, check=check, cwd=self.directory, env=self.environment | variables)
+
+    def as_admin(self, script):
+        token = (self.directory / "roadstead-data/admin-token").read_text().strip()
+        return self.shell(script, ROADSTEAD_URL="https://images.example.com", ROADSTEAD_TOKEN=token).stdout
+
+    @contextlib.contextmanager
+    def server(self, name, host, command):
+        """Runs a command that serves `host` with the certificate NAME.pem, and writes its output to NAME.log."""
+        with open(self.directory / f"{name}.log", "a") as log:
+            process = subprocess.Popen(command.split(), stdout=log, stderr=log, cwd=self.directory, env=self.environment)
+        try:
+            probe = f"curl --silent --user-agent roadstead/probe --cacert {name}.pem https://{host}/v2/"
+            wait_until(lambda: self.shell(probe, check=False).returncode == 0, f"{host} responds")
+            yield process
+        finally:
+            process.kill()
+            process.wait()
+
+    def add_host(self, name, address, hosts):
+        """Gives the machine a further address with DNS names, and creates the certificate NAME.pem for them."""
+        self.shell(f"""
+            ip address add {address} dev lo
+            echo {address} {" ".join(hosts)} >>$KUBERNETES_DIR/hosts
+            openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN={name} \
+                -addext subjectAltName=DNS:{",DNS:".join(hosts)} -keyout {name}.key -out {name}.pem""")
+
+    def publish(self, image, script, config={}):
+        """Pushes an image with one layer to the registry behind both origins."""
+        layout = self.directory / "image"
+        layout.mkdir(exist_ok=True)
+
+        def blob(kind, content):
+            digest = hashlib.sha256(content).hexdigest()
+            (layout / digest).write_bytes(content)
+            return {"mediaType": f"application/vnd.oci.image.{kind}", "digest": f"sha256:{digest}", "size": len(content)}
+
+        self.shell(f"{BASE}\n{script}\ntar --create --file layer.tar --directory root .")
+        layer = (self.directory / "layer.tar").read_bytes()
+        settings = {
+            "architecture": run("dpkg", "--print-architecture").stdout.strip(),
+            "os": "linux",
+            "config": {"Env": ["PATH=/bin:/usr/bin"]} | config,
+            "rootfs": {"type": "layers", "diff_ids": ["sha256:" + hashlib.sha256(layer).hexdigest()]},
+        }
+        manifest = {
+            "schemaVersion": 2,
+            "mediaType": "application/vnd.oci.image.manifest.v1+json",
+            "config": blob("config.v1+json", json.dumps(settings).encode()),
+            "layers": [blob("layer.v1.tar+gzip", gzip.compress(layer, compresslevel=1))],
+        }
+        (layout / "manifest.json").write_text(json.dumps(manifest))
+        self.shell(f"skopeo copy --insecure-policy --dest-tls-verify=false dir:image docker://ghcr.io/{image}")
+
+    def direct_requests(self):
+        """What the origins have logged about clients other than Roadstead and `publish`. The node does not trust their certificate."""
+        lines = (self.directory / "origins.log").read_text().splitlines()
+        return [line for line in lines if re.search(r'HTTP/[\d.]+" \d+|TLS handshake', line) and not re.search('(?i)"(roadstead|skopeo)/', line)]
+
+
+def commands(name):
+    return re.sub(r"(?m)^\$ ", "", block_after(f"commands: {name}"))
+
+
+@contextlib.contextmanager
+def origins_and_roadstead(node):
+    """Yields the process of Roadstead. Leaves the node unconfigured."""
+    node.add_host("origins", ORIGINS_ADDRESS, ORIGIN_HOSTS)
+    node.add_host("server", SERVER_ADDRESS, ["images.example.com"])
+    node.environment["ROADSTEAD_CA"] = str(node.directory / "server.pem")
+    http = {"addr": f"{ORIGINS_ADDRESS}:443", "tls": {"certificate": "origins.pem", "key": "origins.key"}}
+    registry = {"version": "0.1", "storage": {"filesystem": {"rootdirectory": f"{node.directory}/registry"}}, "http": http}
+    (node.directory / "registry.json").write_text(json.dumps(registry))
+    serve = f"roadstead serve --listen {SERVER_ADDRESS}:443 --tls-certificate server.pem --tls-key server.key"
+    serve += f" --upstream-ca origins.pem --allow-upstream-network {ORIGINS_ADDRESS}"
+
+    with node.server("origins", "ghcr.io", "docker-registry serve registry.json"), node.server("server", "images.example.com", serve) as roadstead:
+        try:
+            yield roadstead
+        except Exception:
+            print(node.shell("kubectl events; kubectl logs runner --container dind --tail 15", check=False).stdout)
+            raise
+        finally:
+            node.shell("kubectl delete pods --all --grace-period 1; rm -rf /etc/containerd/certs.d/* /etc/docker-in-docker")
+
+
+def job(script, check=True):
+    return run("kubectl", "exec", "runner", "--container", "runner", "--", "sh", "-ec", script, check=check)
+
+
+def test_a_docker_in_docker_sidecar_runs_and_builds_unchanged_names(directory):
+    node = Node(directory)
+    with origins_and_roadstead(node) as roadstead:
+        for image in ("library/alpine:3.20", "library/debian:12", "library/hello-world:latest", "org/tool:1"):
+            node.publish(image, f"echo {image} >root/name")
+        node.publish("library/docker:28-dind", DIND, DIND_CONFIG)
+        node.publish("actions/actions-runner:latest", RUNNER, {"User": "runner"})
+        node.as_admin(commands("store") + "roadstead rule create 'deny docker.io/library/hello-world'")
+
+        node.shell(commands("node"))
+        report = node.shell(commands("verify")).stdout
+        assert " ".join(report.split()).count("a CRI pull") >= 2, report
+        template = yaml.safe_load(block_after("values: sidecar"))["template"]
+        run("kubectl", "create", "--filename", "-", input=json.dumps({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "runner"}} | template))
+        run("kubectl", "wait", "pod/runner", "--for", "condition=Ready", "--timeout", "4m")
+
+        assert job("docker run --rm alpine:3.20 cat /name").stdout == "library/alpine:3.20\n"
+        job(r"printf 'FROM debian:12\nCOPY --from=ghcr.io/org/tool:1 /name /tool\n' | docker build --tag app -")
+        assert job("docker run --rm app cat /name /tool").stdout == "library/debian:12\norg/tool:1\n"
+        for image in ("library/docker:28-dind", "ghcr.io/actions/actions-runner:latest", "library/debian:12", "ghcr.io/org/tool:1"):
+            wait_until(lambda: "token:linux-pool" in node.as_admin(f"roadstead image who {image}"), f"the pull of {image} is recorded")
+
+        # Neither the sidecar nor the kubelet gets a denied image.
+        for script in ("docker run --rm hello-world true", "echo FROM hello-world | docker build -"):
+            refused = job(script, check=False)
+            assert refused.returncode and "403 Forbidden" in refused.stderr, refused
+        run("kubectl", "run", "denied", "--image", "hello-world")
+        wait_until(lambda: "403 Forbidden" in run("kubectl", "events", "--for", "pod/denied").stdout, "the kubelet's pull is refused")
+        run("kubectl", "delete", "pod", "denied")
+
+        # A new secret reaches the running sidecar.
+        node.as_admin(commands("rotate").replace("token rotate", "token rotate --overlap 0s"))
+        wait_until(lambda: job("docker pull alpine:3.20", check=False).returncode, "the previous secret is refused")
+        node.shell(commands("node"))
+        job("docker pull alpine:3.20")
+
+        # In an outage, a new machine is held back only in enforce mode. `--root` gives the script a machine without any files.
+        roadstead.kill()
+        (directory / "new-machine").mkdir()
+        new_machine = "configure-roadstead dind --root new-machine"
+        assert node.shell(new_machine, check=False).returncode
+        assert job("docker pull alpine:3.20", check=False).returncode
+        assert node.direct_requests() == []
+
+        node.shell("aws ssm put-parameter --name /roadstead/linux-pool/mode --type String --value fallback --overwrite")
+        node.shell(new_machine)
+        node.shell(commands("node"))
+        job("docker run --rm hello-world true")
+        wait_until(node.direct_requests, "the origin has logged the sidecar's pull")
