@@ -131,25 +131,23 @@ pub struct CheckState {
     /// For each priority, the full name whose turn it was last.
     #[prost(string, repeated, tag = "2")]
     pub turns: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The latest beginning first.
     #[prost(message, repeated, tag = "3")]
-    pub rules: ::prost::alloc::vec::Vec<RuleStart>,
+    pub periods: ::prost::alloc::vec::Vec<RequiredPeriod>,
 }
-/// When a rule that requires a check took effect, or will.
+/// A time in which rules have required a check for some images, or will. It does not matter for which teams.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct RuleStart {
-    /// The rule's patterns. `tag` is empty if the rule names none.
+pub struct RequiredPeriod {
+    /// The rules' patterns. `tag` is empty if they name none.
     #[prost(string, tag = "1")]
     pub image: ::prost::alloc::string::String,
-    #[prost(string, tag = "4")]
-    pub tag: ::prost::alloc::string::String,
-    /// Whether the rule applies only to some teams, or in one registry.
-    #[prost(bool, tag = "5")]
-    pub is_limited: bool,
-    /// The rule's text without its dates, which identifies it.
     #[prost(string, tag = "2")]
-    pub rule: ::prost::alloc::string::String,
+    pub tag: ::prost::alloc::string::String,
     #[prost(uint64, tag = "3")]
-    pub at: u64,
+    pub from: u64,
+    /// The largest value if no end is scheduled.
+    #[prost(uint64, tag = "4")]
+    pub until: u64,
 }
 /// Identifies a run, and the worker that has claimed it.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

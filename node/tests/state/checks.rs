@@ -296,20 +296,45 @@ fn voiding_a_token_keeps_the_passes_that_another_has_confirmed() {
     assert_eq!(std::iter::from_fn(|| gate.claim(WORKER)).count(), 3);
 }
 
-#[test]
-fn a_further_rule_admits_nothing_unless_it_extends_a_trial_to_all_teams() {
-    for (first, is_admitted) in [("require **/app passes scanned", false), ("require ** passes scanned for shop", true)]
-    {
-        let mut gate = Gate::without_rule();
-        gate.set_rules(&[first]);
-        gate.publish_and_scan("app/bad", Err(&["CVE-1"]));
-        gate.serve("app/bad");
-        assert!(!gate.is_admitted("app/bad"), "{first}");
+/// Whether an image is admitted that a client has pulled under the rules `first`, after the rules have changed in `steps`.
+fn is_admitted_after(first: &[&str], steps: &[&[&str]]) -> bool {
+    let mut gate = Gate::without_rule();
+    gate.set_rules(first);
+    gate.publish_and_scan("app/bad", Err(&["CVE-1"]));
+    gate.serve("app/bad");
+    assert!(!gate.is_admitted("app/bad"), "{first:?}");
 
-        gate.set_rules(&[first, "require ** passes scanned"]);
-        gate.queue("app/bad", CheckPriority::Refused);
-        assert_eq!(gate.is_admitted("app/bad"), is_admitted, "{first}");
+    for rules in steps {
+        gate.set_rules(rules);
     }
+    gate.queue("app/bad", CheckPriority::Refused);
+    gate.is_admitted("app/bad")
+}
+
+#[test]
+fn a_further_or_wider_rule_admits_nothing() {
+    const ALL: &str = "require ** passes scanned";
+    const APP: &str = "require **/app passes scanned";
+    const SHOP: &str = "require ** passes scanned for shop";
+    for (first, steps) in [
+        (APP, &[&[APP, ALL][..]][..]),
+        (APP, &[&[ALL]]),
+        (APP, &[&[APP, ALL], &[ALL]]),
+        (APP, &[&["require **/ap* passes scanned"], &["require **/a* passes scanned"], &[ALL]]),
+        (SHOP, &[&[SHOP, ALL]]),
+        (SHOP, &[&[ALL]]),
+        (SHOP, &[&["require ** passes scanned for shop, bank"]]),
+        ("require ** passes scanned until 2099-01-01", &[&[ALL]]),
+    ] {
+        assert!(!is_admitted_after(&[first], steps), "{first}, then {steps:?}");
+    }
+}
+
+#[test]
+fn a_gate_that_was_off_begins_anew() {
+    const APP: &str = "require **/app passes scanned";
+    const OTHER: &str = "require **/other passes scanned";
+    assert!(is_admitted_after(&[APP, OTHER], &[&[OTHER], &[APP, OTHER]]));
 }
 
 #[test]

@@ -13,7 +13,7 @@ use crate::image::name::{RepositoryName, Tag};
 pub use crate::pb::meta::v1::{
     Acceptance, CheckClaim, CheckListQuery, CheckPriority, CheckQueue, CheckQueueQuery, CheckReport, CheckRun,
     CheckState, ChecksPage, ChecksQuery, DueRuns, Finding, FindingPage, FindingQuery, Findings, FindingsSummary,
-    ResultsVoided, RuleStart, Scan, Severity, VoidResults,
+    RequiredPeriod, ResultsVoided, Scan, Severity, VoidResults,
 };
 use crate::time::Timestamp;
 

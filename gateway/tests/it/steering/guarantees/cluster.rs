@@ -17,7 +17,7 @@ use super::invariants::{self, Pull};
 use super::ledger::{Check, Ledger, Publication, Quality, RULES, Repository, Team};
 use super::random::Random;
 use crate::management_api::ManagementWorld;
-use crate::steering::{image, with_one_upstream};
+use crate::steering::{self, image, rule, with_one_upstream};
 use crate::support::world::{Answer, OtherGateway, eventually};
 
 pub(super) const TAG: &str = "1";
@@ -341,7 +341,7 @@ impl Cluster {
     }
 
     /// Runs all checks that are due. Every rescan fails, as if a new vulnerability had been published.
-    async fn drain_queues(&mut self) {
+    pub(super) async fn drain_queues(&mut self) {
         for Worker { check, token } in &self.workers {
             let api = self.office.client(Some(*token));
             loop {
@@ -351,9 +351,13 @@ impl Cluster {
 
                 let has_passed = self.ledger.result(digest, *check).is_none()
                     && self.ledger.publication(digest).is_some_and(|image| image.quality.passes(*check));
+                let findings = self.ledger.position(digest).filter(|position| {
+                    *check == Check::Scanned && self.ledger.publications[*position].quality == Quality::Vulnerable
+                });
+                let findings = Vec::from_iter(findings.map(|position| format!("CVE-2027-{}", 1000 + position)));
                 let report = json!({
                     "name": claimed.body["name"], "digest": digest, "has_passed": has_passed,
-                    "output": "", "findings": [],
+                    "output": "", "findings": findings,
                 });
                 let reported = api.post("/api/v1/checks/report", report).await;
                 assert_eq!(reported.status, 204, "{reported:?}");
@@ -380,6 +384,14 @@ impl Cluster {
     pub(super) async fn restart_main(&mut self) {
         self.log("restart Main");
         Box::pin(self.office.world.restart()).await;
+        self.synchronize().await;
+    }
+
+    pub(super) async fn replace_rule(&mut self, old: &str, new: &str) {
+        self.log(&format!("replace `{old}` with `{new}`"));
+        let change = json!({ "remove": [rule(old).to_string()], "add": [rule(new)] });
+        let changed = self.office.maintainer().patch(steering::RULES, change).await;
+        assert_eq!(changed.status, 200, "{changed:?}");
         self.synchronize().await;
     }
 

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::cluster::{Cluster, Gateway, NIGHT, TAG};
 use super::invariants;
 use super::ledger::Repository::{App, Db, Free, Web};
-use super::ledger::{COOLDOWN, Publication, Quality, Repository, Team};
+use super::ledger::{COOLDOWN, Publication, Quality, RULES, Repository, Team, WIDER_SCAN};
 use crate::steering::DAY;
 use crate::support::world::client;
 
@@ -24,6 +24,7 @@ pub(super) enum Episode {
     FirstImages,
     Release,
     FailedChecks,
+    WiderGate,
     Burst,
     BorrowedPlatform,
     UnusableManifest,
@@ -37,9 +38,10 @@ pub(super) enum Episode {
 
 impl Episode {
     /// The episodes that every history has, in a random order, between its first and its last one.
-    pub(super) const ALL: [Self; 10] = [
+    pub(super) const ALL: [Self; 11] = [
         Self::Release,
         Self::FailedChecks,
+        Self::WiderGate,
         Self::Burst,
         Self::BorrowedPlatform,
         Self::UnusableManifest,
@@ -57,6 +59,7 @@ impl Episode {
             Self::FirstImages => Box::pin(first_images(cluster)).await,
             Self::Release => Box::pin(release(cluster)).await,
             Self::FailedChecks => Box::pin(failed_checks(cluster)).await,
+            Self::WiderGate => Box::pin(wider_gate(cluster)).await,
             Self::Burst => Box::pin(burst(cluster)).await,
             Self::BorrowedPlatform => Box::pin(borrowed_platform(cluster)).await,
             Self::UnusableManifest => Box::pin(unusable_manifest(cluster)).await,
@@ -134,6 +137,31 @@ async fn failed_checks(cluster: &mut Cluster) {
 
     cluster.evict().await;
     cluster.survey_all().await;
+}
+
+/// One team uses an image that the scan blocks for the other. Then the rule for that scan is widened, and narrowed again.
+async fn wider_gate(cluster: &mut Cluster) {
+    let vulnerable = cluster.publish(App, Quality::Vulnerable).await;
+    cluster.wait(COOLDOWN).await;
+    cluster.survey(App).await;
+    cluster.flush_usage().await;
+
+    for (old, new) in [(RULES[2], WIDER_SCAN), (WIDER_SCAN, RULES[2])] {
+        cluster.wait(NIGHT).await;
+        cluster.replace_rule(old, new).await;
+
+        // The next scan of the image compares it with its baseline again.
+        cluster.wait(NIGHT).await;
+        cluster.pull(Gateway::Main, Team::Shop, App, vulnerable.digest()).await;
+        cluster.drain_queues().await;
+        cluster.synchronize().await;
+
+        for gateway in Gateway::ALL {
+            let pull = cluster.pull(gateway, Team::Shop, App, vulnerable.digest()).await;
+            invariants::a_wider_rule_admits_nothing(&mut cluster.ledger, &pull);
+        }
+        cluster.survey(App).await;
+    }
 }
 
 /// Unsigned images overflow the tag history.

@@ -106,6 +106,11 @@ pub(super) fn nothing_unchecked_or_held_is_served(ledger: &Ledger, pull: &Pull) 
     check(ledger, 5, is_exempt || is_old_enough, "a manifest was served during its cooldown");
 }
 
+/// Guarantee 5, for a request by digest that was refused before a `require` rule was added or widened.
+pub(super) fn a_wider_rule_admits_nothing(ledger: &mut Ledger, pull: &Pull) {
+    exercise(ledger, 5, pull.status == 403, "a blocked digest was no longer refused under a wider rule");
+}
+
 /// Guarantee 5, for a protected tag at a gateway that has no facts about it.
 pub(super) fn missing_facts_are_reported(ledger: &mut Ledger, pull: &Pull) {
     exercise(ledger, 5, matches!(pull.status, 200 | 503), "a tag got neither an image nor 503 in an outage");

@@ -15,6 +15,8 @@ pub(super) const RULES: [&str; 5] = [
     "cooldown corp.example/web 3d",
     "cooldown corp.example/db 3d strict",
 ];
+/// Takes the place of the third rule. No client belongs to the added team.
+pub(super) const WIDER_SCAN: &str = "require corp.example/app passes scanned for token:rst_reader, token:bank";
 /// The delay of all cooldowns in [`RULES`].
 pub(super) const COOLDOWN: Duration = Duration::from_hours(3 * 24);
 /// An image is in use for 90 days. The margin allows for uses being recorded only once in a while.

@@ -4,7 +4,11 @@
 //! was pulled before a rule required the check. A digest is accepted for the tag if each of its findings is also in the
 //! latest scan of its baseline. An image from before the rule is its own baseline, so turning a gate on blocks nothing
 //! that is in use.
+//!
+//! "Before a rule required the check" means before any rule did, for any team, since when the image has been covered
+//! without a gap. A change that widens a gate therefore accepts nothing that the gate has blocked.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
@@ -12,7 +16,7 @@ use roadstead_proto::configuration::rule::{GroupRules, ImagePattern, Rule, TagPa
 use roadstead_proto::configuration::verdict::VerdictKind;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{RepositoryName, Tag};
-use roadstead_proto::records::checks::{CheckPriority, CheckRun, CheckState, Findings, RuleStart};
+use roadstead_proto::records::checks::{CheckPriority, CheckRun, CheckState, Findings, RequiredPeriod};
 use roadstead_proto::records::facts::FactsKey;
 use roadstead_proto::time::Timestamp;
 
@@ -22,7 +26,10 @@ use crate::rows::{Rows, RowsError, load_all};
 use crate::table::{self, Table};
 use crate::{Context, read};
 
-/// Remembers when each rule that requires a check has taken effect. Rules do not record when they were added.
+/// The most periods that are remembered for one check. Those that ended first are dropped.
+const PERIODS_MAX: usize = 500;
+
+/// Remembers when each check has been required for which images. Rules do not record when they were added.
 pub(crate) fn rules_changed(
     context: &mut Context<'_>,
     group: GroupId,
@@ -35,33 +42,54 @@ pub(crate) fn rules_changed(
 
     for check in checks.into_iter().filter(|check| !check.is_nothing()) {
         let known = state(context.rows, group.0, check.as_str())?;
-        let rules = after.iter().filter(|rule| rule.check.as_ref() == Some(check));
-        let rules: Vec<_> = rules.map(|rule| start_of(rule, &known.rules, now)).collect();
+        let rules: Vec<_> = after.iter().filter(|rule| rule.check.as_ref() == Some(check)).collect();
 
         if rules.is_empty() {
             context.rows.delete(Table::CheckStates, &table::check_state_key(group.0, check.as_str()))?;
         } else {
-            store_state(context, group.0, check.as_str(), &CheckState { rules, ..known })?;
+            let periods = periods_after(&known.periods, &rules, now);
+            store_state(context, group.0, check.as_str(), &CheckState { periods, ..known })?;
         }
     }
     Ok(())
 }
 
-fn start_of(rule: &Rule, known: &[RuleStart], now: Timestamp) -> RuleStart {
-    let text = Rule { from: None, until: None, ..rule.clone() }.to_string();
-    let earlier_start = known.iter().find(|start| start.rule == text && start.at <= now.0);
+/// The past of the `known` periods, continued by the `rules` that hold from `now` on.
+fn periods_after(known: &[RequiredPeriod], rules: &[&Rule], now: Timestamp) -> Vec<RequiredPeriod> {
+    let begun = known.iter().filter(|period| period.from <= now.0);
+    let mut periods: Vec<_> =
+        begun.map(|period| RequiredPeriod { until: period.until.min(now.0), ..period.clone() }).collect();
 
-    let at = match rule.from {
-        Some(from) if from > now => from.0,
-        _ => earlier_start.map_or(now.0, |start| start.at),
-    };
-    RuleStart {
-        image: rule.image.as_str().to_owned(),
-        tag: rule.tag.as_ref().map(|tag| tag.as_str().to_owned()).unwrap_or_default(),
-        is_limited: !rule.teams.is_empty() || rule.registry.is_some(),
-        rule: text,
-        at,
+    for rule in rules.iter().filter(|rule| !rule.has_ended(now)) {
+        let new = RequiredPeriod {
+            image: rule.image.as_str().to_owned(),
+            tag: rule.tag.as_ref().map(|tag| tag.as_str().to_owned()).unwrap_or_default(),
+            from: rule.from.unwrap_or(now).max(now).0,
+            until: rule.until.map_or(u64::MAX, |until| until.0),
+        };
+        let is_continued = |period: &&mut RequiredPeriod| {
+            (&period.image, &period.tag) == (&new.image, &new.tag) && (period.from..=period.until).contains(&new.from)
+        };
+        match periods.iter_mut().find(is_continued) {
+            Some(period) => period.until = period.until.max(new.until),
+            None => periods.push(new),
+        }
     }
+
+    // A period that has ended matters for as long as it connects to one that has not.
+    periods.sort_by_key(|period| Reverse(period.until));
+    periods.truncate(PERIODS_MAX);
+    let mut unbroken_since = now.0;
+    periods.retain(|period| {
+        let is_connected = period.until >= unbroken_since;
+        if is_connected {
+            unbroken_since = unbroken_since.min(period.from);
+        }
+        is_connected
+    });
+
+    periods.sort_by_key(|period| Reverse(period.from));
+    periods
 }
 
 /// Reviews the failed scans of a digest that a client has pulled for the first time, which may make it a baseline.
@@ -80,9 +108,9 @@ pub(crate) fn first_served(context: &mut Context<'_>, key: &FactsKey) -> Result<
 pub(super) fn review(context: &mut Context<'_>, entry: &Entry) -> Result<(), RowsError> {
     let run = &entry.run;
     let (Some(_), Ok(repository)) = (&run.scan, run.repository.parse()) else { return Ok(()) };
-    let mut rules = state(context.rows, run.group, &run.check)?.rules;
-    rules.retain(|rule| rule.image.parse::<ImagePattern>().is_ok_and(|image| image.matches_name(&run.name)));
-    let review = Review { run, repository, rules };
+    let mut periods = state(context.rows, run.group, &run.check)?.periods;
+    periods.retain(|period| period.image.parse::<ImagePattern>().is_ok_and(|image| image.matches_name(&run.name)));
+    let review = Review { run, repository, periods };
 
     if let Some(required_since) = review.required_since(None, context.counters.now)
         && review.was_pulled_before(context.rows, entry.digest, required_since)?
@@ -101,8 +129,8 @@ struct Review<'a> {
     /// Any run of that check and repository.
     run: &'a CheckRun,
     repository: RepositoryName,
-    /// The rules that require the check in this repository.
-    rules: Vec<RuleStart>,
+    /// When the check is required in this repository, the latest beginning first.
+    periods: Vec<RequiredPeriod>,
 }
 
 impl Review<'_> {
@@ -110,18 +138,22 @@ impl Review<'_> {
         Entry::load(rows, &table::check_key(self.run.group, &digest, &self.run.name, &self.run.check))
     }
 
-    /// From when the check is required for `tag`, or for requests by digest. `None` if no rule covers them.
-    ///
-    /// The earliest rule counts, so that adding another one admits nothing. The exception is a trial with some teams: it
-    /// ends when a rule for all begins, and must not make that rule block what the other teams have pulled meanwhile.
+    /// Since when the check has been required without a gap for `tag`, or for requests by digest. If it is not required
+    /// now, from when it will be. `None` if no rule covers them.
     fn required_since(&self, tag: Option<&Tag>, now: Timestamp) -> Option<Timestamp> {
-        let covers_tag = |rule: &&RuleStart| {
-            let matches = |tag| rule.tag.parse::<TagPattern>().is_ok_and(|pattern| pattern.matches(tag));
-            rule.tag.is_empty() || tag.is_some_and(matches)
+        let covers_tag = |period: &&RequiredPeriod| {
+            let matches = |tag| period.tag.parse::<TagPattern>().is_ok_and(|pattern| pattern.matches(tag));
+            period.tag.is_empty() || tag.is_some_and(matches)
         };
-        let first =
-            self.rules.iter().filter(covers_tag).min_by_key(|rule| (rule.at > now.0, rule.is_limited, rule.at))?;
-        Some(Timestamp(first.at))
+        let covering = || self.periods.iter().filter(covers_tag);
+
+        let mut since = covering().filter(|period| period.until > now.0).map(|period| period.from).min()?;
+        for period in covering() {
+            if period.until >= since {
+                since = since.min(period.from);
+            }
+        }
+        Some(Timestamp(since))
     }
 
     fn was_pulled_before(&self, rows: &dyn Rows, digest: Digest, time: Timestamp) -> Result<bool, RowsError> {
