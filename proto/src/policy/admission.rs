@@ -7,11 +7,11 @@
 //! - A **tag** gets its pinned digest, or else the newest digest of its history that has no [`Obstacle`].
 //! - A **digest** is served unless it is recalled, lacks a check, or is held by a strict cooldown. An index that meets a
 //!   requirement meets it for the manifests that it lists. A rule that names a tag can only exempt a digest, so a client
-//!   can always fetch by digest what it got by tag.
+//!   can always fetch by digest what it got by tag. It exempts only the digests of that tag, and their platforms.
 
 use std::sync::Arc;
 
-use super::evidence::{Evidence, Lookup};
+use super::evidence::{Evidence, Lookup, ManifestKind};
 use super::matching_rules::ImageRules;
 use crate::configuration::rule::{CheckName, Effect, GroupRule, Notice};
 use crate::configuration::verdict::Verdict;
@@ -55,6 +55,8 @@ pub enum Basis<'a> {
 pub enum Obstacle<'a> {
     /// The digest is recalled, or lists a manifest that is.
     Recalled(&'a Verdict),
+    /// This rule denies the image except for some tags, and the digest has not been seen under any of them.
+    NoAllowedTag(&'a GroupRule),
     /// The digest has not passed the check that `rule` requires.
     Unchecked {
         rule: &'a GroupRule,
@@ -144,7 +146,10 @@ impl<'a> Basis<'a> {
 impl<'a> Obstacle<'a> {
     pub fn rule(&self) -> Option<&'a GroupRule> {
         match self {
-            Self::Unchecked { rule, .. } | Self::Held { rule, .. } | Self::Unconfirmed(rule) => Some(rule),
+            Self::NoAllowedTag(rule)
+            | Self::Unchecked { rule, .. }
+            | Self::Held { rule, .. }
+            | Self::Unconfirmed(rule) => Some(rule),
             Self::Recalled(_) | Self::Unavailable => None,
         }
     }
@@ -154,7 +159,7 @@ impl<'a> Obstacle<'a> {
         match self {
             Self::Held { until, .. } => (0, *until),
             Self::Unchecked { .. } => (1, Timestamp(0)),
-            Self::Recalled(_) | Self::Unconfirmed(_) => (2, Timestamp(0)),
+            Self::Recalled(_) | Self::NoAllowedTag(_) | Self::Unconfirmed(_) => (2, Timestamp(0)),
             Self::Unavailable => (3, Timestamp(0)),
         }
     }
@@ -271,11 +276,22 @@ impl ImageRules {
         if let Some(recall) = self.recall_within(digest, evidence)? {
             return Ok(Decision::Refuse(Obstacle::Recalled(recall)));
         }
-        if !self.restricts_digests() || evidence.manifest(digest)?.kind.is_exempt_under(signature_tag) {
+        if !self.restricts_digests() {
+            return served();
+        }
+        let kind = evidence.manifest(digest)?.kind;
+        if kind.is_exempt_under(signature_tag) {
             return served();
         }
 
         let lineage = self.lineage(digest, evidence);
+        // A legacy signature belongs to no tag of an image, and some clients fetch it by digest.
+        if let Some(rule) = self.denial_of_other_tags()
+            && kind != ManifestKind::Statements
+            && !self.has_allowed_tag(&lineage, evidence)
+        {
+            return lineage.lookup.map_or(Ok(Decision::Refuse(Obstacle::NoAllowedTag(rule))), Err);
+        }
         if lineage.digests.iter().any(|member| self.is_released(*member) || self.is_pinned(*member)) {
             return served();
         }
@@ -294,6 +310,16 @@ impl ImageRules {
             Some(needed) => Err(needed),
             None => obstacle.map(Decision::Refuse),
         }
+    }
+
+    /// Whether an allowed tag has pointed to a digest of `lineage`, or is pinned to one.
+    fn has_allowed_tag(&self, lineage: &Lineage, evidence: &dyn Evidence<'_>) -> bool {
+        let pins = self.pins().filter(|pin| pin.rule.digest.is_some_and(|pinned| lineage.digests.contains(&pinned)));
+        let pinned = pins.filter_map(|pin| pin.rule.tag.as_ref()?.as_str().parse().ok());
+        let resolved = lineage.digests.iter().filter_map(|member| evidence.tag(*member));
+
+        lineage.facts.iter().flat_map(|facts| &facts.tags).any(|tag| self.allows(tag))
+            || resolved.chain(pinned).any(|tag| self.allows(&tag))
     }
 
     /// What keeps the first digest of `lineage` from being served under the rules for `tag`, or for no tag.
@@ -412,9 +438,12 @@ impl ImageRules {
         self.in_force(Effect::Cooldown).filter_map(|cooldown| cooldown.rule.delay).max()
     }
 
-    /// Whether a request by digest depends on facts, because a check or a strict cooldown applies to it.
+    /// Whether a request by digest depends on facts, because a check or a strict cooldown applies to it, or because only
+    /// some tags are allowed.
     pub fn restricts_digests(&self) -> bool {
-        self.required(None, self.now()).next().is_some() || self.strict_cooldown(None).is_some()
+        self.required(None, self.now()).next().is_some()
+            || self.strict_cooldown(None).is_some()
+            || self.denial_of_other_tags().is_some()
     }
 
     /// Whether a tag of the image may be refused because of its digests.

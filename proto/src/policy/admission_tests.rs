@@ -45,7 +45,7 @@ fn statement(text: &str) -> Option<(&str, Digest)> {
 }
 
 /// Evidence from statements about the digests of [`seen`]: `signed 2`, `scanned 2`, `deleted 2`, `evicted 2`, `attachment 2`,
-/// `tag edge 2`, `unread 2`, and `9 lists 2`.
+/// `tag edge 2`, `resolved edge 2`, `unread 2`, and `9 lists 2`.
 struct Known<'t> {
     texts: &'t [&'t str],
     history: Vec<SeenDigest>,
@@ -101,6 +101,10 @@ impl<'a> Evidence<'a> for Known<'_> {
         self.about(digest).filter_map(|words| Some(seen(words.strip_suffix(" lists")?.parse().ok()?).digest)).collect()
     }
 
+    fn tag(&self, digest: Digest) -> Option<Tag> {
+        self.about(digest).find_map(|words| words.strip_prefix("resolved ")).map(tag)
+    }
+
     fn is_confirmed(&self, digest: Digest) -> Result<bool, Lookup> {
         Ok(!self.says("deleted", digest))
     }
@@ -124,6 +128,7 @@ fn outcome(decision: &Decision<'_>) -> String {
         Decision::Refuse(Obstacle::Held { until, .. }) => format!("held {}d", Day::of(*until).0 - TODAY.0),
         Decision::Refuse(Obstacle::Unchecked { check, .. }) => format!("not {check}"),
         Decision::Refuse(Obstacle::Recalled(_)) => "recalled".to_owned(),
+        Decision::Refuse(Obstacle::NoAllowedTag(_)) => "no allowed tag".to_owned(),
         Decision::Refuse(Obstacle::Unconfirmed(_)) => "unconfirmed".to_owned(),
         Decision::Refuse(Obstacle::Unavailable) | Decision::Need(_) => "unknown".to_owned(),
     }
@@ -331,5 +336,31 @@ fn workers_get_the_held_digests_and_the_newest_ones_up_to_a_pass() {
         let wanted = rules.to_check(&tag("1"), &Known::new(texts, &[0, 1, 4, 5, 6])).unwrap();
         let expected = expected.iter().map(|days| seen(*days).digest);
         assert!(wanted.into_iter().map(|(digest, _)| digest).eq(expected), "{texts:?}");
+    }
+}
+
+#[test]
+fn an_allowed_tag_opens_only_its_own_digests() {
+    let (pin, other_pin) =
+        (format!("pin a.io/b:3.1 to {}", seen(2).digest), format!("pin a.io/b:2 to {}", seen(2).digest));
+    for (texts, expected) in [
+        (&[][..], "no allowed tag"),
+        (&["tag 3.1 2"], "2"),
+        (&["tag 2.7 2"], "no allowed tag"),
+        (&["tag 3.1 9", "9 lists 5", "5 lists 2"], "2"),
+        (&["tag 3.1 9", "9 lists 2", "recalled 9"], "no allowed tag"),
+        (&["tag 3.1 2", "deny a.io/b:3.1"], "no allowed tag"),
+        (&["released 2"], "no allowed tag"),
+        (&[pin.as_str()], "2"),
+        (&[other_pin.as_str()], "no allowed tag"),
+        (&["attachment 2"], "2"),
+        (&["allow a.io/*"], "2"),
+        (&["tag 3.1 2", SIGNED], "not signed"),
+        (&["unread 2"], "unknown"),
+        (&["unread 2", "resolved 3.1 2"], "2"),
+    ] {
+        let texts = [&["deny **", "allow a.io/b:3.*"], texts].concat();
+        let (rules, known) = (rules_of(&texts, "a.io/b"), Known::new(&texts, &[]));
+        assert_eq!(outcome(&rules.decide(&Reference::Digest(seen(2).digest), &known)), expected, "{texts:?}");
     }
 }

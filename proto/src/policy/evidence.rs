@@ -39,6 +39,9 @@ pub trait Evidence<'a> {
     /// Indexes that are known to list the digest, whether or not its facts name them.
     fn indexes(&self, digest: Digest) -> Vec<Digest>;
 
+    /// A tag that is known to have resolved to the digest, whether or not its facts name it.
+    fn tag(&self, digest: Digest) -> Option<Tag>;
+
     /// Whether the upstream has just confirmed that it still has the digest.
     fn is_confirmed(&self, digest: Digest) -> Result<bool, Lookup>;
 
@@ -131,6 +134,10 @@ impl<'a> Evidence<'a> for StoredEvidence {
 
     fn indexes(&self, _: Digest) -> Vec<Digest> {
         Vec::new()
+    }
+
+    fn tag(&self, _: Digest) -> Option<Tag> {
+        None
     }
 
     fn is_confirmed(&self, _: Digest) -> Result<bool, Lookup> {

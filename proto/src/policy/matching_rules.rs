@@ -234,6 +234,23 @@ impl ImageRules {
         self.deciding(Effect::Deny, tag, self.now()).filter(|entry| entry.rule.effect != Effect::Allow)
     }
 
+    /// The rule that denies the image, if only `allow` rules that name tags make exceptions to it. A request by digest
+    /// then gets only the digests of those tags. Workers are not limited, because they are told digests without tags.
+    pub fn denial_of_other_tags(&self) -> Option<&GroupRule> {
+        let is_deciding = |entry: &&GroupRule| {
+            matches!(entry.rule.effect, Effect::Allow | Effect::Deny)
+                && entry.rule.tag.is_none()
+                && entry.rule.is_in_force(self.now())
+        };
+        let for_all_tags = self.matching().find(is_deciding)?;
+        (for_all_tags.rule.effect == Effect::Deny && self.audience() != Audience::Worker).then_some(for_all_tags)
+    }
+
+    /// Whether an `allow` rule decides about the tag.
+    pub(super) fn allows(&self, tag: &Tag) -> bool {
+        self.deciding(Effect::Allow, Some(tag), self.now()).is_some_and(|entry| entry.rule.effect == Effect::Allow)
+    }
+
     /// All `replace` rules for the repository, whatever their tags and dates are.
     ///
     /// They are needed to find the layers of a replacement image. A client does not know that its image was replaced,

@@ -128,7 +128,7 @@ impl ImageRules {
                 }
             }
             Obstacle::Held { until, .. } => TagStatus { until: Some(until), ..held },
-            Obstacle::Unconfirmed(_) | Obstacle::Unavailable => held,
+            Obstacle::NoAllowedTag(_) | Obstacle::Unconfirmed(_) | Obstacle::Unavailable => held,
         })
     }
 

@@ -37,6 +37,8 @@ enum Reason {
     NotAllowed {
         upstream: String,
     },
+    /// The rule denies the image except for some tags, and the digest has not been seen under any of them.
+    NoAllowedTag(NumberedRule),
     Held {
         rule: NumberedRule,
         until: Timestamp,
@@ -123,6 +125,7 @@ impl Denial {
     pub fn of_obstacle(obstacle: Obstacle<'_>, source: UpstreamId) -> Option<Self> {
         let reason = match obstacle {
             Obstacle::Recalled(recall) => Reason::Recalled(recall.clone()),
+            Obstacle::NoAllowedTag(rule) => Reason::NoAllowedTag(rule.into()),
             Obstacle::Unchecked { rule, check, digest } => {
                 let unchecked = Unchecked { digest, check: check.clone(), progress: CheckProgress::Unattended };
                 Reason::Unchecked(rule.into(), unchecked)
@@ -146,7 +149,7 @@ impl Denial {
             Reason::Unchecked(_, Unchecked { progress: CheckProgress::Failed(_), .. }) => TagState::FailedCheck,
             Reason::Unchecked(..) => TagState::WaitingForCheck,
             Reason::Held { .. } | Reason::Unconfirmed(_) => TagState::Held,
-            Reason::Rule(_) | Reason::NotAllowed { .. } | Reason::Worker => TagState::Denied,
+            Reason::Rule(_) | Reason::NoAllowedTag(_) | Reason::NotAllowed { .. } | Reason::Worker => TagState::Denied,
         }
     }
 
@@ -163,6 +166,7 @@ impl Denial {
                     format!("{subject} is blocked{advice}")
                 }
             }
+            Reason::NoAllowedTag(_) => "the digest has never been seen under an allowed tag".to_owned(),
             Reason::Held { rule, until } => {
                 format!("{subject} is new, and held until {}{}", time_text(*until), rule.advice())
             }
@@ -225,9 +229,11 @@ impl Denial {
 
     fn rule(&self) -> Option<&NumberedRule> {
         match &self.reason {
-            Reason::Rule(rule) | Reason::Held { rule, .. } | Reason::Unconfirmed(rule) | Reason::Unchecked(rule, _) => {
-                Some(rule)
-            }
+            Reason::Rule(rule)
+            | Reason::NoAllowedTag(rule)
+            | Reason::Held { rule, .. }
+            | Reason::Unconfirmed(rule)
+            | Reason::Unchecked(rule, _) => Some(rule),
             Reason::NotAllowed { .. } | Reason::Recalled(_) | Reason::Worker => None,
         }
     }
@@ -292,6 +298,12 @@ impl fmt::Display for Denial {
                 Effect::Pin => write!(f, "{rule} pins it to a digest that is neither cached nor available upstream"),
                 _ => write!(f, "the image is blocked by {rule}{}", rule.advice()),
             },
+            Reason::NoAllowedTag(rule) => write!(
+                f,
+                "Roadstead has never seen this digest under an allowed tag, so it is blocked by {rule}{}; if an allowed \
+                 tag points to it now, run `roadstead image warm` with that tag and retry",
+                rule.advice()
+            ),
             Reason::NotAllowed { upstream } => write!(f, "no filter of upstream `{upstream}` allows it"),
             Reason::Held { rule, until } => {
                 write!(f, "it is new, and held until {} by {rule}{}{RELEASE_HINT}", time_text(*until), rule.advice())

@@ -154,7 +154,7 @@ impl<'a> Inquiry<'a> {
             }
             match self.fetch(digest).await {
                 Ok(selected) => {
-                    self.revalidate_after_recall(basis);
+                    self.note_served(digest, basis);
                     return Ok(Served::new(selected, &admitted, basis));
                 }
                 Err(error) if self.found.unavailable.contains(&digest) => return Err(error.into()),
@@ -267,7 +267,7 @@ impl<'a> Inquiry<'a> {
             Obstacle::Recalled(_) | Obstacle::Unavailable => None,
             Obstacle::Unchecked { digest, .. } => Some(digest),
             Obstacle::Held { .. } | Obstacle::Unconfirmed(_) if self.image_tag().is_some() => None,
-            Obstacle::Held { .. } | Obstacle::Unconfirmed(_) => {
+            Obstacle::NoAllowedTag(_) | Obstacle::Held { .. } | Obstacle::Unconfirmed(_) => {
                 self.reference.digest().copied().or(self.history().first().map(|current| current.digest))
             }
         }
@@ -377,8 +377,16 @@ impl<'a> Inquiry<'a> {
         matches!(basis.fallback(), Some(Obstacle::Unchecked { .. })) && !self.admission.checks.has_reviewed(self)
     }
 
-    /// Asks the upstream for a corrected image in the background, if the tag has fallen back because of a recall.
-    pub(super) fn revalidate_after_recall(&self, basis: Basis<'_>) {
+    /// Prepares for the client's request by digest. If the tag has fallen back because of a recall, also asks the upstream
+    /// for a corrected image in the background.
+    pub(super) fn note_served(&self, digest: Digest, basis: Basis<'_>) {
+        if let Some(tag) = self.image_tag()
+            && self.rules.denial_of_other_tags().is_some()
+            && self.tag(digest).as_ref() != Some(tag)
+        {
+            self.admission.resolved_tags.insert(self.facts_key(digest), tag.clone());
+        }
+
         if let Some(Obstacle::Recalled(_)) = basis.fallback() {
             drop(self.admission.revalidations.begin_if_due(self));
         }
@@ -440,6 +448,10 @@ impl<'a> Evidence<'a> for Inquiry<'a> {
 
     fn indexes(&self, digest: Digest) -> Vec<Digest> {
         self.admission.manifests.metadata.indexes(self.view, self.candidate.permit.repository(), digest)
+    }
+
+    fn tag(&self, digest: Digest) -> Option<Tag> {
+        self.admission.resolved_tags.get(&self.facts_key(digest))
     }
 
     fn is_confirmed(&self, digest: Digest) -> Result<bool, Lookup> {

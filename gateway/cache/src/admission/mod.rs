@@ -17,13 +17,15 @@ use std::time::Duration;
 
 use roadstead_access::authorization::{Candidate, Candidates, Denial};
 use roadstead_base::headers::cache_status::CacheStatus;
+use roadstead_base::memory::bounded_cache::Cache;
 use roadstead_base::telemetry::steps;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::rule::Notice;
-use roadstead_proto::image::name::Reference;
+use roadstead_proto::image::name::{Reference, Tag};
 use roadstead_proto::image::tag_history::TagHistory;
 use roadstead_proto::metadata::MetaStore;
 use roadstead_proto::policy::{Admitted, Basis, Decision};
+use roadstead_proto::records::facts::FactsKey;
 use roadstead_proto::trace;
 
 use self::checks::CheckRequests;
@@ -36,6 +38,9 @@ use crate::fetch::error::FetchError;
 use crate::fetch::manifests::Manifests;
 use crate::resolve::{ResolveResult, Resolved, Resolver, ServeError};
 
+/// The most digests whose tag is remembered.
+const RESOLVED_TAGS_IN_MEMORY: u64 = 100_000;
+
 pub struct Admission {
     pub facts: Arc<FactsCache>,
     resolver: Arc<Resolver>,
@@ -44,6 +49,9 @@ pub struct Admission {
     confirmations: Arc<Confirmations>,
     checks: CheckRequests,
     revalidations: Revalidations,
+    /// The tag that has last resolved to a digest, for images of which only some tags are allowed. It lets a pull complete
+    /// while the metadata cannot record the tag.
+    resolved_tags: Cache<FactsKey, Tag>,
 }
 
 /// The manifest for a client. It cannot be built without the proof that the manifest was admitted.
@@ -92,6 +100,7 @@ impl Admission {
             confirmations: Arc::new(Confirmations::new(Arc::clone(&manifests), Arc::clone(&meta), patience)),
             checks: CheckRequests::new(meta, Arc::clone(clock), patience),
             revalidations: Revalidations::new(Arc::clone(&resolver), Arc::clone(clock), patience),
+            resolved_tags: Cache::new(RESOLVED_TAGS_IN_MEMORY),
             resolver,
             manifests,
         }
@@ -103,7 +112,7 @@ impl Admission {
             let inquiry = Inquiry::new(self, candidates, candidate, upstream, history, Mode::Pull)?;
             match inquiry.decide() {
                 Decision::Serve(admitted, basis) if !inquiry.must_wait(basis) => {
-                    inquiry.revalidate_after_recall(basis);
+                    inquiry.note_served(admitted.digest(), basis);
                     Some((admitted, basis))
                 }
                 _ => None,

@@ -66,3 +66,27 @@ async fn a_denied_official_image_is_explained_as_denied() {
     let explained = office.explained("python:3.9").await;
     assert_eq!(explained["name"], "docker.io/library/python", "{explained}");
 }
+
+#[tokio::test]
+async fn an_allowed_tag_opens_its_own_digests_and_no_others_also_in_an_outage() {
+    let office = with_one_upstream().await;
+    office.add_rule("deny **").await;
+    office.add_rule("allow corp.example/app:3.*").await;
+    for (tag, seed) in [("2.7", 1), ("3.12", 2), ("3.13", 3)] {
+        office.world.upstream().push("app", tag, &image(seed));
+    }
+
+    for digest in [image(1).digest(), image(1).images()[0].digest(), image(2).digest()] {
+        let refused = office.by_digest(digest).await;
+        assert!(refused.message().contains("never seen this digest under an allowed tag"), "{refused:?}");
+    }
+    office.pull_as(SHOP, "app:3.12").await;
+    let second = office.world.second_gateway().await;
+    let platform = format!("app/manifests/{}", image(2).images()[1].digest());
+    assert_eq!(office.request_at(second.base(), SHOP, &platform).await.status, 200);
+
+    office.world.meta.set_outage(true);
+    office.pull_as(SHOP, "app:3.13").await;
+    assert_eq!(office.by_digest(image(3).digest()).await.status, 200);
+    assert_ne!(office.by_digest(image(1).digest()).await.status, 200);
+}
