@@ -99,6 +99,9 @@ pub const SERIES_ROWS_MAX: u64 = 5000;
 pub const PULLER_ROWS_MAX: u64 = 10_000_000;
 /// How long after an account's last pull of a digest that is remembered.
 pub const PULLERS_KEPT: Duration = crate::records::facts::IN_USE;
+/// Most descriptors of one manifest that the metadata records. Images have at most 127 layers, and the largest indexes
+/// and artifacts have a few hundred entries.
+pub const DESCRIPTORS_PER_MANIFEST: usize = 1000;
 /// Most digests in one recall, or in one question about who pulled them.
 pub const DIGESTS_MAX: usize = 1000;
 /// How many days the daily statistics are kept. More than a year, so that an image that is pulled once a year still

@@ -23,6 +23,8 @@ use crate::time::Timestamp;
 
 /// The most indexes that are considered for one digest. The evidence lists the most promising ones first.
 const LINEAGE_MAX: usize = 64;
+/// The most inner indexes of one image that are searched for a recalled manifest. Real images have none, or a few.
+const INNER_INDEXES_MAX: usize = 32;
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Decision<'a> {
@@ -236,7 +238,7 @@ impl ImageRules {
             return Ok(Some(Obstacle::Unavailable));
         }
         if self.is_released(digest) {
-            return Ok(self.recall_within(digest, evidence)?.map(Obstacle::Recalled));
+            return self.obstacle_within(digest, evidence);
         }
 
         for (rule, check) in self.required(Some(tag), self.now()) {
@@ -257,8 +259,8 @@ impl ImageRules {
             unconfirmed = Some(rule);
         }
 
-        if let Some(recall) = self.recall_within(digest, evidence)? {
-            return Ok(Some(Obstacle::Recalled(recall)));
+        if let Some(obstacle) = self.obstacle_within(digest, evidence)? {
+            return Ok(Some(obstacle));
         }
         match unconfirmed {
             Some(rule) if !evidence.is_confirmed(digest)? => Ok(Some(Obstacle::Unconfirmed(rule))),
@@ -385,21 +387,55 @@ impl ImageRules {
         lineage
     }
 
-    /// The recall of a digest, or of a manifest that it lists.
+    /// The recall of a digest, or of a manifest that it lists at any depth.
     pub fn recall_within<'a>(
         &'a self,
         digest: Digest,
         evidence: &dyn Evidence<'a>,
     ) -> Result<Option<&'a Verdict>, Lookup> {
+        match self.obstacle_within(digest, evidence)? {
+            Some(Obstacle::Recalled(recall)) => Ok(Some(recall)),
+            _ => Ok(None),
+        }
+    }
+
+    /// Like [`Self::recall_within`], but an index that cannot be searched completely is [`Obstacle::Unavailable`]. A tag
+    /// does not move to such an index. It is served by digest, because each manifest in it is judged when it is requested.
+    fn obstacle_within<'a>(
+        &'a self,
+        digest: Digest,
+        evidence: &dyn Evidence<'a>,
+    ) -> Result<Option<Obstacle<'a>>, Lookup> {
         if !self.has_recalls() {
             return Ok(None);
         }
         if let Some(recall) = self.recall(digest) {
-            return Ok(Some(recall));
+            return Ok(Some(Obstacle::Recalled(recall)));
         }
 
-        let manifest = evidence.manifest(digest)?;
-        Ok(manifest.alias.iter().chain(&manifest.platforms).find_map(|listed| self.recall(*listed)))
+        let mut manifest = evidence.manifest(digest)?;
+        let mut inner_indexes = Vec::new();
+        let mut is_complete = true;
+        for position in 0.. {
+            if let Some(recall) =
+                manifest.alias.iter().chain(&manifest.platforms).find_map(|listed| self.recall(*listed))
+            {
+                return Ok(Some(Obstacle::Recalled(recall)));
+            }
+
+            is_complete &= !manifest.is_truncated;
+            for inner in &manifest.inner_indexes {
+                if inner_indexes.len() == INNER_INDEXES_MAX || evidence.is_unavailable(*inner) {
+                    is_complete = false;
+                } else if !inner_indexes.contains(inner) {
+                    inner_indexes.push(*inner);
+                }
+            }
+
+            let Some(next) = inner_indexes.get(position) else { break };
+            manifest = evidence.manifest(*next)?;
+        }
+        Ok((!is_complete).then_some(Obstacle::Unavailable))
     }
 
     /// The pin of a tag, unless its digest is recalled.

@@ -45,7 +45,7 @@ fn statement(text: &str) -> Option<(&str, Digest)> {
 }
 
 /// Evidence from statements about the digests of [`seen`]: `signed 2`, `scanned 2`, `deleted 2`, `evicted 2`, `attachment 2`,
-/// `tag edge 2`, `resolved edge 2`, `unread 2`, and `9 lists 2`.
+/// `tag edge 2`, `resolved edge 2`, `unread 2`, `truncated 2`, and `9 lists 2`.
 struct Known<'t> {
     texts: &'t [&'t str],
     history: Vec<SeenDigest>,
@@ -94,7 +94,11 @@ impl<'a> Evidence<'a> for Known<'_> {
 
     fn manifest(&self, digest: Digest) -> Result<Arc<ManifestTraits>, Lookup> {
         let kind = if self.says("attachment", digest) { ManifestKind::Attachment } else { ManifestKind::MayRun };
-        Ok(Arc::new(ManifestTraits { kind, platforms: self.facts_of(digest).platforms, alias: None }))
+        let platforms = self.facts_of(digest).platforms;
+        let is_index = |listed: &Digest| !self.facts_of(*listed).platforms.is_empty();
+        let inner_indexes = platforms.iter().copied().filter(is_index).collect();
+        let is_truncated = self.says("truncated", digest);
+        Ok(Arc::new(ManifestTraits { kind, platforms, inner_indexes, is_truncated, alias: None }))
     }
 
     fn indexes(&self, digest: Digest) -> Vec<Digest> {
@@ -362,5 +366,18 @@ fn an_allowed_tag_opens_only_its_own_digests() {
         let texts = [&["deny **", "allow a.io/b:3.*"], texts].concat();
         let (rules, known) = (rules_of(&texts, "a.io/b"), Known::new(&texts, &[]));
         assert_eq!(outcome(&rules.decide(&Reference::Digest(seen(2).digest), &known)), expected, "{texts:?}");
+    }
+}
+
+#[test]
+fn a_tag_does_not_move_to_an_index_that_may_hide_a_recalled_image() {
+    for (texts, expected) in [
+        (&["1 lists 20", "20 lists 30", "30 lists 40", "recalled 40"][..], "5"),
+        (&["1 lists 20", "20 lists 30", "recalled 40"], "1"),
+        (&["1 lists 20", "20 lists 30", "truncated 20", "recalled 40"], "5"),
+        (&["truncated 1"], "1"),
+    ] {
+        let (rules, known) = (rules_of(texts, "a.io/b"), Known::new(texts, &[1, 5]));
+        assert_eq!(outcome(&rules.decide(&Reference::Tag(tag("1")), &known)), expected, "{texts:?}");
     }
 }

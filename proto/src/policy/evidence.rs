@@ -59,6 +59,10 @@ pub struct ManifestTraits {
     pub kind: ManifestKind,
     /// The manifests that it lists, if it is an index.
     pub platforms: Vec<Digest>,
+    /// Those of `platforms` that are indexes themselves.
+    pub inner_indexes: Vec<Digest>,
+    /// Whether it lists more than was read.
+    pub is_truncated: bool,
     /// Its digest by the other hash algorithm, so that a client cannot evade a recall by choosing the algorithm.
     pub alias: Option<Digest>,
 }

@@ -82,7 +82,7 @@ pub struct DigestFacts {
     pub tags: Vec<Tag>,
     /// The indexes that list the digest. See [`FactsQuery::with_lineage`].
     pub indexes: Vec<Digest>,
-    /// The manifests that the digest lists, if it is a cached index. See [`FactsQuery::with_platforms`].
+    /// The manifests that the digest lists, if it is a cached index, and those of its cached inner indexes. See [`FactsQuery::with_platforms`].
     pub platforms: Vec<Digest>,
 }
 

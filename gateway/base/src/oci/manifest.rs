@@ -3,15 +3,13 @@
 use roadstead_proto::cache::entry::{ContentKind, Descriptor};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::media_type::{self, MediaType};
+use roadstead_proto::limits::DESCRIPTORS_PER_MANIFEST;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 
+use super::listed_manifests::ListedManifests;
 use crate::bounded_list::BoundedList;
-
-/// The maximum number of a manifest's descriptors that the metadata store records. Images have at most 127 layers, and
-/// the largest indexes and artifacts have a few hundred entries.
-const DESCRIPTORS_PER_MANIFEST: usize = 1000;
 
 /// The maximum number of descriptors that are parsed from one list in a manifest. A 4 MiB manifest could contain
 /// 40,000.
@@ -53,19 +51,18 @@ fn parse_descriptor(text: &RawValue, kind: ContentKind) -> Option<Descriptor> {
     Some(Descriptor { digest, size: child.size, media_type, kind })
 }
 
-/// Returns the descriptors of the manifests and blobs that a manifest refers to, for the metadata store. Invalid
+/// Returns the descriptors of the manifests and then of the blobs that a manifest refers to, for the metadata store. Invalid
 /// descriptors are skipped, and at most [`DESCRIPTORS_PER_MANIFEST`] are returned. Content beyond that limit can still
 /// be pulled, but the cache does not know in advance which upstream has it.
 pub fn children(bytes: &[u8]) -> Vec<Descriptor> {
     let outline = ManifestOutline::of(bytes);
-    let BoundedList(manifests) = outline.manifests.unwrap_or_default();
     let BoundedList(layers) = outline.layers.unwrap_or_default();
     let BoundedList(other_blobs) = outline.blobs.unwrap_or_default();
 
-    let manifests = manifests.into_iter().map(|child| parse_descriptor(child, ContentKind::Manifest));
+    let manifests = ListedManifests::of(bytes).manifests.into_iter();
     let blobs = outline.config.into_iter().chain(layers).chain(other_blobs);
-    let blobs = blobs.map(|child| parse_descriptor(child, ContentKind::Blob));
-    manifests.chain(blobs).flatten().take(DESCRIPTORS_PER_MANIFEST).collect()
+    let blobs = blobs.filter_map(|child| parse_descriptor(child, ContentKind::Blob));
+    manifests.chain(blobs).take(DESCRIPTORS_PER_MANIFEST).collect()
 }
 
 /// The blobs that clients download from the registry for an image or artifact. Foreign layers (with `urls`) are left

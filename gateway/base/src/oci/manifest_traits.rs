@@ -12,7 +12,8 @@ use roadstead_proto::policy::{ManifestKind, ManifestTraits};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use super::manifest::{index_entries, is_statement_type};
+use super::listed_manifests::ListedManifests;
+use super::manifest::is_statement_type;
 
 /// `{}` in base64. Tools embed the empty descriptor's content like this.
 const EMBEDDED_EMPTY_OBJECT: &str = "e30=";
@@ -109,9 +110,12 @@ pub fn of(digest: &Digest, bytes: &[u8]) -> ManifestTraits {
         Algorithm::Sha256 => Algorithm::Sha512,
         Algorithm::Sha512 => Algorithm::Sha256,
     };
+    let listed = ListedManifests::of(bytes);
     ManifestTraits {
         kind: kind(bytes),
-        platforms: index_entries(bytes).into_iter().map(|entry| entry.digest).collect(),
+        platforms: listed.manifests.iter().map(|entry| entry.digest).collect(),
+        inner_indexes: listed.indexes,
+        is_truncated: listed.is_truncated,
         alias: Some(Digest::of(other_algorithm, bytes)),
     }
 }

@@ -1,7 +1,7 @@
 //! A recalled digest is served under no name, and its tags fall back to the last good image.
 
 use roadstead_proto::configuration::registry::UpstreamId;
-use roadstead_synthetic::image::Form;
+use roadstead_synthetic::image::{Form, Manifest};
 use roadstead_synthetic::index::Index;
 use roadstead_synthetic::registry::Fault;
 use serde_json::{Value, json};
@@ -249,4 +249,57 @@ async fn a_good_image_for_one_platform_is_spared_if_the_poisoned_index_includes_
     office.pull_after_a_night_with(&poisoned).await;
     assert_eq!(office.recall(poisoned.digest()).await["spared"], json!([good.digest()]));
     assert_eq!(office.by_digest("1").await.digest(), good.digest());
+}
+
+/// An index that lists `entries` under the key `key`.
+fn index_of(key: &str, entries: &[&Manifest]) -> Manifest {
+    let describe = |entry: &&Manifest| json!({ "mediaType": entry.media_type(), "digest": entry.digest(), "size": entry.bytes().len() });
+    let index = json!({ "schemaVersion": 2, key: entries.iter().map(describe).collect::<Vec<_>>() });
+    Manifest::raw("application/vnd.oci.image.index.v1+json", index.to_string())
+}
+
+#[tokio::test]
+async fn a_tag_does_not_move_to_an_index_that_hides_a_recalled_platform() {
+    let office = with_one_upstream().await;
+    office.pull_after_a_night_with(&image(1)).await;
+    let poisoned = image(2);
+    office.world.upstream().push("app", "donor", &poisoned);
+    office.recall(&platform(&poisoned, 0)).await;
+
+    let nested = index_of("manifests", &[poisoned.manifest()]);
+    for hostile in
+        [index_of("Manifests", &[poisoned.images()[0].manifest()]), index_of("manifests", &[&nested]), nested.clone()]
+    {
+        office.world.upstream().push("app", "inner", &nested);
+        office.world.upstream().push("app", "1", &hostile);
+        office.wait_days(1).await;
+
+        assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
+        office.until_recorded_at(UpstreamId(1), "app:1", hostile.digest()).await;
+        assert_eq!(office.by_digest(hostile.digest()).await.status, 403);
+        assert_eq!(office.explained("app:1").await["digest"], image(1).digest());
+    }
+}
+
+#[tokio::test]
+async fn a_recall_takes_the_images_of_inner_indexes_and_spares_those_of_other_tags() {
+    let office = with_one_upstream().await;
+    let (innocent, cached, uncached) = (image(1), image(2), image(3));
+    office.pull_after_a_night_with(&innocent).await;
+    let outer = index_of("manifests", &[innocent.manifest(), cached.manifest(), uncached.manifest()]);
+    for (tag, inner) in [("a", &cached), ("b", &uncached)] {
+        office.world.upstream().push("app", tag, inner);
+    }
+    office.world.upstream().push("app", "2", &outer);
+    for reference in ["2", cached.digest(), &platform(&cached, 0)] {
+        assert_eq!(office.by_digest(reference).await.status, 200);
+    }
+    office.wait_days(1).await;
+
+    office.recall(outer.digest()).await;
+    assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), innocent.digest());
+    assert_eq!(office.by_digest(&platform(&cached, 0)).await.status, 403);
+    assert_eq!(office.by_digest(uncached.digest()).await.status, 403);
+    eventually("the platform is recalled", async || office.by_digest(&platform(&uncached, 1)).await.status == 403)
+        .await;
 }

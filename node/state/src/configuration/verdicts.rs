@@ -1,10 +1,10 @@
-//! Stores verdicts, and extends the recall of an index to its platforms.
+//! Stores verdicts, and extends the recall of an index to its platforms, including those of its inner indexes.
 //!
 //! The platforms are recalled only under the names at which the index has been seen, so that a crafted index cannot block
-//! the images of other repositories. A platform is spared if an earlier image of that repository has it too. This is
+//! the images of other repositories. A platform is spared if it is an earlier image of that repository, or part of one. This is
 //! decided once for each name, from what was known before the recall. Only a person removes a verdict.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use roadstead_proto::cache::entry::{ContentAccess, EntryRef};
 use roadstead_proto::configuration::registry::{GroupId, Link, Registry};
@@ -22,6 +22,8 @@ use crate::{ApplyError, Context, read};
 
 /// The most repositories of an index in which one command recalls its platforms.
 const PLACES_MAX: usize = 2000;
+/// The most manifests below one index that one command examines. The platforms of deeper indexes stay served.
+const NESTED_MAX: usize = 5000;
 
 pub(crate) fn change(
     context: &mut Context<'_>,
@@ -138,21 +140,37 @@ pub(crate) fn kind_under(
     Ok(verdicts.iter().map(|verdict| verdict.kind).min_by_key(|kind| *kind != VerdictKind::Recalled))
 }
 
-/// Recalls the platforms of an index that has just been cached, if the index was recalled before.
+/// Recalls the platforms of an index that has just been cached, if the index was recalled before, by a person or with
+/// an outer index.
 ///
 /// Any publisher can cause this, so the new rows must fit into half of a group's configuration. Otherwise the recall is
 /// marked as incomplete, which raises an alert.
 pub(crate) fn manifest_seen(context: &mut Context<'_>, manifest: &EntryRef, digest: Digest) -> Result<(), RowsError> {
-    let mut recalls = of_digest(context.rows, &digest)?;
-    recalls.retain(|verdict| verdict.kind == VerdictKind::Recalled && verdict.name.is_none());
+    for verdict in of_digest(context.rows, &digest)? {
+        if verdict.kind != VerdictKind::Recalled || verdict.is_marker() {
+            continue;
+        }
+        let named = Verdict { group: verdict.group, ..Verdict::new(verdict.kind, verdict.cause.unwrap_or(digest)) };
+        let Some(recall) = load::<Verdict>(context.rows, Table::Verdicts, &table::verdict_key(&named))? else {
+            continue;
+        };
 
-    for recall in recalls {
         let finder = PlatformFinder::new(context.rows, recall.group, BTreeSet::new())?;
         if !finder.related.is_visible(manifest) {
             continue;
         }
-        let is_renewed = false;
-        let platforms = finder.platform_recalls(&recall, vec![manifest.clone()], is_renewed)?;
+        let platforms = match verdict.name.clone() {
+            None => {
+                let is_renewed = false;
+                finder.platform_recalls(&recall, vec![manifest.clone()], is_renewed)?
+            }
+            // An inner index, which was not cached when its outer index was recalled.
+            Some(name) if finder.scopes(&recall, manifest)?.contains(&(name.clone(), verdict.only_in)) => {
+                let inner = finder.unspared_within(&recall, std::slice::from_ref(manifest), digest)?;
+                inner.into_iter().map(|digest| Verdict { digest, ..verdict.clone() }).collect()
+            }
+            Some(_) => continue,
+        };
         if platforms.is_empty() {
             continue;
         }
@@ -214,20 +232,45 @@ impl<'a> PlatformFinder<'a> {
                 continue;
             }
 
-            let mut platforms = BTreeSet::new();
-            for place in &places {
-                platforms.extend(RelatedManifests::platforms(self.rows, place, &recall.digest)?);
-            }
-            if !platforms.is_empty() {
+            if !self.platforms_at(&places, recall.digest)?.is_empty() {
                 new.push(marker);
             }
-            for platform in platforms {
-                if !self.is_spared(recall, &places, platform)? {
-                    new.push(row(platform));
+            new.extend(self.unspared_within(recall, &places, recall.digest)?.into_iter().map(row));
+        }
+        Ok(new)
+    }
+
+    fn platforms_at(&self, places: &[EntryRef], index: Digest) -> Result<BTreeSet<Digest>, RowsError> {
+        let mut platforms = BTreeSet::new();
+        for place in places {
+            platforms.extend(RelatedManifests::platforms(self.rows, place, &index)?);
+        }
+        Ok(platforms)
+    }
+
+    /// The manifests that are recalled with `index`, at any depth. An inner index that is spared keeps its platforms.
+    fn unspared_within(
+        &self,
+        recall: &Verdict,
+        places: &[EntryRef],
+        index: Digest,
+    ) -> Result<BTreeSet<Digest>, RowsError> {
+        let mut taken = BTreeSet::from([index]);
+        let mut examined = BTreeSet::new();
+        let mut pending = VecDeque::from([index]);
+        while examined.len() < NESTED_MAX
+            && let Some(outer) = pending.pop_front()
+        {
+            for platform in self.platforms_at(places, outer)? {
+                if examined.insert(platform) && !self.is_spared(recall, places, platform, &taken)? {
+                    taken.insert(platform);
+                    pending.push_back(platform);
                 }
             }
         }
-        Ok(new)
+
+        taken.remove(&index);
+        Ok(taken)
     }
 
     /// The names that the repository of `place` has in the groups to which `recall` applies.
@@ -250,14 +293,24 @@ impl<'a> PlatformFinder<'a> {
         Ok(scopes)
     }
 
-    /// Whether an image that was seen before the recalled index is `platform`, or has it too.
-    fn is_spared(&self, recall: &Verdict, places: &[EntryRef], platform: Digest) -> Result<bool, RowsError> {
+    /// Whether an image that was seen before the recalled index is `platform`, or has it too. The indexes in `taken` are
+    /// part of the recalled one.
+    fn is_spared(
+        &self,
+        recall: &Verdict,
+        places: &[EntryRef],
+        platform: Digest,
+        taken: &BTreeSet<Digest>,
+    ) -> Result<bool, RowsError> {
         for place in places {
-            if self.precedes_in_a_tag(recall, place, platform)? == Some(true) {
+            if !self.related.tags(place, &platform)?.is_empty() && self.is_earlier(recall, place, platform)? {
                 return Ok(true);
             }
             for index in self.related.indexes(place, &platform)? {
-                if !self.is_recalled(recall, index)? && self.is_earlier(recall, place, index)? {
+                if !taken.contains(&index)
+                    && !self.is_recalled(recall, index)?
+                    && self.is_earlier(recall, place, index)?
+                {
                     return Ok(true);
                 }
             }

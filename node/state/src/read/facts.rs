@@ -104,7 +104,7 @@ pub(crate) fn stored_digest(
     digest: Digest,
 ) -> Result<StoredDigest, RowsError> {
     let entry = manifest_entry(place.upstream, place.repository, digest);
-    let platforms = RelatedManifests::platforms(rows, &entry, &digest)?;
+    let platforms = RelatedManifests::nested_platforms(rows, &entry, &digest)?;
     Ok(StoredDigest {
         facts: DigestFacts { platforms, ..of_record(digest, record(rows, &place.key(digest))?) },
         is_cached: super::has_entry(rows, &entry)?,
@@ -162,7 +162,7 @@ pub fn search(rows: &dyn Rows, query: &FactsQuery, revision: Revision) -> Result
         for upstream in upstreams {
             if query.with_platforms && facts.platforms.is_empty() {
                 let entry = manifest_entry(*upstream, repository, digest);
-                facts.platforms = RelatedManifests::platforms(rows, &entry, &digest)?;
+                facts.platforms = RelatedManifests::nested_platforms(rows, &entry, &digest)?;
             }
             if query.with_lineage {
                 add_cache_entries(rows, *upstream, repository, &mut facts)?;

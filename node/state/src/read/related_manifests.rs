@@ -1,7 +1,7 @@
 //! Finds what belongs with a manifest: the repositories that have it, and its tags, platforms and indexes there.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use roadstead_proto::cache::entry::{ContentAccess, ContentKind, EntryRef, TagEntry};
 use roadstead_proto::configuration::registry::{GroupId, Link, Registry, UpstreamId};
@@ -20,6 +20,8 @@ use crate::table::{self, Table};
 const RELATED_MAX: usize = 200;
 /// The most rows of that kind that one command or query reads. After that, it finds nothing more.
 const READS_MAX: usize = 200_000;
+/// The most entries of nested indexes that are followed from one manifest.
+const NESTED_MAX: usize = 2000;
 
 /// Reads related manifests for one group, or for all.
 pub(crate) struct RelatedManifests<'a> {
@@ -83,6 +85,11 @@ impl<'a> RelatedManifests<'a> {
         Ok(indexes.iter().filter_map(Reference::digest).copied().collect())
     }
 
+    /// Like [`Self::indexes`], with the indexes that list those in turn.
+    pub(crate) fn outer_indexes(&self, place: &EntryRef, digest: &Digest) -> Result<Vec<Digest>, RowsError> {
+        reachable(*digest, |inner| self.indexes(place, inner))
+    }
+
     pub(crate) fn tags(&self, place: &EntryRef, digest: &Digest) -> Result<Vec<TagView>, RowsError> {
         let names = self.limited(|limit| parents(self.rows, place, digest, b't', limit))?;
 
@@ -104,12 +111,40 @@ impl<'a> RelatedManifests<'a> {
 
         let mut platforms = Vec::new();
         for child in children.into_iter().flat_map(|Children(children)| children) {
-            if rows.contains(Table::Parents, &table::parent_key(&child, &parent))? {
-                platforms.push(child);
+            // The manifests come before the blobs.
+            if !rows.contains(Table::Parents, &table::parent_key(&child, &parent))? {
+                break;
             }
+            platforms.push(child);
         }
         Ok(platforms)
     }
+
+    /// Like [`Self::platforms`], with those of the cached inner indexes.
+    pub(crate) fn nested_platforms(
+        rows: &dyn Rows,
+        place: &EntryRef,
+        index: &Digest,
+    ) -> Result<Vec<Digest>, RowsError> {
+        reachable(*index, |outer| Self::platforms(rows, place, outer))
+    }
+}
+
+/// The digests to which repeated steps lead from `start`, the nearest first. It stops after [`NESTED_MAX`] entries.
+fn reachable(
+    start: Digest,
+    step: impl Fn(&Digest) -> Result<Vec<Digest>, RowsError>,
+) -> Result<Vec<Digest>, RowsError> {
+    let mut found = vec![start];
+    let mut known = BTreeSet::from([start]);
+    let (mut next, mut followed) = (0, 0);
+    while next < found.len() && followed < NESTED_MAX {
+        let entries = step(&found[next])?;
+        followed += entries.len();
+        found.extend(entries.into_iter().filter(|digest| known.insert(*digest)));
+        next += 1;
+    }
+    Ok(found.split_off(1))
 }
 
 pub fn images(rows: &dyn Rows, group: Option<GroupId>, digests: &[Digest]) -> Result<ImagesView, RowsError> {
@@ -126,9 +161,9 @@ pub fn images(rows: &dyn Rows, group: Option<GroupId>, digests: &[Digest]) -> Re
             let key = table::content_key(place.upstream, &place.repository, digest);
             kinds.extend(load::<ContentAccess>(rows, Table::ContentAccess, &key)?.map(|access| access.kind));
 
-            view.platforms.extend(RelatedManifests::platforms(rows, &place, digest)?);
+            view.platforms.extend(RelatedManifests::nested_platforms(rows, &place, digest)?);
             view.tags.extend(related.tags(&place, digest)?);
-            for index in related.indexes(&place, digest)? {
+            for index in related.outer_indexes(&place, digest)? {
                 view.tags.extend(related.tags(&place, &index)?);
                 view.indexes.push(index);
             }
