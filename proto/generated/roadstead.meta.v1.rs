@@ -1388,6 +1388,7 @@ pub struct Lease {
 pub enum VerdictKind {
     Recalled = 0,
     Released = 1,
+    Accepted = 2,
 }
 impl VerdictKind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1398,6 +1399,7 @@ impl VerdictKind {
         match self {
             Self::Recalled => "VERDICT_KIND_RECALLED",
             Self::Released => "VERDICT_KIND_RELEASED",
+            Self::Accepted => "VERDICT_KIND_ACCEPTED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1405,6 +1407,7 @@ impl VerdictKind {
         match value {
             "VERDICT_KIND_RECALLED" => Some(Self::Recalled),
             "VERDICT_KIND_RELEASED" => Some(Self::Released),
+            "VERDICT_KIND_ACCEPTED" => Some(Self::Accepted),
             _ => None,
         }
     }

@@ -104,7 +104,8 @@ pub(super) fn described(command: &Command, outcome: Option<&Outcome>, snapshot: 
         Command::ChangeVerdicts { group, add, remove } => {
             let action = match add.first().map(|verdict| verdict.kind) {
                 Some(VerdictKind::Recalled) => "digest.recall",
-                Some(_) => "digest.release",
+                Some(VerdictKind::Released) => "digest.release",
+                Some(VerdictKind::Accepted) => "digest.accept",
                 None => "digest.undo",
             };
             let digests: Vec<_> = add.iter().map(|verdict| &verdict.digest).chain(remove).collect();

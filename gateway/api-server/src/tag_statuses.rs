@@ -245,7 +245,7 @@ fn may_be_affected(
     tags_of(listed).into_values().any(|(image, cached)| {
         let mut upstreams = registries.iter().filter_map(|registry| registry.upstream(image.upstream));
         has_rule
-            || recalled.contains(&cached.entry.digest)
+            || cached.entry.history.iter().any(|seen| recalled.contains(&seen.digest))
             || upstreams.any(|view| !view.policy.decide(&image.repository, Some(&cached.tag)).allowed)
     })
 }

@@ -190,6 +190,42 @@ fn an_index_is_recalled_even_if_there_is_no_room_for_its_platforms() {
     assert_eq!(recall_within(100_000), (101, false));
 }
 
+impl Repository {
+    fn recall(&mut self, content: &[u8]) {
+        let add = vec![Verdict::new(VerdictKind::Recalled, Digest::sha256(content))];
+        self.world.propose(Command::ChangeVerdicts { group: Some(self.group), add, remove: Vec::new() }).unwrap();
+    }
+
+    fn is_recalled(&self, content: &[u8]) -> bool {
+        self.world.configuration().verdicts.iter().any(|verdict| verdict.digest == Digest::sha256(content))
+    }
+}
+
+#[test]
+fn a_recall_follows_an_inner_index_that_is_cached_later_and_marks_a_tag_with_the_same_platform() {
+    let mut app = Repository::new();
+    app.world.pull_index(&tag(app.upstream, "app", "1"), b"outer", &[b"inner", b"shared"]);
+    app.world.now = app.world.now.after(DAY);
+    app.world.pull_index(&tag(app.upstream, "app", "latest"), b"twin", &[b"shared"]);
+
+    app.recall(b"outer");
+    assert!(app.is_recalled(b"inner") && app.is_recalled(b"twin") && !app.is_recalled(b"deep"));
+    app.world.pull_index(&by_digest(app.upstream, "app", b"inner"), b"inner", &[b"deep"]);
+    assert!(app.is_recalled(b"deep"));
+}
+
+#[test]
+fn the_recall_of_one_platform_never_spreads_to_the_others() {
+    let mut app = Repository::new();
+    let entry = tag(app.upstream, "app", "1");
+    app.world.pull_index(&entry, b"index", &[b"amd64", b"arm64"]);
+    app.world.pull_index(&by_digest(app.upstream, "app", b"amd64"), b"amd64", &[]);
+
+    app.recall(b"amd64");
+    app.world.pull_index(&entry, b"index", &[b"amd64", b"arm64"]);
+    assert!(app.is_recalled(b"index") && !app.is_recalled(b"arm64"));
+}
+
 #[test]
 fn further_indexes_do_not_displace_the_one_that_has_passed() {
     let mut app = Repository::new();

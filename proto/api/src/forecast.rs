@@ -98,6 +98,9 @@ pub fn obstacle(explained: &Explanation, seen: &TagDigest) -> Option<TagState> {
     if seen.is_recalled() {
         return Some(TagState::Recalled);
     }
+    if seen.awaits_acceptance {
+        return Some(TagState::WaitingForAcceptance);
+    }
 
     let Some(check) = &seen.missing_check else { return seen.held_until.as_ref().map(|_| TagState::Held) };
     let result = explained.by_rules.checks.iter().find(|result| result.digest == seen.digest && result.check == *check);
@@ -116,11 +119,12 @@ pub fn recall_sentence(recall: &DigestVerdict, when: &str) -> String {
     format!("{digest} was recalled {by} {when}{reason}.")
 }
 
-/// Says which check or cooldown delays the newest digest of the tag. `None` if neither does.
+/// Says what the newest digest of the tag is waiting for. `None` if nothing delays it.
 pub fn delay_sentence(explained: &Explanation, time: &dyn Fn(&Time) -> String) -> Option<String> {
     let newest = explained.by_rules.history.first()?;
     let check = newest.missing_check.as_deref().unwrap_or_default();
     let delay = match obstacle(explained, newest)? {
+        TagState::WaitingForAcceptance => "is held until a maintainer accepts it".to_owned(),
         TagState::FailedCheck => format!("failed the check “{check}”"),
         TagState::WaitingForCheck => format!("is waiting for the check “{check}”"),
         TagState::Held => format!("is in cooldown until {}", time(newest.held_until.as_ref()?)),

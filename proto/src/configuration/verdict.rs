@@ -18,6 +18,8 @@ pub enum VerdictKind {
     Recalled,
     /// The digest is exempt from cooldowns and checks.
     Released,
+    /// A tag may get the digest although it has followed a recalled image. Cooldowns and checks still apply.
+    Accepted,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,7 +31,8 @@ pub struct Verdict {
     /// The full name under which the verdict holds. `None` for a digest that a person has recalled, which is refused
     /// under every name.
     pub name: Option<String>,
-    /// The recalled index, if this digest is one of its platforms. See also [`Verdict::is_marker`].
+    /// The digest that a person has recalled, if this is one of its platforms, or a tag's newest image that lists it. See
+    /// also [`Verdict::is_marker`].
     pub cause: Option<Digest>,
     /// For a platform of an index that is recalled in all groups: the only group in which `name` means the repository
     /// that has the index. Groups name their own upstreams, so such a name must not block the images of other groups.
@@ -52,7 +55,7 @@ struct Index {
     by_name: BTreeMap<String, Arc<NamedVerdicts>>,
 }
 
-/// The verdicts that hold under one full name: releases, and the recalls of platforms.
+/// The verdicts that hold under one full name: releases, acceptances, and the recalls of platforms.
 pub(crate) type NamedVerdicts = HashMap<Digest, Verdict>;
 
 impl VerdictKind {
@@ -60,6 +63,7 @@ impl VerdictKind {
         match self {
             Self::Recalled => "recalled",
             Self::Released => "released",
+            Self::Accepted => "accepted",
         }
     }
 }
@@ -144,7 +148,7 @@ impl Verdicts {
                 None => &mut index.recalls,
             };
 
-            // A recall overrules a release.
+            // A recall overrules the other kinds.
             if verdict.kind == VerdictKind::Recalled || !by_digest.contains_key(&verdict.digest) {
                 by_digest.insert(verdict.digest, verdict.clone());
             }

@@ -57,6 +57,8 @@ pub enum Basis<'a> {
 pub enum Obstacle<'a> {
     /// The digest is recalled, or lists a manifest that is.
     Recalled(&'a Verdict),
+    /// The digest has followed this recall of the tag's newest image, and no person has accepted it.
+    Unaccepted(&'a Verdict),
     /// This rule denies the image except for some tags, and the digest has not been seen under any of them.
     NoAllowedTag(&'a GroupRule),
     /// The digest has not passed the check that `rule` requires.
@@ -152,7 +154,7 @@ impl<'a> Obstacle<'a> {
             | Self::Unchecked { rule, .. }
             | Self::Held { rule, .. }
             | Self::Unconfirmed(rule) => Some(rule),
-            Self::Recalled(_) | Self::Unavailable => None,
+            Self::Recalled(_) | Self::Unaccepted(_) | Self::Unavailable => None,
         }
     }
 
@@ -160,7 +162,7 @@ impl<'a> Obstacle<'a> {
     fn rank(&self) -> (u8, Timestamp) {
         match self {
             Self::Held { until, .. } => (0, *until),
-            Self::Unchecked { .. } => (1, Timestamp(0)),
+            Self::Unchecked { .. } | Self::Unaccepted(_) => (1, Timestamp(0)),
             Self::Recalled(_) | Self::NoAllowedTag(_) | Self::Unconfirmed(_) => (2, Timestamp(0)),
             Self::Unavailable => (3, Timestamp(0)),
         }
@@ -198,6 +200,11 @@ impl ImageRules {
             Some(own) => Some(own),
             None => evidence.predecessor()?.and_then(|previous| previous.cooldown(tag)),
         };
+
+        // Whether the newest digest follows a recalled one cannot be told from a part of the history.
+        if self.has_recalls() && !evidence.has_whole_history() {
+            return Err(Lookup::History);
+        }
 
         let mut obstacles = Vec::new();
         for seen in evidence.history() {
@@ -239,6 +246,12 @@ impl ImageRules {
         }
         if self.is_released(digest) {
             return self.obstacle_within(digest, evidence);
+        }
+        if let Some(recall) = self.awaited_acceptance(seen, evidence.history()) {
+            // People are shown the obstacle of the current digest, and must not be asked to accept a recalled image.
+            let is_current = evidence.history().first() == Some(seen);
+            let within = if is_current { self.obstacle_within(digest, evidence)? } else { None };
+            return Ok(within.or(Some(Obstacle::Unaccepted(recall))));
         }
 
         for (rule, check) in self.required(Some(tag), self.now()) {

@@ -19,23 +19,36 @@ fn client_rules(texts: &[&str]) -> ClientRules {
     ClientRules::new(&rules, &Teams::default(), "ci", || SHOP.to_owned(), TODAY.start())
 }
 
-/// The rules for an image. `texts` may also have verdicts on the digests of [`seen`], such as `recalled 2`, and the facts
+/// The rules for an image. `texts` may also have verdicts on the digests of [`seen`], such as `recalled 2`
+/// or `3 days ago: accepted 4`, and the facts
 /// that [`Known`] reads.
 fn rules_of(texts: &[&str], name: &str) -> ImageRules {
     let mut verdicts = Vec::new();
     let mut rules = Vec::new();
     for text in texts {
         match statement(text) {
-            Some(("recalled", digest)) => verdicts.push(Verdict::new(VerdictKind::Recalled, digest)),
+            Some(("recalled", digest)) => verdicts.push(recalled_today(digest)),
             Some(("released", digest)) => {
                 verdicts
                     .push(Verdict { name: Some("a.io/b".to_owned()), ..Verdict::new(VerdictKind::Released, digest) });
+            }
+            Some((words, digest)) if let Some((days, kind)) = words.split_once(" days ago: ") => {
+                let at = TODAY.before(days.parse().unwrap()).start();
+                let (kind, name) = match kind {
+                    "recalled" => (VerdictKind::Recalled, None),
+                    _ => (VerdictKind::Accepted, Some("a.io/b".to_owned())),
+                };
+                verdicts.push(Verdict { at, name, ..Verdict::new(kind, digest) });
             }
             Some(_) => {}
             None => rules.push(*text),
         }
     }
     client_rules(&rules).with_verdicts(Verdicts::by_group(verdicts)(GroupId(1))).of_image(name)
+}
+
+fn recalled_today(digest: Digest) -> Verdict {
+    Verdict { at: TODAY.start(), ..Verdict::new(VerdictKind::Recalled, digest) }
 }
 
 /// Splits a text such as `signed 2` into its words and the digest that appeared so many days ago.
@@ -133,6 +146,7 @@ fn outcome(decision: &Decision<'_>) -> String {
         Decision::Refuse(Obstacle::Unchecked { check, .. }) => format!("not {check}"),
         Decision::Refuse(Obstacle::Recalled(_)) => "recalled".to_owned(),
         Decision::Refuse(Obstacle::NoAllowedTag(_)) => "no allowed tag".to_owned(),
+        Decision::Refuse(Obstacle::Unaccepted(_)) => "unaccepted".to_owned(),
         Decision::Refuse(Obstacle::Unconfirmed(_)) => "unconfirmed".to_owned(),
         Decision::Refuse(Obstacle::Unavailable) | Decision::Need(_) => "unknown".to_owned(),
     }
@@ -313,7 +327,7 @@ fn the_digests_that_any_team_may_get_are_selectable() {
         let own: Vec<_> =
             texts.iter().filter(|text| statement(text).is_none()).map(|text| text.parse().unwrap()).collect();
         let recalls = texts.iter().filter_map(|text| statement(text)).filter(|(words, _)| *words == "recalled");
-        let recalls = recalls.map(|(_, digest)| Verdict::new(VerdictKind::Recalled, digest)).collect();
+        let recalls = recalls.map(|(_, digest)| recalled_today(digest)).collect();
         let rules = ClientRules::of_all_clients(&GroupRules::new(own).unwrap(), TODAY.start())
             .with_verdicts(Verdicts::by_group(recalls)(GroupId(1)))
             .of_image("a.io/b");
@@ -380,4 +394,55 @@ fn a_tag_does_not_move_to_an_index_that_may_hide_a_recalled_image() {
         let (rules, known) = (rules_of(texts, "a.io/b"), Known::new(texts, &[1, 5]));
         assert_eq!(outcome(&rules.decide(&Reference::Tag(tag("1")), &known)), expected, "{texts:?}");
     }
+}
+
+#[test]
+fn the_images_after_a_recall_wait_until_a_person_accepts_one() {
+    const RECALL: &str = "9 days ago: recalled 10";
+    for (texts, history, expected) in [
+        (&[RECALL][..], &[8, 10, 20][..], "20"),
+        (&[RECALL], &[2, 8, 10, 20], "20"),
+        (&[RECALL, "partial 0"], &[8], "unknown"),
+        // Moving the tag back and forth changes nothing.
+        (&[RECALL], &[10, 8, 20], "20"),
+        (&[RECALL], &[8, 20, 10], "20"),
+        // The tag has no earlier image, or had moved on before the recall.
+        (&[RECALL], &[8, 10], "8"),
+        (&[RECALL, "recalled 20"], &[8, 10, 20], "8"),
+        (&["7 days ago: recalled 10"], &[2, 8, 10, 20], "2"),
+        // The digest was recalled before it was first seen.
+        (&["15 days ago: recalled 10"], &[8, 10, 20], "20"),
+        // An acceptance lets new images through, but not those that were already waiting.
+        (&[RECALL, "5 days ago: accepted 7"], &[7, 8, 10, 20], "7"),
+        (&[RECALL, "5 days ago: accepted 7"], &[6, 7, 10, 20], "7"),
+        (&[RECALL, "5 days ago: accepted 7"], &[2, 7, 10, 20], "2"),
+        (&[RECALL, "5 days ago: accepted 20"], &[2, 10, 20], "20"),
+        (&[RECALL, "released 7"], &[7, 10, 20], "7"),
+        // Recalling an old image does not bring back the incident that it has ended.
+        (&[RECALL, "5 days ago: accepted 7", "recalled 7"], &[2, 7, 10, 20], "2"),
+        (&["7 days ago: recalled 10", "recalled 8"], &[2, 8, 10, 20], "2"),
+        // An acceptance skips neither checks nor cooldowns, and each client falls back under its own rules.
+        (&[RECALL, "5 days ago: accepted 7", SIGNED, "signed 8", "signed 30"], &[7, 8, 10, 20, 30], "30"),
+        (&[RECALL, "1 days ago: accepted 2", COOLDOWN], &[2, 10, 20], "20"),
+        (&[RECALL, SIGNED, "signed 8"], &[8, 10, 20], "unaccepted"),
+    ] {
+        let (rules, known) = (rules_of(texts, "a.io/b"), Known::new(texts, history));
+        assert_eq!(outcome(&rules.decide(&Reference::Tag(tag("1")), &known)), expected, "{texts:?} {history:?}");
+    }
+}
+
+#[test]
+fn no_number_of_pushes_ends_an_incident() {
+    let rules = rules_of(&["90 days ago: recalled 91"], "a.io/b");
+    let mut history: crate::image::tag_history::TagHistory = [91, 92, 99].into_iter().map(seen).collect();
+    for days in (0..90).rev() {
+        history = history.with(seen(days));
+        let stored = |digest| Ok::<_, ()>(StoredDigest { facts: DigestFacts::unseen(digest), is_cached: true });
+        let spared =
+            [rules.incident_digests(&history), rules.selectable(&tag("1"), &history, stored).unwrap()].concat();
+        history = history.trimmed(&spared, TODAY.start());
+    }
+
+    let known = Known { texts: &[], history: history.to_vec() };
+    assert_eq!(outcome(&rules.decide(&Reference::Tag(tag("1")), &known)), "92");
 }

@@ -5,6 +5,7 @@
 
 mod admission;
 mod evidence;
+mod incidents;
 mod matching_rules;
 mod required_checks;
 mod retention;

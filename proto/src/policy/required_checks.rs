@@ -74,7 +74,7 @@ impl ImageRules {
         wanted
     }
 
-    /// The digests of a tag that workers should check, each with a check: those that a cooldown holds, and the newest
+    /// The digests of a tag that workers should check, each with a check: those that are held, and the newest
     /// others up to one that has passed.
     ///
     /// # Errors
@@ -91,10 +91,18 @@ impl ImageRules {
                 continue;
             }
 
+            // An attacker can push any number of images. Only the current one is worth a check before it is accepted.
+            let is_current = evidence.history().first() == Some(seen);
+            let is_unaccepted = self.awaited_acceptance(seen, evidence.history()).is_some();
+            if is_unaccepted && !is_current {
+                continue;
+            }
+
             let missing = self.wanted_checks(Some(tag), &*evidence.facts(seen.digest)?);
             wanted.extend(missing.iter().map(|check| (seen.digest, *check)));
 
-            if self.cooldown(tag).is_none_or(|rule| self.held_until(rule, seen).is_none()) {
+            let is_held = self.cooldown(tag).is_some_and(|rule| self.held_until(rule, seen).is_some());
+            if !is_held && !is_unaccepted {
                 fallbacks += 1;
                 if missing.is_empty() || fallbacks == FALLBACKS_MAX {
                     break;

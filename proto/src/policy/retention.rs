@@ -46,7 +46,11 @@ impl ImageRules {
         let first = first_image(history).map(|seen| seen.digest);
 
         let mut selectable: Vec<(Digest, Vec<bool>)> = Vec::new();
-        for seen in history.iter().filter(|seen| self.recall(seen.digest).is_none()) {
+        for seen in history {
+            if self.recall(seen.digest).is_some() || self.awaited_acceptance(seen, history).is_some() {
+                continue;
+            }
+
             let StoredDigest { facts, is_cached } = if needs_facts {
                 stored(seen.digest)?
             } else {

@@ -17,6 +17,8 @@ pub enum TagState {
     /// A rule or an upstream's filter denies the tag.
     Denied,
     Recalled,
+    /// The digest has followed a recalled one, and no person has accepted it.
+    WaitingForAcceptance,
     /// The latest run of a required check has failed.
     FailedCheck,
     WaitingForCheck,
@@ -115,6 +117,10 @@ impl ImageRules {
             Obstacle::Recalled(recall) => {
                 let reason = recall.reason.as_ref().map(ToString::to_string);
                 TagStatus { state: TagState::Recalled, since: Some(recall.at), reason, ..held }
+            }
+            Obstacle::Unaccepted(recall) => {
+                let reason = recall.reason.as_ref().map(ToString::to_string);
+                TagStatus { state: TagState::WaitingForAcceptance, reason, ..held }
             }
             Obstacle::Unchecked { check, .. } => {
                 let run = newest_runs.iter().find(|run| run.check == check.as_str());

@@ -1,9 +1,9 @@
 //! `roadstead tag`: shows the digests that a tag has pointed to, pins the tag to one of them, or lets clients pull a
-//! new digest before its waiting period (cooldown) ends.
+//! new digest that a cooldown, a check or a recall holds back.
 
 use anyhow::{anyhow, bail};
 use roadstead_api::{
-    Effect, Explanation, ExplanationQuery, Freshness, GroupName, Release, Rule, RuleChange, TagDigest, v1,
+    Effect, Explanation, ExplanationQuery, Freshness, GroupName, Release, Rule, RuleChange, TagDigest, VerdictKind, v1,
 };
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_cli_common::exit::progress;
@@ -58,6 +58,19 @@ pub enum Command {
         #[command(flatten)]
         consent: Consent,
     },
+    /// Accept a tag's new image after a recall
+    ///
+    /// After a tag's newest image was recalled, its later images are held, because the attacker may still control the
+    /// publisher's account. Accepting one of them also lets future images through. Cooldowns and checks still apply.
+    Accept {
+        #[command(flatten)]
+        image: Image,
+        /// The digest that you have verified, or its first digits, as shown by `roadstead tag history`
+        digest: String,
+        /// The reason, which is recorded in the audit log
+        #[arg(long, value_name = "TEXT")]
+        reason: Option<Note>,
+    },
 }
 
 #[derive(Debug, clap::Args)]
@@ -73,8 +86,11 @@ pub struct Image {
 }
 
 pub async fn run(api: &Api, command: Command) -> Result {
-    let (Command::History(image) | Command::Unpin(image) | Command::Pin { image, .. } | Command::Release { image, .. }) =
-        &command;
+    let (Command::History(image)
+    | Command::Unpin(image)
+    | Command::Pin { image, .. }
+    | Command::Release { image, .. }
+    | Command::Accept { image, .. }) = &command;
     let FoundTag { query, group, explained } =
         look_up(api, &image.image, image.registry.clone(), image.team.clone()).await?;
 
@@ -88,6 +104,14 @@ pub async fn run(api: &Api, command: Command) -> Result {
             reason: reason.as_ref().map(Note::to_string),
         };
         api.call("release the digest", v1::RELEASE_IMAGES.id(group).fields(&release)).await?;
+    } else if let Command::Accept { digest, reason, .. } = &command {
+        let seen = find_by_prefix(&explained, digest)?;
+        if !seen.awaits_acceptance && seen.verdict != Some(VerdictKind::Accepted) {
+            bail!("{} is not waiting for acceptance; see `roadstead tag history`", cell(&seen.digest));
+        }
+        let images = vec![format!("{}@{}", explained.name, seen.digest)];
+        let accept = Release { images, reason: reason.as_ref().map(Note::to_string) };
+        api.call("accept the digest", v1::ACCEPT_IMAGES.id(group).fields(&accept)).await?;
     } else if let Command::Unpin(_) = &command {
         // The explanation lacks a pin whose digest is recalled.
         let rules = api.call("list the rules", v1::LIST_GROUP_RULES.id(group.clone())).await?;
@@ -117,6 +141,9 @@ pub async fn run(api: &Api, command: Command) -> Result {
             "The tag is pinned in all of the group's registries. To undo this, run `roadstead tag unpin`.\n\n"
         }
         Command::Unpin(_) => "The pin was removed.\n\n",
+        Command::Accept { .. } => {
+            "The digest is accepted. Cooldowns and checks still apply. To undo this, run `roadstead verdict delete`.\n\n"
+        }
         _ => "The digest is released. To undo this, run `roadstead verdict delete`.\n\n",
     };
     Ok(output(explained, done))
@@ -183,6 +210,9 @@ fn held_digest<'a>(explained: &'a Explanation, start: Option<&String>) -> Result
         Some(start) => Some(find_by_prefix(explained, start)?),
         None => history.first(),
     };
+    if seen.is_some_and(|seen| seen.awaits_acceptance) {
+        bail!("this digest of {} has followed a recalled one; use `roadstead tag accept` first", name(explained));
+    }
     // A strict cooldown also holds a name without a tag, such as `alpine@sha256:…`, which has no history.
     let by_digest = Some(&explained.reference).filter(|text| text.contains(':') && explained.refused.is_some());
     // The first digest at a host is served, but held for a name that another upstream has had before.
@@ -191,7 +221,8 @@ fn held_digest<'a>(explained: &'a Explanation, start: Option<&String>) -> Result
         let is_skipped = explained.refused.is_some() || explained.digest.as_ref() != Some(&seen.digest);
         let has_cooldown = explained.by_rules.selected_by.as_ref().is_some_and(|by| by.rule.effect == Effect::Cooldown);
         let may_be_held = has_cooldown && (history.len() == 1 || (is_skipped && start.is_some()));
-        seen.verdict.is_none() && (seen.held_until.is_some() || seen.missing_check.is_some() || may_be_held)
+        matches!(seen.verdict, None | Some(VerdictKind::Accepted))
+            && (seen.held_until.is_some() || seen.missing_check.is_some() || may_be_held)
     };
 
     seen.filter(is_held).map(|seen| &seen.digest).or(by_digest).ok_or_else(|| {
@@ -220,10 +251,9 @@ fn pin_change(command: &Command, explained: &Explanation) -> Result<Option<RuleC
 
     let history = &explained.by_rules.history;
     let served = history.iter().position(|seen| Some(&seen.digest) == explained.digest.as_ref()).unwrap_or(0);
-    let before = history
-        .iter()
-        .skip(served + 1)
-        .find(|seen| seen.held_until.is_none() && seen.missing_check.is_none() && !seen.is_recalled());
+    let before = history.iter().skip(served + 1).find(|seen| {
+        seen.held_until.is_none() && seen.missing_check.is_none() && !seen.is_recalled() && !seen.awaits_acceptance
+    });
     let digest = match (digest, explained.pin().and_then(|pin| pin.digest.as_ref())) {
         (Some(start), _) => &find_by_prefix(explained, start)?.digest,
         // The pinned digest is kept, so that repeating the command does not roll the tag back further.
@@ -287,6 +317,7 @@ fn cannot_roll_back(explained: &Explanation, served: usize, options: &str, image
     let cause = match history.get(served + 1) {
         None => "has no earlier digest",
         Some(earlier) if earlier.is_recalled() => "has no usable one: its previous digest is recalled",
+        Some(earlier) if earlier.awaits_acceptance => "has no usable one: its previous digest has not been accepted",
         Some(earlier) if earlier.held_until.is_some() => "has no usable one: a cooldown holds its previous digest",
         Some(_) => "has no usable one: its previous digest has not passed a required check",
     };
@@ -338,6 +369,7 @@ fn history(explained: &Explanation) -> String {
         let states = [
             (position == 0).then(|| "current".to_owned()),
             is_served.then(|| "served".to_owned()),
+            seen.awaits_acceptance.then(|| "waiting for acceptance".to_owned()),
             held,
             seen.verdict.map(|kind| kind.to_string()),
             seen.missing_check.as_ref().map(|check| format!("has not passed {}", cell(check))),

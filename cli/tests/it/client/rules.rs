@@ -78,6 +78,25 @@ async fn a_recall_overrules_a_pin_and_its_digest_is_left_out_of_the_pulled_image
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_image_after_a_recall_is_listed_and_served_once_it_is_accepted() {
+    let (console, poisoned) = with_moved_tag().await;
+    let recalled = console.does(&["image", "recall", &poisoned, "--reason", "it is poisoned"]);
+    assert!(recalled.contains("roadstead tag accept"), "{recalled}");
+
+    let corrected = Image::builder(78).layers(&[100]).build();
+    console.world.upstream.push("library/demo", TAG, &corrected);
+    console.does(&["image", "warm", IMAGE]);
+    console.until(|| console.does(&["tag", "history", IMAGE]).contains("current, waiting for")).await;
+    assert_eq!(served(&console).await, console.world.image.digest());
+    console.until(|| console.does(&["image", "held"]).contains("recall of an earlier image: it is poisoned")).await;
+    assert!(console.fails(1, &["tag", "release", IMAGE]).contains("roadstead tag accept"));
+    assert!(console.fails(1, &["tag", "accept", IMAGE, &poisoned]).contains("is not waiting"));
+
+    assert!(console.does(&["tag", "accept", IMAGE, corrected.digest()]).contains("current, served, accepted"));
+    assert_eq!(served(&console).await, corrected.digest());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_pin_holds_in_all_registries_of_the_group() {
     let (console, _) = with_moved_tag().await;
     console.does(&["registry", "create", "ci"]);

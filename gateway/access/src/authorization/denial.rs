@@ -46,6 +46,8 @@ enum Reason {
     Unconfirmed(NumberedRule),
     Unchecked(NumberedRule, Unchecked),
     Recalled(Verdict),
+    /// The tag's image has followed this recall, and no person has accepted it.
+    Unaccepted(Verdict),
     /// The client is a worker, and has asked for something that it need not check.
     Worker,
 }
@@ -125,6 +127,7 @@ impl Denial {
     pub fn of_obstacle(obstacle: Obstacle<'_>, source: UpstreamId) -> Option<Self> {
         let reason = match obstacle {
             Obstacle::Recalled(recall) => Reason::Recalled(recall.clone()),
+            Obstacle::Unaccepted(recall) => Reason::Unaccepted(recall.clone()),
             Obstacle::NoAllowedTag(rule) => Reason::NoAllowedTag(rule.into()),
             Obstacle::Unchecked { rule, check, digest } => {
                 let unchecked = Unchecked { digest, check: check.clone(), progress: CheckProgress::Unattended };
@@ -146,6 +149,7 @@ impl Denial {
     pub fn state(&self) -> TagState {
         match &self.reason {
             Reason::Recalled(_) => TagState::Recalled,
+            Reason::Unaccepted(_) => TagState::WaitingForAcceptance,
             Reason::Unchecked(_, Unchecked { progress: CheckProgress::Failed(_), .. }) => TagState::FailedCheck,
             Reason::Unchecked(..) => TagState::WaitingForCheck,
             Reason::Held { .. } | Reason::Unconfirmed(_) => TagState::Held,
@@ -178,6 +182,9 @@ impl Denial {
             }
             Reason::Recalled(Verdict { reason: Some(reason), .. }) => format!("{subject} was recalled: {reason}"),
             Reason::Recalled(_) => format!("{subject} was recalled"),
+            Reason::Unaccepted(_) => {
+                format!("{subject} follows a recalled one, and waits for a maintainer to accept it")
+            }
             Reason::Rule(_) | Reason::NotAllowed { .. } | Reason::Unconfirmed(_) | Reason::Worker => self.to_string(),
         }
     }
@@ -234,7 +241,7 @@ impl Denial {
             | Reason::Held { rule, .. }
             | Reason::Unconfirmed(rule)
             | Reason::Unchecked(rule, _) => Some(rule),
-            Reason::NotAllowed { .. } | Reason::Recalled(_) | Reason::Worker => None,
+            Reason::NotAllowed { .. } | Reason::Recalled(_) | Reason::Unaccepted(_) | Reason::Worker => None,
         }
     }
 }
@@ -251,7 +258,7 @@ impl From<&Denial> for RuleRefusal {
         let rule = match (denial.rule(), &denial.reason) {
             (Some(NumberedRule { rule, upstream: Some(_), .. }), _) => rule.to_string(),
             (Some(NumberedRule { rule, .. }), _) => format!("{GROUP_KEY_PREFIX}{rule}"),
-            (None, Reason::Recalled(_)) => format!("{GROUP_KEY_PREFIX}recalled digests"),
+            (None, Reason::Recalled(_) | Reason::Unaccepted(_)) => format!("{GROUP_KEY_PREFIX}recalled digests"),
             (None, Reason::Worker) => format!("{GROUP_KEY_PREFIX}images that a worker need not check"),
             (None, _) => "no allow rule matches".to_owned(),
         };
@@ -331,6 +338,11 @@ impl fmt::Display for Denial {
                 ),
             },
             Reason::Recalled(recall) => recall.fmt(f),
+            Reason::Unaccepted(recall) => write!(
+                f,
+                "its new image waits for a maintainer to run `roadstead tag accept`, and no earlier image can be served; \
+                 {recall}"
+            ),
             Reason::Worker => f.write_str(
                 "a worker may pull only the digests that need its check, and images that are exempt from checks; \
                      allow this one with the rule `exempt IMAGE from checks`",

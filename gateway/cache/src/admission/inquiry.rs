@@ -264,7 +264,7 @@ impl<'a> Inquiry<'a> {
     /// The digest whose facts have led to a refusal, if any have.
     fn depends_on_facts_of(&self, obstacle: Obstacle<'_>) -> Option<Digest> {
         match obstacle {
-            Obstacle::Recalled(_) | Obstacle::Unavailable => None,
+            Obstacle::Recalled(_) | Obstacle::Unaccepted(_) | Obstacle::Unavailable => None,
             Obstacle::Unchecked { digest, .. } => Some(digest),
             Obstacle::Held { .. } | Obstacle::Unconfirmed(_) if self.image_tag().is_some() => None,
             Obstacle::NoAllowedTag(_) | Obstacle::Held { .. } | Obstacle::Unconfirmed(_) => {
@@ -295,7 +295,9 @@ impl<'a> Inquiry<'a> {
                 let metadata = &self.admission.manifests.metadata;
                 let upstream = (Arc::clone(self.view), metadata.tag(self.view, permit.repository(), tag));
                 let read = metadata.read_tag(&upstream, permit.repository(), tag, Consistency::Local).await;
-                read.map_err(|_| FetchError::FactsUnavailable)?;
+                if read.is_err() && self.fails_closed(tag) {
+                    return Err(FetchError::FactsUnavailable);
+                }
 
                 if let Some(entry) = upstream.1.entry() {
                     self.set_history(Some(entry.history));
@@ -304,6 +306,11 @@ impl<'a> Inquiry<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Whether a tag is refused if its history cannot be read. One under no cooldown or check is served during an outage.
+    fn fails_closed(&self, tag: &Tag) -> bool {
+        self.rules.cooldown(tag).is_some() || self.rules.required(Some(tag), self.rules.now()).next().is_some()
     }
 
     async fn confirm(&mut self, digest: Digest) {
@@ -387,7 +394,7 @@ impl<'a> Inquiry<'a> {
             self.admission.resolved_tags.insert(self.facts_key(digest), tag.clone());
         }
 
-        if let Some(Obstacle::Recalled(_)) = basis.fallback() {
+        if let Some(Obstacle::Recalled(_) | Obstacle::Unaccepted(_)) = basis.fallback() {
             drop(self.admission.revalidations.begin_if_due(self));
         }
     }
@@ -433,7 +440,10 @@ impl<'a> Evidence<'a> for Inquiry<'a> {
     fn has_whole_history(&self) -> bool {
         let Some(tag) = self.reference.tag() else { return true };
         let cached = || self.admission.manifests.metadata.tag(self.view, self.candidate.permit.repository(), tag);
-        self.found.has_whole_history || self.is_preview() || cached().is_whole_history(self.history())
+        self.found.has_whole_history
+            || self.is_preview()
+            || cached().is_whole_history(self.history())
+            || (self.is_without_leader() && !self.fails_closed(tag))
     }
 
     fn facts(&self, digest: Digest) -> Result<Arc<DigestFacts>, Lookup> {

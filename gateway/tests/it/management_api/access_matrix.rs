@@ -183,7 +183,9 @@ impl ManagementWorld {
             "recallDigests" => {
                 of(group, Some(json!({ "digests": [format!("sha256:{number:064x}")], "reason": "a test" })))
             }
-            "releaseImages" => of(group, Some(json!({ "images": [format!("a.example/b@sha256:{number:064x}")] }))),
+            "releaseImages" | "acceptImages" => {
+                of(group, Some(json!({ "images": [format!("a.example/b@sha256:{number:064x}")] })))
+            }
             "undoVerdicts" => {
                 let digests = [format!("sha256:{number:064x}")];
                 let recall = json!({ "digests": digests, "reason": "a test" });

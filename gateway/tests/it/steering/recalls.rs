@@ -143,7 +143,7 @@ async fn only_an_admins_recall_reaches_another_group_and_none_reveals_its_images
     office.admin().post("/api/v1/groups/2/verdicts/recall", everywhere).await;
     assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
     let undo = office.maintainer().post(&format!("{VERDICTS}/undo"), json!({ "digests": [image(2).digest()] })).await;
-    undo.refused("base", &format!("{} was not recalled or released for this group alone", image(2).digest()));
+    undo.refused("base", &format!("{} was not recalled, released or accepted for this group alone", image(2).digest()));
 }
 
 #[tokio::test]
@@ -302,4 +302,41 @@ async fn a_recall_takes_the_images_of_inner_indexes_and_spares_those_of_other_ta
     assert_eq!(office.by_digest(uncached.digest()).await.status, 403);
     eventually("the platform is recalled", async || office.by_digest(&platform(&uncached, 1)).await.status == 403)
         .await;
+}
+
+#[tokio::test]
+async fn the_next_push_after_a_recall_waits_until_it_is_accepted() {
+    for recalled in [image(2).digest().to_owned(), platform(&image(2), 0)] {
+        let mut office = with_poison().await;
+        office.recall(&recalled).await;
+        office.world.upstream().push("app", "1", &image(3));
+        office.wait_days(1).await;
+        assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
+        office.until_recorded(&image(3)).await;
+
+        office.evict_all().await;
+        office.world.restart().await;
+        assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
+        assert_eq!(office.explained("app:1").await["history"][0]["awaits_acceptance"], true);
+        eventually("it needs attention", async || {
+            office.maintainer().get("/api/v1/attention").await.body.to_string().contains("roadstead tag accept")
+        })
+        .await;
+
+        office.judge("accept", json!({ "images": [format!("corp.example/app@{}", image(3).digest())] })).await;
+        assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(3).digest());
+        assert_eq!(office.pull_after_a_night_with(&image(4)).await, image(4).digest());
+    }
+}
+
+#[tokio::test]
+async fn undoing_a_recall_ends_the_hold() {
+    let office = with_poison().await;
+    office.recall(image(2).digest()).await;
+    office.world.upstream().push("app", "1", &image(3));
+    office.wait_days(1).await;
+    assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
+
+    office.judge("undo", json!({ "digests": [image(2).digest()] })).await;
+    assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(3).digest());
 }

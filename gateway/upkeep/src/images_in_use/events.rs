@@ -253,7 +253,13 @@ impl ImageUse<'_> {
         };
         let short = short_id(&new.digest.to_string());
 
-        if let Some(until) = self.rules.cooldown(tag).and_then(|rule| self.rules.held_until(rule, new)) {
+        if self.rules.pin(tag).is_none() && self.rules.awaited_acceptance(new, &entry.history).is_some() {
+            let predicate = format!(
+                "has a new image ({short}), which has followed a recalled one and is held until a maintainer runs \
+                 `roadstead tag accept`"
+            );
+            events.push(about_new(EventKind::Held, format!("{tag} {} unaccepted", new.digest), predicate));
+        } else if let Some(until) = self.rules.cooldown(tag).and_then(|rule| self.rules.held_until(rule, new)) {
             let predicate = format!("has a new image ({short}), which is held until {}", time_text(until));
             events.push(about_new(EventKind::Held, format!("{tag} {}", new.digest), predicate));
         }

@@ -65,15 +65,20 @@ impl KeepingRules {
 
 impl RepositoryRules {
     /// The digests of a history that some client of the group gets for the tag, now or under a scheduled rule.
-    pub(crate) fn selectable(
+    fn selectable(&self, rows: &dyn Rows, tag: &Tag, history: &[SeenDigest]) -> Result<Vec<Digest>, RowsError> {
+        let Self { group, name, upstream, repository, rules } = self;
+        let place = NamedRepository { group: *group, name, upstream: *upstream, repository };
+        rules.selectable(tag, history, |digest| read::facts::stored_digest(rows, &place, digest))
+    }
+
+    /// The digests that must stay in a history that is trimmed.
+    pub(crate) fn kept_in_history(
         &self,
         rows: &dyn Rows,
         tag: &Tag,
         history: &[SeenDigest],
     ) -> Result<Vec<Digest>, RowsError> {
-        let Self { group, name, upstream, repository, rules } = self;
-        let place = NamedRepository { group: *group, name, upstream: *upstream, repository };
-        rules.selectable(tag, history, |digest| read::facts::stored_digest(rows, &place, digest))
+        Ok([self.selectable(rows, tag, history)?, self.rules.incident_digests(history)].concat())
     }
 
     /// The digests that must stay in the cache: the pinned ones, and those of the tags that fall back. Such a tag keeps

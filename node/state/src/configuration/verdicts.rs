@@ -4,6 +4,7 @@
 //! the images of other repositories. A platform is spared if it is an earlier image of that repository, or part of one. This is
 //! decided once for each name, from what was known before the recall. Only a person removes a verdict.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use roadstead_proto::cache::entry::{ContentAccess, EntryRef};
@@ -12,6 +13,7 @@ use roadstead_proto::configuration::verdict::{Verdict, VerdictKind};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::outcome::Outcome;
+use roadstead_proto::metadata::query::TagView;
 
 use super::size_limit::{self, configuration_size};
 use crate::read::related_manifests::RelatedManifests;
@@ -22,7 +24,7 @@ use crate::{ApplyError, Context, read};
 
 /// The most repositories of an index in which one command recalls its platforms.
 const PLACES_MAX: usize = 2000;
-/// The most manifests below one index that one command examines. The platforms of deeper indexes stay served.
+/// The most entries of nested indexes that are examined for one recall. Beyond that, the recall is incomplete.
 const NESTED_MAX: usize = 5000;
 
 pub(crate) fn change(
@@ -43,9 +45,9 @@ pub(crate) fn change(
     let mut new = Vec::new();
     for verdict in add {
         let verdict = Verdict { group, at: context.counters.now, ..verdict.clone() };
-        // A repeated recall keeps its author and its time.
+        // A repeated verdict keeps its author and its time, unless it is a release. An acceptance does not undo one.
         let stored: Option<Verdict> = load(context.rows, Table::Verdicts, &table::verdict_key(&verdict))?;
-        let stored = stored.filter(|stored| stored.kind == VerdictKind::Recalled && !is_removed(stored));
+        let stored = stored.filter(|stored| verdict.kind != VerdictKind::Released && !is_removed(stored));
         new.push(stored.unwrap_or(verdict));
     }
 
@@ -59,7 +61,12 @@ pub(crate) fn change(
             incomplete.insert(recall.digest);
         }
         places.retain(|place| finder.related.is_visible(place));
-        platforms.extend(finder.platform_recalls(recall, places, remove.contains(&recall.digest))?);
+        let taken = finder.platform_recalls(recall, places.clone(), remove.contains(&recall.digest))?;
+        platforms.extend(finder.newest_image_recalls(recall, &places, &taken)?);
+        platforms.extend(taken);
+        if finder.is_cut.take() {
+            incomplete.insert(recall.digest);
+        }
     }
 
     // A publisher decides how many platforms an index has, and must not be able to prevent the recall of the index.
@@ -128,7 +135,7 @@ pub(crate) fn of_digest(rows: &dyn Rows, digest: &Digest) -> Result<Vec<Verdict>
     load_all(rows, Table::Verdicts, &table::digest_prefix(digest))
 }
 
-/// Whether a digest is recalled or released under a full name of a group. A recall comes first.
+/// The kind of the verdict on a digest under a full name of a group. A recall comes first.
 pub(crate) fn kind_under(
     rows: &dyn Rows,
     group: GroupId,
@@ -159,17 +166,11 @@ pub(crate) fn manifest_seen(context: &mut Context<'_>, manifest: &EntryRef, dige
         if !finder.related.is_visible(manifest) {
             continue;
         }
-        let platforms = match verdict.name.clone() {
-            None => {
-                let is_renewed = false;
-                finder.platform_recalls(&recall, vec![manifest.clone()], is_renewed)?
-            }
-            // An inner index, which was not cached when its outer index was recalled.
-            Some(name) if finder.scopes(&recall, manifest)?.contains(&(name.clone(), verdict.only_in)) => {
-                let inner = finder.unspared_within(&recall, std::slice::from_ref(manifest), digest)?;
-                inner.into_iter().map(|digest| Verdict { digest, ..verdict.clone() }).collect()
-            }
-            Some(_) => continue,
+        let platforms = if verdict.cause.is_some() {
+            finder.inner_recalls(&recall, &verdict, manifest)?
+        } else {
+            let is_renewed = false;
+            finder.platform_recalls(&recall, vec![manifest.clone()], is_renewed)?
         };
         if platforms.is_empty() {
             continue;
@@ -177,9 +178,12 @@ pub(crate) fn manifest_seen(context: &mut Context<'_>, manifest: &EntryRef, dige
 
         let size = configuration_size(context.rows, recall.group.unwrap_or(GroupId(0)))?;
         let used = size.group.max(size.total * limits::CONFIGURATION_PER_GROUP / limits::CONFIGURATION_MAX);
-        if used + platforms.iter().map(size_limit::length).sum::<u64>() <= limits::CONFIGURATION_PER_GROUP / 2 {
+        let fits = used + platforms.iter().map(size_limit::length).sum::<u64>() <= limits::CONFIGURATION_PER_GROUP / 2;
+        let is_complete = fits && !finder.is_cut.get();
+        if fits {
             store_all(context, &platforms)?;
-        } else if !recall.is_incomplete {
+        }
+        if !is_complete && !recall.is_incomplete {
             store_all(context, &[Verdict { is_incomplete: true, ..recall }])?;
         }
     }
@@ -189,17 +193,31 @@ pub(crate) fn manifest_seen(context: &mut Context<'_>, manifest: &EntryRef, dige
 /// A full name under which platforms are recalled, and the only group for which it counts, if it does not for all.
 type Scope = (String, Option<GroupId>);
 
+/// The recall of `digest` that follows from `recall` under one name.
+fn caused_by(recall: &Verdict, (name, only_in): Scope, digest: Digest) -> Verdict {
+    Verdict {
+        group: recall.group,
+        name: Some(name),
+        cause: Some(recall.digest),
+        only_in,
+        at: recall.at,
+        ..Verdict::new(VerdictKind::Recalled, digest)
+    }
+}
+
 /// Finds the recalls that follow from that of an index, without writing them.
 struct PlatformFinder<'a> {
     rows: &'a dyn Rows,
     related: RelatedManifests<'a>,
     /// The digests that the command itself recalls.
     recalled: BTreeSet<Digest>,
+    /// Set when an index has more entries than were recorded or examined.
+    is_cut: Cell<bool>,
 }
 
 impl<'a> PlatformFinder<'a> {
     fn new(rows: &'a dyn Rows, group: Option<GroupId>, recalled: BTreeSet<Digest>) -> Result<Self, RowsError> {
-        Ok(Self { rows, related: RelatedManifests::new(rows, group)?, recalled })
+        Ok(Self { rows, related: RelatedManifests::new(rows, group)?, recalled, is_cut: Cell::new(false) })
     }
 
     /// The rows for the names of `places`, which are cache entries of the recalled index. Names that have been decided
@@ -218,15 +236,8 @@ impl<'a> PlatformFinder<'a> {
         }
 
         let mut new = Vec::new();
-        for ((name, only_in), places) in by_scope {
-            let row = |digest| Verdict {
-                group: recall.group,
-                name: Some(name.clone()),
-                cause: Some(recall.digest),
-                only_in,
-                at: recall.at,
-                ..Verdict::new(VerdictKind::Recalled, digest)
-            };
+        for (scope, places) in by_scope {
+            let row = |digest| caused_by(recall, scope.clone(), digest);
             let marker = row(recall.digest);
             if !is_renewed && self.rows.contains(Table::Verdicts, &table::verdict_key(&marker))? {
                 continue;
@@ -240,10 +251,64 @@ impl<'a> PlatformFinder<'a> {
         Ok(new)
     }
 
+    /// The rows for the indexes that list the recalled digest, or one of the platforms `taken` with it, and are the newest
+    /// image of a tag. Admission refuses such an index anyway. With the row it also holds the tag's later images, without
+    /// reading the manifests of its history.
+    fn newest_image_recalls(
+        &self,
+        recall: &Verdict,
+        places: &[EntryRef],
+        taken: &[Verdict],
+    ) -> Result<Vec<Verdict>, RowsError> {
+        let digests: BTreeSet<_> = taken.iter().chain([recall]).map(|verdict| verdict.digest).collect();
+
+        let mut new = Vec::new();
+        for place in places {
+            let mut indexes = BTreeSet::new();
+            for digest in &digests {
+                indexes.extend(self.related.outer_indexes(place, digest)?);
+            }
+
+            for &index in indexes.difference(&digests) {
+                let is_newest = |tag: &TagView| {
+                    let newest = tag.history.iter().rev().max_by_key(|seen| seen.first_seen_at);
+                    newest.is_some_and(|seen| seen.digest == index)
+                };
+                if self.related.tags(place, &index)?.iter().any(is_newest) && !self.is_recalled(recall, index)? {
+                    new.extend(self.scopes(recall, place)?.into_iter().map(|scope| caused_by(recall, scope, index)));
+                }
+            }
+        }
+        Ok(new)
+    }
+
+    /// The rows for the platforms of an inner index at `place`, which has the row `inner` because of `recall`.
+    fn inner_recalls(&self, recall: &Verdict, inner: &Verdict, place: &EntryRef) -> Result<Vec<Verdict>, RowsError> {
+        let is_here = |(name, only_in): &Scope| (Some(name), *only_in) == (inner.name.as_ref(), inner.only_in);
+        if !self.scopes(recall, place)?.iter().any(is_here) {
+            return Ok(Vec::new());
+        }
+
+        // An index with a recalled manifest in it has been decided before, or has its row only because it lists one.
+        for listed in RelatedManifests::nested_platforms(self.rows, place, &inner.digest)? {
+            let key = table::verdict_key(&Verdict { digest: listed, ..inner.clone() });
+            if listed == recall.digest || self.rows.contains(Table::Verdicts, &key)? {
+                return Ok(Vec::new());
+            }
+        }
+
+        let platforms = self.unspared_within(recall, std::slice::from_ref(place), inner.digest)?;
+        Ok(platforms.into_iter().map(|digest| Verdict { digest, ..inner.clone() }).collect())
+    }
+
     fn platforms_at(&self, places: &[EntryRef], index: Digest) -> Result<BTreeSet<Digest>, RowsError> {
         let mut platforms = BTreeSet::new();
         for place in places {
-            platforms.extend(RelatedManifests::platforms(self.rows, place, &index)?);
+            let recorded = RelatedManifests::platforms(self.rows, place, &index)?;
+            if recorded.len() >= limits::DESCRIPTORS_PER_MANIFEST {
+                self.is_cut.set(true);
+            }
+            platforms.extend(recorded);
         }
         Ok(platforms)
     }
@@ -258,10 +323,16 @@ impl<'a> PlatformFinder<'a> {
         let mut taken = BTreeSet::from([index]);
         let mut examined = BTreeSet::new();
         let mut pending = VecDeque::from([index]);
-        while examined.len() < NESTED_MAX
-            && let Some(outer) = pending.pop_front()
-        {
-            for platform in self.platforms_at(places, outer)? {
+        let mut entries = 0;
+        while let Some(outer) = pending.pop_front() {
+            let platforms = self.platforms_at(places, outer)?;
+            entries += platforms.len();
+            if entries > NESTED_MAX {
+                self.is_cut.set(true);
+                break;
+            }
+
+            for platform in platforms {
                 if examined.insert(platform) && !self.is_spared(recall, places, platform, &taken)? {
                     taken.insert(platform);
                     pending.push_back(platform);

@@ -138,9 +138,14 @@ pub const RELEASE_IMAGES: Endpoint<GroupName, Release, VerdictEffects> = Endpoin
     "Release images, so that they bypass cooldowns and checks",
 )
 .success(StatusCode::OK);
+pub const ACCEPT_IMAGES: Endpoint<GroupName, Release, VerdictEffects> = Endpoint::post(
+    "acceptImages",
+    "/api/v1/groups/{id}/verdicts/accept",
+    "Accept images that have followed a recalled one, without skipping cooldowns or checks",
+)
+.success(StatusCode::OK);
 pub const UNDO_VERDICTS: Endpoint<GroupName, UndoVerdicts, VerdictEffects> =
-    Endpoint::post("undoVerdicts", "/api/v1/groups/{id}/verdicts/undo", "Undo recalls and releases")
-        .success(StatusCode::OK);
+    Endpoint::post("undoVerdicts", "/api/v1/groups/{id}/verdicts/undo", "Undo verdicts").success(StatusCode::OK);
 
 // Checks and webhooks.
 

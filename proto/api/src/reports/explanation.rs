@@ -110,8 +110,11 @@ pub struct TagDigest {
     pub first_seen_at: Time,
     /// When the cooldown for this new digest expires; null if no rule holds it back.
     pub held_until: Option<Time>,
-    /// The recall or release of the digest; null if there is none.
+    /// The verdict on the digest; null if there is none.
     pub verdict: Option<VerdictKind>,
+    /// Whether the digest has followed a recalled one, so that the tag gets it only once a person has accepted it.
+    #[serde(default)]
+    pub awaits_acceptance: bool,
     /// A required check that the digest has not passed; null if there is none.
     pub missing_check: Option<String>,
     /// The required checks that the digest has passed.

@@ -11,6 +11,8 @@ names! {
         Denied = "denied",
         /// The newest digest is recalled.
         Recalled = "recalled",
+        /// The newest digest has followed a recalled one, and no person has accepted it.
+        WaitingForAcceptance = "waiting_for_acceptance",
         /// The newest digest has failed a required check.
         FailedCheck = "failed_check",
         /// The newest digest is waiting for a required check.
@@ -84,6 +86,7 @@ impl TagState {
         match self {
             Self::Denied => "Denied",
             Self::Recalled => "Recalled",
+            Self::WaitingForAcceptance => "Waiting for acceptance",
             Self::FailedCheck => "Failed check",
             Self::WaitingForCheck => "Waiting for check",
             Self::Held => "In cooldown",
@@ -103,6 +106,7 @@ impl HeldTag {
                 None => format!("{} rule", rule.effect),
             },
             (None, None) if self.state == TagState::Denied => "upstream filter".to_owned(),
+            (None, None) if self.state == TagState::WaitingForAcceptance => "recall of an earlier image".to_owned(),
             (None, None) => "recall".to_owned(),
         };
         let teams = self.rule.as_ref().and_then(|rule| rule.teams.as_ref());

@@ -5,10 +5,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Pullers, Time};
 
-/// A recall or release of a digest.
+/// A recall, release or acceptance of a digest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DigestVerdict {
-    /// Whether the digest is recalled or released.
+    /// What was decided about the digest.
     pub kind: VerdictKind,
     /// The digest of a manifest.
     pub digest: String,
@@ -17,7 +17,7 @@ pub struct DigestVerdict {
     /// The full image name that the verdict applies to; null for a digest that a person has recalled, which is refused
     /// under all names.
     pub name: Option<String>,
-    /// The index that was recalled, if this digest is one of its platforms.
+    /// The digest that a person has recalled, if this is one of its platforms, or a tag's newest image that lists it.
     pub cause: Option<String>,
     /// Who made the verdict; empty if it has a `cause`.
     pub author: String,
@@ -31,12 +31,14 @@ pub struct DigestVerdict {
 }
 
 names! {
-    /// Whether a verdict is a recall or a release.
+    /// What a person has decided about a digest.
     VerdictKind from domain::VerdictKind {
         /// The digest is blocked.
         Recalled = "recalled",
         /// The digest bypasses cooldowns and checks.
         Released = "released",
+        /// A tag may get the digest although it has followed a recalled image. Cooldowns and checks still apply.
+        Accepted = "accepted",
     }
 }
 
@@ -56,17 +58,17 @@ pub struct Recall {
     pub force: bool,
 }
 
-/// Lets images bypass cooldowns and checks.
+/// The images to release or to accept.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct Release {
     /// 1 to 1000 images, each as `FULL NAME@DIGEST`.
     pub images: Vec<String>,
-    /// The reason for the release, which is shown in the audit log.
+    /// The reason, which is shown in the audit log.
     #[schemars(length(max = limits::RULE_NOTE_MAX))]
     pub reason: Option<String>,
 }
 
-/// Undoes recalls and releases.
+/// Undoes recalls, releases and acceptances.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct UndoVerdicts {
     /// 1 to 1000 digests. Their verdicts are deleted, with the recalls that they have caused.

@@ -147,6 +147,8 @@ async fn a_recall_stops_the_poison_at_all_gateways_and_names_who_got_it() {
     fleet.remove(&poison);
     fleet.sandbox.run("roadstead upstream test docker.io");
     let corrected = fleet.publish(3, &["latest"]).await;
+    fleet.all_get(":latest", Some(&good));
+    fleet.sandbox.run(&format!("roadstead tag accept docker.io/{REPOSITORY}:latest {corrected}"));
     fleet.all_get(":latest", Some(&corrected));
     assert_eq!(clients(&fleet.sandbox.json(&format!("roadstead image who {poison} --output json"))), expected);
 }

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use anyhow::ensure;
-use roadstead_api::{GroupName, MIRROR_FALLBACK_WARNING, Recall, TagFallback, VerdictEffects, v1};
+use roadstead_api::{GroupName, MIRROR_FALLBACK_WARNING, Recall, VerdictEffects, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_proto::limits;
 use roadstead_proto::text::{Note, counted};
@@ -18,11 +18,15 @@ pub(super) const LONG_ABOUT: &str = "\
 Block digests, and show who has pulled them
 
 A recalled digest and its platform images are blocked under every name, in all of the group's registries. Its tags
-fall back to the last good image. You can recall a digest before Roadstead has seen it. The command fails if any
-gateway does not confirm the recall.
+fall back to the last good image, and get no new one until you run `roadstead tag accept`. You can recall a
+digest before Roadstead has seen it. The command fails if any gateway does not confirm the recall.
 
 If you pass a tag, its newest digest is recalled. Use `roadstead verdict list` to see all recalls, and `roadstead
 verdict delete` to undo one.";
+
+const NEXT_PUSH_NOTE: &str = "\
+If this was a tag's newest image, the next one is held until you run `roadstead tag accept`.
+A tag that has no earlier image takes the next one at once.";
 
 #[derive(Debug, clap::Args)]
 pub struct Flags {
@@ -106,21 +110,8 @@ fn report(effects: &VerdictEffects) -> String {
         };
         let _ = writeln!(text, "  {} {}", cell(&tag.image), cell(now));
     }
-    text += &pin_advice(&effects.tags);
-    format!("{text}\n{}\n{MIRROR_FALLBACK_WARNING}\n", who::text(&effects.pulled))
-}
-
-/// Offers the pins that keep the publisher from moving the affected tags again.
-fn pin_advice(tags: &[TagFallback]) -> String {
-    let pin = |tag: &TagFallback| {
-        let digest = tag.digest.as_ref()?;
-        Some(format!("  roadstead tag pin {} {} --reason 'compromised publisher'\n", cell(&tag.image), cell(digest)))
-    };
-    let pins: String = tags.iter().filter_map(pin).collect();
-    if pins.is_empty() {
-        return pins;
+    if !effects.tags.is_empty() {
+        let _ = writeln!(text, "\n{NEXT_PUSH_NOTE}");
     }
-    format!(
-        "\nAn attacker who still controls the account can push another image. To prevent that, pin the tags:\n{pins}"
-    )
+    format!("{text}\n{}\n{MIRROR_FALLBACK_WARNING}\n", who::text(&effects.pulled))
 }

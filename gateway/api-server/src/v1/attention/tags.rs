@@ -46,6 +46,9 @@ fn cause(row: &TagRow, now: Timestamp) -> Option<&'static str> {
     let is_overdue = row.status.since.is_some_and(|since| now.since(since) >= WAIT_MAX);
     match row.status.state {
         TagState::Recalled => Some("was recalled"),
+        TagState::WaitingForAcceptance => {
+            Some("has followed a recalled one, and is waiting for `roadstead tag accept`")
+        }
         // A single failure is often a signature that arrives some seconds after its image.
         TagState::FailedCheck if row.status.has_failed_persistently || is_overdue => Some("has failed a check"),
         TagState::WaitingForCheck if is_overdue => Some("has been waiting for a check for over an hour"),

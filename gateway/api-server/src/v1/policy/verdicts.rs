@@ -32,6 +32,7 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::new(v1::LIST_VERDICTS, list),
         Route::with(v1::RECALL_DIGESTS, recall),
         Route::with(v1::RELEASE_IMAGES, release),
+        Route::with(v1::ACCEPT_IMAGES, accept),
         Route::with(v1::UNDO_VERDICTS, undo),
     ]
 }
@@ -58,14 +59,22 @@ async fn recall(call: ReportCall, request: Recall) -> Result<Reply, ApiError> {
 }
 
 async fn release(call: ReportCall, request: Release) -> Result<Reply, ApiError> {
+    add_under_names(call, VerdictKind::Released, request).await
+}
+
+async fn accept(call: ReportCall, request: Release) -> Result<Reply, ApiError> {
+    add_under_names(call, VerdictKind::Accepted, request).await
+}
+
+async fn add_under_names(call: ReportCall, kind: VerdictKind, request: Release) -> Result<Reply, ApiError> {
     let group = call.group(&call.configuration().await?)?.id;
     let reason = request.reason.as_deref().map(parse_reason).transpose()?;
     let add = parse_list("images", &request.images, |text| {
         let is_full = |(name, _): &(&str, _)| split_host(name).is_some() && name.parse::<ImageReference>().is_ok();
         let expected = || ApiError::field("images", "must be full image names with a digest");
         let (name, digest) = text.split_once('@').filter(is_full).ok_or_else(expected)?;
-        let released = verdict(&call, VerdictKind::Released, parse_digest("images", digest)?, reason.as_ref());
-        Ok(Verdict { name: Some(name.to_owned()), ..released })
+        let unnamed = verdict(&call, kind, parse_digest("images", digest)?, reason.as_ref());
+        Ok(Verdict { name: Some(name.to_owned()), ..unnamed })
     })?;
     change(call, Some(group), add, Vec::new()).await
 }
@@ -82,7 +91,10 @@ async fn undo(call: ReportCall, request: UndoVerdicts) -> Result<Reply, ApiError
         && !digests.iter().any(has_verdict)
     {
         let scope = if request.all_groups { "for all groups" } else { "for this group alone" };
-        return Err(ApiError::field(WHOLE_OBJECT, format_args!("{digest} was not recalled or released {scope}")));
+        return Err(ApiError::field(
+            WHOLE_OBJECT,
+            format_args!("{digest} was not recalled, released or accepted {scope}"),
+        ));
     }
     change(call, group, Vec::new(), digests).await
 }

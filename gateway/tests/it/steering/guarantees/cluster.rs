@@ -172,6 +172,7 @@ impl Cluster {
 
         let pull = Pull { team, repository, reference: reference.to_owned(), at: self.now(), status, served };
         invariants::a_recall_is_permanent(&mut self.ledger, &pull);
+        invariants::a_recall_holds_later_images(&self.ledger, &pull);
         invariants::what_worked_keeps_working(&mut self.ledger, &pull);
         invariants::nothing_unchecked_or_held_is_served(&self.ledger, &pull);
         pull
@@ -404,6 +405,15 @@ impl Cluster {
             self.log(&format!("recall {label}"));
         }
 
+        self.synchronize().await;
+    }
+
+    pub(super) async fn accept(&mut self, repository: Repository, index: &Index) {
+        let label = self.ledger.label(index.digest());
+        self.log(&format!("accept {label}"));
+        let image = format!("corp.example/{}@{}", repository.name(), index.digest());
+        self.office.judge("accept", json!({ "images": [image] })).await;
+        self.ledger.unaccepted.remove(index.digest());
         self.synchronize().await;
     }
 

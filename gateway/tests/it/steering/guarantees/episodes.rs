@@ -260,6 +260,8 @@ async fn disguise(cluster: &mut Cluster) {
 /// recall keeps a platform from being served.
 async fn recall(cluster: &mut Cluster) {
     for repository in [cluster.random.pick(&[App, Db]), Web] {
+        // A tag without an earlier image takes the next push.
+        roll_out(cluster, repository).await;
         let poisoned = roll_out(cluster, repository).await;
         cluster.recall(&poisoned).await;
         cluster.pull_all_recalled().await;
@@ -272,6 +274,23 @@ async fn recall(cluster: &mut Cluster) {
         cluster.introduce(repository, &repackaged, Quality::Hostile).await;
         cluster.wait(COOLDOWN).await;
         cluster.survey(repository).await;
+
+        // The attacker's next image would pass every rule. The publisher's correction follows it.
+        let (second_attack, correction) = (cluster.build_image(), cluster.build_image());
+        for index in [&second_attack, &correction] {
+            cluster.ledger.unaccepted.insert(index.digest().to_owned());
+            cluster.introduce(repository, index, Quality::Good).await;
+            cluster.wait(COOLDOWN).await;
+            cluster.survey(repository).await;
+        }
+
+        cluster.accept(repository, &correction).await;
+        if repository == App {
+            cluster.notice(App, &correction).await;
+            cluster.until_checked(&correction).await;
+        }
+        cluster.survey(repository).await;
+        assert_eq!(cluster.ledger.last_acceptable(repository, Team::Shop).as_deref(), Some(correction.digest()));
     }
 
     cluster.evict().await;

@@ -49,6 +49,12 @@ pub(super) fn a_recall_is_permanent(ledger: &mut Ledger, pull: &Pull) {
     }
 }
 
+/// Guarantee 1, for the images that follow a recalled one. They may be requested by digest.
+pub(super) fn a_recall_holds_later_images(ledger: &Ledger, pull: &Pull) {
+    let by_tag = pull.served.as_ref().filter(|served| **served != pull.reference);
+    check(ledger, 1, by_tag.is_none_or(|served| !ledger.unaccepted.contains(served)), "a tag got an unaccepted image");
+}
+
 /// Guarantee 2. Only requests by digest can match a usage.
 pub(super) fn what_worked_keeps_working(ledger: &mut Ledger, pull: &Pull) {
     if ledger.is_in_use(&pull.usage(&pull.reference), pull.at) && !ledger.is_recalled(&pull.reference) {

@@ -85,6 +85,8 @@ pub(super) struct Ledger {
     pub(super) withdrawn: BTreeSet<String>,
     /// The digests that were named in a recall, and those that its response reported.
     pub(super) recalled: BTreeSet<String>,
+    /// The digests that were pushed after their tag's newest image was recalled, and that nobody has accepted.
+    pub(super) unaccepted: BTreeSet<String>,
     /// The first result of each check of a digest: whether it passed.
     pub(super) results: BTreeMap<(String, Check), bool>,
     pub(super) last_used: BTreeMap<Usage, Timestamp>,

@@ -50,6 +50,9 @@ pub fn reasons(explained: &Explanation, clock: &LocalClock) -> Vec<Reason> {
     let mut reasons: Vec<Reason> = upstreams.map(|upstream| reason(explained, upstream, clock)).collect();
     if explained.freshness == Freshness::Fresh {
         let text = match &explained.fresh_until {
+            _ if explained.by_rules.recall.is_some() && explained.pin().is_none() => {
+                "Answers pulls. Because of the recall, the upstream is also asked for a corrected image.".to_owned()
+            }
             Some(until) => format!("Answers pulls without contacting the upstream until {}.", near_time(clock, until)),
             None => "Answers pulls without contacting the upstream.".to_owned(),
         };

@@ -178,9 +178,13 @@ impl WhoPage<'_> {
             let when = past_time(&self.visit.clock, &verdict.at);
             sentences.push(match verdict.kind {
                 VerdictKind::Recalled => recall_sentence(verdict, &when),
-                VerdictKind::Released => {
+                VerdictKind::Released | VerdictKind::Accepted => {
                     let reason = verdict.reason.as_ref().map(|reason| format!(": “{reason}”")).unwrap_or_default();
-                    format!("Released by {} {when}{reason}.", format::account(&verdict.author))
+                    format::sentence(&format!(
+                        "{} by {} {when}{reason}",
+                        verdict.kind,
+                        format::account(&verdict.author)
+                    ))
                 }
             });
             if self.has_other_groups && verdict.group_id.is_none() {

@@ -14,7 +14,7 @@ use crate::format::{LocalClock, sentence, short_id};
 fn sign_of(state: TagState) -> Sign {
     match state {
         TagState::Denied | TagState::Recalled | TagState::FailedCheck => Sign::Bad,
-        TagState::WaitingForCheck => Sign::Warn,
+        TagState::WaitingForAcceptance | TagState::WaitingForCheck => Sign::Warn,
         TagState::Held | TagState::Pinned => Sign::Dot,
         TagState::Serving => Sign::Well,
     }
@@ -33,6 +33,7 @@ pub fn verdict_badge(kind: VerdictKind) -> Badge {
     match kind {
         VerdictKind::Recalled => state_badge(TagState::Recalled),
         VerdictKind::Released => Badge::new(Sign::Dot, "Released"),
+        VerdictKind::Accepted => Badge::new(Sign::Dot, "Accepted"),
     }
 }
 

@@ -1,7 +1,8 @@
-//! The tab that lists the tags whose newest digest is not served, and the form that releases such a digest.
+//! The tab that lists the tags whose newest digest is not served, and the form that releases or accepts such a digest.
 
 use askama::Template;
-use roadstead_api::{HeldQuery, HeldTag, HeldTags, Release, TagState, v1};
+use roadstead_api::endpoints::Endpoint;
+use roadstead_api::{GroupName, HeldQuery, HeldTag, HeldTags, Release, TagState, VerdictEffects, v1};
 
 use super::scope::{CHECKS, HELD, RECALLS, RULES, Scope, Tab};
 use crate::components::{Badge, Form, ImageName, Pager, Sign, State};
@@ -12,6 +13,38 @@ use crate::pages::images::withheld_sign;
 use crate::visit::Visit;
 
 pub const RELEASE: &str = "/ui/policy/held/release";
+pub const ACCEPT: &str = "/ui/policy/held/accept";
+
+/// The two ways to let a held digest through. They share their form.
+struct Action {
+    path: &'static str,
+    verb: &'static str,
+    done: &'static str,
+    effect: &'static str,
+    endpoint: Endpoint<GroupName, Release, VerdictEffects>,
+}
+
+impl Action {
+    const RELEASE: Self = Self {
+        path: RELEASE,
+        verb: "Release",
+        done: "Released",
+        effect: "A released digest bypasses all cooldowns and checks, so clients get it on their next pull.",
+        endpoint: v1::RELEASE_IMAGES,
+    };
+    const ACCEPT: Self = Self {
+        path: ACCEPT,
+        verb: "Accept",
+        done: "Accepted",
+        effect: "This image has followed a recalled one, so confirm with its publisher that the digest is genuine. \
+                 Accepting it also lets the tag’s future images through. Cooldowns and checks still apply.",
+        endpoint: v1::ACCEPT_IMAGES,
+    };
+
+    fn of(visit: &Visit) -> Self {
+        if visit.uri.path() == ACCEPT { Self::ACCEPT } else { Self::RELEASE }
+    }
+}
 
 #[derive(Template)]
 #[template(path = "policy/held.html")]
@@ -34,13 +67,14 @@ struct HeldRow<'a> {
     cause: String,
     /// The page where the cause can be inspected or changed.
     cause_link: String,
-    /// The URL of the release form, if the visitor may release the digest and that would help.
-    release: Option<String>,
+    /// The label and URL of the form that lets the digest through, if the visitor may use it and that would help.
+    release: Option<(&'static str, String)>,
 }
 
 #[derive(Template)]
 #[template(path = "policy/release.html")]
 struct ReleasePage {
+    action: Action,
     image: ImageName,
     back: String,
     form: Form,
@@ -80,13 +114,17 @@ impl<'a> HeldRow<'a> {
             None => format!("Pulls fail. The newest digest is {}", short_id(&held.newest)),
         };
         let cause_link = match held.state {
-            TagState::Recalled => scope.link(RECALLS),
+            TagState::Recalled | TagState::WaitingForAcceptance => scope.link(RECALLS),
             TagState::FailedCheck | TagState::WaitingForCheck => scope.link(CHECKS),
             TagState::Denied if held.rule.is_none() => format!("/ui/upstreams/{}#filters", held.upstream_id),
             _ => scope.link(RULES),
         };
 
-        let can_be_released = matches!(held.state, TagState::Held | TagState::FailedCheck | TagState::WaitingForCheck);
+        let action = match held.state {
+            TagState::WaitingForAcceptance => Some(Action::ACCEPT),
+            TagState::Held | TagState::FailedCheck | TagState::WaitingForCheck => Some(Action::RELEASE),
+            TagState::Denied | TagState::Recalled | TagState::Pinned | TagState::Serving => None,
+        };
         let release = Fields::of("image", format!("{}@{}", held.name, held.newest));
         Self {
             held,
@@ -95,7 +133,9 @@ impl<'a> HeldRow<'a> {
             digests,
             cause: cause(held),
             cause_link,
-            release: (scope.may_change && can_be_released).then(|| scope.link_with(RELEASE, release)),
+            release: action
+                .filter(|_| scope.may_change)
+                .map(|action| (action.verb, scope.link_with(action.path, release))),
         }
     }
 }
@@ -119,8 +159,10 @@ pub async fn show_release(visit: Visit) -> Result {
 }
 
 fn release_page(visit: &Visit, scope: &Scope, form: Form) -> Result {
-    let page = ReleasePage { image: ImageName::new(visit.query.text("image")), back: scope.link(HELD), form };
-    visit.page("Release an image", &page)
+    let action = Action::of(visit);
+    let title = format!("{} an image", action.verb);
+    let page = ReleasePage { action, image: ImageName::new(visit.query.text("image")), back: scope.link(HELD), form };
+    visit.page(&title, &page)
 }
 
 pub async fn release(visit: Visit) -> Result {
@@ -128,10 +170,11 @@ pub async fn release(visit: Visit) -> Result {
     let image = visit.query.text("image");
     let release = Release { images: vec![image.to_owned()], reason: visit.form.optional("reason") };
 
-    match visit.api.call(v1::RELEASE_IMAGES.id(scope.id()).fields(&release)).await {
+    let Action { done, endpoint, .. } = Action::of(&visit);
+    match visit.api.call(endpoint.id(scope.id()).fields(&release)).await {
         Ok(effects) => visit.done(
             &scope.link(HELD),
-            format!("Released {}.{}", short_id(image), format::unconfirmed(&effects.unconfirmed_gateways)),
+            format!("{done} {}.{}", short_id(image), format::unconfirmed(&effects.unconfirmed_gateways)),
         ),
         Err(error) => release_page(&visit, &scope, Form::refused(&visit.form, error)?),
     }

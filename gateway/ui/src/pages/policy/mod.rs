@@ -15,6 +15,7 @@ pub fn routes() -> Router {
     Router::new()
         .route(scope::RULES, get(rules::show))
         .route(scope::HELD, get(held::show))
+        .route(held::ACCEPT, get(held::show_release).post(held::release))
         .route(held::RELEASE, get(held::show_release).post(held::release))
         .route(scope::CHECKS, get(checks::show))
         .route(checks::VOID, post(checks::void))

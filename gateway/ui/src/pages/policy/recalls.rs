@@ -76,10 +76,15 @@ pub async fn undo(visit: Visit) -> Result {
     visit.check_may_change(scope.group.id)?;
 
     let digest = visit.form.text("digest");
-    let (action, consequence) = if visit.form.parsed("kind") == Some(VerdictKind::Released) {
-        ("release", "Cooldowns and checks will apply to this digest again. A recall of it in this group is undone too.")
-    } else {
-        ("recall", "Clients will be able to pull this digest again, and its tags may return to it.")
+    let (action, consequence) = match visit.form.parsed("kind") {
+        Some(VerdictKind::Released) => (
+            "release",
+            "Cooldowns and checks will apply to this digest again. A recall of it in this group is undone too.",
+        ),
+        Some(VerdictKind::Accepted) => {
+            ("acceptance", "This digest and later ones will be held again. A recall of it in this group is undone too.")
+        }
+        _ => ("recall", "Clients will be able to pull this digest again, and its tags may return to it."),
     };
     let subject = format!("the {action} of {}", short_id(digest));
     let question = Question::new(format!("Undo {subject}?"), consequence, scope.link(RECALLS));

@@ -176,7 +176,7 @@ impl Review<'_> {
                     baseline = Some(seen.digest);
                     continue;
                 }
-                None => {}
+                Some(VerdictKind::Accepted) | None => {}
             }
             if seen.first_seen_at < required_since
                 && self.was_pulled_before(context.rows, seen.digest, required_since)?

@@ -8,12 +8,13 @@ use roadstead_base::telemetry::steps;
 use roadstead_cache::admission::facts::tag_evidence;
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::configuration::rule::{CheckName, time_text};
+use roadstead_proto::configuration::verdict::VerdictKind;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::Tag;
 use roadstead_proto::image::tag_history::{SeenDigest, TagHistory};
 use roadstead_proto::metadata::MetaError;
 use roadstead_proto::metadata::query::Consistency;
-use roadstead_proto::policy::{Basis, Decision, ImageRules, StoredEvidence};
+use roadstead_proto::policy::{Basis, Decision, Evidence as _, ImageRules, StoredEvidence};
 use roadstead_proto::records::checks::{CheckRun, ChecksQuery};
 use roadstead_proto::records::story::{Step, StepKind};
 
@@ -100,6 +101,7 @@ impl RuleEffects {
         let newer_count = history.iter().position(|seen| Some(seen.digest) == served).unwrap_or(1);
         let mut newer = history.iter().take(newer_count);
         let recall = newer.find_map(|seen| rules.recall_within(seen.digest, &evidence).ok().flatten());
+        let recall = recall.or_else(|| rules.awaited_acceptance(history.first()?, &history));
         // A platform that was recalled with its index has no author of its own.
         let recall = recall.map(|recall| recall.cause.and_then(|index| rules.recall(index)).unwrap_or(recall));
         effects.outcome.recall = recall.map(Into::into);
@@ -185,11 +187,15 @@ fn describe(
 
     let facts = evidence.facts_of(digest);
     let (mut held_until, mut missing_check) = (None, None);
-    if !is_served && verdict.is_none() && tag.subject().is_none() {
+    let is_decided = verdict.is_some_and(|verdict| verdict.kind != VerdictKind::Accepted);
+    if !is_served && !is_decided && tag.subject().is_none() {
         held_until = rules.cooldown(tag).and_then(|rule| rules.held_until(rule, seen));
         let mut required = rules.required(Some(tag), rules.now()).map(|(_, check)| check);
         missing_check = required.find(|check| !facts.has_passed(check, Some(tag)));
     }
+
+    let awaits_acceptance =
+        recall.is_none() && tag.subject().is_none() && rules.awaited_acceptance(seen, evidence.history()).is_some();
 
     let step = match (recall, missing_check) {
         (Some(recall), _) if recall.digest == digest => {
@@ -198,6 +204,10 @@ fn describe(
         (Some(recall), _) => {
             Some(Step::new(StepKind::Routing, format!("The newer image {digest} has a recalled platform: {recall}.")))
         }
+        (None, _) if awaits_acceptance => Some(Step::new(
+            StepKind::Routing,
+            format!("The newer image {digest} has followed a recalled one, and waits for `roadstead tag accept`."),
+        )),
         (None, Some(check)) => {
             Some(Step::new(StepKind::Routing, format!("The newer image {digest} has not passed the check `{check}`.")))
         }
@@ -212,6 +222,7 @@ fn describe(
         first_seen_at: seen.first_seen_at.into(),
         held_until: held_until.map(Into::into),
         verdict: verdict.map(|verdict| verdict.kind.into()),
+        awaits_acceptance,
         missing_check: missing_check.map(ToString::to_string),
         passed_checks: passed.map(ToString::to_string).collect(),
     };
