@@ -3069,6 +3069,17 @@ pub struct TagInUse {
     pub tag: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "2")]
     pub entry: ::core::option::Option<TagEntry>,
+    #[prost(message, repeated, tag = "3")]
+    pub takeovers: ::prost::alloc::vec::Vec<Takeover>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Takeover {
+    #[prost(uint64, tag = "1")]
+    pub registry: u64,
+    #[prost(message, optional, tag = "2")]
+    pub successor: ::core::option::Option<EntryRef>,
+    #[prost(message, repeated, tag = "3")]
+    pub history: ::prost::alloc::vec::Vec<SeenDigest>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct InUsePage {

@@ -17,8 +17,8 @@ use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::policy::{ClientRules, TagState, TagStatus};
 use roadstead_proto::records::facts::{ImageInUse, TagInUse};
 use roadstead_proto::time::Timestamp;
-use roadstead_upkeep::images_in_use::Repository;
 use roadstead_upkeep::images_in_use::reader::{ListedRepository, RepositoryReader, registries_of};
+use roadstead_upkeep::images_in_use::{HeldTakeover, Repository};
 use tokio::task::coop::consume_budget;
 
 use crate::error::ApiError;
@@ -144,14 +144,17 @@ impl TagStatuses {
         let mut default_states = BTreeMap::<(UpstreamId, &Tag), (&RepositoryName, RepositoryStatus)>::new();
 
         for registry in registries {
-            let rules = registry.rules_for(String::new, now).of_image(&listed.name);
-            let team_rules = ClientRules::of_any_team(&registry.rules, &registry.registry.name, now)
-                .with_verdicts(registry.verdicts.clone())
-                .of_image(&listed.name);
-            let depends_on_team =
-                ClientRules::of_all_clients(&registry.rules, now).of_image(&listed.name).depends_on_team();
+            let id = registry.registry.id;
+            let of_default = registry.rules_for(String::new, now);
+            let of_teams = ClientRules::of_any_team(&registry.rules, &registry.registry.name, now)
+                .with_verdicts(registry.verdicts.clone());
+            let (rules, team_rules) = (of_default.of_image(&listed.name), of_teams.of_image(&listed.name));
+            let has_team_rule =
+                |name| ClientRules::of_all_clients(&registry.rules, now).of_image(name).depends_on_team();
+            let depends_on_team = has_team_rule(&listed.name);
 
-            for (&key, &(image, TagInUse { tag, entry })) in &tags {
+            for (&key, &(image, in_use)) in &tags {
+                let TagInUse { tag, entry, .. } = in_use;
                 let Some(view) = registry.upstream(image.upstream) else { continue };
                 let evidence = repository.evidence.with_history(entry.history.clone());
                 let runs = repository.runs_of(entry.digest);
@@ -172,19 +175,32 @@ impl TagStatuses {
                     None if depends_on_team => team_rules.status(tag, &evidence, runs).filter(is_notable),
                     default => default,
                 };
-                let Some(status) = status else { continue };
+                let mut add_row = |upstream, name: &str, status: TagStatus, depends_on_team| {
+                    let of_tag = rows.entry((upstream, tag)).or_default();
+                    match of_tag.iter_mut().find(|row| row.status == status && row.name == name) {
+                        Some(row) => row.registries.push(id),
+                        None => of_tag.push(TagRow {
+                            registries: vec![id],
+                            upstream,
+                            name: name.to_owned(),
+                            tag: tag.clone(),
+                            status,
+                            depends_on_team,
+                        }),
+                    }
+                };
+                if let Some(status) = status {
+                    add_row(image.upstream, &listed.name, status, depends_on_team);
+                }
 
-                let of_tag = rows.entry(key).or_default();
-                match of_tag.iter_mut().find(|row| row.status == status) {
-                    Some(row) => row.registries.push(registry.registry.id),
-                    None => of_tag.push(TagRow {
-                        registries: vec![registry.registry.id],
-                        upstream: image.upstream,
-                        name: listed.name.clone(),
-                        tag: tag.clone(),
-                        status,
-                        depends_on_team,
-                    }),
+                // A takeover is listed under the name of its new image, which is the one to release or recall.
+                let mut takeovers = repository.held_takeovers(id, in_use, &of_default);
+                if takeovers.is_empty() {
+                    takeovers = repository.held_takeovers(id, in_use, &of_teams);
+                }
+                for HeldTakeover { upstream, name, mut status } in takeovers {
+                    status.reason.get_or_insert_with(|| format!("it is taking the name over from {}", listed.name));
+                    add_row(upstream, name, status, depends_on_team || has_team_rule(name));
                 }
             }
         }
@@ -245,6 +261,7 @@ fn may_be_affected(
     tags_of(listed).into_values().any(|(image, cached)| {
         let mut upstreams = registries.iter().filter_map(|registry| registry.upstream(image.upstream));
         has_rule
+            || !cached.takeovers.is_empty()
             || cached.entry.history.iter().any(|seen| recalled.contains(&seen.digest))
             || upstreams.any(|view| !view.policy.decide(&image.repository, Some(&cached.tag)).allowed)
     })

@@ -195,12 +195,7 @@ impl ImageRules {
             return Ok(serve(pin.digest, Basis::Pinned(pin.rule)));
         }
 
-        // A name that has been taken over stays under the cooldown of its previous image.
-        let cooldown = match self.cooldown(tag) {
-            Some(own) => Some(own),
-            None => evidence.predecessor()?.and_then(|previous| previous.cooldown(tag)),
-        };
-
+        let cooldown = self.cooldown_of_name(tag, evidence)?;
         // Whether the newest digest follows a recalled one cannot be told from a part of the history.
         if self.has_recalls() && !evidence.has_whole_history() {
             return Err(Lookup::History);

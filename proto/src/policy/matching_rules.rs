@@ -142,7 +142,7 @@ impl ClientRules {
         }
 
         let count = if self.verdicts.is_empty() { 0 } else { count };
-        Some(repeat_with(|| ImageRules { matching: self.clone(), ..ImageRules::default() }).take(count).collect())
+        Some(repeat_with(|| self.of_any_name()).take(count).collect())
     }
 
     /// The rules for a full name, such as `docker.io/library/python`.
@@ -153,6 +153,11 @@ impl ClientRules {
             pins: self.rules.pins_of(name),
             verdicts: self.verdicts.of_name(name),
         }
+    }
+
+    /// All these rules, whichever images they name. It is for questions such as how long any cooldown can last.
+    pub fn of_any_name(&self) -> ImageRules {
+        ImageRules { matching: self.clone(), ..ImageRules::default() }
     }
 
     fn filtered(&self, keeps: impl Fn(&GroupRule) -> bool) -> Self {
@@ -208,6 +213,11 @@ impl ImageRules {
 
     pub(super) fn is_released(&self, digest: Digest) -> bool {
         self.verdict_on(digest).is_some_and(|verdict| verdict.kind == VerdictKind::Released)
+    }
+
+    /// The acceptance or release of a digest, whether or not it has been recalled since.
+    pub(super) fn acceptance(&self, digest: Digest) -> Option<&Verdict> {
+        self.verdicts.as_ref()?.get(&digest).filter(|verdict| verdict.kind != VerdictKind::Recalled)
     }
 
     pub(super) fn audience(&self) -> Audience {

@@ -10,9 +10,11 @@ mod matching_rules;
 mod required_checks;
 mod retention;
 mod status;
+mod takeover;
 
 pub use admission::{Admitted, Basis, Decision, Obstacle, Pin};
 pub use evidence::{Evidence, Lookup, ManifestKind, ManifestTraits, StoredEvidence};
 pub use matching_rules::{ClientRules, ImageRules};
 pub use retention::StoredDigest;
 pub use status::{TagState, TagStatus};
+pub use takeover::{Successor, is_on_probation};

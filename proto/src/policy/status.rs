@@ -95,7 +95,8 @@ impl ImageRules {
         let decision = self.decide(&Reference::Tag(tag.clone()), evidence);
         let served = decision.digest();
         let status = |state| TagStatus::new(state, served, newest.digest);
-        let obstacle_of = |seen| self.obstacle(tag, seen, self.cooldown(tag), evidence).ok().flatten();
+        let cooldown = self.cooldown_of_name(tag, evidence).ok()?;
+        let obstacle_of = |seen| self.obstacle(tag, seen, cooldown, evidence).ok().flatten();
         let obstacle = match decision {
             Decision::Need(_) => return None,
             Decision::Serve(_, Basis::Pinned(pin)) => return Some(status(TagState::Pinned).by_rule(&pin.rule)),

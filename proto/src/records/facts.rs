@@ -8,12 +8,13 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::cache::entry::TagEntry;
-use crate::configuration::registry::{GroupId, UpstreamId};
+use crate::cache::entry::{EntryRef, TagEntry};
+use crate::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use crate::configuration::rule::CheckName;
 use crate::epoch::Revision;
 use crate::image::digest::Digest;
 use crate::image::name::{RepositoryName, Tag};
+use crate::image::tag_history::TagHistory;
 pub use crate::pb::meta::v1::FactsCount;
 use crate::time::Timestamp;
 
@@ -146,6 +147,18 @@ pub struct ImageInUse {
 pub struct TagInUse {
     pub tag: Tag,
     pub entry: TagEntry,
+    /// Empty if the group has no cooldown, because nothing holds a takeover then.
+    pub takeovers: Vec<Takeover>,
+}
+
+/// In one registry, the name that led to a tag now leads to another upstream or repository.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Takeover {
+    pub registry: RegistryId,
+    /// The tag that the name leads to now.
+    pub successor: EntryRef,
+    /// The history of `successor`.
+    pub history: TagHistory,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

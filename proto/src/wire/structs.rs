@@ -31,7 +31,7 @@ use crate::metadata::row::{Counters, EntryCount, EntryUse, Indexed, LastUse, Lea
 use crate::pb::meta::v1 as pb;
 use crate::records::facts::{
     DigestFacts, DigestRecord, FactsKey, FactsPage, FactsQuery, ImageInUse, InUsePage, InUseQuery, PassesChanged,
-    TagInUse,
+    TagInUse, Takeover,
 };
 use crate::records::story::Story;
 use crate::records::story::search::StoryQuery;
@@ -152,7 +152,8 @@ field_by_field! {
     PassesChanged { key, passed, revision }
     InUseQuery { group, name, now, with_platforms, after }
     ImageInUse { upstream, repository, facts, last_used_at, tag_entries }
-    TagInUse { tag, entry }
+    TagInUse { tag, entry, takeovers }
+    Takeover { registry, successor, history }
     InUsePage { images, next }
 
     // Types that track the objects in the blob store, and their eviction.

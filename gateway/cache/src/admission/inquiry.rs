@@ -12,7 +12,9 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, Tag};
 use roadstead_proto::image::tag_history::{SeenDigest, TagHistory};
 use roadstead_proto::metadata::query::Consistency;
-use roadstead_proto::policy::{Basis, Decision, Evidence, ImageRules, Lookup, ManifestTraits, Obstacle};
+use roadstead_proto::policy::{
+    Basis, Decision, Evidence, ImageRules, Lookup, ManifestTraits, Obstacle, is_on_probation,
+};
 use roadstead_proto::records::facts::{DigestFacts, FactsKey, FactsQuery};
 use roadstead_proto::trace;
 
@@ -331,12 +333,9 @@ impl<'a> Inquiry<'a> {
     /// Whether the name could mean another image, and no digest at this upstream has outlasted its cooldowns yet.
     fn may_have_taken_over(&self) -> bool {
         let is_predecessor = matches!(self.mode, Mode::Predecessor | Mode::Preview { is_predecessor: true });
-        if is_predecessor || self.candidates.rules().nth(1).is_none() || self.history().is_empty() {
-            return false;
-        }
-
-        let Some(delay) = self.candidates.rules().filter_map(ImageRules::longest_cooldown).max() else { return false };
-        self.history().iter().all(|seen| seen.last_seen_at < seen.first_seen_at.after(delay))
+        !is_predecessor
+            && self.candidates.rules().nth(1).is_some()
+            && is_on_probation(self.history(), self.candidates.rules())
     }
 
     async fn read_predecessor(&mut self) -> Result<(), FetchError> {

@@ -6,8 +6,10 @@ use std::sync::{Arc, Weak};
 
 use indexmap::IndexSet;
 use parking_lot::Mutex;
-use roadstead_metadata::snapshot::Snapshot;
+use roadstead_metadata::snapshot::{RegistryView, Snapshot};
+use roadstead_proto::cache::entry::EntryRef;
 use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::image::namespace::HUB;
 use roadstead_proto::metadata::outcome::Changed;
 use tokio::sync::Notify;
 
@@ -54,9 +56,10 @@ impl ImageChanges {
                 None => signals.review_all(),
                 Some(Changed::Image { group, name }) if *group == id => signals.review(name.clone()),
                 Some(Changed::Tag(entry, _)) => {
-                    let mut registries = snapshot.registries.values().filter(|view| view.registry.group == id);
-                    if let Some(upstream) = registries.find_map(|view| view.upstream(entry.upstream)) {
-                        signals.review(upstream.full_name(&entry.repository));
+                    for registry in snapshot.registries.values().filter(|view| view.registry.group == id) {
+                        for name in affected_names(registry, entry) {
+                            signals.review(name);
+                        }
                     }
                 }
                 Some(_) => {}
@@ -70,6 +73,19 @@ impl ImageChanges {
         self.groups.lock().insert(group, Arc::downgrade(&signals));
         signals
     }
+}
+
+/// The full name of a tag that has changed. Under a cooldown, also the names that the tag may be taking over.
+fn affected_names(registry: &RegistryView, entry: &EntryRef) -> Vec<String> {
+    let Some(own) = registry.upstream(entry.upstream) else { return Vec::new() };
+    let mut names = vec![own.full_name(&entry.repository)];
+
+    if registry.rules.has_cooldown() {
+        names.extend(registry.upstreams.iter().map(|view| view.full_name(&entry.repository)));
+        let official = registry.for_host(HUB, &entry.repository).filter(|_| entry.repository.has_one_segment());
+        names.extend(official.map(|(_, repository)| format!("{HUB}/{repository}")));
+    }
+    names
 }
 
 impl GroupSignals {

@@ -14,6 +14,8 @@ use roadstead_proto::records::facts::IN_USE;
 use roadstead_proto::text::short_id;
 use roadstead_proto::time::{DAY, Timestamp};
 
+use super::repository::HeldTakeover;
+
 /// How long before its date a rule is announced.
 const ANNOUNCED: Duration = Duration::from_hours(7 * 24);
 /// For how long a moved tag or a new finding is worth a notice.
@@ -68,6 +70,7 @@ pub(super) struct ImageUse<'a> {
     pub newest_runs: &'a [CheckRun],
     /// Whether an earlier digest of the tag is about to be scanned, which may show that the current one is no regression.
     pub is_baseline_pending: bool,
+    pub takeovers: &'a [HeldTakeover<'a>],
 }
 
 impl EventKind {
@@ -122,7 +125,7 @@ fn failed_check(run: &CheckRun) -> String {
 
 impl ImageUse<'_> {
     pub(super) fn events(&self) -> Vec<Event> {
-        let mut events = [self.rule_events(), self.digest_events(), self.tag_events()].concat();
+        let mut events = [self.rule_events(), self.digest_events(), self.tag_events(), self.takeover_events()].concat();
         events.retain(|event| event.at.is_none_or(|at| self.rules.now().since(at) <= event.kind.lifetime()));
         events
     }
@@ -227,6 +230,23 @@ impl ImageUse<'_> {
             events.push(self.event(EventKind::Failed, format!("{digest} {}", run.check), predicate));
         }
         events
+    }
+
+    fn takeover_events(&self) -> Vec<Event> {
+        let event = |HeldTakeover { name, status, .. }: &HeldTakeover<'_>| {
+            let until = status.until.map(|until| format!(" until {}", time_text(until))).unwrap_or_default();
+            let short = short_id(&status.newest.to_string());
+            let predicate = format!(
+                "is being taken over by an image from another upstream ({name}, {short}), which is held{until}"
+            );
+            let subject = format!("{} {}", self.tag.map_or("", Tag::as_str), status.newest);
+            Event {
+                digest: status.served.unwrap_or(self.digest),
+                new_digest: Some(status.newest),
+                ..self.event(EventKind::Held, subject, predicate)
+            }
+        };
+        self.takeovers.iter().map(event).collect()
     }
 
     fn tag_events(&self) -> Vec<Event> {

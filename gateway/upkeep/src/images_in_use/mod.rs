@@ -34,7 +34,7 @@ use tracing::debug;
 use self::changes::GroupSignals;
 pub use self::changes::ImageChanges;
 use self::delivery::Delivery;
-pub use self::repository::Repository;
+pub use self::repository::{HeldTakeover, Repository};
 use self::review::Reviewer;
 use crate::metrics::UpkeepMetrics;
 use crate::webhook_client::WebhookClient;

@@ -9,12 +9,12 @@ use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::{MetaError, MetaStore};
-use roadstead_proto::policy::StoredEvidence;
+use roadstead_proto::policy::{ClientRules, StoredEvidence, is_on_probation};
 use roadstead_proto::records::checks::{CheckRun, ChecksQuery};
-use roadstead_proto::records::facts::{ImageInUse, InUseQuery};
+use roadstead_proto::records::facts::{ImageInUse, InUseQuery, Takeover};
 use roadstead_proto::time::Timestamp;
 
-use super::repository::Repository;
+use super::repository::{Repository, SuccessorTag};
 
 /// The most digests in one query.
 const BATCH: usize = 200;
@@ -137,7 +137,36 @@ impl<'a> RepositoryReader<'a> {
             index.platforms = platforms_in_use.remove(&index.digest).unwrap_or_default();
         }
 
-        let images = images.iter().map(|image| (image.facts.digest, image)).collect();
-        Ok(Some(Repository { name, path: &first.repository, images, evidence: StoredEvidence::new(all_facts), runs }))
+        Ok(Some(Repository {
+            name,
+            path: &first.repository,
+            images: images.iter().map(|image| (image.facts.digest, image)).collect(),
+            evidence: StoredEvidence::new(all_facts),
+            runs,
+            successors: self.read_successors(images).await?,
+        }))
+    }
+
+    /// Reads the evidence about the tags that are taking over the names of `images`.
+    async fn read_successors<'l>(&self, images: &'l [ImageInUse]) -> Result<Vec<SuccessorTag<'l>>, MetaError> {
+        let mut successors: Vec<SuccessorTag<'l>> = Vec::new();
+        for takeover in images.iter().flat_map(|image| &image.tag_entries).flat_map(|tag| &tag.takeovers) {
+            let Takeover { registry, successor, history } = takeover;
+            let Some(registry) = self.registries.iter().find(|view| view.registry.id == *registry) else { continue };
+            let (Some(view), Some(newest)) = (registry.upstream(successor.upstream), history.first()) else { continue };
+            // Most takeovers have ended long ago, and need no further queries.
+            let all_rules = ClientRules::of_all_clients(&registry.rules, self.query.now).of_any_name();
+            if !is_on_probation(history, [&all_rules]) || successors.iter().any(|known| known.takeover == takeover) {
+                continue;
+            }
+
+            let name = view.full_name(&successor.repository);
+            let evidence = facts::tag_evidence(self.meta, registry, view, &successor.repository, history).await?;
+            let query = ChecksQuery { group: self.query.group.0, digests: vec![newest.digest.to_string()] };
+            let mut newest_runs = self.meta.checks(&query, Consistency::Local).await?.runs;
+            newest_runs.retain(|run| run.name == name);
+            successors.push(SuccessorTag { takeover, name, evidence, newest_runs });
+        }
+        Ok(successors)
     }
 }

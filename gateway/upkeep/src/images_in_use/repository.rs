@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{RepositoryName, Tag};
-use roadstead_proto::policy::{ImageRules, StoredEvidence};
+use roadstead_proto::policy::{ClientRules, ImageRules, StoredEvidence, Successor, TagStatus};
 use roadstead_proto::records::checks::{CheckPriority, CheckRun};
-use roadstead_proto::records::facts::{IN_USE, ImageInUse};
+use roadstead_proto::records::facts::{IN_USE, ImageInUse, TagInUse, Takeover};
 use roadstead_proto::time::Timestamp;
 
 use super::events::{Event, ImageUse};
@@ -18,6 +19,32 @@ pub struct Repository<'a> {
     pub images: BTreeMap<Digest, &'a ImageInUse>,
     pub evidence: StoredEvidence,
     pub runs: HashMap<Digest, Vec<CheckRun>>,
+    pub(super) successors: Vec<SuccessorTag<'a>>,
+}
+
+/// A tag that is taking a name over from one of the repository, and what the metadata knows about it.
+pub(super) struct SuccessorTag<'a> {
+    pub takeover: &'a Takeover,
+    pub name: String,
+    pub evidence: StoredEvidence,
+    pub newest_runs: Vec<CheckRun>,
+}
+
+/// A takeover that the rules hold back.
+pub struct HeldTakeover<'a> {
+    /// The upstream of the successor.
+    pub upstream: UpstreamId,
+    /// The full name of the successor.
+    pub name: &'a str,
+    pub status: TagStatus,
+}
+
+/// A client for which the events of a repository are derived.
+pub(super) struct Viewer {
+    pub registry: RegistryId,
+    pub rules: ClientRules,
+    /// Its rules for the repository.
+    pub of_image: ImageRules,
 }
 
 /// The accounts that have got each digest, by tag or by digest.
@@ -34,9 +61,28 @@ impl Repository<'_> {
         self.runs.get(&digest).map_or(&[], Vec::as_slice)
     }
 
-    pub(super) fn events_of(&self, image: &ImageInUse, tag: Option<&Tag>, rules: &ImageRules) -> Vec<Event> {
-        let digest = image.facts.digest;
-        let entry = image.tag_entries.iter().find(|cached| Some(&cached.tag) == tag).map(|cached| &cached.entry);
+    /// The takeovers of a tag's name that are held back from a client of `registry`, whose rules are `rules`.
+    pub fn held_takeovers(&self, registry: RegistryId, tag: &TagInUse, rules: &ClientRules) -> Vec<HeldTakeover<'_>> {
+        let is_of_tag =
+            |known: &&SuccessorTag<'_>| known.takeover.registry == registry && tag.takeovers.contains(known.takeover);
+
+        let mut held = Vec::new();
+        for SuccessorTag { takeover, name, evidence, newest_runs } in self.successors.iter().filter(is_of_tag) {
+            let successor = Successor { rules: &rules.of_image(name), evidence, newest_runs };
+            let own = self.evidence.with_history(tag.entry.history.clone());
+            let status = rules.of_image(&self.name).status_of_takeover(&tag.tag, &own, successor);
+            // Another upstream that has the same image changes nothing for clients.
+            let status = status.filter(TagStatus::is_withheld);
+            held.extend(status.map(|status| HeldTakeover { upstream: takeover.successor.upstream, name, status }));
+        }
+        held
+    }
+
+    pub(super) fn events_of(&self, image: &ImageInUse, tag: Option<&Tag>, viewer: &Viewer) -> Vec<Event> {
+        let (digest, rules) = (image.facts.digest, &viewer.of_image);
+        let cached = image.tag_entries.iter().find(|cached| Some(&cached.tag) == tag);
+        let entry = cached.map(|cached| &cached.entry);
+        let takeovers = cached.map(|cached| self.held_takeovers(viewer.registry, cached, &viewer.rules));
         let evidence = self.evidence.with_history(entry.map(|entry| entry.history.clone()).unwrap_or_default());
         let newest_runs = entry.map_or(&[][..], |entry| self.runs_of(entry.digest));
 
@@ -57,6 +103,7 @@ impl Repository<'_> {
             runs,
             newest_runs,
             is_baseline_pending,
+            takeovers: &takeovers.unwrap_or_default(),
         }
         .events()
     }

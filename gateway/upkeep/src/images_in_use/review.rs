@@ -19,7 +19,7 @@ use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::metadata::{MetaError, MetaStore};
-use roadstead_proto::policy::{ClientRules, ImageRules};
+use roadstead_proto::policy::ClientRules;
 use roadstead_proto::records::checks::{CheckPriority, CheckSource};
 use roadstead_proto::records::facts::{IN_USE, ImageInUse};
 use roadstead_proto::records::notices::{AddNotices, ClientsQuery, NewNotice, NoticeKey, NoticeKeys};
@@ -33,7 +33,7 @@ use super::changes::{GroupSignals, Scope};
 use super::events::{Event, EventKind};
 use super::notice::{self, Recipients};
 use super::reader::{RepositoryReader, registries_of};
-use super::repository::{Clients, Repository};
+use super::repository::{Clients, Repository, Viewer};
 
 /// How often all images are reviewed. That finds what depends only on time, such as the date of a rule coming near.
 const REVIEW_ALL_EVERY: Duration = Duration::from_hours(1);
@@ -225,11 +225,11 @@ impl Review<'_> {
 
         let reports_moves = self.group.webhooks.iter().any(|webhook| webhook.reports_moves);
         for registry in &self.registries {
-            let rules = self.rules_for(registry, ANONYMOUS, repository);
+            let viewer = self.viewer(registry, ANONYMOUS, repository);
             for image in repository.images.values() {
                 consume_budget().await;
                 let tags = image.facts.tags.iter().map(Some).chain([None]);
-                let mut events = tags.flat_map(|tag| repository.events_of(image, tag, &rules));
+                let mut events = tags.flat_map(|tag| repository.events_of(image, tag, &viewer));
                 if events.any(|event| event.kind != EventKind::Moved || reports_moves) {
                     return true;
                 }
@@ -239,11 +239,14 @@ impl Review<'_> {
     }
 
     fn depends_on_team(&self, repository: &Repository<'_>) -> bool {
-        ClientRules::of_all_clients(&self.group.rules, self.now).of_image(&repository.name).depends_on_team()
+        let rules = ClientRules::of_all_clients(&self.group.rules, self.now);
+        let successors = repository.successors.iter().map(|successor| &successor.name);
+        successors.chain([&repository.name]).any(|name| rules.of_image(name).depends_on_team())
     }
 
-    fn rules_for(&self, registry: &RegistryView, account: &str, repository: &Repository<'_>) -> ImageRules {
-        registry.rules_for(|| account.to_owned(), self.now).of_image(&repository.name)
+    fn viewer(&self, registry: &RegistryView, account: &str, repository: &Repository<'_>) -> Viewer {
+        let rules = registry.rules_for(|| account.to_owned(), self.now);
+        Viewer { registry: registry.registry.id, of_image: rules.of_image(&repository.name), rules }
     }
 
     async fn read_clients(&self, repository: &Repository<'_>) -> Result<Clients, MetaError> {
@@ -275,7 +278,7 @@ impl Review<'_> {
     /// The events of a repository, each with the accounts that it affects.
     async fn events(&self, repository: &Repository<'_>, clients: &Clients) -> Vec<Event> {
         let depends_on_team = self.depends_on_team(repository);
-        let mut rules_by_account = HashMap::new();
+        let mut viewers = HashMap::new();
         let mut events = BTreeMap::<String, Event>::new();
 
         for image in repository.images.values() {
@@ -291,11 +294,11 @@ impl Review<'_> {
 
                 for (registry, _) in self.sources(image) {
                     for (account, audience) in &audiences {
-                        let rules = rules_by_account
+                        let viewer = viewers
                             .entry((registry.registry.id, *account))
-                            .or_insert_with(|| self.rules_for(registry, account, repository));
+                            .or_insert_with(|| self.viewer(registry, account, repository));
 
-                        for event in repository.events_of(image, tag, rules) {
+                        for event in repository.events_of(image, tag, viewer) {
                             let event = events.entry(event.identity()).or_insert(event);
                             event.accounts.extend(audience.iter().map(|account| (*account).to_owned()));
                             event.may_have_unknown_clients |= may_have_unknown_clients;

@@ -19,6 +19,7 @@ use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record as _;
 
 use super::related_manifests::{RelatedManifests, parents};
+use super::takeovers::TakeoverFinder;
 use crate::records::facts::NamedRepository;
 use crate::rows::{InvalidKey, Rows, RowsError, load};
 use crate::table::{self, Table, id_key};
@@ -185,6 +186,7 @@ pub fn in_use(rows: &dyn Rows, query: &InUseQuery) -> Result<InUsePage, RowsErro
     };
     let mut batch = rows.scan(Table::DigestFacts, &prefix, query.after.as_deref(), IN_USE_PAGE)?;
 
+    let finder = TakeoverFinder::new(rows, query.group)?;
     let mut images = Vec::new();
     for (key, value) in &batch {
         let Some(key) = table::parse_facts_key(key) else { continue };
@@ -200,8 +202,9 @@ pub fn in_use(rows: &dyn Rows, query: &InUseQuery) -> Result<InUsePage, RowsErro
 
         let mut tag_entries = Vec::new();
         for tag in &facts.tags {
-            let entry = super::tag_entry(rows, upstream, &repository, tag)?;
-            tag_entries.extend(entry.map(|entry| TagInUse { tag: tag.clone(), entry }));
+            let Some(entry) = super::tag_entry(rows, upstream, &repository, tag)? else { continue };
+            let own = EntryRef { upstream, repository: repository.clone(), reference: Reference::Tag(tag.clone()) };
+            tag_entries.push(TagInUse { tag: tag.clone(), takeovers: finder.of(&own, tag, &entry)?, entry });
         }
         images.push(ImageInUse { upstream, repository, facts, last_used_at, tag_entries });
     }

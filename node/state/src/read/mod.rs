@@ -12,6 +12,7 @@ pub(crate) mod related_manifests;
 mod shared_content;
 mod single;
 pub mod statistics;
+mod takeovers;
 
 pub use entries::{entries, entry, entry_counts};
 pub use objects::{objects, storage, unknown_objects};

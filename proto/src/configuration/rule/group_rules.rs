@@ -200,6 +200,11 @@ impl GroupRules {
             .is_some_and(|rule| rule.effect == Effect::Deny)
     }
 
+    /// Whether any rule is a cooldown, whatever its dates are.
+    pub fn has_cooldown(&self) -> bool {
+        self.by_precedence().iter().any(|entry| entry.rule.effect == Effect::Cooldown)
+    }
+
     /// The rules without the pins, the most specific first.
     pub(crate) fn by_precedence(&self) -> &[GroupRule] {
         self.0.as_ref().map_or(&[], |prepared| &prepared.rules)

@@ -11,14 +11,16 @@ use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::query::{Consistency, ContentQuery};
 use roadstead_proto::time::Timestamp;
 use roadstead_synthetic::index::Index;
+use roadstead_synthetic::registry::Config;
 use serde_json::{Value, json};
 
 use super::invariants::{self, Pull};
 use super::ledger::{Check, Ledger, Publication, Quality, RULES, Repository, Team};
 use super::random::Random;
 use crate::management_api::ManagementWorld;
-use crate::steering::{self, image, rule, with_one_upstream};
-use crate::support::world::{Answer, OtherGateway, eventually};
+use crate::steering::{self, image, rule};
+use crate::support::webhook_receiver::Receiver;
+use crate::support::world::{Answer, GatewayFixture, OtherGateway, eventually};
 
 pub(super) const TAG: &str = "1";
 /// Longer than the validity of a tag, so that the next pull asks the upstream.
@@ -60,7 +62,11 @@ pub(super) struct Cluster {
 /// Setup and bookkeeping.
 impl Cluster {
     pub(super) async fn start(seed: u64, random: Random) -> Self {
-        let office = with_one_upstream().await;
+        let world = GatewayFixture::with(vec![Config::default(); 2], |settings| {
+            settings[0].stands_for = "corp.example".parse().ok();
+            settings[1].stands_for = "stranger.example".parse().ok();
+        });
+        let office = ManagementWorld::over(world.await).await;
         for rule in RULES {
             office.add_rule(rule).await;
         }
@@ -250,6 +256,39 @@ impl Cluster {
         }
     }
 
+    /// Pulls the tag as the team without rules of its own, and compares that with the list of held images. `newest` is the
+    /// image that was pushed last.
+    pub(super) async fn compare_list(&mut self, repository: Repository, newest: &Index) -> Pull {
+        let pull = self.pull_tag(Gateway::Main, Team::Data, repository).await;
+        self.flush_usage().await;
+        self.synchronize().await;
+
+        let page = self.office.reader().get("/api/v1/groups/1/held").await.body;
+        let listed = page["tags"].as_array().unwrap().iter().find(|row| row["newest"] == newest.digest());
+        invariants::the_list_matches_the_pull(&mut self.ledger, &pull, newest.digest(), listed);
+        pull
+    }
+
+    /// Like [`Self::compare_list`] for an image that is held, and compares the pull with the notice to a new webhook too.
+    pub(super) async fn compare_list_and_notice(&mut self, repository: Repository, newest: &Index) {
+        let pull = self.compare_list(repository, newest).await;
+        let receiver = Receiver::start().await;
+        let webhook = json!({ "name": format!("step-{}", self.ledger.steps.len()), "address": receiver.address });
+        assert!(self.office.maintainer().put("/api/v1/groups/1/webhooks", webhook).await.status < 300);
+
+        let is_about_it = |notice: &Value| notice["kind"] == "held" && notice["new_digest"] == newest.digest();
+        eventually("the notice arrives", async || {
+            // Notices are collected for some minutes before they are sent.
+            self.office.world.clock.advance(Duration::from_secs(20));
+            receiver.notices().iter().any(is_about_it)
+        })
+        .await;
+        self.synchronize().await;
+
+        let notice = receiver.notices().into_iter().find(is_about_it).unwrap();
+        invariants::the_notice_matches_the_pull(&mut self.ledger, &pull, &notice);
+    }
+
     pub(super) async fn survey_all(&mut self) {
         for repository in Repository::PROTECTED {
             self.survey(repository).await;
@@ -295,6 +334,11 @@ impl Cluster {
 
     /// Moves the tag at the upstream.
     pub(super) fn push(&mut self, repository: Repository, index: &Index, quality: Quality) {
+        self.record_publication(repository, index, quality);
+        self.office.world.upstream().push(repository.name(), TAG, index);
+    }
+
+    fn record_publication(&mut self, repository: Repository, index: &Index, quality: Quality) {
         let digest = index.digest().to_owned();
         let platforms = index.images().iter().map(|platform| platform.digest().to_owned()).collect();
         let pushed_at = self.now();
@@ -302,7 +346,24 @@ impl Cluster {
 
         let label = self.ledger.label(index.digest());
         self.log(&format!("push {label} to {repository:?}: {quality:?}, {}", index.digest()));
-        self.office.world.upstream().push(repository.name(), TAG, index);
+    }
+
+    /// Publishes the tag at the second upstream, which the registry asks first from now on. A night later, a pull makes
+    /// the cache notice it.
+    pub(super) async fn take_over(&mut self, repository: Repository, index: &Index) {
+        self.record_publication(repository, index, Quality::Good);
+        self.office.world.upstreams[1].push(repository.name(), TAG, index);
+        self.order_upstreams(&[2, 1]).await;
+        self.wait(NIGHT).await;
+
+        self.pull_tag(Gateway::Main, Team::Data, repository).await;
+        self.office.until_recorded_at(UpstreamId(2), &format!("{}:{TAG}", repository.name()), index.digest()).await;
+    }
+
+    pub(super) async fn order_upstreams(&self, ids: &[u64]) {
+        let changed = self.office.admin().put("/api/v1/registries/1/upstreams", json!({ "upstream_ids": ids })).await;
+        assert_eq!(changed.status, 200, "{changed:?}");
+        self.synchronize().await;
     }
 
     /// Pushes an image. A night later, a pull makes the cache notice it.

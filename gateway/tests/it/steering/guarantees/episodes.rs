@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::cluster::{Cluster, Gateway, NIGHT, TAG};
 use super::invariants;
-use super::ledger::Repository::{App, Db, Free, Web};
+use super::ledger::Repository::{App, Db, Free, Taken, Web};
 use super::ledger::{COOLDOWN, Publication, Quality, RULES, Repository, Team, WIDER_SCAN};
 use crate::steering::DAY;
 use crate::support::world::client;
@@ -31,6 +31,7 @@ pub(super) enum Episode {
     Withdrawal,
     Disguise,
     Recall,
+    Takeover,
     Outage,
     Dormancy,
     LongSilence,
@@ -38,7 +39,7 @@ pub(super) enum Episode {
 
 impl Episode {
     /// The episodes that every history has, in a random order, between its first and its last one.
-    pub(super) const ALL: [Self; 11] = [
+    pub(super) const ALL: [Self; 12] = [
         Self::Release,
         Self::FailedChecks,
         Self::WiderGate,
@@ -48,6 +49,7 @@ impl Episode {
         Self::Withdrawal,
         Self::Disguise,
         Self::Recall,
+        Self::Takeover,
         Self::Outage,
         Self::Dormancy,
     ];
@@ -66,6 +68,7 @@ impl Episode {
             Self::Withdrawal => Box::pin(withdrawal(cluster)).await,
             Self::Disguise => Box::pin(disguise(cluster)).await,
             Self::Recall => Box::pin(recall(cluster)).await,
+            Self::Takeover => Box::pin(takeover(cluster)).await,
             Self::Outage => Box::pin(outage(cluster)).await,
             Self::Dormancy => Box::pin(dormancy(cluster)).await,
             Self::LongSilence => Box::pin(long_silence(cluster)).await,
@@ -109,8 +112,9 @@ async fn first_images(cluster: &mut Cluster) {
 /// A pull begins at a warm gateway, and continues at one that knows nothing about the image.
 async fn release(cluster: &mut Cluster) {
     for repository in [App, Db] {
-        cluster.publish(repository, Quality::Good).await;
+        let held = cluster.publish(repository, Quality::Good).await;
         cluster.survey(repository).await;
+        cluster.compare_list(repository, &held).await;
     }
 
     cluster.wait(COOLDOWN).await;
@@ -284,6 +288,7 @@ async fn recall(cluster: &mut Cluster) {
             cluster.survey(repository).await;
         }
 
+        cluster.compare_list_and_notice(repository, &correction).await;
         cluster.accept(repository, &correction).await;
         if repository == App {
             cluster.notice(App, &correction).await;
@@ -298,6 +303,21 @@ async fn recall(cluster: &mut Cluster) {
     cluster.sweep().await;
     cluster.pull_all_recalled().await;
     cluster.survey_all().await;
+}
+
+/// A stranger publishes a name at an upstream that is asked first. No rule names that upstream.
+async fn takeover(cluster: &mut Cluster) {
+    roll_out(cluster, Taken).await;
+
+    let strange = cluster.build_image();
+    cluster.take_over(Taken, &strange).await;
+    cluster.survey(Taken).await;
+    cluster.compare_list_and_notice(Taken, &strange).await;
+
+    cluster.wait(COOLDOWN).await;
+    cluster.survey(Taken).await;
+    cluster.compare_list(Taken, &strange).await;
+    cluster.order_upstreams(&[1, 2]).await;
 }
 
 /// The metadata fails while every protected tag points to an image that must not be served. One gateway is cold.

@@ -1,6 +1,7 @@
 //! The guarantees, stated over what the [`Ledger`] held before a response.
 
 use roadstead_proto::time::Timestamp;
+use serde_json::Value;
 
 use super::ledger::{COOLDOWN, Ledger, Publication, Repository, Team, Usage};
 
@@ -132,6 +133,20 @@ pub(super) fn an_outage_changes_nothing(ledger: &mut Ledger, pull: &Pull, expect
 pub(super) fn a_preview_matches_the_pull(ledger: &mut Ledger, pull: &Pull, predicted: Option<&str>) {
     let holds = if predicted.is_some() { pull.served.as_deref() == predicted } else { pull.status == 403 };
     exercise(ledger, 6, holds, "the pull did not get what `explain` had predicted");
+}
+
+/// Guarantee 6. `listed` is the row of the held images that has the tag's `newest` digest, if there is one.
+pub(super) fn the_list_matches_the_pull(ledger: &mut Ledger, pull: &Pull, newest: &str, listed: Option<&Value>) {
+    let holds = match listed {
+        Some(row) => row["served"].as_str() == pull.served.as_deref() && row["served"] != newest,
+        None => pull.served.as_deref() == Some(newest),
+    };
+    exercise(ledger, 6, holds, &format!("the list of held images has {listed:?} for {}", ledger.label(newest)));
+}
+
+/// Guarantee 6, for a notice that a new image is held.
+pub(super) fn the_notice_matches_the_pull(ledger: &mut Ledger, pull: &Pull, notice: &Value) {
+    exercise(ledger, 6, notice["digest"].as_str() == pull.served.as_deref(), &format!("the notice was {notice}"));
 }
 
 /// Guards against a history that passes because nothing was served.

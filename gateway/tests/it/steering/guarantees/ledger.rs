@@ -8,12 +8,13 @@ use roadstead_proto::time::Timestamp;
 use crate::steering::{DATA, SHOP};
 
 /// The rules of the group. [`Repository::Free`] has none.
-pub(super) const RULES: [&str; 5] = [
+pub(super) const RULES: [&str; 6] = [
     "cooldown corp.example/app 3d",
     "require corp.example/app passes signed",
     "require corp.example/app passes scanned for token:rst_reader",
     "cooldown corp.example/web 3d",
     "cooldown corp.example/db 3d strict",
+    "cooldown corp.example/taken 3d",
 ];
 /// Takes the place of the third rule. No client belongs to the added team.
 pub(super) const WIDER_SCAN: &str = "require corp.example/app passes scanned for token:rst_reader, token:bank";
@@ -31,6 +32,8 @@ pub(super) enum Repository {
     Web,
     /// Has a strict cooldown.
     Db,
+    /// Has a default cooldown. Another upstream takes its name over.
+    Taken,
     Free,
 }
 
@@ -102,6 +105,7 @@ impl Repository {
             Self::App => "app",
             Self::Web => "web",
             Self::Db => "db",
+            Self::Taken => "taken",
             Self::Free => "free",
         }
     }

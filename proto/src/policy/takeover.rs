@@ -1,0 +1,108 @@
+//! Decides for a name that has passed from one upstream, or candidate, to another.
+//!
+//! Until an image of the *successor* has outlasted the cooldowns of the name, it is judged like any new image of the tag.
+//! While it is refused, clients get what the *predecessor's* rules select from the predecessor's history.
+
+use std::sync::Arc;
+
+use super::evidence::{Evidence, Lookup, ManifestTraits, StoredEvidence};
+use super::matching_rules::ImageRules;
+use super::status::{TagState, TagStatus};
+use crate::configuration::rule::GroupRule;
+use crate::image::digest::Digest;
+use crate::image::name::{Reference, Tag};
+use crate::image::tag_history::SeenDigest;
+use crate::records::checks::CheckRun;
+use crate::records::facts::DigestFacts;
+
+/// A tag at the upstream that has taken a name over.
+#[derive(Debug, Clone, Copy)]
+pub struct Successor<'a> {
+    pub rules: &'a ImageRules,
+    pub evidence: &'a StoredEvidence,
+    /// The check runs of the first digest in its history.
+    pub newest_runs: &'a [CheckRun],
+}
+
+/// The evidence about a successor, which knows its predecessor.
+struct AfterTakeover<'a> {
+    stored: &'a StoredEvidence,
+    predecessor: &'a ImageRules,
+}
+
+/// Whether a tag's predecessor still counts, because no digest of `history` has outlasted the longest cooldown of `rules`.
+/// These are the rules for the images that the name can mean.
+pub fn is_on_probation<'a>(history: &[SeenDigest], rules: impl IntoIterator<Item = &'a ImageRules>) -> bool {
+    let Some(delay) = rules.into_iter().filter_map(ImageRules::longest_cooldown).max() else { return false };
+    !history.is_empty() && history.iter().all(|seen| seen.last_seen_at < seen.first_seen_at.after(delay))
+}
+
+impl ImageRules {
+    /// The cooldown of a tag. A name that has been taken over stays under the cooldown of its previous image.
+    pub(super) fn cooldown_of_name<'a>(
+        &'a self,
+        tag: &Tag,
+        evidence: &dyn Evidence<'a>,
+    ) -> Result<Option<&'a GroupRule>, Lookup> {
+        match self.cooldown(tag) {
+            Some(own) => Ok(Some(own)),
+            None => Ok(evidence.predecessor()?.and_then(|previous| previous.cooldown(tag))),
+        }
+    }
+
+    /// The status of a name that `successor` is taking over from the image with these rules and this `evidence`. Its
+    /// newest digest is the successor's. `None` if the successor is served or denied, so that nothing is held.
+    pub fn status_of_takeover(
+        &self,
+        tag: &Tag,
+        evidence: &StoredEvidence,
+        successor: Successor<'_>,
+    ) -> Option<TagStatus> {
+        if !is_on_probation(successor.evidence.history(), [self, successor.rules]) || self.denial(Some(tag)).is_some() {
+            return None;
+        }
+
+        let after_takeover = AfterTakeover { stored: successor.evidence, predecessor: self };
+        let status = successor.rules.status(tag, &after_takeover, successor.newest_runs)?;
+        let is_held = status.served.is_none() && status.state != TagState::Denied;
+        is_held.then(|| TagStatus { served: self.decide(&Reference::Tag(tag.clone()), evidence).digest(), ..status })
+    }
+}
+
+impl<'a> Evidence<'a> for AfterTakeover<'a> {
+    fn history(&self) -> &[SeenDigest] {
+        self.stored.history()
+    }
+
+    fn has_whole_history(&self) -> bool {
+        self.stored.has_whole_history()
+    }
+
+    fn facts(&self, digest: Digest) -> Result<Arc<DigestFacts>, Lookup> {
+        self.stored.facts(digest)
+    }
+
+    fn manifest(&self, digest: Digest) -> Result<Arc<ManifestTraits>, Lookup> {
+        self.stored.manifest(digest)
+    }
+
+    fn indexes(&self, digest: Digest) -> Vec<Digest> {
+        self.stored.indexes(digest)
+    }
+
+    fn tag(&self, digest: Digest) -> Option<Tag> {
+        self.stored.tag(digest)
+    }
+
+    fn is_confirmed(&self, digest: Digest) -> Result<bool, Lookup> {
+        self.stored.is_confirmed(digest)
+    }
+
+    fn predecessor(&self) -> Result<Option<&'a ImageRules>, Lookup> {
+        Ok(Some(self.predecessor))
+    }
+
+    fn is_unavailable(&self, digest: Digest) -> bool {
+        self.stored.is_unavailable(digest)
+    }
+}
