@@ -1,10 +1,11 @@
 //! Decides which objects a caller may read and change: those of its own group (tenant), unless it is an admin. An
-//! upstream that several groups use is controlled by its owner alone.
+//! upstream that several groups use is controlled by its owner, as far as the policy of the others does not depend on it.
 
 use roadstead_api::{self as api, GroupName};
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::{Group, GroupId, Registry, RegistryId, UpstreamId};
-use roadstead_proto::configuration::upstream::Upstream;
+use roadstead_proto::configuration::upstream::{Upstream, UpstreamSettings};
+use roadstead_proto::metadata::command::Command;
 
 use super::{Call, find_group};
 use crate::error::ApiError;
@@ -76,10 +77,54 @@ impl Call {
         self.upstream(&configuration, self.id())
     }
 
+    /// Refuses a command with which the owner of a shared upstream would weaken the policy of the other groups.
+    pub(super) async fn protect_other_groups(&self, command: &Command) -> Result<(), ApiError> {
+        let id = match command {
+            _ if self.is_admin() => return Ok(()),
+            Command::UpdateUpstream { id, .. } | Command::DeleteUpstream(id) => *id,
+            Command::PurgeEntry(entry) if entry.reference.tag().is_some() => entry.upstream,
+            _ => return Ok(()),
+        };
+
+        let configuration = self.configuration().await?;
+        let Some(upstream) = configuration.upstream(id).filter(|upstream| configuration.is_shared(upstream)) else {
+            return Ok(());
+        };
+
+        let (field, reason) = match command {
+            Command::UpdateUpstream { settings, .. } => match reserved_setting(upstream, settings) {
+                Some(field) => (field, "can only be changed by an admin"),
+                None => return Ok(()),
+            },
+            // The names would pass to other upstreams, which the rules for this one do not cover.
+            Command::DeleteUpstream(_) => ("base", "only an admin can delete the upstream"),
+            // Cooldowns and recalls fall back on the history that is deleted with the tag.
+            _ => ("base", "only an admin can delete a tag and its history"),
+        };
+        Err(ApiError::field(field, format_args!("{reason}, because other groups use this upstream")))
+    }
+
     /// Converts an upstream to its API form. The caller's group must own or use the upstream. The user name is removed
     /// if the caller cannot see the owning group.
     pub(crate) fn shown_upstream(&self, upstream: &Upstream) -> api::Upstream {
         let shown = api::Upstream::from(upstream);
         if self.caller.can_see(upstream.group) { shown } else { api::Upstream { username: None, ..shown } }
     }
+}
+
+/// The first changed setting that decides which image names an upstream serves in other groups, or which full names
+/// those images have there. The rules and verdicts of these groups match on the full names.
+fn reserved_setting(upstream: &Upstream, new: &UpstreamSettings) -> Option<&'static str> {
+    let old = &upstream.settings;
+    if old.url.as_str() != new.url.as_str() {
+        return Some("url");
+    }
+    let approved = [old, new].map(|settings| settings.stands_for.as_ref().filter(|_| settings.approved.stands_for));
+    if approved[0] != approved[1] {
+        return Some("stands_for");
+    }
+    if !new.shared_policy().owns_the_same(&old.shared_policy()) {
+        return Some("owns");
+    }
+    (old.host_only != new.host_only).then_some("host_only")
 }

@@ -197,6 +197,7 @@ impl Call {
         command: Command,
         options: ChangeOptions,
     ) -> Result<(Outcome, Configuration), ApiError> {
+        self.protect_other_groups(&command).await?;
         if let Some(preview) = &self.preview {
             return self.preview_change(preview, command, options.open_shared_upstreams).await;
         }

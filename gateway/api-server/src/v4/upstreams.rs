@@ -168,24 +168,7 @@ pub(crate) async fn update_upstream(
         permitted(call, url).await?;
     }
 
-    let may_claim_names = call.is_admin() || !configuration.is_shared(&upstream);
-    let settings = |upstream: &Upstream| {
-        let settings = changed_settings(call, &fields, upstream)?;
-        // The settings `owns` and `host_only` decide which image names an upstream serves. If other groups use the
-        // upstream, only an admin may change them, because the owner could otherwise take over those groups' image
-        // names. A new URL can change what an unchanged `owns` pattern matches, so the resulting policies are compared.
-        let owns_others = !settings.shared_policy().owns_the_same(&upstream.settings.shared_policy());
-        if !may_claim_names && (owns_others || settings.host_only != upstream.settings.host_only) {
-            let field = if owns_others { "owns" } else { "host_only" };
-            return Err(ApiError::field(
-                field,
-                "can only be changed by an admin, because other groups use this upstream",
-            ));
-        }
-        Ok(settings)
-    };
-
-    amend(call, upstream, settings).await
+    amend(call, upstream, |upstream| changed_settings(call, &fields, upstream)).await
 }
 
 /// The settings of an upstream after a change.
@@ -221,41 +204,45 @@ fn changed_settings(
     }
 
     api::check_auth(Some(&upstream.settings), &settings, call.caller.role)?;
-    check_host_in_rules(call, upstream, &settings)?;
-    if has_moved && !call.is_admin() {
+    if !call.is_admin() && !upstream.settings.url.is_same_address(&settings.url) {
         settings.approved = ApprovedSettings::default();
     }
+    check_host_in_rules(call, upstream, &settings)?;
 
     Ok(settings)
 }
 
 /// Refuses to change the full names of an upstream's images while rules or pins use them, because those would stop
-/// matching.
+/// matching. For an admin, this includes the rules of the groups that share the upstream.
 fn check_host_in_rules(call: &Call, upstream: &Upstream, new: &UpstreamSettings) -> Result<(), ApiError> {
-    let (old, new, snapshot) = (upstream.settings.host(), new.host(), call.snapshot());
-    if old == new {
-        return Ok(());
-    }
+    let changed = Upstream { settings: new.clone(), ..upstream.clone() };
+    let snapshot = call.snapshot();
 
-    let of_group = snapshot.registries.values().filter(|view| view.registry.group == upstream.group);
-    let mut losing = of_group.filter(|view| {
-        view.hosts
+    for view in snapshot.registries.values().filter(|view| call.caller.can_see(view.registry.group)) {
+        let group = view.registry.group;
+        let (old, new) = (upstream.naming_for(group).host(), changed.naming_for(group).host());
+        let loses_host = view
+            .hosts
             .get(&*old)
-            .is_some_and(|host| host.upstreams.iter().all(|candidate| candidate.upstream.id == upstream.id))
-    });
-    let rules = losing.next().map(|view| view.rules.to_vec()).unwrap_or_default();
+            .is_some_and(|host| host.upstreams.iter().all(|candidate| candidate.upstream.id == upstream.id));
+        if old == new || !loses_host {
+            continue;
+        }
 
-    let old_prefix = format!("{old}/");
-    let Some(rule) = rules.iter().find(|rule| rule.image.as_str().starts_with(&old_prefix)) else {
-        return Ok(());
-    };
+        let old_prefix = format!("{old}/");
+        let rules = view.rules.to_vec();
+        let Some(rule) = rules.iter().find(|rule| rule.image.as_str().starts_with(&old_prefix)) else { continue };
 
-    Err(ApiError::field(
-        "stands_for",
-        format_args!(
-            "must be {old} while the rule `{rule}` names that host, which would become {new}; or remove the rule first"
-        ),
-    ))
+        let place = if group == upstream.group { String::new() } else { format!(" of group {group}") };
+        return Err(ApiError::field(
+            "stands_for",
+            format_args!(
+                "must be {old} while the rule `{rule}`{place} names that host, which would become {new}; or remove \
+                 the rule first"
+            ),
+        ));
+    }
+    Ok(())
 }
 
 /// Updates an upstream. The closure `settings` computes the new settings from the upstream's current state. Retries if

@@ -115,14 +115,14 @@ async fn what_a_shared_upstream_stands_for_applies_in_other_groups_only_if_an_ad
     assert_eq!(office.maintainer().patch(path, json!({ "stands_for": "Quay.io" })).await.body["stands_for"], "quay.io");
     office.admin().post("/api/v1/registry_upstreams", json!({ "registry_id": 2, "upstream_id": 1 })).await;
     let guest = office.other_maintainer();
-    let moved = format!("{}/moved", office.world.upstream().url());
     for (client, change, host, applies) in [
         (office.admin(), json!({ "hardened": true }), "quay.io", false),
         (office.admin(), json!({ "stands_for": "quay.io" }), "quay.io", true),
         (office.maintainer(), json!({ "stands_for": "quay.io", "on_error": "next" }), "quay.io", true),
+        (office.admin(), json!({ "stands_for": "" }), "quay.io", false),
         (office.maintainer(), json!({ "stands_for": "ghcr.io" }), "ghcr.io", false),
         (office.admin(), json!({ "stands_for": "ghcr.io" }), "ghcr.io", true),
-        (office.maintainer(), json!({ "url": moved }), "ghcr.io", false),
+        (office.maintainer(), json!({ "token_host": "auth.example" }), "ghcr.io", true),
     ] {
         assert_eq!(client.patch(path, change.clone()).await.status, 200);
         let explained = guest.get(&format!("/api/v1/explain?registry_id=2&image={host}/a")).await;
@@ -131,6 +131,30 @@ async fn what_a_shared_upstream_stands_for_applies_in_other_groups_only_if_an_ad
         let is_shown = guest.get(path).await.body["stands_for"] == host;
         assert_eq!([explained.status == 200, is_listed, is_shown], [applies; 3], "{change}");
     }
+}
+
+#[tokio::test]
+async fn the_owner_of_a_shared_upstream_cannot_take_it_out_of_the_rules_of_another_group() {
+    let office = ManagementWorld::open().await;
+    let (path, admin, owner) = ("/api/v1/upstreams/1", office.admin(), office.maintainer());
+    admin.patch(path, json!({ "stands_for": "quay.io" })).await;
+    admin.post("/api/v1/registry_upstreams", json!({ "registry_id": 2, "upstream_id": 1 })).await;
+    let rule = json!({ "add": [{ "effect": "deny", "image": "quay.io/banned/**" }] });
+    assert_eq!(office.other_maintainer().patch("/api/v1/groups/2/rules", rule).await.status, 200);
+
+    let moved = format!("{}/moved", office.world.upstream().url());
+    for (field, value) in [("url", moved.as_str()), ("stands_for", "ghcr.io"), ("stands_for", "")] {
+        let refused = owner.patch(path, json!({ field: value })).await;
+        refused.refused(field, "can only be changed by an admin, because other groups use this upstream");
+    }
+    assert_eq!(owner.patch(&v4("upstreams/1"), json!({ "url": moved })).await.status, 400);
+    assert_eq!(owner.delete(&v4("upstreams/1")).await.status, 400);
+
+    let refused = admin.patch(path, json!({ "stands_for": "ghcr.io" })).await;
+    assert!(refused.body.to_string().contains("`deny quay.io/banned/**` of group 2"), "{refused:?}");
+    assert_eq!(admin.patch(path, json!({ "url": moved })).await.status, 200);
+    let pull = office.other_maintainer().get("/v2/virtual_registries/container/2/banned/app/manifests/1").await;
+    assert_eq!(pull.status, 403);
 }
 
 #[tokio::test]
@@ -164,7 +188,7 @@ async fn no_other_setting_widens_what_a_shared_upstream_owns() {
     }
     assert_eq!(office.admin().patch(path, json!({ "stands_for": "docker.io" })).await.status, 200);
     let refused = office.maintainer().patch(path, json!({ "stands_for": "" })).await;
-    refused.refused("owns", "can only be changed by an admin, because other groups use this upstream");
+    refused.refused("stands_for", "can only be changed by an admin, because other groups use this upstream");
 }
 
 #[tokio::test]

@@ -239,6 +239,18 @@ async fn the_served_and_the_held_image_are_not_evicted_while_one_is_held() {
 }
 
 #[tokio::test]
+async fn only_an_admin_deletes_the_tag_history_of_a_shared_upstream() {
+    let office = with_held_image().await;
+    office.admin().post("/api/v1/registry_upstreams", json!({ "registry_id": 2, "upstream_id": 1 })).await;
+
+    let (path, tag) = ("/api/v1/upstreams/1/purge_image", json!({ "image": "app", "reference": "1" }));
+    let refused = office.maintainer().post(path, tag.clone()).await;
+    assert!(refused.body.to_string().contains("only an admin can delete a tag"), "{refused:?}");
+    assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
+    assert_eq!(office.admin().post(path, tag).await.body["entries"], 1);
+}
+
+#[tokio::test]
 async fn a_purge_ends_no_cooldown_even_if_the_older_image_is_gone() {
     let mut office = with_held_image().await;
     let purge = async |office: &mut ManagementWorld| {
