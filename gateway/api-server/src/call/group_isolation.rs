@@ -5,6 +5,7 @@ use roadstead_api::{self as api, GroupName};
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::{Group, GroupId, Registry, RegistryId, UpstreamId};
 use roadstead_proto::configuration::upstream::{Upstream, UpstreamSettings};
+use roadstead_proto::configuration::verdict::Verdict;
 use roadstead_proto::metadata::command::Command;
 
 use super::{Call, find_group};
@@ -102,6 +103,12 @@ impl Call {
             _ => ("base", "only an admin can delete a tag and its history"),
         };
         Err(ApiError::field(field, format_args!("{reason}, because other groups use this upstream")))
+    }
+
+    /// Whether the caller may see a verdict that holds in its group. A recall for all groups is extended to platforms
+    /// under the names of the repositories that have the index, and those may be private to other groups.
+    pub(crate) fn may_see_verdict(&self, verdict: &Verdict) -> bool {
+        self.is_admin() || verdict.name.is_none() || verdict.group.or(verdict.only_in).is_some()
     }
 
     /// Converts an upstream to its API form. The caller's group must own or use the upstream. The user name is removed

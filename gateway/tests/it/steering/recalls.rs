@@ -217,6 +217,28 @@ async fn the_platforms_of_a_recalled_index_are_recalled_only_in_its_repository()
 }
 
 #[tokio::test]
+async fn a_recall_for_all_groups_does_not_reveal_the_repositories_of_one_to_another() {
+    let office = with_one_upstream().await;
+    let private = json!({ "stands_for": "ghcr.io" });
+    assert_eq!(office.admin().patch("/api/v1/upstreams/1", private).await.status, 200);
+    office.pull_after_a_night_with(&image(1)).await;
+    let recall = json!({ "digests": [image(1).digest()], "reason": "a", "all_groups": true });
+    assert_eq!(office.admin().post(&format!("{VERDICTS}/recall"), recall).await.status, 200);
+
+    let digest = platform(&image(1), 0);
+    let who = format!("/api/v1/pullers?image={digest}");
+    assert_eq!(office.admin().get(&who).await.body["verdict"]["name"], "ghcr.io/app");
+    assert_eq!(office.maintainer().get(&who).await.body["verdict"]["name"], "ghcr.io/app");
+
+    let stranger = office.other_maintainer();
+    for path in [who.as_str(), "/api/v1/groups/2/verdicts"] {
+        let answer = stranger.get(path).await;
+        assert!(answer.status == 200 && !answer.body.to_string().contains("ghcr.io/app"), "{answer:?}");
+    }
+    assert_eq!(stranger.get(&format!("/api/v1/pullers?image={}", &digest[..19])).await.status, 400);
+}
+
+#[tokio::test]
 async fn the_recall_of_an_image_id_fails_with_an_explanation_unless_it_is_forced() {
     let office = with_poison().await;
     let id = image(2).images()[0].config().digest().to_owned();

@@ -40,8 +40,7 @@ pub(crate) fn routes() -> Vec<Route> {
 async fn list(call: Call) -> Result<Reply, ApiError> {
     let configuration = call.configuration().await?;
     let mut all: Vec<_> = verdicts(&configuration, Some(call.group(&configuration)?.id)).collect();
-    // A recall for all groups may have been extended to the repositories of other groups.
-    all.retain(|verdict| call.is_admin() || verdict.group.or(verdict.only_in).is_some() || verdict.cause.is_none());
+    all.retain(|verdict| call.may_see_verdict(verdict));
     all.sort_by_key(|verdict| (std::cmp::Reverse(verdict.at), verdict.cause));
     call.page_of(all, DigestVerdict::from)
 }

@@ -85,7 +85,12 @@ async fn show(call: ReportCall, query: api::PullersQuery) -> Result<Reply, ApiEr
     }
 
     let verdicts = verdicts(&configuration, group).filter(|verdict| Some(verdict.digest) == digest);
+    // A group knows the names under which it has asked for the digest.
+    let own_names: BTreeSet<&String> =
+        answer.pullers.iter().chain(&answer.refused).map(|puller| &puller.name).collect();
+    let has_own_name = |verdict: &Verdict| verdict.name.as_ref().is_some_and(|name| own_names.contains(name));
     answer.verdict = verdicts
+        .filter(|verdict| call.may_see_verdict(verdict) || has_own_name(verdict))
         .min_by_key(|verdict| (verdict.kind != VerdictKind::Recalled, verdict.group, verdict.cause))
         .map(Into::into);
 
@@ -115,7 +120,7 @@ async fn expand(
     drop(slot);
 
     let mut matches: BTreeSet<Digest> = pulled.matching_digests.iter().filter_map(|text| text.parse().ok()).collect();
-    let with_verdict = verdicts(configuration, group).map(|verdict| verdict.digest);
+    let with_verdict = verdicts(configuration, group).filter(|verdict| call.may_see_verdict(verdict)).map(|verdict| verdict.digest);
     matches.extend(with_verdict.filter(|digest| digest.hex().starts_with(digits)));
     // A digest can be cached without having been pulled, for example while a cooldown holds it.
     if matches.is_empty() {
