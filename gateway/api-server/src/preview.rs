@@ -44,7 +44,7 @@ async fn preview(
         let Some(route) = routes.iter().find(|route| route.endpoint.id == step.operation) else {
             return Err(ApiError::field(
                 "steps",
-                "may only create groups, or change rules, teams, registries, upstreams and links",
+                "may only create groups, or change rules, teams, registries, upstreams, links and sign-in rules",
             ));
         };
         let running = timeout_at(deadline, route.run_step(call.clone(), &services, step));

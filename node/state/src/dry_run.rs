@@ -10,9 +10,19 @@ use crate::rows::{MemoryRows, Rows, RowsError, RowsMut as _, store};
 use crate::table::{COUNTERS_KEY, Table};
 use crate::{apply, read};
 
-/// The tables that decide the outcome of a change of rules, teams, registries or upstreams.
-const COPIED: [Table; 6] =
-    [Table::Groups, Table::Pins, Table::Registries, Table::Prefixes, Table::Upstreams, Table::Links];
+/// The tables that decide the outcome of a change that can have hazards.
+const COPIED: [Table; 10] = [
+    Table::Groups,
+    Table::Pins,
+    Table::Registries,
+    Table::Prefixes,
+    Table::Upstreams,
+    Table::Links,
+    Table::Tokens,
+    Table::IdentityProviders,
+    Table::ClaimRules,
+    Table::GitLab,
+];
 
 /// The result depends only on the configuration and the proposals. A caller can therefore repeat a dry run with one
 /// more proposal, and gets the same IDs and times for the earlier ones.
@@ -30,6 +40,9 @@ pub(crate) fn run(rows: &dyn Rows, proposals: &[Proposal]) -> Result<DryRun, Row
         last_registry: DRY_RUN_IDS,
         last_upstream: DRY_RUN_IDS,
         last_link: DRY_RUN_IDS,
+        last_token: DRY_RUN_IDS,
+        last_identity_provider: DRY_RUN_IDS,
+        last_claim_rule: DRY_RUN_IDS,
         configuration: changed_at,
         ..Counters::default()
     };

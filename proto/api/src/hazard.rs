@@ -29,6 +29,8 @@ names! {
         PullsRefused = "pulls_refused",
         /// Clients would get an image that a required check holds back.
         CheckSkipped = "check_skipped",
+        /// More clients could sign in, or could do more, than the change suggests.
+        AccessWidened = "access_widened",
     }
 }
 
@@ -107,12 +109,12 @@ impl fmt::Display for AcceptedHazards {
 /// Changes to preview without applying them.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 pub struct PreviewFields {
-    /// The requests, in order. Each sees the result of the earlier ones. New registries, upstreams and links each get
+    /// The requests, in order. Each sees the result of the earlier ones. The new objects of each kind get
     /// the IDs 1000000000001, 1000000000002 and so on.
     pub steps: Vec<PreviewStep>,
 }
 
-/// A request that creates a group, or changes rules, teams, a registry, an upstream or a link.
+/// A request that creates a group, or changes rules, teams, a registry, an upstream, a link or who may sign in.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 pub struct PreviewStep {
     /// The operation ID of the endpoint, such as `updateUpstream`.
@@ -142,17 +144,24 @@ impl<Response> From<Request<Response>> for PreviewStep {
 }
 
 impl Operation {
-    /// Whether the endpoint changes groups, rules, teams, registries, upstreams or their order, and does nothing else. Only
-    /// such a change can have hazards, or be part of a preview.
+    /// Whether the endpoint changes groups, rules, teams, registries, upstreams, their order or who may sign in, and
+    /// does nothing else. Only such a change can be part of a preview.
     pub fn can_be_previewed(&self) -> bool {
         [
             v1::CHANGE_GROUP_RULES.operation.id,
             v1::CHANGE_TEAMS.operation.id,
+            v1::CREATE_CLAIM_RULE.operation.id,
             v1::CREATE_GROUP.operation.id,
+            v1::CREATE_IDENTITY_PROVIDER.operation.id,
             v1::CREATE_LINK.operation.id,
             v1::CREATE_UNLINKED_UPSTREAM.operation.id,
             v1::CREATE_UPSTREAM.operation.id,
+            v1::DELETE_CLAIM_RULE.operation.id,
+            v1::DELETE_IDENTITY_PROVIDER.operation.id,
+            v1::REPLACE_CLAIM_RULE.operation.id,
             v1::REPLACE_FILTERS.operation.id,
+            v1::REPLACE_GITLAB.operation.id,
+            v1::REPLACE_IDENTITY_PROVIDER.operation.id,
             v1::REPLACE_REGISTRY_UPSTREAMS.operation.id,
             v1::UPDATE_REGISTRY.operation.id,
             v1::UPDATE_UPSTREAM.operation.id,

@@ -6,16 +6,18 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, bail, ensure};
+use roadstead_api::hazard::PreviewFields;
 use roadstead_api::{
     ClaimRuleSpec, GITHUB_ISSUER, GitLab, GitLabChange, GitLabSpec, GroupName, IdentityProviderKind,
-    IdentityProviderSpec, ProjectRule, Role, unexpected_access, v1,
+    IdentityProviderSpec, ProjectRule, Role, v1,
 };
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::arguments::named;
 use roadstead_cli_common::text_forms::aligned;
+use roadstead_proto::metadata::query::DRY_RUN_IDS;
 use serde_json::{Value, json};
 
-use crate::consent::Consent;
+use crate::consent::Acceptance;
 use crate::error::{InputError, Result};
 use crate::names::Names;
 use crate::output::{CommandOutput, cell, joined};
@@ -46,6 +48,8 @@ pub enum Command {
     Delete {
         /// The rule, as shown in the first column of `sign-in list`
         rule: String,
+        #[command(flatten)]
+        acceptance: Acceptance,
     },
 }
 
@@ -90,7 +94,7 @@ pub struct Flags {
     #[arg(long, value_parser = named(Role::ALL, Role::name), default_value = "reader")]
     role: Role,
     #[command(flatten)]
-    consent: Consent,
+    acceptance: Acceptance,
 }
 
 fn claim(text: &str) -> Result<(String, String), &'static str> {
@@ -104,7 +108,7 @@ pub async fn run(api: &Api, command: Command) -> Result {
         Command::List => {}
         Command::Show { rule } => return show(api, &rule).await,
         Command::Create(flags) => add(api, *flags).await?,
-        Command::Delete { rule } => remove(api, &rule).await?,
+        Command::Delete { rule, acceptance } => remove(api, &rule, &acceptance).await?,
     }
     list(api).await
 }
@@ -176,7 +180,7 @@ async fn load(api: &Api) -> Result<Listing> {
 }
 
 async fn add(api: &Api, flags: Flags) -> Result<()> {
-    let Flags { kind, claims, issuer, audience, name, jwks_url, group: group_id, role, consent } = flags;
+    let Flags { kind, claims, issuer, audience, name, jwks_url, group: group_id, role, acceptance } = flags;
     let issuer = match issuer {
         Some(issuer) => issuer,
         None if kind == Kind::Github => GITHUB_ISSUER.to_owned(),
@@ -197,7 +201,6 @@ async fn add(api: &Api, flags: Flags) -> Result<()> {
         Kind::Kubernetes => IdentityProviderKind::Kubernetes,
         Kind::Oidc => IdentityProviderKind::Generic,
     };
-    consent.ask(unexpected_access(kind, &claims, &group_id, role))?;
 
     if is_job_token {
         let project = match claims.get("project") {
@@ -206,33 +209,40 @@ async fn add(api: &Api, flags: Flags) -> Result<()> {
                 bail!(InputError::Invalid("a job token has only the claim `project`, as in project=shop/**".to_owned()))
             }
         };
-        return add_project(api, issuer, ProjectRule { project, group_id, role }).await;
+        return add_project(api, issuer, ProjectRule { project, group_id, role }, &acceptance).await;
     }
 
     let audience = audience.unwrap_or_else(|| api.url().to_owned());
     let providers = api.call("list the identity providers", v1::LIST_IDENTITY_PROVIDERS).await?;
     let stored =
         providers.iter().find(|provider| provider.settings.issuer == issuer && provider.settings.audience == audience);
-    let provider_id = match stored {
-        Some(stored) => stored.id,
-        None => {
-            let is_known = providers.iter().any(|provider| provider.settings.issuer == issuer);
-            let name =
-                name.unwrap_or_else(|| if is_known { format!("{issuer} for {audience}") } else { issuer.clone() });
-            let fields = IdentityProviderSpec { name, kind, issuer, audience, jwks_url };
-            api.call("add the identity provider", v1::CREATE_IDENTITY_PROVIDER.fields(&fields)).await?.id
-        }
+    let create_rule = |provider_id| {
+        let fields = ClaimRuleSpec { provider_id, claims: claims.clone(), group_id: group_id.clone(), role };
+        v1::CREATE_CLAIM_RULE.fields(&fields)
     };
+    if let Some(stored) = stored {
+        return acceptance.call(api, "add the rule", create_rule(stored.id)).await.map(drop);
+    }
 
-    let fields = ClaimRuleSpec { provider_id, claims, group_id, role };
-    let created = api.call("add the rule", v1::CREATE_CLAIM_RULE.fields(&fields)).await;
-    if created.is_err() && stored.is_none() {
+    let is_known = providers.iter().any(|provider| provider.settings.issuer == issuer);
+    let name = name.unwrap_or_else(|| if is_known { format!("{issuer} for {audience}") } else { issuer.clone() });
+    let create_provider =
+        v1::CREATE_IDENTITY_PROVIDER.fields(&IdentityProviderSpec { name, kind, issuer, audience, jwks_url });
+
+    // The user is asked before the provider is created, so that a refusal leaves nothing behind.
+    let steps = vec![create_provider.clone().into(), create_rule(DRY_RUN_IDS + 1).into()];
+    let preview = api.call("add the rule", v1::PREVIEW_CHANGES.fields(&PreviewFields { steps })).await?;
+    let accepted = acceptance.confirm(Vec::new(), &preview.hazards)?;
+
+    let provider_id = api.call("add the identity provider", create_provider).await?.id;
+    let created = api.accepting(accepted).call("add the rule", create_rule(provider_id)).await;
+    if created.is_err() {
         drop(api.call("delete the new identity provider", v1::DELETE_IDENTITY_PROVIDER.id(provider_id)).await);
     }
     Ok(created.map(drop)?)
 }
 
-async fn add_project(api: &Api, url: String, rule: ProjectRule) -> Result<()> {
+async fn add_project(api: &Api, url: String, rule: ProjectRule, acceptance: &Acceptance) -> Result<()> {
     let mut rules = Vec::new();
     let mut if_updated_at = None;
     if let Some(GitLab { settings, updated_at }) = gitlab(api).await? {
@@ -247,13 +257,13 @@ async fn add_project(api: &Api, url: String, rule: ProjectRule) -> Result<()> {
     rules.retain(|other| other.project != rule.project);
     rules.push(rule);
     let change = GitLabChange { settings: GitLabSpec { url, rules }, if_updated_at };
-    api.call("add the rule", v1::REPLACE_GITLAB.fields(&change)).await?;
+    acceptance.call(api, "add the rule", v1::REPLACE_GITLAB.fields(&change)).await?;
     Ok(())
 }
 
-async fn remove(api: &Api, rule: &str) -> Result<()> {
+async fn remove(api: &Api, rule: &str, acceptance: &Acceptance) -> Result<()> {
     if let Ok(id) = rule.parse() {
-        api.call(format!("remove rule {id}"), v1::DELETE_CLAIM_RULE.id(id)).await?;
+        acceptance.call(api, format!("remove rule {id}"), v1::DELETE_CLAIM_RULE.id(id)).await?;
         return Ok(());
     }
 
@@ -264,6 +274,6 @@ async fn remove(api: &Api, rule: &str) -> Result<()> {
 
     settings.rules.retain(|other| other.project != rule);
     let change = GitLabChange { settings, if_updated_at: Some(updated_at) };
-    api.call("remove the rule", v1::REPLACE_GITLAB.fields(&change)).await?;
+    acceptance.call(api, "remove the rule", v1::REPLACE_GITLAB.fields(&change)).await?;
     Ok(())
 }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
 use roadstead_api::endpoints::Endpoint;
-use roadstead_api::{GroupName, GroupQuery, Role, RotateToken, RotatedToken, Token, TokenSpec, admin_of_all, v1};
+use roadstead_api::{GroupName, GroupQuery, Role, RotateToken, RotatedToken, Token, TokenSpec, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::arguments::{named, seconds};
 use roadstead_cli_common::exit::progress;
@@ -17,7 +17,7 @@ use roadstead_proto::text::shell_word;
 use serde_json::json;
 
 use super::verdict::ensure_confirmed;
-use crate::consent::Consent;
+use crate::consent::Acceptance;
 use crate::error::{InputError, Result};
 use crate::find::{Named, identify};
 use crate::machines;
@@ -75,7 +75,7 @@ pub enum Command {
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
         #[command(flatten)]
-        consent: Consent,
+        acceptance: Acceptance,
     },
     /// Explain how to replace a token, which cannot be changed
     #[command(hide = true)]
@@ -151,10 +151,7 @@ pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Re
              DURATION`. To change its name, role or group, create a new token and revoke the old one"
                 .to_owned()
         )),
-        Command::Create { name, group, role, check, expires_in, out, consent } => {
-            let is_default = ["default", "1"].contains(&&*group.to_string());
-            consent.ask((role == Role::Admin && !is_default).then(|| admin_of_all(&group)))?;
-
+        Command::Create { name, group, role, check, expires_in, out, acceptance } => {
             let fields = TokenSpec {
                 token: None,
                 name,
@@ -169,7 +166,7 @@ pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Re
             // The server returns the secret only once, so everything that can fail is done first.
             let file = out.map(SecretFile::open).transpose().context("no token was created")?;
             let names = Names::of_groups(api).await?;
-            let created = api.call("create the token", v1::CREATE_TOKEN.fields(&fields)).await?;
+            let created = acceptance.call(api, "create the token", v1::CREATE_TOKEN.fields(&fields)).await?;
 
             if let Some(path) = file.and_then(|file| file.save(&created.token)) {
                 let details = properties(&names.columns(&COLUMNS), &created.common);

@@ -93,10 +93,20 @@ fn case(kind: HazardKind) -> Case {
             form: vec![("rule", "require ** passes signed"), ("confirmed", "yes")],
             message: "that the rules currently hold back",
         },
+        HazardKind::AccessWidened => Case {
+            kind,
+            setup: &[&["sign-in", "create", "oidc", "sub=alice", "--issuer", "https://id.example", "--audience", "a"]],
+            command: &["sign-in", "create", "oidc", "sub=*", "--issuer", "https://id.example", "--audience", "a"],
+            file: "[[identity_provider]]\nname = 'other'\nkind = 'generic'\nissuer = 'https://other.example'\n\
+                   audience = 'a'\nrules = [{ claims = { sub = '*' }, role = 'admin' }]",
+            page: "/ui/settings/providers/1/rules",
+            form: vec![("claims", "sub = *"), ("role", "admin")],
+            message: "Every account at the provider gets the role",
+        },
     }
 }
 
-/// One case for each kind, and the other changes that take the source away from an image in use.
+/// One case for each kind, and some less obvious changes.
 fn cases() -> impl Iterator<Item = Case> {
     let lost_sources = [
         Case {
@@ -136,7 +146,19 @@ fn cases() -> impl Iterator<Item = Case> {
             message: "could no longer be pulled by their short names",
         },
     ];
-    HazardKind::ALL.iter().copied().map(case).chain(lost_sources)
+    let lost_exception = Case {
+        kind: HazardKind::AccessWidened,
+        setup: &[
+            &["sign-in", "create", "gitlab-job", "project=a/**", "--issuer", "https://g.example", "--role", "maintainer"],
+            &["sign-in", "create", "gitlab-job", "project=a/fork", "--issuer", "https://g.example"],
+        ],
+        command: &["sign-in", "delete", "a/fork"],
+        file: "[gitlab]\nurl = 'https://g.example'\nrules = [{ project = 'a/**', role = 'maintainer' }]",
+        page: "/ui/settings/gitlab/rules/delete",
+        form: vec![("project", "a/fork"), ("confirmed", "yes")],
+        message: "its clients would get the role maintainer",
+    };
+    HazardKind::ALL.iter().copied().map(case).chain(lost_sources).chain([lost_exception])
 }
 
 impl Console {

@@ -90,7 +90,7 @@ async fn jobs_are_accepted_once_their_provider_or_instance_has_a_rule() {
 
     admin.send("/ui/settings/gitlab", &[("url", "http://127.0.0.1:1")]).await;
     admin.send("/ui/settings/gitlab/rules", &grant("project", "shop/**")).await;
-    admin.send("/ui/settings/gitlab", &[("url", "http://127.0.0.1:2")]).await;
+    admin.send("/ui/settings/gitlab", &[("url", "http://127.0.0.1:2"), ("accept_hazards", "access_widened")]).await;
     let gitlab = admin.open("/ui/settings/gitlab").await;
     assert_eq!(gitlab.headline(), "GitLab 1 rule");
     assert!(gitlab.html.contains("Jobs from http://127.0.0.1:2"), "{}", gitlab.html);
@@ -116,7 +116,7 @@ async fn a_rule_that_may_admit_strangers_is_saved_only_after_a_question() {
         let rules = format!("{page}/rules");
         assert!(admin.send(&rules, &[field]).await.html.contains(consequence), "{page}");
         assert!(admin.open(page).await.headline().ends_with("No rules"));
-        admin.send(&rules, &[field, ("confirmed", "yes")]).await;
+        admin.send(&rules, &[field, ("accept_hazards", "access_widened")]).await;
         assert!(admin.open(page).await.headline().ends_with("1 rule"));
     }
 }

@@ -37,6 +37,7 @@ async fn begin(visitor: &mut Visitor) -> String {
 async fn api(world: &ServerFixture, roadstead: &Roadstead, method: Method, path: &str, body: Value) -> Value {
     let request = world.client.request(method, format!("{}/api/v1/{path}", roadstead.url));
     let request = request.bearer_auth(world.admin_token()).header(CONTENT_TYPE, "application/json");
+    let request = request.header("x-accept-hazards", "all");
     let response = request.body(body.to_string()).send().await.unwrap().error_for_status().unwrap();
     serde_json::from_str(&response.text().await.unwrap()).unwrap_or_default()
 }

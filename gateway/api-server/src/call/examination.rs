@@ -4,8 +4,9 @@
 use roadstead_api::hazard::Hazard;
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::rule::Effect;
+use roadstead_proto::configuration::token::Role;
 use roadstead_proto::metadata::MetaError;
-use roadstead_proto::metadata::command::{Command, Proposal};
+use roadstead_proto::metadata::command::{Command, CreateToken, Proposal, PutToken, UpdateRegistry};
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::query::{Consistency, DryRun};
 use roadstead_proto::metadata::refusal::Refusal;
@@ -33,12 +34,24 @@ impl PreviewState {
     }
 }
 
-/// Whether a command can have a hazard. The others, such as recalls, pins, purges and changes of tokens, do exactly
-/// what they name, and must stay fast.
+/// Whether a command can have a hazard. The match has no wildcard, so that a new command needs a decision here.
+#[expect(clippy::match_same_arms, reason = "each arm has its own reason")]
+#[deny(clippy::wildcard_enum_match_arm)]
 fn may_be_hazardous(command: &Command) -> bool {
     match command {
+        Command::Within { command, .. } => may_be_hazardous(command),
+
+        // These decide which images clients get, and from where.
         Command::ChangeRules { rules, if_rules, .. } => rules.filtered(|rule| rule.effect != Effect::Pin) != *if_rules,
-        Command::UpdateRegistry(update) => update.anonymous_pull == Some(true) || update.official_images == Some(false),
+        Command::UpdateRegistry(UpdateRegistry {
+            anonymous_pull,
+            official_images,
+            id: _,
+            name: _,
+            description: _,
+            prefix: _,
+            warm_up: _,
+        }) => *anonymous_pull == Some(true) || *official_images == Some(false),
         Command::ChangeTeams { .. }
         | Command::CreateUpstream { .. }
         | Command::UpdateUpstream { .. }
@@ -47,7 +60,77 @@ fn may_be_hazardous(command: &Command) -> bool {
         | Command::ReplaceLinks { .. }
         | Command::MoveLink { .. }
         | Command::Unlink(_) => true,
-        _ => false,
+
+        // These decide who signs in, and with which role. Without a sign-in rule, its clients may match a wider one.
+        Command::CreateToken(CreateToken { role, .. }) | Command::PutToken(PutToken { role, .. }) => {
+            *role == Role::Admin
+        }
+        Command::PutIdentityProvider { .. }
+        | Command::PutClaimRule { .. }
+        | Command::DeleteClaimRule(_)
+        | Command::PutGitLab { .. } => true,
+
+        // Responses to an incident do exactly what they name, and must stay fast.
+        Command::ChangeVerdicts { .. }
+        | Command::VoidResults(_)
+        | Command::RevokeToken(_)
+        | Command::RotateToken { .. }
+        | Command::SetAdminToken(_)
+        | Command::RetireSigningKey(_)
+        | Command::SignOut { .. } => false,
+
+        // These delete exactly what they name, and nothing takes its place.
+        Command::DeleteGroup(_)
+        | Command::DeleteRegistry(_)
+        | Command::ReleasePrefix(_)
+        | Command::DeleteIdentityProvider(_)
+        | Command::DeleteGitLab
+        | Command::PurgeRegistry(_)
+        | Command::PurgeUpstream(_)
+        | Command::PurgeEntry(_)
+        | Command::CreateCleanupPolicy { .. }
+        | Command::UpdateCleanupPolicy(_)
+        | Command::DeleteCleanupPolicy(_)
+        | Command::RemoveGateways(_) => false,
+
+        // These affect no pull and no sign-in.
+        Command::CreateGroup(_)
+        | Command::CreateRegistry(_)
+        | Command::CreateUnlinkedUpstream { .. }
+        | Command::ChangeWebhook { .. }
+        | Command::AddSigningKey { .. }
+        | Command::ResealSigningKey { .. }
+        | Command::ResealCredentials { .. } => false,
+
+        // Servers and workers send these in the course of their work.
+        Command::Bootstrap(_)
+        | Command::ConfirmDigest { .. }
+        | Command::LimitFacts { .. }
+        | Command::QueueChecks(_)
+        | Command::ClaimCheck { .. }
+        | Command::ExtendClaim(_)
+        | Command::ReportCheck(_)
+        | Command::AddNotices(_)
+        | Command::RecordDelivery(_)
+        | Command::RecordTokenUses(_)
+        | Command::EvictUnused { .. }
+        | Command::DropUnused { .. }
+        | Command::OpenSession(_)
+        | Command::EndSessions(_)
+        | Command::ExpireSessions(_)
+        | Command::Acquire(_)
+        | Command::Release { .. }
+        | Command::Complete(_)
+        | Command::RecordAccess(_)
+        | Command::EvictObjects(_)
+        | Command::RetireObjects { .. }
+        | Command::ForgetRetired { .. }
+        | Command::DropInvalidated
+        | Command::Sweep(_)
+        | Command::RecordRoute(..)
+        | Command::RecordUsage { .. }
+        | Command::RecordStories(_)
+        | Command::RecordStatistics(_) => false,
     }
 }
 

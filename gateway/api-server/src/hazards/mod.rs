@@ -4,6 +4,7 @@
 //! What matters only to images in use is a hazard only if pulls are recorded. Setting up a new registry therefore asks
 //! nothing, unless it publishes an account or gives up owned names.
 
+mod access;
 pub(crate) mod admission;
 mod lineup;
 mod rules;
@@ -49,7 +50,8 @@ impl Examiner {
         after: &Configuration,
         open_shared_upstreams: bool,
     ) -> Result<Vec<Hazard>, MetaError> {
-        let mut found = Vec::new();
+        // Only admins may change or see who signs in.
+        let mut found = if self.caller.role == Role::Admin { access::hazards(before, after) } else { Vec::new() };
         let (old_lineups, new_lineups) = (Lineup::all(before), Lineup::all(after));
         for (id, new) in &new_lineups {
             let Some(old) = old_lineups.get(id) else { continue };

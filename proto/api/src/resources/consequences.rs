@@ -1,12 +1,7 @@
-//! Sentences for the plain confirmations of commands and forms: what they delete, and whom they admit. The risks of a
-//! change to pulls are [hazards](crate::hazard), which only the server calculates.
+//! What a change deletes or replaces, for the confirmations of commands and forms. Its risks are
+//! [hazards](crate::hazard), which only the server finds.
 
-use std::collections::BTreeMap;
-
-use super::group::GroupName;
-use super::identity_provider::IdentityProviderKind;
 use super::rule::Rule;
-use super::token::Role;
 use super::upstream::FullUpstream;
 use super::upstream_auth::AuthMethod;
 use super::upstream_spec::UpstreamSpec;
@@ -21,41 +16,6 @@ pub fn deleted_rules(stored: &[Rule], new: &[Rule]) -> Vec<String> {
     let kept: Vec<_> = new.iter().map(Rule::to_string).collect();
     let deleted = stored.iter().map(Rule::to_string).filter(|rule| !kept.contains(rule));
     deleted.map(|rule| format!("The rule `{rule}` is deleted.")).collect()
-}
-
-/// The sentence for a token or a sign-in rule that gives the role admin in `group`.
-pub fn admin_of_all(group: &GroupName) -> String {
-    format!(
-        "The admin role gives full control of all groups, not only of `{group}`; a team needs at most the \
-             maintainer role."
-    )
-}
-
-/// What a sign-in rule allows that its author may not expect. `claims` has a pattern for each name.
-pub fn unexpected_access(
-    kind: IdentityProviderKind,
-    claims: &BTreeMap<String, String>,
-    group: &GroupName,
-    role: Role,
-) -> Vec<String> {
-    let is_for_jobs = kind != IdentityProviderKind::Generic;
-    let mut all = Vec::from_iter((role == Role::Admin && is_for_jobs).then(|| admin_of_all(group)));
-    if claims.values().all(|pattern| pattern.trim_matches(['*', '/']).is_empty()) {
-        all.push(format!("Every account at the provider gets the role {role}."));
-    }
-    if kind == IdentityProviderKind::Kubernetes && role != Role::Reader {
-        all.push(
-            "containerd may send these tokens to other registries, which could then use them to change Roadstead's \
-             configuration."
-                .to_owned(),
-        );
-    }
-    if claims.contains_key("email") && claims.get("email_verified").is_none_or(|pattern| pattern != "true") {
-        all.push(
-            "People may be able to choose their email address, unless you also require email_verified=true.".to_owned(),
-        );
-    }
-    all
 }
 
 impl UpstreamSpec {

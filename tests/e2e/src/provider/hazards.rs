@@ -38,6 +38,10 @@ resource "roadstead_registry" "ci" {
   official_images = true
   upstream_ids = [roadstead_upstream.private.id, roadstead_upstream.used.id, roadstead_upstream.other.id]
 }
+resource "roadstead_gitlab" "company" {
+  url = "https://gitlab.example"
+  rules = [{ project = "shop/web", group_id = 1, role = "reader" }]
+}
 resource "roadstead_rules" "default" {
   group_id = 1
   rules = [{ effect = "warn", image = "**" }]
@@ -57,6 +61,7 @@ async fn terraform_needs_each_hazard_accepted() {
 
     let (warn, require) = (r#"effect = "warn""#, r#"effect = "require", check = "signed""#);
     for (kind, old, new) in [
+        ("access_widened", "shop/web", "*/*"),
         ("ownership_lost", "platform/**", "tools/**"),
         ("source_changed", "used.id, roadstead_upstream.other.id", "other.id, roadstead_upstream.used.id"),
         ("source_changed", r#"[{ effect = "deny", image = "library/**" }]"#, "[]"),

@@ -232,7 +232,8 @@ async fn execute_step(
         }
         Action::CreateIdentityProvider { index, fields } => {
             let created = api.call(action, v1::CREATE_IDENTITY_PROVIDER.fields(fields)).await?;
-            numbers.providers.extend(created.map(|created| (*index, created.id)));
+            let previewed = || api.previewed_id(&[v1::CREATE_IDENTITY_PROVIDER.operation.id]);
+            numbers.providers.insert(*index, created.map_or_else(previewed, |created| created.id));
         }
         Action::ReplaceIdentityProvider { id, fields } => {
             api.call(action, v1::REPLACE_IDENTITY_PROVIDER.id(*id).fields(fields)).await?;

@@ -1,7 +1,7 @@
 //! `roadstead apply`: compares the configuration in a file with that of the server, plans the steps that
 //! remove the difference, and executes them.
 
-mod consequences;
+mod deletions;
 mod diff;
 mod execute;
 mod file;
@@ -98,8 +98,7 @@ pub async fn run(
         return Ok(());
     }
 
-    let mut consequences = consequences::deletions(&actual, &plan);
-    consequences.extend(consequences::of_sign_in(&desired, &actual, &plan));
+    let mut consequences = deletions::of_plan(&actual, &plan);
     let needs_preview = dry_run || !acceptance.accepted().is_all();
     let hazards = if needs_preview { hazards(api, &desired, &actual, &plan).await } else { Vec::new() };
 

@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 
 use askama::Template;
 use axum::extract::Path;
-use axum::response::Response;
-use roadstead_api::{ClaimRuleSpec, IdentityProviderKind, unexpected_access, v1};
+use roadstead_api::{ClaimRuleSpec, IdentityProviderKind, v1};
 
 use super::frame::{Headline, PROVIDERS};
 use super::grant::{Groups, ROLES, group_and_role};
@@ -99,45 +98,22 @@ pub async fn change(visit: Visit, Path(id): Path<u64>) -> Result {
 }
 
 async fn save(visit: &Visit, provider_id: u64, id: Option<u64>) -> Result {
-    match ask_and_send(visit, provider_id, id).await {
+    match send(visit, provider_id, id).await {
         Ok(response) => Ok(response),
         Err(error) => render_form(visit, provider_id, id, &Form::refused(&visit.form, error)?).await,
     }
 }
 
-async fn ask_and_send(visit: &Visit, provider_id: u64, id: Option<u64>) -> Result {
+async fn send(visit: &Visit, provider_id: u64, id: Option<u64>) -> Result {
     let (group_id, role) = group_and_role(visit)?;
     let claims = parse_claims(&visit.form.lines("claims"))?;
-
-    let kind = providers::read(visit, provider_id).await?.settings.kind;
-    let back = providers::address(provider_id);
-    if let Some(page) = ask_about_access(visit, kind, &claims, &back)? {
-        return Ok(page);
-    }
 
     let fields = ClaimRuleSpec { provider_id, claims, group_id, role };
     match id {
         Some(id) => visit.api.call(v1::REPLACE_CLAIM_RULE.id(id).fields(&fields)).await?,
         None => visit.api.call(v1::CREATE_CLAIM_RULE.fields(&fields)).await?,
     };
-    visit.done(&back, "Saved the sign-in rule.")
-}
-
-/// Returns a confirmation page if the rule of the form admits more than its author may expect.
-pub(super) fn ask_about_access(
-    visit: &Visit,
-    kind: IdentityProviderKind,
-    claims: &BTreeMap<String, String>,
-    back: &str,
-) -> Result<Option<Response>> {
-    let (group, role) = group_and_role(visit)?;
-    let consequences = unexpected_access(kind, claims, &group, role).join(" ");
-    // The API refuses a rule without any pattern.
-    if consequences.is_empty() || claims.values().all(String::is_empty) {
-        return Ok(None);
-    }
-
-    visit.ask(Question::new("Save the rule?", consequences, back))
+    visit.done(&providers::address(provider_id), "Saved the sign-in rule.")
 }
 
 pub async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {

@@ -2,9 +2,8 @@
 //! group and a role.
 
 use askama::Template;
-use roadstead_api::{GitLab, GitLabChange, GitLabSpec, IdentityProviderKind, ProjectRule, v1};
+use roadstead_api::{GitLab, GitLabChange, GitLabSpec, ProjectRule, v1};
 
-use super::claim_rules::ask_about_access;
 use super::frame::{GITLAB, Headline};
 use super::grant::{Groups, ROLES, group_and_role};
 use crate::components::{Command, Form, Pager, Question, Sign};
@@ -94,11 +93,6 @@ pub async fn set_url(visit: Visit) -> Result {
 pub async fn set_rule(visit: Visit) -> Result {
     let (group_id, role) = group_and_role(&visit)?;
     let project = visit.form.text("project");
-    let claims = [("project".to_owned(), project.to_owned())].into();
-    if let Some(page) = ask_about_access(&visit, IdentityProviderKind::GitLab, &claims, GITLAB.path)? {
-        return Ok(page);
-    }
-
     let rule = ProjectRule { project: project.to_owned(), group_id, role };
     let mut instance = read_settings(&visit).await?;
     match instance.settings.rules.iter_mut().find(|other| other.project == project) {
