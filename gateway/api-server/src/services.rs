@@ -90,9 +90,6 @@ pub struct AccessServices {
     pub keyring: Arc<Keyring>,
     pub expiries: Expiries,
     pub outdated_secrets: Arc<OutdatedSecrets>,
-    /// Serialises changes of the GitLab settings. The metadata store has no compare-and-set for them, so this gateway
-    /// compares the client's `if_updated_at` itself while it holds this lock.
-    pub gitlab_change: tokio::sync::Mutex<()>,
 }
 
 /// The services for the handlers that report what is cached and what was pulled.

@@ -80,7 +80,6 @@ pub(super) fn api_services(services: &Services) -> api::Services {
             keyring: Arc::clone(&services.keyring),
             expiries: services.expiries.clone(),
             outdated_secrets: Arc::clone(&services.outdated_secrets),
-            gitlab_change: tokio::sync::Mutex::default(),
         }),
         reports: Arc::new(api::ReportServices {
             session: Arc::clone(&services.fetch.session),

@@ -288,9 +288,10 @@ fn there_is_at_most_one_gitlab_instance() {
     world.propose(put_gitlab("https://gitlab.example", ONE)).unwrap();
     world.propose(put_gitlab("https://other.example", TWO)).unwrap();
     let instance = world.configuration().gitlab.unwrap();
+    // A second change within the same millisecond still gets another time, by which clients detect it.
     assert_eq!(
-        (instance.url.as_str(), instance.rules, instance.updated_at),
-        ("https://other.example", project_rules(TWO), world.now)
+        (instance.url.as_str(), instance.rules, instance.updated_at.0),
+        ("https://other.example", project_rules(TWO), world.now.0 + 1)
     );
     assert_eq!(world.apply(Command::DeleteGitLab).changes.len(), 1);
     assert_eq!(world.configuration().gitlab, None);

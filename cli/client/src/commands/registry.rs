@@ -199,7 +199,7 @@ async fn create(
         if let Some(model) = &model {
             settings.official_images.get_or_insert(model.official_images);
             let upstream_ids = model.registry_upstreams.iter().map(|link| link.upstream_id).collect();
-            let order = UpstreamOrder { upstream_ids, open_shared_upstreams: None };
+            let order = UpstreamOrder { upstream_ids, if_upstream_ids: Some(Vec::new()), open_shared_upstreams: None };
             acceptance
                 .call(api, "add the upstreams", v1::REPLACE_REGISTRY_UPSTREAMS.id(registry.id).fields(&order))
                 .await?;

@@ -256,7 +256,7 @@ async fn add_project(api: &Api, url: String, rule: ProjectRule, acceptance: &Acc
 
     rules.retain(|other| other.project != rule.project);
     rules.push(rule);
-    let change = GitLabChange { settings: GitLabSpec { url, rules }, if_updated_at };
+    let change = GitLabChange::guarded(GitLabSpec { url, rules }, if_updated_at);
     acceptance.call(api, "add the rule", v1::REPLACE_GITLAB.fields(&change)).await?;
     Ok(())
 }
@@ -273,7 +273,7 @@ async fn remove(api: &Api, rule: &str, acceptance: &Acceptance) -> Result<()> {
         stored.with_context(|| format!("there is no rule `{}`; see `roadstead sign-in list`", cell(rule)))?;
 
     settings.rules.retain(|other| other.project != rule);
-    let change = GitLabChange { settings, if_updated_at: Some(updated_at) };
+    let change = GitLabChange::guarded(settings, Some(updated_at));
     acceptance.call(api, "remove the rule", v1::REPLACE_GITLAB.fields(&change)).await?;
     Ok(())
 }

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use anyhow::ensure;
-use roadstead_api::{GroupName, Rule, Teams, v1};
+use roadstead_api::error::ApiErrorCode;
+use roadstead_api::{GroupName, Rule, Teams, TeamsChange, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::text_forms::aligned;
 use roadstead_proto::configuration::team::TeamPattern;
@@ -96,12 +97,12 @@ pub async fn run(api: &Api, command: Command) -> Result {
                  update` to replace them",
                 cell(&name)
             );
-            store(api, group, name, members, &acceptance).await.map(output)
+            store(api, group, &TeamsChange::of_team(&name, members, Some(Vec::new())), &acceptance).await.map(output)
         }
         Command::Update(Definition { target, members, acceptance }) => {
             let name = target.name.clone();
             let (group, _) = existing(api, target).await?;
-            store(api, group, name, members, &acceptance).await.map(output)
+            store(api, group, &TeamsChange::of_team(&name, members, None), &acceptance).await.map(output)
         }
         Command::AddMember(MemberChange { target, members, acceptance }) => {
             edit(api, target, &acceptance, |current| Ok(with_members(current, &members))).await
@@ -117,10 +118,8 @@ pub async fn run(api: &Api, command: Command) -> Result {
     }
 }
 
-/// Changes the members of one team, based on its current ones.
-///
-/// The API has no conditional update, so a change to the same team between the read and the write is lost. To keep that
-/// window short, the team is read again after the user has answered a prompt.
+/// Changes the members of one team, based on its current ones. Starts again if someone else has changed the team in
+/// between. Each conflict means that another change has succeeded, so this ends.
 async fn edit(
     api: &Api,
     target: Target,
@@ -130,12 +129,13 @@ async fn edit(
     let mut confirmed = None;
     loop {
         let (group, team) = existing(api, target.clone()).await?;
-        let members = change(team.into_values().flatten().collect())?;
-        let fields = Teams { teams: [(target.name.clone(), members)].into() };
+        let former: Vec<String> = team.into_values().flatten().collect();
+        let fields = TeamsChange::of_team(&target.name, change(former.clone())?, Some(former));
 
         let may_ask = confirmed.is_none();
-        let accepting = api.accepting(confirmed.take().unwrap_or_else(|| acceptance.accepted()));
+        let accepting = api.accepting(confirmed.clone().unwrap_or_else(|| acceptance.accepted()));
         match accepting.call("change the team", v1::CHANGE_TEAMS.id(group).fields(&fields)).await {
+            Err(error) if error.is_refused_with(ApiErrorCode::ConcurrentChange) => {}
             Err(error) if may_ask && !error.hazards().is_empty() => {
                 confirmed = Some(acceptance.confirm(Vec::new(), error.hazards())?);
             }
@@ -182,7 +182,7 @@ async fn delete(api: &Api, group: GroupName, name: String, acceptance: &Acceptan
         .map(Rule::to_string)
         .collect();
 
-    store(api, group, name.clone(), Vec::new(), acceptance).await?;
+    store(api, group, &TeamsChange::of_team(&name, Vec::new(), None), acceptance).await?;
 
     let mut text = format!("Deleted team `{}`.\n", cell(&name));
     for (noun, references) in [("webhook", &webhooks), ("rule", &rules)] {
@@ -212,16 +212,9 @@ async fn existing(api: &Api, Target { name, group }: Target) -> Result<(GroupNam
     Ok((group, [team].into()))
 }
 
-/// Sets the members of a team, and returns all teams. The API deletes a team that has no members.
-async fn store(
-    api: &Api,
-    group: GroupName,
-    name: String,
-    members: Vec<String>,
-    acceptance: &Acceptance,
-) -> Result<Members> {
-    let change = Teams { teams: [(name, members)].into() };
-    Ok(acceptance.call(api, "change the team", v1::CHANGE_TEAMS.id(group).fields(&change)).await?.into_value().teams)
+/// Applies a change, and returns all teams.
+async fn store(api: &Api, group: GroupName, change: &TeamsChange, acceptance: &Acceptance) -> Result<Members> {
+    Ok(acceptance.call(api, "change the team", v1::CHANGE_TEAMS.id(group).fields(change)).await?.into_value().teams)
 }
 
 fn output(teams: Members) -> CommandOutput {

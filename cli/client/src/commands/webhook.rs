@@ -180,7 +180,14 @@ pub async fn run(api: &Api, command: Command) -> Result {
                 "The webhook was added. To send a test message, run `roadstead webhook test {}`.\n",
                 shell_word(&name)
             );
-            let spec = WebhookSpec { name: WebhookName { name }, address, secret: None, teams, reports_moves: moves };
+            let spec = WebhookSpec {
+                name: WebhookName { name },
+                address,
+                secret: None,
+                teams,
+                reports_moves: moves,
+                if_absent: !replace,
+            };
             let group = find::group(api, group).await?;
             let existing = api.call("list the webhooks", v1::LIST_WEBHOOKS.id(group.clone())).await?;
             if !replace && existing.iter().any(|webhook| webhook.name == spec.name.name) {

@@ -142,7 +142,11 @@ impl Resource for Registry {
             ids.insert(index.min(ids.len()), id);
         }
         if upstream_ids(&registry) != ids {
-            let order = json!({ "upstream_ids": ids, "open_shared_upstreams": settings["open_shared_upstreams"] });
+            let order = json!({
+                "upstream_ids": ids,
+                "if_upstream_ids": upstream_ids(&registry),
+                "open_shared_upstreams": settings["open_shared_upstreams"],
+            });
             let replaced = server.send(v1::REPLACE_REGISTRY_UPSTREAMS.id(id).unchecked_fields(order)).await;
             registry = replaced.map_err(|failure| failure.about("upstream_ids"))?;
         }
@@ -167,7 +171,7 @@ impl Resource for Registry {
             // A registry without upstreams serves nothing, so the names that they own are not at risk.
             let api = server.api.accepting(AcceptedHazards::all());
             let server = Server { api: &api, action: server.action.clone() };
-            let none = UpstreamOrder { upstream_ids: Vec::new(), open_shared_upstreams: None };
+            let none = UpstreamOrder { upstream_ids: Vec::new(), if_upstream_ids: None, open_shared_upstreams: None };
             server.send(v1::REPLACE_REGISTRY_UPSTREAMS.id(id).fields(&none)).await?;
         }
         server.delete(v4::DELETE_REGISTRY.id(id)).await

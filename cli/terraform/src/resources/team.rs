@@ -1,7 +1,7 @@
 //! The resource `roadstead_team`: a name for some of the clients of a group.
 
 use async_trait::async_trait;
-use roadstead_api::{GroupName, Teams, v1};
+use roadstead_api::{GroupName, Teams, TeamsChange, v1};
 use roadstead_proto::configuration::team::TeamPattern;
 use serde_json::{Value, json};
 
@@ -45,9 +45,16 @@ impl ListedByGroup for Team {
     }
 }
 
-async fn store(server: &Server<'_>, key: &Key, members: &Value) -> Result<Object, Failure> {
-    let change = json!({ "teams": Object::from_iter([(key.name.clone(), members.clone())]) });
-    server.send(v1::CHANGE_TEAMS.id(GroupName::Id(key.group)).unchecked_fields(change)).await?;
+/// With `former`, sets the members only if the team still has those.
+async fn store(
+    server: &Server<'_>,
+    key: &Key,
+    members: &Value,
+    former: Option<Vec<String>>,
+) -> Result<Object, Failure> {
+    let members = members.as_array().into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect();
+    let change = TeamsChange::of_team(&key.name, members, former);
+    server.send(v1::CHANGE_TEAMS.id(GroupName::Id(key.group)).fields(&change)).await?;
     Ok(key.label(Object::new()))
 }
 
@@ -84,14 +91,14 @@ impl Resource for Team {
     async fn create(&self, server: &Server<'_>, settings: &Object) -> Result<Object, Failure> {
         let key = Key::of(settings);
         key.check_absent(self, server).await?;
-        store(server, &key, field(settings, "members")).await
+        store(server, &key, field(settings, "members"), Some(Vec::new())).await
     }
 
     async fn update(&self, server: &Server<'_>, _: u64, prior: &Object, settings: &Object) -> Result<Object, Failure> {
-        store(server, &Key::of(prior), field(settings, "members")).await
+        store(server, &Key::of(prior), field(settings, "members"), None).await
     }
 
     async fn delete(&self, server: &Server<'_>, _: u64, prior: &Object) -> Result<(), Failure> {
-        store(server, &Key::of(prior), &json!([])).await.map(drop)
+        store(server, &Key::of(prior), &json!([]), None).await.map(drop)
     }
 }

@@ -134,6 +134,7 @@ impl Resource for Webhook {
             "secret": settings["secret_wo"],
             "teams": settings["teams"],
             "reports_moves": settings["reports_moves"],
+            "if_absent": true,
         });
         server.send(v1::PUT_WEBHOOK.id(GroupName::Id(key.group)).unchecked_fields(fields)).await?;
         Ok(key.label(Object::from_iter([("host".to_owned(), configured_host(settings).into())])))

@@ -149,7 +149,16 @@ fn cases() -> impl Iterator<Item = Case> {
     let lost_exception = Case {
         kind: HazardKind::AccessWidened,
         setup: &[
-            &["sign-in", "create", "gitlab-job", "project=a/**", "--issuer", "https://g.example", "--role", "maintainer"],
+            &[
+                "sign-in",
+                "create",
+                "gitlab-job",
+                "project=a/**",
+                "--issuer",
+                "https://g.example",
+                "--role",
+                "maintainer",
+            ],
             &["sign-in", "create", "gitlab-job", "project=a/fork", "--issuer", "https://g.example"],
         ],
         command: &["sign-in", "delete", "a/fork"],

@@ -3,6 +3,7 @@
 mod adoption;
 mod audit;
 mod client_config;
+mod concurrent_edits;
 mod confirmations;
 mod console;
 mod declared;

@@ -5,6 +5,7 @@ use roadstead_api::hazard::Hazard;
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::rule::Effect;
 use roadstead_proto::configuration::token::Role;
+use roadstead_proto::epoch::Revision;
 use roadstead_proto::metadata::MetaError;
 use roadstead_proto::metadata::command::{Command, CreateToken, Proposal, PutToken, UpdateRegistry};
 use roadstead_proto::metadata::outcome::Outcome;
@@ -149,6 +150,7 @@ impl Call {
         &self,
         command: &Command,
         open_shared_upstreams: bool,
+        based_on: Option<Revision>,
     ) -> Result<(Configuration, Result<Outcome, MetaError>), ApiError> {
         let meta = &self.common.meta;
         let mut examiner = self.examiner();
@@ -170,10 +172,11 @@ impl Call {
             }
 
             // A command that the dry run has refused is proposed too, which gives the reason and an audit record.
-            let applied = meta.propose(self.limited(command, open_shared_upstreams, Some(before.revision))).await;
+            let revision = based_on.map_or(before.revision, |read| read.min(before.revision));
+            let applied = meta.propose(self.limited(command, open_shared_upstreams, Some(revision))).await;
 
             // If the command's own condition has failed, only its handler can build a new one.
-            let is_outdated = outcome == Err(Refusal::Changed);
+            let is_outdated = based_on.is_some() || outcome == Err(Refusal::Changed);
             if is_outdated || applied != Err(MetaError::Refused(Refusal::Changed)) {
                 return Ok((before, applied));
             }

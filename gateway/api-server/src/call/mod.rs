@@ -1,5 +1,6 @@
 //! Defines `Call`, the context that every API handler receives: the caller, the parameters, and shared helper methods.
 
+mod edit;
 mod examination;
 mod group_isolation;
 
@@ -12,6 +13,7 @@ use http::Uri;
 use roadstead_access::authentication::AuthenticatedPrincipal;
 use roadstead_api::hazard::AcceptedHazards;
 use roadstead_api::{ChangeLine, GroupName, RuleChanges, Time};
+use roadstead_base::limits::concurrency::Slot;
 use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::cache::entry::EntryRef;
 use roadstead_proto::configuration::registry::{Group, GroupId};
@@ -31,6 +33,7 @@ use serde_json::Value;
 use tokio::sync::Mutex;
 use tracing::info;
 
+pub(crate) use self::edit::CHANGE_TRIES_MAX;
 pub(crate) use self::examination::PreviewState;
 use crate::audited_changes::{AuditedChange, created_id, described};
 use crate::audited_values::{self, cut, may_change_access};
@@ -197,28 +200,46 @@ impl Call {
         command: Command,
         options: ChangeOptions,
     ) -> Result<(Outcome, Configuration), ApiError> {
+        // Concurrent examinations would make each other start again.
+        let needs_turn = !self.is_admin() || self.must_examine(&command);
+        let turn = if needs_turn { self.take_turn().await } else { None };
+        self.change_in_turn(turn, command, options, None).await
+    }
+
+    /// Waits for the other changes of the caller's group, or of admins, at this gateway. A preview does not wait.
+    async fn take_turn(&self) -> Option<Slot> {
+        if self.preview.is_some() {
+            return None;
+        }
+        Some(self.common.change_turns.take(&self.limited_group().unwrap_or(ADMINS)).await)
+    }
+
+    /// If `based_on` is set, fails with [`ApiError::Changed`] if the configuration has changed since that revision.
+    async fn change_in_turn(
+        &self,
+        turn: Option<Slot>,
+        command: Command,
+        options: ChangeOptions,
+        based_on: Option<Revision>,
+    ) -> Result<(Outcome, Configuration), ApiError> {
         self.protect_other_groups(&command).await?;
         if let Some(preview) = &self.preview {
             return self.preview_change(preview, command, options.open_shared_upstreams).await;
         }
 
-        let mut turn = None;
-        if let Some(group) = self.limited_group() {
-            turn = Some(self.common.change_turns.take(&group).await);
-            if may_change_access(&command) && !self.common.audit.has_room_for_change(group, options.rules.is_some()) {
-                self.record(described(&command, None, &self.snapshot()), NO_ROOM_FOR_RECORDS.to_owned()).await;
-                return Err(ApiError::field("base", NO_ROOM_FOR_RECORDS));
-            }
-        } else if self.must_examine(&command) {
-            // Concurrent examinations would make each other start again.
-            turn = Some(self.common.change_turns.take(&ADMINS).await);
+        if let Some(group) = self.limited_group()
+            && may_change_access(&command)
+            && !self.common.audit.has_room_for_change(group, options.rules.is_some())
+        {
+            self.record(described(&command, None, &self.snapshot()), NO_ROOM_FOR_RECORDS.to_owned()).await;
+            return Err(ApiError::field("base", NO_ROOM_FOR_RECORDS));
         }
 
         // The change runs in its own task, so that it is recorded even if the client disconnects.
         let call = self.clone();
         let task = tokio::spawn(async move {
             let _turn = turn;
-            call.apply_and_record(command, options).await
+            call.apply_and_record(command, options, based_on).await
         });
         task.await.map_err(ApiError::internal)?
     }
@@ -233,12 +254,13 @@ impl Call {
         &self,
         command: Command,
         ChangeOptions { rules, open_shared_upstreams }: ChangeOptions,
+        based_on: Option<Revision>,
     ) -> Result<(Outcome, Configuration), ApiError> {
         let principal = self.caller.name();
         let snapshot = self.snapshot();
 
         let (before, applied) = if self.must_examine(&command) {
-            let (before, applied) = self.examine_and_propose(&command, open_shared_upstreams).await?;
+            let (before, applied) = self.examine_and_propose(&command, open_shared_upstreams, based_on).await?;
             (Some(before), applied)
         } else {
             // Reads the configuration before the change, for the audit record. A read without the raft leader is recent
@@ -247,8 +269,13 @@ impl Call {
                 Command::PurgeEntry(_) | Command::ChangeVerdicts { .. } | Command::VoidResults(_) => None,
                 _ => self.common.meta.configuration(Consistency::Local).await.ok(),
             };
-            (before, self.common.meta.propose(self.limited(&command, open_shared_upstreams, None)).await)
+            (before, self.common.meta.propose(self.limited(&command, open_shared_upstreams, based_on)).await)
         };
+
+        // The edit is built again, and only its last attempt belongs in the audit log.
+        if based_on.is_some() && applied == Err(MetaError::Refused(Refusal::Changed)) {
+            return Err(ApiError::Changed);
+        }
 
         let may_be_applied = !matches!(applied, Err(MetaError::Refused(_)));
         if may_be_applied {

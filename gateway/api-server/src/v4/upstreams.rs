@@ -14,15 +14,11 @@ use url::Host;
 
 use super::credentials::{CredentialChange, CredentialParams, has_moved};
 use crate::audited_changes::rule_changes;
-use crate::call::{Call, ChangeOptions, SettingsCall};
+use crate::call::{CHANGE_TRIES_MAX, Call, ChangeOptions, SettingsCall};
 use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::Route;
 use crate::v4::own_secrets::has_own_secret;
-
-/// Maximum number of attempts for a change that conflicts with concurrent changes. Each conflict means that another
-/// change succeeded, so the limit is reached only if this many changes of one object overlap.
-pub(crate) const CHANGE_TRIES_MAX: usize = 1000;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![

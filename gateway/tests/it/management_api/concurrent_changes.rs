@@ -1,19 +1,24 @@
-//! Concurrent changes of the same upstream.
+//! Concurrent changes of the same object.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
 use http::Method;
 use roadstead_base::telemetry::Telemetry;
+use roadstead_proto::configuration::gitlab_project_rules::ProjectRules;
+use roadstead_proto::configuration::registry::{GroupId, LinkId};
+use roadstead_proto::configuration::team::Team;
+use roadstead_proto::configuration::webhook::Webhook;
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::query::{Consistency, Query, QueryResponse};
 use roadstead_proto::metadata::{MetaError, MetaStore, Watch};
 use roadstead_state::memory::InMemoryMeta;
+use serde_json::{Value, json};
 
-use super::{ManagementWorld, v4};
+use super::{ManagementWorld, Reply, v4};
 use crate::support::world::OtherGateway;
 
 /// Metadata in which another change wins this many times.
@@ -61,4 +66,87 @@ async fn a_change_is_retried_after_conflicts() {
     let body = r#"{"description":"mine"}"#.to_owned();
     let changed = office.world.send_body(Method::PATCH, &url, &headers, body).await.unwrap();
     assert_eq!((changed.status().as_u16(), crowded.others.load(Ordering::SeqCst)), (200, 0));
+}
+
+/// Metadata in which another gateway applies a command just before the next change through the API.
+struct Overtaken {
+    inner: Arc<InMemoryMeta>,
+    other: Mutex<Option<Command>>,
+}
+
+#[async_trait]
+impl MetaStore for Overtaken {
+    async fn read(&self, query: Query, consistency: Consistency) -> Result<QueryResponse, MetaError> {
+        self.inner.read(query, consistency).await
+    }
+
+    async fn propose(&self, command: Command) -> Result<Outcome, MetaError> {
+        let other = self.other.lock().unwrap().take_if(|_| matches!(command, Command::Within { .. }));
+        if let Some(other) = other {
+            self.inner.propose(other).await?;
+        }
+        self.inner.propose(command).await
+    }
+
+    async fn watch(&self, after: Revision) -> Result<Watch, MetaError> {
+        self.inner.watch(after).await
+    }
+}
+
+/// Sends a request as an admin, and applies `other` after its handler has read the configuration.
+async fn overtaken_by(office: &ManagementWorld, other: Command, method: Method, path: &str, body: Value) -> Reply {
+    let (config, mut components) = office.world.parts("overtaken", Telemetry::new().unwrap());
+    components.meta = Arc::new(Overtaken { inner: Arc::clone(&office.world.meta), other: Mutex::new(Some(other)) });
+    let gateway = OtherGateway::start("overtaken", config, components).await;
+
+    let url = format!("{}{path}", gateway.base());
+    let headers = [("private-token", "rst_admin"), ("content-type", "application/json")];
+    Reply::of(office.world.send_body(method, &url, &headers, body.to_string()).await.unwrap()).await
+}
+
+#[tokio::test]
+async fn a_condition_holds_until_its_change_is_applied() {
+    let team = Team { name: "shop".to_owned(), members: vec!["theirs".parse().unwrap()] };
+    let url = "https://theirs.example".parse().unwrap();
+    for (other, method, path, body) in [
+        (
+            Command::ChangeTeams { group: GroupId(1), teams: vec![team] },
+            Method::PATCH,
+            "/api/v1/groups/1/teams",
+            json!({ "teams": { "shop": ["mine"] }, "if_teams": { "shop": [] } }),
+        ),
+        (
+            Command::PutGitLab { url, rules: ProjectRules::default() },
+            Method::PUT,
+            "/api/v1/gitlab",
+            json!({ "url": "https://mine.example", "rules": [], "if_absent": true }),
+        ),
+        (
+            Command::Unlink(LinkId(1)),
+            Method::PUT,
+            "/api/v1/registries/1/upstreams",
+            json!({ "upstream_ids": [1], "if_upstream_ids": [1] }),
+        ),
+    ] {
+        let office = ManagementWorld::open().await;
+        let refused = overtaken_by(&office, other, method, path, body).await;
+        assert_eq!(refused.body["code"], "concurrent_change", "{path}: {refused:?}");
+    }
+}
+
+#[tokio::test]
+async fn concurrent_changes_of_a_webhook_are_both_kept() {
+    let office = ManagementWorld::open().await;
+    let path = "/api/v1/groups/1/webhooks";
+    let spec = json!({ "name": "chat", "address": "http://127.0.0.1:1/hook", "if_absent": true });
+    assert!(office.admin().put(path, spec.clone()).await.status < 300);
+    assert_eq!(office.admin().put(path, spec).await.status, 400);
+
+    let configuration = office.world.meta.configuration(Consistency::Local).await.unwrap();
+    let webhook = Webhook { reports_moves: true, ..configuration.groups[0].webhooks[0].clone() };
+    let other = Command::ChangeWebhook { group: GroupId(1), name: "chat".to_owned(), webhook: Some(webhook) };
+    overtaken_by(&office, other, Method::PATCH, path, json!({ "name": "chat", "teams": ["shop"] })).await;
+
+    let stored = &office.admin().get(path).await.body[0];
+    assert_eq!((&stored["teams"], &stored["reports_moves"]), (&json!(["shop"]), &json!(true)));
 }

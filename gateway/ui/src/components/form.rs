@@ -1,10 +1,22 @@
 //! Form fields with their values and errors.
 
 use askama::Template;
+use http::StatusCode;
+use roadstead_proto::image::digest::Digest;
 
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
 use crate::format::sentence;
+
+/// The hidden field with a fingerprint of the stored values that a form was opened with.
+const VERSION: &str = "version";
+
+const OUTDATED: &str = "your change was not saved, because someone else has changed these settings since you opened \
+                        the page. Open the page again, and repeat your change";
+
+fn version_of(stored: &Fields) -> String {
+    Digest::sha256(stored.link("").as_bytes()).to_string()
+}
 
 /// The values of a form, and the error if they were refused. Fields are named like the API's parameters, so that an API
 /// error can be shown at its field.
@@ -17,6 +29,32 @@ pub struct Form {
 impl Form {
     pub fn new(values: Fields) -> Self {
         Self { values, error: None }
+    }
+
+    /// A form that edits stored values. Its template includes [`Form::version`], and its handler calls
+    /// [`Form::check_current`].
+    pub fn editing(stored: Fields) -> Self {
+        let version = version_of(&stored);
+        Self::new(stored.with(VERSION, version))
+    }
+
+    /// Fails if the stored values are no longer those that the submitted form was opened with. A form sends all its
+    /// fields, so it would undo the other change.
+    pub fn check_current(submitted: &Fields, stored: &Fields) -> Result<()> {
+        if submitted.has(VERSION) && submitted.text(VERSION) != version_of(stored) {
+            return Err(Self::outdated());
+        }
+        Ok(())
+    }
+
+    /// The error for a form whose stored values have changed since it was opened.
+    pub fn outdated() -> PageError {
+        PageError::new(StatusCode::BAD_REQUEST, OUTDATED)
+    }
+
+    /// The hidden field for [`Form::check_current`].
+    pub fn version(&self) -> Version<'_> {
+        Version(self.values.text(VERSION))
     }
 
     /// Builds the form again from the submitted values and their error, so that the visitor can correct them. Returns
@@ -148,4 +186,11 @@ impl<'a> Field<'a> {
 )]
 pub struct Alert<'a>(Option<&'a PageError>);
 
-html_safe!(Field<'_>, Alert<'_>);
+#[derive(Template)]
+#[template(
+    ext = "html",
+    source = r#"{% if !self.0.is_empty() %}<input type="hidden" name="{{ VERSION }}" value="{{ self.0 }}">{% endif %}"#
+)]
+pub struct Version<'a>(&'a str);
+
+html_safe!(Field<'_>, Alert<'_>, Version<'_>);

@@ -7,6 +7,7 @@ use roadstead_proto::configuration::identity_provider::{
 use roadstead_proto::configuration::registry::{ClaimRuleId, IdentityProviderId};
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
+use roadstead_proto::time::Timestamp;
 
 use super::size_limit;
 use crate::rows::{load, store};
@@ -124,8 +125,11 @@ pub(crate) fn put_gitlab(context: &mut Context<'_>, url: &WebUrl, rules: &Projec
     let before: Option<GitLabInstance> = load(context.rows, Table::GitLab, table::GITLAB_KEY)?;
     let admission =
         before.as_ref().filter(|before| before.url == *url).map_or(context.revision, |before| before.admission);
-    let instance =
-        GitLabInstance { url: url.clone(), rules: rules.clone(), admission, updated_at: context.counters.now };
+
+    // Clients compare this time to detect concurrent changes, so it differs even within one millisecond.
+    let earliest = before.as_ref().map_or(0, |before| before.updated_at.0.saturating_add(1));
+    let updated_at = context.counters.now.max(Timestamp(earliest));
+    let instance = GitLabInstance { url: url.clone(), rules: rules.clone(), admission, updated_at };
 
     size_limit::check(context, None, before.as_ref(), &instance)?;
     store(context.rows, Table::GitLab, table::GITLAB_KEY, &instance)?;

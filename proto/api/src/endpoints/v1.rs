@@ -16,10 +16,10 @@ use crate::{
     Link, LoginToken, Machines, NewToken, PullLimitUse, Pulled, PulledQuery, Pullers, PullersQuery, PurgedImage,
     Recall, Record, Refusals, Release, Resealed, Revocation, RotateToken, RotatedToken, Rule, RuleChange, RuleTrial,
     RuleTrialQuery, Savings, SavingsQuery, ScheduledWarmUp, Scrub, Secrets, SharedLinkFields, SigningKey, Storage,
-    StorageQuery, StoredBackup, Teams, Token, TokenSpec, Traffic, TrafficFilter, TrafficQuery, UndoVerdicts,
-    UnlinkedUpstreamFields, UpstreamOrder, UpstreamSpec, Usage, UsageQuery, VerdictEffects, VoidChecks, VoidedChecks,
-    WarmUpFields, WarmUpSpec, WarmedImage, Webhook, WebhookChange, WebhookName, WebhookSecret, WebhookSpec, Why,
-    WhyQuery,
+    StorageQuery, StoredBackup, Teams, TeamsChange, Token, TokenSpec, Traffic, TrafficFilter, TrafficQuery,
+    UndoVerdicts, UnlinkedUpstreamFields, UpstreamOrder, UpstreamSpec, Usage, UsageQuery, VerdictEffects, VoidChecks,
+    VoidedChecks, WarmUpFields, WarmUpSpec, WarmedImage, Webhook, WebhookChange, WebhookName, WebhookSecret,
+    WebhookSpec, Why, WhyQuery,
 };
 
 // Groups, and the caller.
@@ -119,7 +119,7 @@ pub const TRY_GROUP_RULE: Endpoint<GroupName, RuleTrialQuery, RuleTrial> = Endpo
 );
 pub const LIST_TEAMS: Endpoint<GroupName, (), Teams> =
     Endpoint::get("listTeams", "/api/v1/groups/{id}/teams", "List the teams of a group");
-pub const CHANGE_TEAMS: Endpoint<GroupName, Teams, Teams> =
+pub const CHANGE_TEAMS: Endpoint<GroupName, TeamsChange, Teams> =
     Endpoint::patch("changeTeams", "/api/v1/groups/{id}/teams", "Add, replace or delete teams of a group");
 pub const LIST_HELD_TAGS: Endpoint<GroupName, HeldQuery, HeldTags> =
     Endpoint::get("listHeldTags", "/api/v1/groups/{id}/held", "List the tags in use whose newest digest is not served")

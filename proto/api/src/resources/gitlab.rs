@@ -41,6 +41,16 @@ pub struct GitLabChange {
     /// settings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub if_updated_at: Option<Time>,
+    /// Guards against concurrent edits: the change is refused if a GitLab instance is already set.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub if_absent: bool,
+}
+
+impl GitLabChange {
+    /// Replaces the settings only if they are still those that were read, which had this `updated_at` or did not exist.
+    pub fn guarded(settings: GitLabSpec, updated_at: Option<Time>) -> Self {
+        Self { settings, if_absent: updated_at.is_none(), if_updated_at: updated_at }
+    }
 }
 
 /// Gives the CI jobs of matching GitLab projects a Roadstead group and a role.

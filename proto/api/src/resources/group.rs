@@ -48,9 +48,27 @@ pub enum GroupName {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Teams {
     /// Maps each team name to patterns for its GitLab groups and projects, GitHub repositories, Kubernetes namespaces
-    /// and tokens, such as `acme/shop-*` or `token:shop`. In a change, an empty list deletes the team, and teams that
-    /// are not listed are kept.
+    /// and tokens, such as `acme/shop-*` or `token:shop`.
     pub teams: BTreeMap<String, Vec<String>>,
+}
+
+/// Adds, replaces or deletes teams.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct TeamsChange {
+    /// Maps team names to their new patterns. An empty list deletes the team, and teams that are not listed are kept.
+    pub teams: BTreeMap<String, Vec<String>>,
+    /// Guards against concurrent edits: the change is refused unless the listed teams currently have exactly these
+    /// patterns. An empty list means that the team must not exist.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub if_teams: BTreeMap<String, Vec<String>>,
+}
+
+impl TeamsChange {
+    /// Sets the members of one team. If `former` is given, only if the team still has those.
+    pub fn of_team(name: &str, members: Vec<String>, former: Option<Vec<String>>) -> Self {
+        let if_teams = former.map(|former| (name.to_owned(), former)).into_iter().collect();
+        Self { teams: [(name.to_owned(), members)].into(), if_teams }
+    }
 }
 
 impl From<&domain::Group> for Teams {

@@ -158,6 +158,9 @@ impl Spec for RegistrySpec {
 pub struct UpstreamOrder {
     /// The IDs of the upstreams, in lookup order. Only an admin can add an upstream of another group.
     pub upstream_ids: Vec<u64>,
+    /// Guards against concurrent edits: the change is refused unless these are the current upstreams, in lookup order.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub if_upstream_ids: Option<Vec<u64>>,
     /// Confirms that clients without a token may pull from the added upstreams of other groups. Only for admins.
     pub open_shared_upstreams: Option<bool>,
 }

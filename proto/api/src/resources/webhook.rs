@@ -46,6 +46,9 @@ pub struct WebhookSpec {
     /// Whether the webhook is notified when a tag moves to a new digest.
     #[serde(default)]
     pub reports_moves: bool,
+    /// Guards against concurrent edits: the request is refused if the group already has a webhook with this name.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub if_absent: bool,
 }
 
 /// Changes a webhook. Omitted fields keep their values.

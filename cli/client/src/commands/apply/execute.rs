@@ -247,7 +247,7 @@ async fn execute_step(
         }
         Action::DeleteClaimRule { id } => delete(api, action, v1::DELETE_CLAIM_RULE.id(*id)).await?,
         Action::ReplaceGitLab { settings } => {
-            let change = GitLabChange { settings: settings.clone(), if_updated_at: None };
+            let change = GitLabChange { settings: settings.clone(), if_updated_at: None, if_absent: false };
             api.call(action, v1::REPLACE_GITLAB.fields(&change)).await?;
         }
     }

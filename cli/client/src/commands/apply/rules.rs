@@ -1,6 +1,6 @@
 //! Plans the change of a group's rules and teams. Pins that were made by hand stay, unless `--prune` is set.
 
-use roadstead_api::{Rule, RuleChange, RuleTrialQuery, RulesSpec, Teams, v1};
+use roadstead_api::{Rule, RuleChange, RuleTrialQuery, RulesSpec, TeamsChange, v1};
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_cli_common::text_forms::shown;
 
@@ -36,7 +36,9 @@ pub(super) fn teams_step(group: &Group, actual: &ServerState) -> Option<Step> {
         let before = current.get(name).map(|members| members.join(" ")).unwrap_or_default();
         difference.field(&format!("team {}", shown(name)), &before, Some(&members.join(" ")));
     }
-    difference.step(Action::ChangeTeams { group: group.path.clone(), change: Teams { teams } })
+
+    let if_teams = teams.keys().map(|name| (name.clone(), current.get(name).cloned().unwrap_or_default())).collect();
+    difference.step(Action::ChangeTeams { group: group.path.clone(), change: TeamsChange { teams, if_teams } })
 }
 
 /// Warns of signs of a mistake in the rules that are new. `is_wanted` selects them, given a rule and whether it may

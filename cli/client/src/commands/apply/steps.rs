@@ -5,7 +5,7 @@ use std::fmt;
 
 use roadstead_api::{
     ClaimRuleSpec, CleanupPolicySpec, FullRegistryFields, FullUpstream, GitLabSpec, IdentityProviderSpec,
-    RegistryFields, RuleChange, Teams, UpstreamSpec, WarmUpSpec, WebhookChange, WebhookSpec,
+    RegistryFields, RuleChange, TeamsChange, UpstreamSpec, WarmUpSpec, WebhookChange, WebhookSpec,
 };
 
 use super::tables::sign_in::ClaimRuleEntry;
@@ -54,7 +54,7 @@ pub(super) enum Action {
     },
     ChangeTeams {
         group: String,
-        change: Teams,
+        change: TeamsChange,
     },
     /// Creates a registry. `index` is its position among the `[[registry]]` tables of the file.
     CreateRegistry {

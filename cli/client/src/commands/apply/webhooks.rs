@@ -59,6 +59,7 @@ fn create_step(webhook: &Webhook, object: &str) -> Result<Step> {
         secret: webhook.secret.as_ref().map(|source| source.required("secret", object)).transpose()?,
         teams: webhook.teams.clone().unwrap_or_default(),
         reports_moves: webhook.reports_moves.unwrap_or_default(),
+        if_absent: true,
     };
 
     let host = webhook.host.as_deref().unwrap_or_default();

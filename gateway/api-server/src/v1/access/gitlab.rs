@@ -5,7 +5,7 @@ use roadstead_proto::configuration::Configuration;
 use roadstead_proto::metadata::command::Command;
 
 use crate::audited_values::group_path;
-use crate::call::{AccessCall, ChangeOptions, find_group};
+use crate::call::{Call, ChangeOptions, find_group};
 use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::Route;
@@ -22,14 +22,23 @@ fn shown(configuration: &Configuration) -> Result<Reply, ApiError> {
     Reply::json(&GitLab::from(configuration.gitlab.as_ref().ok_or(ApiError::NotFound)?))
 }
 
-async fn show(call: AccessCall) -> Result<Reply, ApiError> {
+async fn show(call: Call) -> Result<Reply, ApiError> {
     shown(&call.configuration().await?)
 }
 
-async fn replace(call: AccessCall, GitLabChange { settings, if_updated_at }: GitLabChange) -> Result<Reply, ApiError> {
-    let _exclusive = call.services.gitlab_change.lock().await;
-    let configuration = call.configuration().await?;
+async fn replace(call: Call, change: GitLabChange) -> Result<Reply, ApiError> {
+    shown(&call.edit(|configuration| replacement(&call, configuration, &change)).await?)
+}
+
+async fn replacement(
+    call: &Call,
+    configuration: Configuration,
+    GitLabChange { settings, if_updated_at, if_absent }: &GitLabChange,
+) -> Result<(Command, ChangeOptions), ApiError> {
     let stored = configuration.gitlab.as_ref();
+    if *if_absent && stored.is_some() {
+        return Err(ApiError::Changed);
+    }
     let (url, rules) = settings.parsed(|name| find_group(&configuration, name).map(|group| group.id))?;
 
     let before = stored.map(|instance| instance.rules.as_slice()).unwrap_or_default();
@@ -45,10 +54,9 @@ async fn replace(call: AccessCall, GitLabChange { settings, if_updated_at }: Git
 
     let command = Command::PutGitLab { url, rules };
     call.refuse_if_changed(&command, if_updated_at.as_ref(), stored.map(|instance| instance.updated_at)).await?;
-    let (_, configuration) = call.change_with(command, ChangeOptions { rules: changes, ..Default::default() }).await?;
-    shown(&configuration)
+    Ok((command, ChangeOptions { rules: changes, ..Default::default() }))
 }
 
-async fn delete(call: AccessCall) -> Result<Reply, ApiError> {
+async fn delete(call: Call) -> Result<Reply, ApiError> {
     call.execute(Command::DeleteGitLab).await
 }

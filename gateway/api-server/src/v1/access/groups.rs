@@ -1,15 +1,17 @@
 //! The handlers that list, create, show and delete groups.
 
 use std::collections::HashSet;
+use std::future::ready;
 
-use roadstead_api::{self as api, GroupName, GroupSpec, Teams, v1};
+use roadstead_api::{self as api, GroupName, GroupSpec, Teams, TeamsChange, v1};
+use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::{Group, GroupId};
 use roadstead_proto::configuration::team::Team;
 use roadstead_proto::configuration::team::TeamPattern;
 use roadstead_proto::limits::TEAM_PATTERNS_MAX;
 use roadstead_proto::metadata::command::Command;
 
-use crate::call::{Call, find_group};
+use crate::call::{Call, ChangeOptions, find_group};
 use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::Route;
@@ -70,16 +72,30 @@ fn parse_team(name: String, members: &[String]) -> Result<Team, ApiError> {
     })
 }
 
-async fn change_teams(call: Call, Teams { teams }: Teams) -> Result<Reply, ApiError> {
-    let group = call.group(&call.configuration().await?)?;
+async fn change_teams(call: Call, change: TeamsChange) -> Result<Reply, ApiError> {
+    let configuration = call.edit(|configuration| ready(teams_command(&call, &configuration, &change))).await?;
+    Reply::json(&Teams::from(&call.group(&configuration)?))
+}
+
+fn teams_command(
+    call: &Call,
+    configuration: &Configuration,
+    change: &TeamsChange,
+) -> Result<(Command, ChangeOptions), ApiError> {
+    let group = call.group(configuration)?;
+    let current = Teams::from(&group).teams;
+    for (name, expected) in &change.if_teams {
+        if current.get(name).map(Vec::as_slice).unwrap_or_default() != expected.as_slice() {
+            return Err(ApiError::Changed);
+        }
+    }
 
     let teams: Vec<_> =
-        teams.into_iter().map(|(name, members)| parse_team(name, &members)).collect::<Result<_, _>>()?;
+        change.teams.iter().map(|(name, members)| parse_team(name.clone(), members)).collect::<Result<_, _>>()?;
     let patterns: usize = group.teams.with(&teams).as_slice().iter().map(|team| team.members.len()).sum();
     if patterns > TEAM_PATTERNS_MAX {
         return Err(ApiError::field("teams", format_args!("may have at most {TEAM_PATTERNS_MAX} patterns in total")));
     }
 
-    let (_, configuration) = call.change(Command::ChangeTeams { group: group.id, teams }).await?;
-    Reply::json(&Teams::from(&call.group(&configuration)?))
+    Ok((Command::ChangeTeams { group: group.id, teams }, ChangeOptions::default()))
 }

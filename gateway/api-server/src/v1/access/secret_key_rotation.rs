@@ -4,15 +4,17 @@
 //! re-encrypt all secrets. Once no secret uses another key, remove the old key from the files.
 
 use std::collections::BTreeMap;
+use std::future::ready;
 
 use roadstead_api::{Resealed, SealedUnder, Secrets, v1};
 use roadstead_base::secrets::encryption::{KeyId, Keyring, Purpose, SealError};
+use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::stored_secret::StoredSecret;
 use roadstead_proto::configuration::webhook::Webhook;
 use roadstead_proto::metadata::command::Command;
 use tracing::warn;
 
-use crate::call::AccessCall;
+use crate::call::{AccessCall, ChangeOptions};
 use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::Route;
@@ -54,6 +56,19 @@ fn reseal_command(keyring: &Keyring, secret: StoredSecret<'_>) -> Result<Command
     })
 }
 
+/// Applies the command that re-encrypts `secret`. That of a webhook has no condition of its own, and would undo a
+/// concurrent change of the webhook.
+async fn store(call: &AccessCall, secret: StoredSecret<'_>, command: Command) -> Result<(), ApiError> {
+    let StoredSecret::Webhook(read_group, webhook) = secret else { return call.change(command).await.map(drop) };
+
+    let if_unchanged = |configuration: Configuration| {
+        let mut groups = configuration.groups.iter();
+        let is_unchanged = groups.any(|group| group.id == read_group.id && group.webhooks.contains(webhook));
+        ready(if is_unchanged { Ok((command.clone(), ChangeOptions::default())) } else { Err(ApiError::Changed) })
+    };
+    call.edit(if_unchanged).await.map(drop)
+}
+
 async fn reseal(call: AccessCall) -> Result<Reply, ApiError> {
     let configuration = call.configuration().await?;
     let keyring = &call.services.keyring;
@@ -63,8 +78,8 @@ async fn reseal(call: AccessCall) -> Result<Reply, ApiError> {
     let mut result = Resealed { resealed: 0, left: 0 };
     for secret in outdated {
         match reseal_command(keyring, secret) {
-            Ok(command) => match call.change(command).await {
-                Ok(_) => result.resealed += 1,
+            Ok(command) => match store(&call, secret, command).await {
+                Ok(()) => result.resealed += 1,
                 // Another client changed or removed the secret meanwhile. It is counted as not yet re-encrypted, and
                 // the next call of this endpoint checks it again.
                 Err(ApiError::Changed | ApiError::NotFound) => result.left += 1,

@@ -11,11 +11,11 @@ use roadstead_proto::metadata::command::Command;
 use roadstead_proto::time::Timestamp;
 
 use crate::audited_changes::rule_changes;
-use crate::call::{Call, ChangeOptions, check_unchanged};
+use crate::call::{CHANGE_TRIES_MAX, Call, ChangeOptions, check_unchanged};
 use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::Route;
-use crate::v4::upstreams::{CHANGE_TRIES_MAX, amend};
+use crate::v4::upstreams::amend;
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![

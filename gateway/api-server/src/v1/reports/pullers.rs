@@ -120,7 +120,8 @@ async fn expand(
     drop(slot);
 
     let mut matches: BTreeSet<Digest> = pulled.matching_digests.iter().filter_map(|text| text.parse().ok()).collect();
-    let with_verdict = verdicts(configuration, group).filter(|verdict| call.may_see_verdict(verdict)).map(|verdict| verdict.digest);
+    let with_verdict =
+        verdicts(configuration, group).filter(|verdict| call.may_see_verdict(verdict)).map(|verdict| verdict.digest);
     matches.extend(with_verdict.filter(|digest| digest.hex().starts_with(digits)));
     // A digest can be cached without having been pulled, for example while a cooldown holds it.
     if matches.is_empty() {

@@ -1,6 +1,7 @@
 //! The handlers for virtual registries, including the settings that the GitLab-compatible `/api/v4` does not have.
 
 use std::collections::BTreeSet;
+use std::future::ready;
 
 use roadstead_access::authorization;
 use roadstead_api::{FullRegistry, FullRegistryFields, GroupQuery, RegistryUpstream, UpstreamOrder, v1};
@@ -78,19 +79,9 @@ async fn update(call: SettingsCall, fields: FullRegistryFields) -> Result<Reply,
         official_images,
         ..UpdateRegistry::of(registry.id)
     });
-    apply_change(&call, &registry, command, open_shared_upstreams).await
-}
-
-/// Applies a change of `registry`, and answers with its new settings.
-async fn apply_change(
-    call: &SettingsCall,
-    registry: &Registry,
-    command: Command,
-    open_shared_upstreams: Option<bool>,
-) -> Result<Reply, ApiError> {
     let options = ChangeOptions { rules: None, open_shared_upstreams: open_shared_upstreams == Some(true) };
     let (_, configuration) = call.change_with(command, options).await?;
-    Reply::json(&full_registry(call, &configuration, &call.registry(&configuration, registry.id.0)?))
+    Reply::json(&full_registry(&call, &configuration, &call.registry(&configuration, registry.id.0)?))
 }
 
 fn check_prefix(call: &SettingsCall, prefix: Option<&Prefix>) -> Result<(), ApiError> {
@@ -113,12 +104,26 @@ async fn release_prefix(call: SettingsCall) -> Result<Reply, ApiError> {
 
 /// Replaces the registry's list of upstreams in one command, so that no pull sees a partly changed list.
 async fn replace_upstreams(call: SettingsCall, order: UpstreamOrder) -> Result<Reply, ApiError> {
-    let registry = call.registry_in_path().await?;
+    let configuration = call.edit(|configuration| ready(links_command(&call, &configuration, &order))).await?;
+    Reply::json(&full_registry(&call, &configuration, &call.registry(&configuration, call.id())?))
+}
+
+fn links_command(
+    call: &SettingsCall,
+    configuration: &Configuration,
+    order: &UpstreamOrder,
+) -> Result<(Command, ChangeOptions), ApiError> {
+    let registry = call.registry(configuration, call.id())?;
+    let current: Vec<u64> = configuration.links_of(registry.id).map(|link| link.upstream.0).collect();
+    if order.if_upstream_ids.as_ref().is_some_and(|expected| *expected != current) {
+        return Err(ApiError::Changed);
+    }
+
     let command = Command::ReplaceLinks {
         registry: registry.id,
-        upstreams: order.upstream_ids.into_iter().map(UpstreamId).collect(),
+        upstreams: order.upstream_ids.iter().copied().map(UpstreamId).collect(),
         at_most: call.common.limits.upstreams_per_registry,
         across_groups: call.is_admin(),
     };
-    apply_change(&call, &registry, command, order.open_shared_upstreams).await
+    Ok((command, ChangeOptions { rules: None, open_shared_upstreams: order.open_shared_upstreams == Some(true) }))
 }

@@ -1,7 +1,10 @@
 //! The handlers that list, add, change, delete and test the webhooks of a group.
 
+use std::future::ready;
+
 use roadstead_api::spec::WHOLE_OBJECT;
 use roadstead_api::{self as api, WebhookChange, WebhookName, WebhookSecret, WebhookSpec, v1};
+use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::team::TeamPattern;
 use roadstead_proto::configuration::webhook::Webhook;
@@ -10,7 +13,7 @@ use roadstead_proto::metadata::command::Command;
 use roadstead_proto::records::notices::OutboxesQuery;
 use roadstead_proto::time::Timestamp;
 
-use crate::call::SettingsCall;
+use crate::call::{ChangeOptions, SettingsCall};
 use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::Route;
@@ -47,35 +50,59 @@ async fn list(call: SettingsCall) -> Result<Reply, ApiError> {
 }
 
 async fn put(call: SettingsCall, spec: WebhookSpec) -> Result<Reply, ApiError> {
-    let group = call.group(&call.configuration().await?)?;
+    call.group(&call.configuration().await?)?;
     let name = api::spec::name(&spec.name.name)?.as_str().to_owned();
-    let former = group.webhooks.iter().find(|webhook| webhook.name == name);
-    if former.is_none() && group.webhooks.len() >= WEBHOOKS_MAX {
-        return Err(ApiError::field(
-            "base",
-            format_args!("the group has reached the limit of {WEBHOOKS_MAX} webhooks"),
-        ));
-    }
-
     let address = spec.address.ok_or_else(|| ApiError::missing("address"))?;
     let destination = call.services.webhooks.seal(&address, spec.secret).await?;
     let webhook = Webhook {
-        name: name.clone(),
+        name,
         host: destination.host,
         sealed: destination.sealed,
         teams: parse_teams(&spec.teams)?,
         reports_moves: spec.reports_moves,
         own_url: call.base.clone(),
-        created_at: former.map_or(call.now(), |former| former.created_at),
+        created_at: call.now(),
     };
 
-    call.change(Command::ChangeWebhook { group: group.id, name, webhook: Some(webhook) }).await?;
+    call.edit(|configuration| ready(put_command(&call, &configuration, webhook.clone(), spec.if_absent))).await?;
     Reply::json(&WebhookSecret { secret: destination.secret.expose().to_owned() })
 }
 
+fn put_command(
+    call: &SettingsCall,
+    configuration: &Configuration,
+    mut webhook: Webhook,
+    if_absent: bool,
+) -> Result<(Command, ChangeOptions), ApiError> {
+    let group = call.group(configuration)?;
+    match group.webhooks.iter().find(|former| former.name == webhook.name) {
+        Some(_) if if_absent => {
+            return Err(ApiError::field("name", "is taken: a webhook with this name already exists"));
+        }
+        Some(former) => webhook.created_at = former.created_at,
+        None if group.webhooks.len() >= WEBHOOKS_MAX => {
+            let reason = format!("the group has reached the limit of {WEBHOOKS_MAX} webhooks");
+            return Err(ApiError::field("base", reason));
+        }
+        None => {}
+    }
+
+    let command = Command::ChangeWebhook { group: group.id, name: webhook.name.clone(), webhook: Some(webhook) };
+    Ok((command, ChangeOptions::default()))
+}
+
 async fn update(call: SettingsCall, change: WebhookChange) -> Result<Reply, ApiError> {
+    call.edit(|configuration| update_command(&call, configuration, change.clone())).await?;
+    Ok(Reply::empty())
+}
+
+async fn update_command(
+    call: &SettingsCall,
+    configuration: Configuration,
+    change: WebhookChange,
+) -> Result<(Command, ChangeOptions), ApiError> {
     let WebhookChange { name: WebhookName { name }, address, secret, teams, reports_moves } = change;
-    let (group, mut webhook) = find_webhook(&call, &name).await?;
+    let (group, mut webhook) = find_webhook(call, &configuration, &name)?;
 
     if let Some(teams) = teams {
         webhook.teams = parse_teams(&teams)?;
@@ -89,27 +116,31 @@ async fn update(call: SettingsCall, change: WebhookChange) -> Result<Reply, ApiE
         webhook.sealed = destination.sealed;
     }
 
-    call.execute(Command::ChangeWebhook { group, name, webhook: Some(webhook) }).await
+    Ok((Command::ChangeWebhook { group, name, webhook: Some(webhook) }, ChangeOptions::default()))
 }
 
 fn parse_teams(teams: &[String]) -> Result<Vec<TeamPattern>, ApiError> {
     teams.iter().map(|team| team.parse::<TeamPattern>().map_err(|error| ApiError::field("teams", error))).collect()
 }
 
-async fn find_webhook(call: &SettingsCall, name: &str) -> Result<(GroupId, Webhook), ApiError> {
-    let group = call.group(&call.configuration().await?)?;
+fn find_webhook(
+    call: &SettingsCall,
+    configuration: &Configuration,
+    name: &str,
+) -> Result<(GroupId, Webhook), ApiError> {
+    let group = call.group(configuration)?;
     let webhook = group.webhooks.into_iter().find(|hook| hook.name == name);
     let missing = || ApiError::field(WHOLE_OBJECT, format_args!("the group has no webhook named `{name}`"));
     Ok((group.id, webhook.ok_or_else(missing)?))
 }
 
 async fn delete(call: SettingsCall, WebhookName { name }: WebhookName) -> Result<Reply, ApiError> {
-    let (group, _) = find_webhook(&call, &name).await?;
+    let (group, _) = find_webhook(&call, &call.configuration().await?, &name)?;
     call.execute(Command::ChangeWebhook { group, name, webhook: None }).await
 }
 
 async fn test(call: SettingsCall, WebhookName { name }: WebhookName) -> Result<Reply, ApiError> {
-    let (group, webhook) = find_webhook(&call, &name).await?;
+    let (group, webhook) = find_webhook(&call, &call.configuration().await?, &name)?;
     let is_reader = false;
     let _slot = call.services.connection_tests.take(&(group, is_reader)).await;
     call.services.webhooks.send_test(group, &webhook).await.map_err(|reason| ApiError::field("base", reason))?;

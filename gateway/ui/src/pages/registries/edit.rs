@@ -18,14 +18,18 @@ struct EditRegistry<'a> {
     form: Form,
 }
 
-pub async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
-    let registry = visit.changeable_registry(id).await?;
-    let values = Fields::of("name", &registry.common.name)
+fn values(registry: &FullRegistry) -> Fields {
+    Fields::of("name", &registry.common.name)
         .with("description", registry.common.description.as_deref().unwrap_or_default())
         .with("prefix", registry.prefix.as_deref().unwrap_or_default())
         .with("official_images", registry.official_images)
-        .with("anonymous_pull", registry.anonymous_pull);
-    visit.page("Registry settings", &EditRegistry { visit: &visit, registry: &registry, form: Form::new(values) })
+        .with("anonymous_pull", registry.anonymous_pull)
+}
+
+pub async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
+    let registry = visit.changeable_registry(id).await?;
+    let form = Form::editing(values(&registry));
+    visit.page("Registry settings", &EditRegistry { visit: &visit, registry: &registry, form })
 }
 
 pub async fn save(visit: Visit, Path(id): Path<u64>) -> Result {
@@ -40,11 +44,7 @@ pub async fn save(visit: Visit, Path(id): Path<u64>) -> Result {
 async fn update_registry(visit: &Visit, registry: &FullRegistry) -> Result<()> {
     let form = &visit.form;
     let id = registry.common.id;
-    let fields = RegistryFields {
-        name: Some(form.text("name").to_owned()),
-        description: Some(form.text("description").to_owned()),
-    };
-    visit.api.call(v4::UPDATE_REGISTRY.id(id).fields(&fields)).await?;
+    Form::check_current(form, &values(registry))?;
 
     let changed = |name, before: bool| {
         let now = form.has(name);
@@ -61,6 +61,13 @@ async fn update_registry(visit: &Visit, registry: &FullRegistry) -> Result<()> {
     if fields != FullRegistryFields::default() {
         visit.api.call(v1::UPDATE_REGISTRY.id(id).fields(&fields)).await?;
     }
+
+    // The name comes last, so that nothing has changed yet if the visitor has to accept a hazard.
+    let fields = RegistryFields {
+        name: Some(form.text("name").to_owned()),
+        description: Some(form.text("description").to_owned()),
+    };
+    visit.api.call(v4::UPDATE_REGISTRY.id(id).fields(&fields)).await?;
     Ok(())
 }
 

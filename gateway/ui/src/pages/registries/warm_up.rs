@@ -42,18 +42,22 @@ struct Downloads {
 )]
 struct Finished(WarmedImage);
 
-pub async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
-    let registry = visit.changeable_registry(id).await?;
-    let warm_up = scheduled(&visit, id).await?;
-    let values = match &warm_up {
+fn values(warm_up: Option<&ScheduledWarmUp>) -> Fields {
+    match warm_up {
         Some(warm_up) => Fields::of("images", warm_up.images.join("\n"))
             .with("platforms", warm_up.platforms.join(", "))
             .with("pulled_days", warm_up.pulled_days.map(|days| days.to_string()).unwrap_or_default())
             .with("every_hours", warm_up.every_hours),
         None => Fields::of("every_hours", WARM_UP_HOURS_DEFAULT),
-    };
+    }
+}
 
-    visit.page("Warm-up", &WarmUpPage { registry: &registry, is_scheduled: warm_up.is_some(), form: Form::new(values) })
+pub async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
+    let registry = visit.changeable_registry(id).await?;
+    let warm_up = scheduled(&visit, id).await?;
+
+    let form = Form::editing(values(warm_up.as_ref()));
+    visit.page("Warm-up", &WarmUpPage { registry: &registry, is_scheduled: warm_up.is_some(), form })
 }
 
 pub async fn submit(visit: Visit, Path(id): Path<u64>) -> Result {
@@ -80,6 +84,7 @@ async fn run_action(visit: &Visit, id: u64) -> Result {
             visit.done(&address(id), "Deleted the warm-up schedule.")
         }
         "schedule" => {
+            Form::check_current(form, &values(scheduled(visit, id).await?.as_ref()))?;
             let pulled_days = form.has("pulled_days").then(|| form.parsed("pulled_days").unwrap_or(0));
             let fields =
                 WarmUpSpec { warm_up, pulled_days, every_hours: Some(form.parsed("every_hours").unwrap_or(0)) };

@@ -80,12 +80,14 @@ pub async fn show_new(visit: Visit, Path(provider_id): Path<u64>) -> Result {
     render_form(&visit, provider_id, None, &Form::default()).await
 }
 
+async fn values(visit: &Visit, rule: &ClaimRuleSpec) -> Result<Fields> {
+    let group = Groups::read(visit).await?.path_of(&rule.group_id);
+    Ok(Fields::of("claims", write_claims(&rule.claims).join("\n")).with("group_id", group).with("role", rule.role))
+}
+
 pub async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
     let rule = read_rule(&visit, id).await?;
-    let group = Groups::read(&visit).await?.path_of(&rule.group_id);
-    let values = Fields::of("claims", write_claims(&rule.claims).join("\n"));
-    render_form(&visit, rule.provider_id, Some(id), &Form::new(values.with("group_id", group).with("role", rule.role)))
-        .await
+    render_form(&visit, rule.provider_id, Some(id), &Form::editing(values(&visit, &rule).await?)).await
 }
 
 pub async fn create(visit: Visit, Path(provider_id): Path<u64>) -> Result {
@@ -110,7 +112,10 @@ async fn send(visit: &Visit, provider_id: u64, id: Option<u64>) -> Result {
 
     let fields = ClaimRuleSpec { provider_id, claims, group_id, role };
     match id {
-        Some(id) => visit.api.call(v1::REPLACE_CLAIM_RULE.id(id).fields(&fields)).await?,
+        Some(id) => {
+            Form::check_current(&visit.form, &values(visit, &read_rule(visit, id).await?).await?)?;
+            visit.api.call(v1::REPLACE_CLAIM_RULE.id(id).fields(&fields)).await?
+        }
         None => visit.api.call(v1::CREATE_CLAIM_RULE.fields(&fields)).await?,
     };
     visit.done(&providers::address(provider_id), "Saved the sign-in rule.")

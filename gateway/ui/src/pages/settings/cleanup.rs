@@ -45,20 +45,23 @@ fn address(group: &Group) -> String {
     Fields::of("group", &group.path).link(CLEANUP.path)
 }
 
-pub async fn show(visit: Visit) -> Result {
-    let group = read_group(&visit).await?;
-    let policy = read_policy(&visit, &group).await?;
-
+fn values(policy: Option<&CleanupPolicy>) -> Fields {
     let defaults = CleanupSettings::default();
-    let values = match &policy {
+    match policy {
         Some(policy) => Fields::of("enabled", policy.enabled)
             .with(KEEP, policy.keep_n_days_after_download)
             .with("cadence", policy.cadence)
             .with("notify_on_success", policy.notify_on_success),
         None => Fields::of(KEEP, defaults.keep.days()).with("cadence", defaults.cadence.days()),
-    };
+    }
+}
 
-    render_form(&visit, &group, policy, &Form::new(values)).await
+pub async fn show(visit: Visit) -> Result {
+    let group = read_group(&visit).await?;
+    let policy = read_policy(&visit, &group).await?;
+
+    let form = Form::editing(values(policy.as_ref()));
+    render_form(&visit, &group, policy, &form).await
 }
 
 async fn render_form(visit: &Visit, group: &Group, policy: Option<CleanupPolicy>, form: &Form) -> Result {
@@ -89,6 +92,10 @@ pub async fn save(visit: Visit) -> Result {
     let policy = read_policy(&visit, &group).await?;
 
     let form = &visit.form;
+    if let Err(error) = Form::check_current(form, &values(policy.as_ref())) {
+        return render_form(&visit, &group, policy, &Form::refused(form, error)?).await;
+    }
+
     // A number that cannot be parsed is sent as 0. The API refuses 0 with a message that names the allowed values.
     let fields = CleanupPolicySpec {
         enabled: Some(form.has("enabled")),

@@ -24,7 +24,7 @@ struct GitLabPage<'a> {
 
 async fn read_settings(visit: &Visit) -> Result<GitLabChange> {
     let GitLab { settings, updated_at } = visit.api.call(v1::SHOW_GITLAB).await?;
-    Ok(GitLabChange { settings, if_updated_at: Some(updated_at) })
+    Ok(GitLabChange::guarded(settings, Some(updated_at)))
 }
 
 /// Saves the GitLab settings. If they were changed after the page read them, nothing is saved, and a notice says so.
@@ -84,7 +84,7 @@ pub async fn set_url(visit: Visit) -> Result {
     let stored = optional(read_settings(&visit).await)?;
     let (rules, if_updated_at) = stored.map(|stored| (stored.settings.rules, stored.if_updated_at)).unwrap_or_default();
     let settings = GitLabSpec { url: visit.form.text("url").to_owned(), rules };
-    match save_settings(&visit, &GitLabChange { settings, if_updated_at }, "Saved the GitLab URL.").await {
+    match save_settings(&visit, &GitLabChange::guarded(settings, if_updated_at), "Saved the GitLab URL.").await {
         Ok(response) => Ok(response),
         Err(error) => render_form(&visit, Form::refused(&visit.form, error)?).await,
     }

@@ -96,12 +96,15 @@ fn headline(providers: &[ProviderRow]) -> Headline {
     }
 }
 
-pub async fn show_one(visit: Visit, Path(id): Path<u64>) -> Result {
-    let provider = read(&visit, id).await?;
+fn values(provider: &IdentityProvider) -> Fields {
     let IdentityProviderSpec { name, kind, issuer, audience, jwks_url } = &provider.settings;
     let values = Fields::of("name", name).with("kind", kind).with("issuer", issuer);
-    let values = values.with("audience", audience).with("jwks_url", jwks_url.as_deref().unwrap_or_default());
-    provider_page(&visit, &provider, &Form::new(values)).await
+    values.with("audience", audience).with("jwks_url", jwks_url.as_deref().unwrap_or_default())
+}
+
+pub async fn show_one(visit: Visit, Path(id): Path<u64>) -> Result {
+    let provider = read(&visit, id).await?;
+    provider_page(&visit, &provider, &Form::editing(values(&provider))).await
 }
 
 async fn provider_page(visit: &Visit, provider: &IdentityProvider, form: &Form) -> Result {
@@ -148,13 +151,14 @@ pub async fn create(visit: Visit) -> Result {
 }
 
 pub async fn change(visit: Visit, Path(id): Path<u64>) -> Result {
-    match save_provider(&visit, v1::REPLACE_IDENTITY_PROVIDER.id(id)).await {
+    let stored = read(&visit, id).await?;
+    let saved = async {
+        Form::check_current(&visit.form, &values(&stored))?;
+        save_provider(&visit, v1::REPLACE_IDENTITY_PROVIDER.id(id)).await
+    };
+    match saved.await {
         Ok(provider) => visit.done(&address(id), format!("Saved “{}”.", provider.settings.name)),
-        Err(error) => {
-            let form = Form::refused(&visit.form, error)?;
-            let provider = read(&visit, id).await?;
-            provider_page(&visit, &provider, &form).await
-        }
+        Err(error) => provider_page(&visit, &stored, &Form::refused(&visit.form, error)?).await,
     }
 }
 

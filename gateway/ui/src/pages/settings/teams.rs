@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use askama::Template;
-use roadstead_api::{GroupQuery, Request, Teams, v1};
+use roadstead_api::{GroupQuery, TeamsChange, v1};
 use roadstead_proto::configuration::team::TeamPattern;
 
 use super::frame::{Headline, TEAMS};
@@ -52,9 +52,8 @@ async fn read(visit: &Visit, scope: &Scope) -> Result<BTreeMap<String, Vec<Strin
     Ok(visit.api.call(v1::LIST_TEAMS.id(scope.id())).await?.teams)
 }
 
-/// The request that sets the members of a team. The API deletes a team that has no members.
-fn change(scope: &Scope, name: &str, members: Vec<String>) -> Request<Teams> {
-    v1::CHANGE_TEAMS.id(scope.id()).fields(&Teams { teams: [(name.to_owned(), members)].into() })
+fn values(members: &[String]) -> Fields {
+    Fields::of("members", members.join("\n"))
 }
 
 /// Joins the first few names, and counts the rest.
@@ -100,7 +99,7 @@ pub async fn show_form(visit: Visit) -> Result {
         Some(name) => read(&visit, &scope).await?.remove(&name).ok_or_else(PageError::not_found)?,
         None => Vec::new(),
     };
-    render_form(&visit, &scope, Form::default(), members).await
+    render_form(&visit, &scope, Form::editing(values(&members)), members).await
 }
 
 async fn render_form(visit: &Visit, scope: &Scope, mut form: Form, mut members: Vec<String>) -> Result {
@@ -148,16 +147,20 @@ async fn store(visit: &Visit, scope: &Scope, members: &[String]) -> Result<Strin
     let is_new = edited.is_none();
     let name = edited.or_else(|| visit.form.optional("name")).ok_or_else(|| PageError::field("name", "is required"))?;
 
-    // The API would replace a team that has the same name.
-    if is_new && read(visit, scope).await?.contains_key(&name) {
+    let former = read(visit, scope).await?.remove(&name).unwrap_or_default();
+    if is_new && !former.is_empty() {
         return Err(PageError::field("name", "a team with this name already exists"));
     }
+    Form::check_current(&visit.form, &values(&former))?;
     if members.is_empty() {
         return Err(PageError::field("members", "add at least one project or token"));
     }
 
-    visit.api.call(change(scope, &name, members.to_vec())).await?;
-    Ok(name)
+    let change = TeamsChange::of_team(&name, members.to_vec(), Some(former));
+    match visit.api.call(v1::CHANGE_TEAMS.id(scope.id()).fields(&change)).await {
+        Err(error) if error.is_conflict() => Err(Form::outdated()),
+        result => result.map(|_| name),
+    }
 }
 
 pub async fn delete(visit: Visit) -> Result {
@@ -186,7 +189,8 @@ pub async fn delete(visit: Visit) -> Result {
     let back = scope.link(TEAMS.path);
     let question = Question::new(format!("Delete team “{name}”?"), consequence, &back);
     let notice = format!("Deleted team “{name}”.");
-    visit.ask_and_call(question, change(&scope, name, Vec::new()), &back, &notice).await
+    let request = v1::CHANGE_TEAMS.id(scope.id()).fields(&TeamsChange::of_team(name, Vec::new(), None));
+    visit.ask_and_call(question, request, &back, &notice).await
 }
 
 /// Whether one of the `patterns` of a webhook or a rule selects `team` by its name.

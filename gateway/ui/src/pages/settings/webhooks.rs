@@ -137,6 +137,10 @@ async fn list(visit: &Visit, scope: &Scope, form: &Form) -> Result {
     WEBHOOKS.frame(visit).await.form_page(form, &page)
 }
 
+fn values(webhook: &Webhook) -> Fields {
+    Fields::of("reports_moves", webhook.reports_moves).with("teams", webhook.teams.join(", "))
+}
+
 pub async fn show_form(visit: Visit) -> Result {
     let scope = changeable_scope(&visit).await?;
     if !visit.query.has("name") {
@@ -144,7 +148,7 @@ pub async fn show_form(visit: Visit) -> Result {
     }
 
     let webhook = read_named(&visit, &scope).await?;
-    let form = Form::new(Fields::of("reports_moves", webhook.reports_moves));
+    let form = Form::editing(values(&webhook));
     render_form(&visit, &scope, form, webhook.teams).await
 }
 
@@ -178,17 +182,13 @@ pub async fn save(visit: Visit) -> Result {
 
 async fn create(visit: &Visit, scope: &Scope, teams: &[String]) -> Result {
     let name = visit.form.text("name");
-    // The API would replace a webhook that has the same name, including its signing secret.
-    if read(visit, scope).await?.iter().any(|webhook| webhook.name == name) {
-        return Err(PageError::field("name", "a webhook with this name already exists"));
-    }
-
     let spec = WebhookSpec {
         name: WebhookName { name: name.to_owned() },
         address: visit.form.optional("address").map(Secret::new),
         secret: None,
         teams: teams.to_vec(),
         reports_moves: visit.form.has("reports_moves"),
+        if_absent: true,
     };
     let created = visit.api.call(v1::PUT_WEBHOOK.id(scope.id()).fields(&spec)).await?;
 
@@ -203,6 +203,8 @@ async fn create(visit: &Visit, scope: &Scope, teams: &[String]) -> Result {
 }
 
 async fn update(visit: &Visit, scope: &Scope, name: &str, teams: &[String]) -> Result {
+    Form::check_current(&visit.form, &values(&read_named(visit, scope).await?))?;
+
     let change = WebhookChange {
         name: WebhookName { name: name.to_owned() },
         address: visit.form.optional("address").map(Secret::new),

@@ -89,7 +89,7 @@ struct UpstreamPage<'a> {
 
 async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
     let upstream = visit.upstream(id).await?;
-    let mut form = Form::new(settings::values(&upstream));
+    let mut form = Form::editing(settings::values(&upstream));
     if upstream.failure.as_ref().is_some_and(|failure| failure.refuses_credentials) {
         form.error = Some(PageError::field("password", "the upstream rejects the stored password"));
     }
@@ -174,6 +174,7 @@ async fn submit(visit: Visit, Path(id): Path<u64>) -> Result {
 }
 
 async fn save(visit: &Visit, upstream: &FullUpstream) -> Result<()> {
+    Form::check_current(&visit.form, &settings::values(upstream))?;
     let fields = settings::fields(&visit.form, Some(upstream))?;
     visit.api.call(v1::UPDATE_UPSTREAM.id(upstream.common.id).fields(&fields)).await.map(drop)
 }
