@@ -63,7 +63,7 @@ pub struct CheckRun {
     /// From when a worker may take it. While it is claimed, this is when the claim expires.
     #[prost(uint64, tag = "13")]
     pub due_at: u64,
-    /// Whether it is due, and waits for its repository's turn. Never set for a repetition.
+    /// Whether it is due, and waits for its turn. Never set for a repetition.
     #[prost(bool, tag = "14")]
     pub is_ready: bool,
     /// The name of the token that has claimed it; empty if none has.
@@ -90,6 +90,10 @@ pub struct CheckRun {
     /// Absent unless the digest has failed, but was found to be no regression.
     #[prost(message, optional, tag = "22")]
     pub acceptance: ::core::option::Option<Acceptance>,
+    /// Hashes of the clients that have most recently asked for the check. The run gets the first turn of any of them.
+    /// Roadstead's own requests count as client 0, and so does an empty list.
+    #[prost(fixed64, repeated, tag = "23")]
+    pub clients: ::prost::alloc::vec::Vec<u64>,
 }
 /// Describes the `Findings` that are stored for a run.
 #[derive(Eq)]
@@ -128,12 +132,33 @@ pub struct CheckState {
     /// When a worker last took a run or reported on one.
     #[prost(uint64, tag = "1")]
     pub worker_seen_at: u64,
-    /// For each priority, the full name whose turn it was last.
-    #[prost(string, repeated, tag = "2")]
-    pub turns: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// The latest beginning first.
     #[prost(message, repeated, tag = "3")]
     pub periods: ::prost::alloc::vec::Vec<RequiredPeriod>,
+    /// The turns among the runs that pulls are waiting for, and among the other runs that lack a result.
+    #[prost(message, optional, tag = "4")]
+    pub awaited: ::core::option::Option<Turns>,
+    #[prost(message, optional, tag = "5")]
+    pub background: ::core::option::Option<Turns>,
+}
+/// Whose turn it was last in one lane of a check's queue.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Turns {
+    #[prost(fixed64, tag = "1")]
+    pub client: u64,
+    /// For the clients that have further runs waiting, the full name that was served last. The latest comes first.
+    #[prost(message, repeated, tag = "2")]
+    pub repositories: ::prost::alloc::vec::Vec<RepositoryTurn>,
+    /// The number of runs that this lane has had since a less urgent lane had one.
+    #[prost(uint32, tag = "3")]
+    pub streak: u32,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RepositoryTurn {
+    #[prost(fixed64, tag = "1")]
+    pub client: u64,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
 }
 /// A time in which rules have required a check for some images, or will. It does not matter for which teams.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

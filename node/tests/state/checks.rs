@@ -21,6 +21,8 @@ use crate::world::{StateFixture, tag};
 
 const CHECK: &str = "scanned";
 const WORKER: &str = "scanner";
+const CRAWLER: u64 = 1;
+const RUNNER: u64 = 2;
 const MINUTE: Duration = Duration::from_mins(1);
 
 /// Images are named by their manifest, such as `app/old`: the part before the slash is the repository.
@@ -94,7 +96,30 @@ impl Gate {
     }
 
     fn queue(&mut self, image: &str, priority: CheckPriority) {
+        self.queue_for(0, image, priority).unwrap();
+    }
+
+    /// The crawler's pulls of `count` images, each in its own repository, are refused.
+    fn crawl(&mut self, count: usize) {
+        for number in 0..count {
+            self.queue_for(CRAWLER, &format!("junk{number:02}/1"), CheckPriority::Refused).unwrap();
+        }
+    }
+
+    /// Passes the next `count` runs, and returns their digests.
+    fn work(&mut self, count: usize) -> Vec<String> {
+        let mut digests = Vec::new();
+        for _ in 0..count {
+            let claim = self.claim(WORKER).expect("a run is due");
+            digests.push(claim.digest.clone());
+            self.report(claim, Ok(&[])).unwrap();
+        }
+        digests
+    }
+
+    fn queue_for(&mut self, client: u64, image: &str, priority: CheckPriority) -> Result<Outcome, Refusal> {
         let run = CheckRun {
+            clients: vec![client],
             group: self.group.0,
             check: CHECK.to_owned(),
             name: self.world.upstream_row(self.upstream).full_name(self.group, repository(image)),
@@ -104,7 +129,7 @@ impl Gate {
             priority: priority.into(),
             ..CheckRun::default()
         };
-        self.world.propose(Command::QueueChecks(vec![run])).unwrap();
+        self.world.propose(Command::QueueChecks(vec![run]))
     }
 
     fn claim(&mut self, worker: &str) -> Option<CheckClaim> {
@@ -176,6 +201,71 @@ fn repositories_take_turns() {
     for image in ["app/1", "slow/1", "web/1", "slow/2", "slow/3"] {
         gate.finish(image, Ok(&[]));
     }
+}
+
+#[test]
+fn clients_take_turns_even_if_one_only_waits_for_the_update_of_a_tag() {
+    let mut gate = Gate::new();
+    gate.crawl(5);
+    gate.queue_for(RUNNER, "updated/1", CheckPriority::Requested).unwrap();
+    gate.queue_for(RUNNER, "web/1", CheckPriority::Refused).unwrap();
+
+    assert_eq!(gate.work(5), ["junk00/1", "web/1", "junk01/1", "updated/1", "junk02/1"].map(digest));
+}
+
+#[test]
+fn a_client_cannot_delay_an_image_by_asking_for_it_too() {
+    let mut gate = Gate::new();
+    gate.crawl(5);
+    for client in [CRAWLER, RUNNER, CRAWLER] {
+        gate.queue_for(client, "web/1", CheckPriority::Refused).unwrap();
+    }
+
+    assert_eq!(gate.work(6)[1], digest("web/1"));
+    assert_eq!(gate.claim(WORKER), None, "the image is checked once");
+}
+
+#[test]
+fn refused_pulls_do_not_starve_first_checks_and_those_do_not_starve_rescans() {
+    let mut gate = Gate::new();
+    gate.queue("old/1", CheckPriority::Background);
+    gate.finish("old/1", Ok(&[]));
+    gate.wait(2 * DAY);
+    for number in 0..10 {
+        gate.queue(&format!("first{number}/1"), CheckPriority::Background);
+    }
+    gate.crawl(10);
+
+    let order = gate.work(21);
+    assert_eq!([&order[9], &order[18]], [&digest("first0/1"), &digest("old/1")]);
+}
+
+#[test]
+fn in_a_full_group_a_short_queue_displaces_a_long_one() {
+    let mut gate = Gate::new();
+    gate.crawl(12);
+    gate.world.propose(Command::LimitFacts { group: gate.group, limit: 12, after: None }).unwrap();
+    gate.queue_for(RUNNER, "junk11/1", CheckPriority::Refused).unwrap();
+
+    let full = Err(Refusal::TooManyDigests(12));
+    assert_eq!(gate.queue_for(CRAWLER, "more/1", CheckPriority::Refused), full);
+    assert_eq!(gate.queue_for(RUNNER, "web/1", CheckPriority::Refused), Ok(Outcome::Done));
+    assert_eq!(gate.queue_for(RUNNER, "web/2", CheckPriority::Refused), full, "others want what is left to displace");
+
+    let order = gate.work(12);
+    assert!(order[..4].contains(&digest("web/1")) && !order.contains(&digest("junk10/1")));
+}
+
+#[test]
+fn a_worker_that_extends_its_claim_keeps_the_run() {
+    let mut gate = Gate::new();
+    gate.queue("app/1", CheckPriority::Refused);
+    let claim = gate.claim(WORKER).unwrap();
+    gate.wait(CLAIM / 2);
+    gate.world.propose(Command::ExtendClaim(claim)).unwrap();
+
+    gate.wait(CLAIM / 2);
+    assert_eq!(gate.claim("other"), None);
 }
 
 #[test]

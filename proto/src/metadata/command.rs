@@ -96,7 +96,7 @@ pub enum Command {
         /// The key after which the scan continues, as returned by the previous command.
         after: Option<Vec<u8>>,
     },
-    /// Asks for checks of digests. Only the fields of a run up to `priority` are read.
+    /// Asks for checks of digests. Only the fields of a run up to `priority`, and its `clients`, are read.
     QueueChecks(Vec<CheckRun>),
     /// Gives the next due run of a check to a worker, for [`CLAIM`](crate::records::checks::CLAIM).
     ClaimCheck {

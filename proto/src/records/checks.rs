@@ -13,7 +13,7 @@ use crate::image::name::{RepositoryName, Tag};
 pub use crate::pb::meta::v1::{
     Acceptance, CheckClaim, CheckListQuery, CheckPriority, CheckQueue, CheckQueueQuery, CheckReport, CheckRun,
     CheckState, ChecksPage, ChecksQuery, DueRuns, Finding, FindingPage, FindingQuery, Findings, FindingsSummary,
-    RequiredPeriod, ResultsVoided, Scan, Severity, VoidResults,
+    RepositoryTurn, RequiredPeriod, ResultsVoided, Scan, Severity, Turns, VoidResults,
 };
 use crate::time::Timestamp;
 
@@ -71,6 +71,11 @@ impl CheckPriority {
 impl CheckRun {
     pub fn has_passed(&self) -> bool {
         !self.passed_by.is_empty()
+    }
+
+    /// The clients in whose turns the run may be served. Never empty.
+    pub fn waiting_clients(&self) -> &[u64] {
+        if self.clients.is_empty() { &[0] } else { &self.clients }
     }
 
     pub fn is_claimed(&self) -> bool {

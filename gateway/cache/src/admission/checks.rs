@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_access::authorization::CheckProgress;
+use roadstead_base::limits::concurrency::ClientKey;
 use roadstead_base::memory::ttl_cache::TtlCache;
 use roadstead_base::telemetry::log_limit::LogLimit;
 use roadstead_proto::cache::entry::EntryRef;
@@ -30,19 +31,20 @@ use super::inquiry::Inquiry;
 use crate::fetch::error::FetchError;
 use crate::resolve::ServeError;
 
-/// A gateway asks for the same check at most this often. While no worker is active, pulls wait for a check only
+/// A gateway asks for the same check at most this often for each client. While no worker is active, pulls wait for a check only
 /// if it is this new.
 const RECENT: Duration = Duration::from_mins(1);
-/// While a tag falls back for lack of a check, one pull in this time makes sure that the check is queued.
+/// While a tag falls back for lack of a check, one pull of each client in this time makes sure that the check
+/// is queued.
 const REVIEW_EVERY: Duration = Duration::from_mins(5);
 
 static NOT_QUEUED: LogLimit = LogLimit::new();
 
-/// A tag, and its current digest.
-type ReviewKey = (GroupId, EntryRef, Option<Digest>);
+/// A tag, its current digest, and the client that pulls it.
+type ReviewKey = (GroupId, EntryRef, Option<Digest>, ClientKey);
 
-/// The run that was requested, and how urgently.
-type RequestKey = (GroupId, [String; 4], CheckPriority);
+/// The run that was requested, how urgently, and for which clients.
+type RequestKey = (GroupId, [String; 4], CheckPriority, Vec<u64>);
 
 pub(super) struct CheckRequests {
     meta: Arc<dyn MetaStore>,
@@ -67,11 +69,24 @@ pub async fn queue(meta: &dyn MetaStore, runs: Vec<CheckRun>) -> Result<(), Meta
 }
 
 fn review_key(inquiry: &Inquiry<'_>) -> ReviewKey {
-    (inquiry.candidate.permit.group(), inquiry.entry(), inquiry.history().first().map(|current| current.digest))
+    let requester = inquiry.candidate.permit.requester();
+    (requester.group, inquiry.entry(), inquiry.history().first().map(|current| current.digest), requester.client)
 }
 
 fn request_key(run: &CheckRun) -> RequestKey {
-    (GroupId(run.group), [&run.name, &run.digest, &run.check, &run.tag].map(Clone::clone), run.priority())
+    let subject = [&run.name, &run.digest, &run.check, &run.tag].map(Clone::clone);
+    (GroupId(run.group), subject, run.priority(), run.clients.clone())
+}
+
+/// The number under which a client takes turns in the queue. It is the same at every gateway.
+fn client_number(client: &ClientKey) -> u64 {
+    let name = match client {
+        ClientKey::Background => return 0,
+        ClientKey::Account(group, kind, account) => format!("{}:{kind}:{account}", group.0),
+        ClientKey::Address(address) => address.to_string(),
+    };
+    let hash = Digest::sha256(name.as_bytes());
+    u64::from_be_bytes(*hash.hash().first_chunk().expect("a SHA-256 has 32 bytes"))
 }
 
 fn run_for(inquiry: &Inquiry<'_>, digest: Digest, check: &CheckName, is_refused: bool) -> CheckRun {
@@ -90,7 +105,7 @@ fn run_for(inquiry: &Inquiry<'_>, digest: Digest, check: &CheckName, is_refused:
         host: &inquiry.view.host,
         repository: permit.repository(),
     };
-    source.run(digest, tag, check, priority)
+    CheckRun { clients: vec![client_number(&permit.requester().client)], ..source.run(digest, tag, check, priority) }
 }
 
 /// The checks that the digests of the requested tag lack.

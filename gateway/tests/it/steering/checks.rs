@@ -105,6 +105,22 @@ async fn a_tag_keeps_the_image_that_has_passed_until_a_late_signature_is_found()
 }
 
 #[tokio::test]
+async fn a_client_that_asks_for_many_repositories_delays_another_by_one_check() {
+    pause_time();
+    let office = with_one_upstream().await;
+    office.add_rule("require corp.example/** passes signed").await;
+    for repository in ["junk1", "junk2", "junk3", "web"] {
+        office.world.upstream().push(repository, "1", &image(1));
+        assert_eq!(office.request_as(DATA, &format!("{repository}/manifests/1")).await.status, 403);
+    }
+    assert_eq!(office.request_as(SHOP, "web/manifests/1").await.status, 403);
+
+    let worker = Worker::of(&office, "signed").await;
+    let first_two = [worker.claim().await["name"].clone(), worker.claim().await["name"].clone()];
+    assert!(first_two.contains(&json!("corp.example/web")), "{first_two:?}");
+}
+
+#[tokio::test]
 async fn a_refused_pull_shortens_the_pause_after_many_failures() {
     let office = with_one_upstream().await;
     let worker = with_a_passed_image(&office).await;

@@ -1,5 +1,7 @@
 //! Reads the runs of checks, their queues and their findings.
 
+use std::collections::BTreeSet;
+
 use roadstead_proto::records::checks::{
     CheckListQuery, CheckPriority, CheckQueue, CheckQueueQuery, CheckRun, ChecksPage, ChecksQuery, DueRuns,
     FindingPage, FindingQuery, Findings,
@@ -69,14 +71,19 @@ pub(crate) fn due_by_time(
                 return Ok(due);
             }
 
-            let priority = value.first().and_then(|number| CheckPriority::try_from(i32::from(*number)).ok());
-            due.push((queued, priority.ok_or(InvalidKey(Table::CheckQueue))?));
+            due.push((queued, queued_priority(&value)?));
             if due.len() >= limit {
                 return Ok(due);
             }
         }
     }
     Ok(due)
+}
+
+/// Parses a value of `Table::CheckQueue`.
+pub(crate) fn queued_priority(value: &[u8]) -> Result<CheckPriority, RowsError> {
+    let priority = value.first().and_then(|number| CheckPriority::try_from(i32::from(*number)).ok());
+    Ok(priority.ok_or(InvalidKey(Table::CheckQueue))?)
 }
 
 pub(crate) fn queue(rows: &dyn Rows, query: &CheckQueueQuery) -> Result<CheckQueue, RowsError> {
@@ -87,11 +94,14 @@ pub(crate) fn queue(rows: &dyn Rows, query: &CheckQueueQuery) -> Result<CheckQue
     for lane in [Lane::Delayed, Lane::Repeat] {
         runs.extend(due_by_time(rows, *group, check, lane, Timestamp(*now), limit)?);
     }
-    for priority in CheckPriority::ALL {
-        let lane = Lane::Ready(priority);
+    for lane in [Lane::Awaited, Lane::Background] {
         let prefix = lane.prefix(*group, check);
-        for (key, _) in rows.scan(Table::CheckQueue, &prefix, None, limit)? {
-            runs.push((lane.parse(&key[prefix.len()..]).ok_or(InvalidKey(Table::CheckQueue))?, priority));
+        let mut counted = BTreeSet::new();
+        for (key, value) in rows.scan(Table::CheckQueue, &prefix, None, limit)? {
+            let queued = lane.parse(&key[prefix.len()..]).ok_or(InvalidKey(Table::CheckQueue))?;
+            if counted.insert(queued.key.clone()) {
+                runs.push((queued, queued_priority(&value)?));
+            }
         }
     }
 

@@ -173,6 +173,17 @@ fn remove(context: &mut Context<'_>, key: FactsKey, row: &DigestRecord) -> Resul
     Ok(())
 }
 
+/// Removes the row of a digest that was never served and has passed no check. Returns whether it did.
+pub(super) fn remove_if_unused(context: &mut Context<'_>, key: FactsKey) -> Result<bool, RowsError> {
+    let Some(row) = record(context.rows, &key)? else { return Ok(false) };
+    if row.was_served() || !row.passed.is_empty() {
+        return Ok(false);
+    }
+
+    remove(context, key, &row)?;
+    Ok(true)
+}
+
 /// Removes a row if its group is gone, or if its manifest is neither cached, nor new, nor in use. Returns whether it did.
 pub(crate) fn remove_if_expired(
     context: &mut Context<'_>,

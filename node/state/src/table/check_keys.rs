@@ -9,8 +9,11 @@ use super::keys::{Key, Parts};
 /// A part of the queue of a check. Every run is in exactly one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lane {
-    /// Runs that are due, ordered by full name so that repositories can take turns. Repetitions are never here.
-    Ready(CheckPriority),
+    /// Due runs that pulls are waiting for. A run has a row for each of its clients. The rows are ordered by client,
+    /// priority and full name, so that clients and their repositories can take turns.
+    Awaited,
+    /// The other due runs that are not repetitions, with the same rows as in `Awaited`.
+    Background,
     /// Runs that become ready later, such as retries and claimed runs, ordered by due time.
     Delayed,
     /// Repetitions, ordered by due time.
@@ -20,6 +23,8 @@ pub enum Lane {
 /// A parsed row of `Table::CheckQueue`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QueuedRun {
+    /// Zero in a lane that is ordered by due time.
+    pub client: u64,
     pub due_at: u64,
     /// The run's [`check_key`].
     pub key: Vec<u8>,
@@ -29,28 +34,37 @@ impl Lane {
     pub fn of(run: &CheckRun) -> Self {
         match run.priority() {
             CheckPriority::Repeat => Self::Repeat,
-            priority if run.is_ready => Self::Ready(priority),
-            _ => Self::Delayed,
+            _ if !run.is_ready => Self::Delayed,
+            CheckPriority::Refused | CheckPriority::Requested => Self::Awaited,
+            CheckPriority::Background => Self::Background,
         }
+    }
+
+    fn has_turns(self) -> bool {
+        matches!(self, Self::Awaited | Self::Background)
     }
 
     /// The common prefix of the lane's keys in `Table::CheckQueue`.
     pub fn prefix(self, group: u64, check: &str) -> Vec<u8> {
         let number = match self {
-            Self::Ready(priority) => priority as u8,
+            Self::Awaited => b'a',
+            Self::Background => b'b',
             Self::Delayed => b'd',
             Self::Repeat => b'r',
         };
         [check_state_key(group, check), vec![number]].concat()
     }
 
-    /// Parses a [`queue_key`] of this lane without its prefix.
+    /// Parses one of the [`queue_keys`] of this lane without its prefix.
     pub fn parse(self, key: &[u8]) -> Option<QueuedRun> {
         let mut parts = Parts(key);
-        if let Self::Ready(_) = self {
+        let mut client = 0;
+        if self.has_turns() {
+            client = parts.id()?;
+            let _priority = parts.id()?;
             parts.text::<String>()?;
         }
-        Some(QueuedRun { due_at: parts.id()?, key: parts.0.to_vec() })
+        Some(QueuedRun { client, due_at: parts.id()?, key: parts.0.to_vec() })
     }
 }
 
@@ -73,19 +87,37 @@ pub fn check_state_key(group: u64, check: &str) -> Vec<u8> {
     Key::default().id(group).text(check).0
 }
 
-/// Key of `Table::CheckQueue`.
-pub fn queue_key(run: &CheckRun, check_key: &[u8]) -> Vec<u8> {
+/// The keys of a run in `Table::CheckQueue`.
+pub fn queue_keys(run: &CheckRun, check_key: &[u8]) -> Vec<Vec<u8>> {
     let lane = Lane::of(run);
-    let mut key = Key(lane.prefix(run.group, &run.check));
-    if let Lane::Ready(_) = lane {
-        key = key.text(&run.name);
+    let prefix = lane.prefix(run.group, &run.check);
+    let finish = |key: Key| [&key.id(run.due_at).0, check_key].concat();
+    if !lane.has_turns() {
+        return vec![finish(Key(prefix))];
     }
-    [&key.id(run.due_at).0, check_key].concat()
+
+    let key_of = |client: &u64| finish(Key(priority_prefix(&prefix, *client, run.priority())).text(&run.name));
+    run.waiting_clients().iter().map(key_of).collect()
 }
 
-/// A key that sorts after those of a full name in the ready lane with this prefix, and before those of the next name.
-pub fn after_turn(lane_prefix: &[u8], name: &str) -> Vec<u8> {
-    [lane_prefix, name.as_bytes(), &[1]].concat()
+/// The common prefix of a client's runs in a lane with turns.
+pub fn client_prefix(lane_prefix: &[u8], client: u64) -> Vec<u8> {
+    Key(lane_prefix.to_vec()).id(client).0
+}
+
+/// The common prefix of a client's runs of one priority.
+pub fn priority_prefix(lane_prefix: &[u8], client: u64, priority: CheckPriority) -> Vec<u8> {
+    Key(client_prefix(lane_prefix, client)).id(priority as u64).0
+}
+
+/// A key that sorts after those of a client, and before those of the next client.
+pub fn after_client(lane_prefix: &[u8], client: u64) -> Vec<u8> {
+    [client_prefix(lane_prefix, client), vec![u8::MAX]].concat()
+}
+
+/// A key that sorts after those of a full name under a [`priority_prefix`], and before those of the next name.
+pub fn after_repository(priority_prefix: &[u8], name: &str) -> Vec<u8> {
+    [priority_prefix, name.as_bytes(), &[1]].concat()
 }
 
 /// Key of `Table::CheckList`. The runs that need attention come first.

@@ -51,7 +51,7 @@
 //! | 46 | pullers | group, repository, digest, upstream, account, tag; or 0 and a group or 0 | `Counts`; or `PullerCount` | statistics |
 //! | 47 | lost gateways | gateway | `LostGateway` | sessions |
 //! | 48 | checks | group, digest, full name, check | `CheckRun` (`check.proto`) | checks |
-//! | 49 | check queue | group, check, lane, full name if the run is ready, due time, key in table 48 | the priority, as one byte | checks |
+//! | 49 | check queue | group, check, lane, if the run is ready also client, priority and full name, due time, key in table 48 | the priority, as one byte | checks |
 //! | 50 | findings | as in table 48 | `Findings` | checks |
 //! | 51 | outboxes | group, webhook | `Outbox` (`notice.proto`) | notices |
 //! | 52 | digest facts | group, full name, digest; or group | `DigestRecord` (`facts.proto`); or `FactsCount` | completion, statistics, checks |

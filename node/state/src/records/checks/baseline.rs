@@ -248,6 +248,7 @@ impl Review<'_> {
                 upstream: failed.upstream,
                 repository: failed.repository.clone(),
                 tag: failed.tag.clone(),
+                clients: failed.clients.clone(),
                 priority: CheckPriority::Requested.into(),
                 ..CheckRun::default()
             };
@@ -264,6 +265,7 @@ impl Review<'_> {
         let now = context.counters.now.0;
         entry.change(context, |run| {
             run.set_priority(CheckPriority::Requested);
+            run.clients.clone_from(&failed.clients);
             run.wanted_at = now;
             run.due_at = now;
         })

@@ -66,13 +66,17 @@ impl Entry {
 /// # Errors
 /// If the rows cannot be written.
 pub fn store_run(rows: &mut dyn RowsMut, run: &CheckRun, key: &[u8]) -> Result<(), RowsError> {
-    rows.put(Table::CheckQueue, &table::queue_key(run, key), &[run.priority() as u8])?;
+    for queue_key in table::queue_keys(run, key) {
+        rows.put(Table::CheckQueue, &queue_key, &[run.priority() as u8])?;
+    }
     rows.put(Table::CheckList, &table::check_list_key(run, key), &[])?;
     store(rows, Table::Checks, key, run)
 }
 
 fn remove_from_indexes(rows: &mut dyn RowsMut, run: &CheckRun, key: &[u8]) -> Result<(), RowsError> {
-    rows.delete(Table::CheckQueue, &table::queue_key(run, key))?;
+    for queue_key in table::queue_keys(run, key) {
+        rows.delete(Table::CheckQueue, &queue_key)?;
+    }
     rows.delete(Table::CheckList, &table::check_list_key(run, key))
 }
 

@@ -1,8 +1,13 @@
 //! The queue of each check.
 //!
-//! Workers get the due runs in the order of their [`CheckPriority`]. Within a priority, repositories take turns, so that
-//! many slow images of one repository delay no other by more than one run. A claim only moves a run a little into the
-//! future, so the work of a worker that is killed becomes due again by itself.
+//! Workers get the runs that pulls are waiting for first, then other first checks, then repetitions. Three things keep
+//! a client that asks for many images from starving the rest:
+//!
+//! - Clients take turns. In a client's turn, its refused pulls come first, and its repositories take turns.
+//! - A less urgent [`Lane`] gets a run after every [`STREAK_MAX`] runs of the lane before it.
+//! - If the group has no room for another digest, a client with a short queue displaces a run of one with a long queue.
+//!
+//! A claim only moves a run a little into the future, so the work of a worker that is killed becomes due again by itself.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,15 +18,15 @@ use roadstead_proto::configuration::verdict::VerdictKind;
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::policy::ClientRules;
-use roadstead_proto::records::checks::{CLAIM, CheckPriority, CheckRun, CheckState, ChecksPage};
+use roadstead_proto::records::checks::{CLAIM, CheckPriority, CheckRun, CheckState, ChecksPage, RepositoryTurn, Turns};
 use roadstead_proto::time::{DAY, Timestamp};
 
 use super::{Entry, baseline, state, store_state};
 use crate::configuration::verdicts;
-use crate::read::checks::due_by_time;
+use crate::read::checks::{due_by_time, queued_priority};
 use crate::records::facts::{self, NamedRepository};
-use crate::rows::{InvalidKey, Rows, RowsError};
-use crate::table::{self, Lane, Table};
+use crate::rows::{InvalidKey, Row, Rows, RowsError};
+use crate::table::{self, Lane, QueuedRun, Table};
 use crate::{ApplyError, Context, read};
 
 /// A digest that is not in use is checked for this long after a gateway last asked for it.
@@ -34,9 +39,17 @@ const URGENT_RESCAN_MAX: Duration = Duration::from_hours(1);
 pub(super) const PROMPT_RETRIES: u32 = 5;
 /// The most runs that one claim makes ready, and the most that it postpones because they are no longer needed.
 const MOVED_MAX: usize = 200;
+/// The most clients in whose turns one run waits. With only one, a client could bury another's image in its own queue.
+const RUN_CLIENTS_MAX: usize = 4;
+/// The most runs in a row that a lane gets while a less urgent lane has a due run.
+const STREAK_MAX: u32 = 9;
+/// The most clients for which a lane remembers the last repository, and the most among which room is sought.
+const CLIENTS_MAX: usize = 200;
+/// In a full group, a client may have this many runs waiting at the expense of the clients that have more.
+const ASSURED_RUNS: usize = 10;
 
-/// Queues runs of one group. If the group has reached its limit, only the digests that have facts already are queued,
-/// and the command is refused if there are none.
+/// Queues runs of one group. If the group has reached its limit, only the digests that have facts already or can
+/// displace another are queued, and the command is refused if there are none.
 pub(crate) fn add(context: &mut Context<'_>, wanted: &[CheckRun]) -> Result<Outcome, ApplyError> {
     let Some(first) = wanted.first() else { return Ok(Outcome::Done) };
     let group = GroupId(first.group);
@@ -51,6 +64,7 @@ pub(crate) fn add(context: &mut Context<'_>, wanted: &[CheckRun]) -> Result<Outc
 
     let mut is_any_queued = requests.is_empty();
     for request in requests.into_values() {
+        make_room(context, &request)?;
         let Some(entry) = request_run(context, request)? else { continue };
         is_any_queued = true;
         // Another tag may have moved to a digest that was scanned before.
@@ -63,6 +77,42 @@ pub(crate) fn add(context: &mut Context<'_>, wanted: &[CheckRun]) -> Result<Outc
     Ok(Outcome::Done)
 }
 
+/// If a full group has no facts about the requested digest, and the client has few runs waiting, removes a digest that
+/// only a client with many runs is waiting for. That client's next pull of the digest asks for the check again.
+fn make_room(context: &mut Context<'_>, request: &Entry) -> Result<(), RowsError> {
+    let key = request.facts_key();
+    let lane = match request.run.priority() {
+        CheckPriority::Refused | CheckPriority::Requested => Lane::Awaited,
+        CheckPriority::Background | CheckPriority::Repeat => return Ok(()),
+    };
+    if !read::facts::count(context.rows, key.group)?.is_full() || read::facts::record(context.rows, &key)?.is_some() {
+        return Ok(());
+    }
+
+    let prefix = lane.prefix(request.run.group, &request.run.check);
+    let runs_of = |rows: &dyn Rows, client| {
+        rows.scan(Table::CheckQueue, &table::client_prefix(&prefix, client), None, 10 * ASSURED_RUNS)
+    };
+    if runs_of(context.rows, request.run.waiting_clients()[0])?.len() >= ASSURED_RUNS {
+        return Ok(());
+    }
+
+    let mut after = None;
+    for _ in 0..CLIENTS_MAX {
+        let Some((first, _)) = context.rows.scan(Table::CheckQueue, &prefix, after.as_deref(), 1)?.pop() else { break };
+        let client = parse(lane, &prefix, &first)?.client;
+        after = Some(table::after_client(&prefix, client));
+
+        for (row, _) in runs_of(context.rows, client)?.iter().skip(ASSURED_RUNS).rev() {
+            let entry = load_queued(context.rows, &parse(lane, &prefix, row)?)?;
+            if entry.run.waiting_clients() == [client] && facts::remove_if_unused(context, entry.facts_key())? {
+                return Ok(());
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Creates a run, or makes an existing one more urgent. `None` if the group has no room for the digest's facts.
 pub(super) fn request_run(context: &mut Context<'_>, request: Entry) -> Result<Option<Entry>, RowsError> {
     if !reserve_facts(context, &request)? {
@@ -72,6 +122,7 @@ pub(super) fn request_run(context: &mut Context<'_>, request: Entry) -> Result<O
     let now = context.counters.now.0;
     let CheckRun { registry, upstream, .. } = request.run;
     let priority = request.run.priority();
+    let mut clients = request.run.waiting_clients().to_vec();
     let mut entry = match Entry::load(context.rows, &request.key)? {
         Some(stored) => stored,
         None => Entry { run: CheckRun { queued_at: now, due_at: now, ..request.run }, ..request },
@@ -85,6 +136,13 @@ pub(super) fn request_run(context: &mut Context<'_>, request: Entry) -> Result<O
             run.refused_at = now;
         }
         expedite(run, priority, now);
+
+        if !run.has_passed() {
+            run.clients.retain(|earlier| !clients.contains(earlier));
+            clients.append(&mut run.clients);
+            clients.truncate(RUN_CLIENTS_MAX);
+            run.clients = clients;
+        }
     })?;
     Ok(Some(entry))
 }
@@ -166,17 +224,16 @@ pub(crate) fn claim(
     Ok(Outcome::CheckClaimed(claimed))
 }
 
-/// Moves the delayed runs that have become due to the lanes of their priorities.
+/// Moves the delayed runs that have become due to the lanes in which they wait for their turn.
 fn make_ready(context: &mut Context<'_>, group: u64, check: &str) -> Result<(), RowsError> {
     let now = context.counters.now;
     for (queued, _) in due_by_time(context.rows, group, check, Lane::Delayed, now, MOVED_MAX)? {
-        let mut entry = Entry::load(context.rows, &queued.key)?.ok_or(InvalidKey(Table::CheckQueue))?;
-        entry.change(context, |_| ())?;
+        load_queued(context.rows, &queued)?.change(context, |_| ())?;
     }
     Ok(())
 }
 
-/// Finds the run that is next, and notes in `state` that its repository has had its turn.
+/// Finds the run that is next, and notes in `state` whose turn it was.
 fn next_run(
     rows: &dyn Rows,
     group: u64,
@@ -184,28 +241,79 @@ fn next_run(
     state: &mut CheckState,
     now: Timestamp,
 ) -> Result<Option<Entry>, RowsError> {
-    let priorities = [CheckPriority::Refused, CheckPriority::Requested, CheckPriority::Background];
-    state.turns.resize(priorities.len(), String::new());
+    let awaited = state.awaited.get_or_insert_default();
+    let background = state.background.get_or_insert_default();
 
-    for (priority, last_turn) in priorities.into_iter().zip(&mut state.turns) {
-        let lane = Lane::Ready(priority);
+    let mut lanes = [Lane::Awaited, Lane::Background, Lane::Repeat];
+    if background.streak >= STREAK_MAX {
+        lanes.swap(1, 2);
+    }
+    if awaited.streak >= STREAK_MAX {
+        lanes.rotate_left(1);
+    }
+
+    for lane in lanes {
         let prefix = lane.prefix(group, check);
-        let mut found = rows.scan(Table::CheckQueue, &prefix, Some(&table::after_turn(&prefix, last_turn)), 1)?;
-        if found.is_empty() {
-            found = rows.scan(Table::CheckQueue, &prefix, None, 1)?;
+        let found = match lane {
+            Lane::Awaited => take_turn(rows, lane, &prefix, awaited)?,
+            Lane::Background => take_turn(rows, lane, &prefix, background)?,
+            Lane::Repeat | Lane::Delayed => match due_by_time(rows, group, check, lane, now, 1)?.pop() {
+                Some((queued, _)) => Some(load_queued(rows, &queued)?),
+                None => None,
+            },
+        };
+        if found.is_none() {
+            continue;
         }
-        let Some((key, _)) = found.pop() else { continue };
 
-        let queued = lane.parse(&key[prefix.len()..]).ok_or(InvalidKey(Table::CheckQueue))?;
-        let entry = Entry::load(rows, &queued.key)?.ok_or(InvalidKey(Table::CheckQueue))?;
-        last_turn.clone_from(&entry.run.name);
-        return Ok(Some(entry));
+        if lane != Lane::Awaited {
+            awaited.streak = 0;
+        }
+        if lane == Lane::Repeat {
+            background.streak = 0;
+        }
+        return Ok(found);
     }
+    Ok(None)
+}
 
-    match due_by_time(rows, group, check, Lane::Repeat, now, 1)?.pop() {
-        Some((queued, _)) => Entry::load(rows, &queued.key),
-        None => Ok(None),
+/// Finds the run of the next client in a lane: among its most urgent runs, the oldest of its next repository.
+fn take_turn(rows: &dyn Rows, lane: Lane, prefix: &[u8], turns: &mut Turns) -> Result<Option<Entry>, RowsError> {
+    let Some((most_urgent, value)) = next_row(rows, prefix, &table::after_client(prefix, turns.client))? else {
+        return Ok(None);
+    };
+    let client = parse(lane, prefix, &most_urgent)?.client;
+    let of_priority = table::priority_prefix(prefix, client, queued_priority(&value)?);
+
+    let last = turns.repositories.iter().find(|turn| turn.client == client).map_or("", |turn| &turn.name);
+    let next = next_row(rows, &of_priority, &table::after_repository(&of_priority, last))?;
+    let key = next.map_or(most_urgent, |(key, _)| key);
+    let entry = load_queued(rows, &parse(lane, prefix, &key)?)?;
+
+    turns.client = client;
+    turns.streak = turns.streak.saturating_add(1);
+    turns.repositories.retain(|turn| turn.client != client);
+    if rows.scan(Table::CheckQueue, &table::client_prefix(prefix, client), None, 2)?.len() > 1 {
+        turns.repositories.insert(0, RepositoryTurn { client, name: entry.run.name.clone() });
+        turns.repositories.truncate(CLIENTS_MAX);
     }
+    Ok(Some(entry))
+}
+
+/// The first row under `prefix` that follows `after`, or else the very first.
+fn next_row(rows: &dyn Rows, prefix: &[u8], after: &[u8]) -> Result<Option<Row>, RowsError> {
+    match rows.scan(Table::CheckQueue, prefix, Some(after), 1)?.pop() {
+        Some(row) => Ok(Some(row)),
+        None => Ok(rows.scan(Table::CheckQueue, prefix, None, 1)?.pop()),
+    }
+}
+
+fn parse(lane: Lane, prefix: &[u8], key: &[u8]) -> Result<QueuedRun, RowsError> {
+    Ok(lane.parse(&key[prefix.len()..]).ok_or(InvalidKey(Table::CheckQueue))?)
+}
+
+fn load_queued(rows: &dyn Rows, queued: &QueuedRun) -> Result<Entry, RowsError> {
+    Ok(Entry::load(rows, &queued.key)?.ok_or(InvalidKey(Table::CheckQueue))?)
 }
 
 /// Whether a rule still covers the digest, and the image is in use or a gateway has recently asked for the check.

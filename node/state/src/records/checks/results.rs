@@ -124,6 +124,7 @@ fn store_findings(
 fn record_pass(run: &mut CheckRun, worker: &str) {
     run.failures = 0;
     run.acceptance = None;
+    run.clients.clear();
 
     run.passed_by.retain(|earlier| earlier != worker);
     run.passed_by.insert(0, worker.to_owned());
