@@ -615,6 +615,12 @@ pub struct Counters {
     /// when a backup was last restored; 0 if never
     #[prost(uint64, tag = "12")]
     pub restored_at: u64,
+    /// revision of the last change of verdicts
+    #[prost(uint64, tag = "13")]
+    pub last_recall: u64,
+    /// revision of the last other change that a restore must not undo
+    #[prost(uint64, tag = "14")]
+    pub last_revocation: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Group {
@@ -3347,6 +3353,11 @@ pub struct Configuration {
     pub prefixes: ::prost::alloc::vec::Vec<PrefixClaim>,
     #[prost(message, repeated, tag = "13")]
     pub verdicts: ::prost::alloc::vec::Vec<Verdict>,
+    /// As in `Counters`.
+    #[prost(uint64, tag = "14")]
+    pub last_recall: u64,
+    #[prost(uint64, tag = "15")]
+    pub last_revocation: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ImagesQuery {

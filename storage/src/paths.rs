@@ -112,9 +112,9 @@ pub enum BackupKind {
     Scheduled,
     /// An admin requested it.
     Manual,
-    /// A digest was recalled, or a recall was undone.
+    /// A verdict on a digest, such as a recall, was made or undone.
     Recall,
-    /// A token was revoked or rotated, or another kind of access was removed.
+    /// A token was revoked or rotated, or another change may have removed access or trust.
     Revocation,
 }
 

@@ -141,6 +141,7 @@ pub(crate) async fn restore_if_new(
 
     Ok(Some(format!(
         "the backup {backup} was restored, and this server's admin token replaces the one in the backup. Repeat any \
-         recalls, token rotations and revocations made since then; `roadstead audit --kind change` lists them"
+         recalls, voided results, rule changes, token rotations and revocations made since then; \
+         `roadstead audit --kind change` lists them"
     )))
 }

@@ -300,6 +300,31 @@ async fn a_restore_does_not_revive_a_rotated_or_revoked_secret() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_restore_keeps_a_rule_that_was_added_after_a_series_of_revocations() {
+    let world = ServerFixture::new().await;
+    let server = Roadstead::start(world.serve(&[]));
+    let as_admin = |args: &[&str]| {
+        let (has_succeeded, output) = run(&world, &server, &world.admin_token(), args);
+        assert!(has_succeeded, "{output}");
+    };
+    let revocation_backups = || server.logged_so_far().matches("Z-revocation").count();
+
+    for round in 1..=6 {
+        as_admin(&["token", "create", "job"]);
+        as_admin(&["token", "revoke", "job"]);
+        until("the revocation is backed up", || revocation_backups() >= round).await;
+    }
+    as_admin(&["rule", "add", "deny **/backdoor", "--yes"]);
+    until("the rule is backed up", || revocation_backups() >= 7).await;
+    server.kill();
+    std::fs::remove_dir_all(world.data("node")).unwrap();
+
+    let restored = Roadstead::start(world.serve(&["--restore"]));
+    let (_, rules) = run(&world, &restored, &world.admin_token(), &["rule", "list"]);
+    assert!(rules.contains("**/backdoor"), "{rules}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn manual_backups_displace_only_each_other() {
     let world = ServerFixture::new().await;
     let server = Roadstead::start(world.serve(&OFTEN));

@@ -1,7 +1,6 @@
 //! The configuration in the form that pulls need: built once per change, read by every pull without a lock.
 
 use std::collections::{BTreeSet, HashMap};
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 
 use roadstead_proto::configuration::Configuration;
@@ -16,7 +15,7 @@ use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::team::Teams;
 use roadstead_proto::configuration::token::{Token, TokenHash};
 use roadstead_proto::configuration::upstream::{Credentials, SourceId, Upstream};
-use roadstead_proto::configuration::verdict::{Verdict, VerdictKind, Verdicts};
+use roadstead_proto::configuration::verdict::Verdicts;
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::image::namespace::{HUB, Namespace};
@@ -47,8 +46,10 @@ pub struct Snapshot {
     pub claim_rules: HashMap<ClaimRuleId, ClaimRule>,
     /// The GitLab instance whose job tokens are accepted.
     pub gitlab: Option<GitLabInstance>,
-    /// Changes whenever someone recalls a digest or undoes a recall, in any group.
-    pub recalls_fingerprint: u64,
+    /// See [`Configuration::last_recall`].
+    pub last_recall: Revision,
+    /// See [`Configuration::last_revocation`].
+    pub last_revocation: Revision,
     /// The number of recalls that could not be extended to the platforms of their index.
     pub incomplete_recalls: u64,
 }
@@ -322,7 +323,6 @@ impl Snapshot {
             }
         }
 
-        let recalls_fingerprint = recalls_fingerprint(&configuration.verdicts);
         let incomplete_recalls = configuration.verdicts.iter().filter(|verdict| verdict.is_incomplete).count() as u64;
         let verdicts_of = Verdicts::by_group(configuration.verdicts);
         let mut registry_views: HashMap<RegistryId, Arc<RegistryView>, SeededHasher> = HashMap::default();
@@ -344,20 +344,11 @@ impl Snapshot {
             identity_providers: configuration.identity_providers,
             claim_rules: configuration.claim_rules.into_iter().map(|rule| (rule.id, rule)).collect(),
             gitlab: configuration.gitlab,
-            recalls_fingerprint,
+            last_recall: configuration.last_recall,
+            last_revocation: configuration.last_revocation,
             incomplete_recalls,
         }
     }
-}
-
-fn recalls_fingerprint(verdicts: &[Verdict]) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    for verdict in verdicts {
-        if verdict.kind == VerdictKind::Recalled && verdict.cause.is_none() {
-            (verdict.group, verdict.digest, verdict.at.0).hash(&mut hasher);
-        }
-    }
-    hasher.finish()
 }
 
 /// Builds the names under which registries or upstreams appear in logs and metrics, by ID. Each item of `objects` is an

@@ -20,8 +20,10 @@ use futures::TryStreamExt as _;
 use parking_lot::Mutex;
 use roadstead_base::secrets::encryption::{Keyring, SealError};
 use roadstead_metadata::configuration_watch::Snapshots;
+use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::day::Day;
+use roadstead_proto::epoch::Revision;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::{MetaError, SnapshotPieces};
 use roadstead_proto::offload::offload;
@@ -29,12 +31,10 @@ use roadstead_proto::time::Timestamp;
 use roadstead_storage::error::StorageError;
 pub use roadstead_storage::object::BackupKind;
 use roadstead_storage::object::{Backup, BackupName, BackupPart, ClusterObjects};
-use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use super::store_space::{BucketOwner, OwnerError};
-use crate::backup_triggers::{Throttle, has_changed_recalls, has_revoked_access};
 use crate::metrics::UpkeepMetrics;
 use roadstead_cache::cluster::session::Session;
 
@@ -48,9 +48,6 @@ const FAILED_BACKUP_PAUSE: Duration = Duration::from_mins(10);
 /// How long after a recall or a revocation its backup begins. A series of changes then shares one backup, and the
 /// gateways have time to report who pulled the recalled digests.
 const TRIGGERED_BACKUP_DELAY: Duration = Duration::from_secs(5);
-/// The time between two backups while revocations keep coming. Unlike recalls, revocations can be routine: a script may
-/// create and revoke a token for every CI job.
-const REVOCATION_BACKUP_SPACING: Duration = Duration::from_mins(10);
 /// This many of the newest backups of each kind are always kept.
 const KEPT_NEWEST: usize = 6;
 /// For this many days, the last scheduled backup of each day is kept in addition to the newest ones. A mistake may be
@@ -150,13 +147,10 @@ impl Backups {
     /// Writes backups whenever they are due. Returns only if backups are turned off.
     pub async fn run(self: Arc<Self>) {
         let Some(interval) = self.interval else { return };
-        let recalls = watch::Sender::new(());
-        let revocations = watch::Sender::new(());
         tokio::join!(
             self.run_schedule(interval),
-            self.run_triggered(BackupKind::Recall, recalls.subscribe(), Duration::ZERO),
-            self.run_triggered(BackupKind::Revocation, revocations.subscribe(), REVOCATION_BACKUP_SPACING),
-            self.watch_configuration(&recalls, &revocations),
+            self.run_triggered(BackupKind::Recall, |snapshot| snapshot.last_recall),
+            self.run_triggered(BackupKind::Revocation, |snapshot| snapshot.last_revocation),
         );
     }
 
@@ -190,44 +184,26 @@ impl Backups {
         }
     }
 
-    /// Signals each change of the configuration that a restore should not undo.
+    /// Writes a backup whenever `last_change` returns another revision. Changes that are made before the backup begins
+    /// share it.
     ///
-    /// Each version is compared with the one before it, even while a backup is being written. A comparison with the
-    /// version of the last triggered backup would miss a token that was created, backed up and revoked since then.
-    async fn watch_configuration(&self, recalls: &watch::Sender<()>, revocations: &watch::Sender<()>) {
-        let mut before = self.snapshots.current();
-
-        loop {
-            self.snapshots.wait_until(|snapshot| snapshot.revision != before.revision).await;
-            let after = self.snapshots.current();
-
-            if has_changed_recalls(&before, &after) {
-                recalls.send_replace(());
-            }
-            if has_revoked_access(&before, &after, self.clock.now()) {
-                revocations.send_replace(());
-            }
-            before = after;
-        }
-    }
-
-    /// Writes a backup after each signal from `trigger`. Signals that arrive before the backup begins share it.
-    async fn run_triggered(&self, kind: BackupKind, mut trigger: watch::Receiver<()>, spacing: Duration) {
-        let mut throttle = Throttle::new(spacing, Instant::now());
+    /// There is no rate limit beyond the delay, because anyone who could use it up would hold back an admin's change.
+    async fn run_triggered(&self, kind: BackupKind, last_change: fn(&Snapshot) -> Revision) {
+        let mut backed_up = last_change(&self.snapshots.current());
         let mut delay = TRIGGERED_BACKUP_DELAY;
 
-        while trigger.changed().await.is_ok() {
-            sleep(delay.max(throttle.delay(Instant::now()))).await;
+        loop {
+            self.snapshots.wait_until(|snapshot| last_change(snapshot) != backed_up).await;
+            sleep(delay).await;
             if !self.session.is_oldest_in_region() || self.owner.objects.has_other_owner() {
                 // The backup stays due, in case this gateway takes over from one that did not get to write it.
-                trigger.mark_changed();
                 continue;
             }
 
-            trigger.mark_unchanged();
+            let included = last_change(&self.snapshots.current());
             match self.create(kind).await {
                 Ok(_) => {
-                    throttle.record_backup(Instant::now());
+                    backed_up = included;
                     delay = TRIGGERED_BACKUP_DELAY;
                 }
                 Err(error) => {
@@ -235,7 +211,6 @@ impl Backups {
                         error = &error as &dyn Error,
                         "the backup after a recall or revocation failed and will be retried"
                     );
-                    trigger.mark_changed();
                     delay = limits::CHECK_EVERY.min(2 * delay);
                 }
             }

@@ -1,7 +1,6 @@
 //! Background work that no request waits for: eviction, the removal of obsolete rows, backups, scheduled warm-ups,
 //! notices and alerts.
 
-mod backup_triggers;
 pub mod backups;
 pub mod cleanup;
 pub mod credential_alerts;

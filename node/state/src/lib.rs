@@ -35,6 +35,7 @@ use roadstead_proto::metadata::command::{Command, Proposal};
 use roadstead_proto::metadata::outcome::{Applied, Change, Changed, Outcome};
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::metadata::row::Counters;
+use roadstead_proto::metadata::security_change::SecurityChange;
 use roadstead_proto::time::CLOCK_TOLERANCE;
 use rows::{RowsError, RowsMut, load, store};
 use table::{Table, id_key};
@@ -149,7 +150,15 @@ pub fn apply(rows: &mut dyn RowsMut, proposal: &Proposal, revision: Revision) ->
         Err(ApplyError::Rows(error)) => return Err(error),
     };
 
-    let Context { rows, counters, changes, .. } = context;
+    let Context { rows, mut counters, changes, .. } = context;
+    if counters.configuration == revision {
+        match proposal.command.security_change() {
+            Some(SecurityChange::Recall) => counters.last_recall = revision,
+            Some(SecurityChange::Revocation) => counters.last_revocation = revision,
+            None => {}
+        }
+    }
+
     store(rows, Table::Counters, table::COUNTERS_KEY, &counters)?;
     Ok(Applied { outcome, changes })
 }

@@ -386,6 +386,18 @@ fn voiding_a_token_keeps_the_passes_that_another_has_confirmed() {
     assert_eq!(std::iter::from_fn(|| gate.claim(WORKER)).count(), 3);
 }
 
+#[test]
+fn voiding_calls_for_a_backup_if_it_removes_a_result() {
+    let mut gate = Gate::new();
+    gate.publish_and_scan("app/1", Ok(&[]));
+    let before = gate.world.configuration().last_revocation;
+
+    gate.void("other");
+    assert_eq!(gate.world.configuration().last_revocation, before);
+    gate.void(WORKER);
+    assert_eq!(gate.world.configuration().last_revocation, gate.world.revision);
+}
+
 /// Whether an image is admitted that a client has pulled under the rules `first`, after the rules have changed in `steps`.
 fn is_admitted_after(first: &[&str], steps: &[&[&str]]) -> bool {
     let mut gate = Gate::without_rule();
@@ -439,6 +451,18 @@ fn a_released_image_is_the_baseline_of_its_rebuild() {
 
     gate.publish_and_scan("app/better", Err(&["CVE-1"]));
     assert!(gate.is_admitted("app/better"));
+}
+
+#[test]
+fn an_image_that_a_person_has_accepted_is_no_baseline() {
+    let mut gate = Gate::new();
+    gate.publish_and_scan("app/first", Err(&["CVE-1", "CVE-2"]));
+    let name = Some(gate.run("app/first").name);
+    let accept = Verdict { name, ..Verdict::new(VerdictKind::Accepted, Digest::sha256(b"app/first")) };
+    gate.world.propose(Command::ChangeVerdicts { group: Some(gate.group), add: vec![accept], remove: vec![] }).unwrap();
+
+    gate.publish_and_scan("app/better", Err(&["CVE-1"]));
+    assert!(!gate.is_admitted("app/better"));
 }
 
 #[test]

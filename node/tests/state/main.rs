@@ -21,6 +21,7 @@ mod registries;
 mod relations;
 mod replicas;
 mod rules;
+mod security_changes;
 mod statistics;
 mod stories;
 mod sweep;

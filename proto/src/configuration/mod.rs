@@ -64,6 +64,10 @@ pub struct Configuration {
     pub gitlab: Option<GitLabInstance>,
     /// Sorted by digest.
     pub verdicts: Vec<Verdict>,
+    /// The revision of the last [`SecurityChange::Recall`](crate::metadata::security_change::SecurityChange).
+    pub last_recall: Revision,
+    /// The revision of the last [`SecurityChange::Revocation`](crate::metadata::security_change::SecurityChange).
+    pub last_revocation: Revision,
 }
 
 impl Configuration {

@@ -20,6 +20,7 @@ pub mod outcome;
 pub mod query;
 pub mod refusal;
 pub mod row;
+pub mod security_change;
 #[cfg(any(test, feature = "test-util"))]
 mod testing;
 mod watch;

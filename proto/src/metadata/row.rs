@@ -36,6 +36,10 @@ pub struct Counters {
     pub last_swept_purge: Epoch,
     /// When a backup was last restored. Zero if never.
     pub restored_at: Timestamp,
+    /// The revision of the last [`SecurityChange::Recall`](crate::metadata::security_change::SecurityChange).
+    pub last_recall: Revision,
+    /// The revision of the last [`SecurityChange::Revocation`](crate::metadata::security_change::SecurityChange).
+    pub last_revocation: Revision,
 }
 
 /// A row of `Table::Purges`: a cache entry was deleted on request. The row prevents a download that was already running

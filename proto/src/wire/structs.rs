@@ -83,7 +83,7 @@ field_by_field! {
     // Types of the configuration: groups, registries, upstreams, tokens and rules.
     Configuration {
         revision, groups, registries, upstreams, links, tokens, signing_keys, cleanup_policies, identity_providers,
-        claim_rules, gitlab, prefixes, verdicts
+        claim_rules, gitlab, prefixes, verdicts, last_recall, last_revocation
     }
     ConfigurationQuota { per_group, total }
     Group { id, path, created_at, rules, teams, webhooks }
@@ -174,7 +174,7 @@ field_by_field! {
     // Counters, connected gateways, download leases and change notifications.
     Counters {
         now, last_group, last_registry, last_upstream, last_link, last_token, configuration, last_signing_key,
-        last_identity_provider, last_claim_rule, last_swept_purge, restored_at
+        last_identity_provider, last_claim_rule, last_swept_purge, restored_at, last_recall, last_revocation
     }
     Session { gateway, region, address, opened_at, version }
     Lease { session, token }

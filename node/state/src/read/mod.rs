@@ -51,8 +51,11 @@ pub(crate) fn groups(rows: &dyn Rows) -> Result<Vec<Group>, RowsError> {
 pub fn configuration(rows: &dyn Rows, revision: Revision) -> Result<Configuration, RowsError> {
     let mut links: Vec<Link> = load_resources(rows)?;
     links.sort_by_key(|link| (link.registry, link.position));
+    let counters = counters(rows)?;
     Ok(Configuration {
         revision,
+        last_recall: counters.last_recall,
+        last_revocation: counters.last_revocation,
         groups: groups(rows)?,
         registries: load_resources(rows)?,
         prefixes: load_all(rows, Table::Prefixes, &[])?,

@@ -155,6 +155,8 @@ proptest! {
             configuration: Revision(position.into()),
             last_swept_purge: Epoch(d),
             restored_at: updated_at,
+            last_recall: Revision(a),
+            last_revocation: Revision(b),
         });
     }
 

@@ -185,6 +185,11 @@ pub(crate) fn void(context: &mut Context<'_>, void: &VoidResults) -> Result<Outc
         voided.passes += u64::from(has_lost_pass);
     }
 
+    // Gateways learn from the configuration that a backup is due.
+    if voided.requeued > 0 {
+        context.configuration_changed();
+    }
+
     if batch.len() == limits::REMOVAL_STEP {
         voided.next = batch.pop().map(|(key, _)| key);
     }
