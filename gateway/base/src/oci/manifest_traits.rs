@@ -3,6 +3,9 @@
 //!
 //! Clients parse JSON in different ways: Go accepts keys in any case, and takes the last of two equal keys. So a manifest
 //! is exempt only if it has exactly the fields of the OCI specification, each at most once. Anything else may run.
+//!
+//! [`ManifestKind::Statements`] rests on the declared types of the layers alone, which podman ignores. Such a manifest
+//! may still run, so it is exempt only under a cosign tag. SECURITY.md lists this as an accepted limit.
 
 use std::collections::BTreeMap;
 
