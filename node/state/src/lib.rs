@@ -6,6 +6,9 @@
 //!
 //! Limits such as the number of registries in a group travel in the command. If each member read them from its own settings, members could
 //! decide differently.
+//!
+//! Members of different versions apply the same log during an upgrade, so an existing command must keep its exact effect. New behaviour
+//! needs a new command or field. `node/tests/state/recorded_log.rs` checks this.
 
 mod cache;
 pub mod configuration;

@@ -403,3 +403,16 @@ fn downloads_of_content_that_is_not_stored_leave_no_rows() {
     world.propose(Command::RecordUsage { region: RegionId::default_region(), touches }).unwrap();
     assert_eq!(world.rows.scan(Table::Usage, &[], None, 10).unwrap().len(), 1);
 }
+
+#[test]
+fn an_entry_that_was_not_used_since_the_given_time_is_dropped() {
+    let mut world = StateFixture::new();
+    let registry = world.registry("1", "ci");
+    let upstream = world.upstream(registry, "a");
+    world.pull(&by_digest(upstream, "app", b"layer"), b"layer", ContentKind::Blob);
+    world.now = world.now.after(30 * roadstead_proto::time::DAY);
+
+    let group = world.upstream_row(upstream).group;
+    world.propose(Command::DropUnused { group, upstream, unused_since: world.now, after: None }).unwrap();
+    assert_eq!(world.paths(upstream, None), [""; 0]);
+}

@@ -12,13 +12,15 @@ use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::outcome::{Changed, Outcome};
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::records::checks::{CheckClaim, CheckReport, CheckRun};
-use roadstead_proto::records::facts::{FactsQuery, InUseQuery};
+use roadstead_proto::records::facts::{DigestRecord, FactsKey, FactsQuery, InUseQuery};
 use roadstead_proto::records::statistics::{Counts, Series, StatisticsRow};
 use roadstead_proto::time::{DAY, Timestamp, millis};
+use roadstead_proto::wire::Record as _;
 use roadstead_state::read;
-use roadstead_state::table::Table;
+use roadstead_state::rows::Rows as _;
+use roadstead_state::table::{self, Table};
 
-use crate::world::{StateFixture, by_digest};
+use crate::world::{StateFixture, by_digest, tag};
 
 struct Repository {
     world: StateFixture,
@@ -224,6 +226,19 @@ fn the_recall_of_one_platform_never_spreads_to_the_others() {
     app.recall(b"amd64");
     app.world.pull_index(&entry, b"index", &[b"amd64", b"arm64"]);
     assert!(app.is_recalled(b"index") && !app.is_recalled(b"arm64"));
+}
+
+#[test]
+fn a_confirmation_is_recorded_in_the_facts_of_the_digest() {
+    let mut app = Repository::new();
+    let (entry, digest) = (tag(app.upstream, "app", "1"), Digest::sha256(b"index"));
+    app.world.pull_index(&entry, b"index", &[]);
+    app.world.now = app.world.now.after(DAY);
+    app.world.propose(Command::ConfirmDigest { group: app.group, entry, digest }).unwrap();
+
+    let key = FactsKey { group: app.group, name: app.name.as_str().into(), digest };
+    let row = app.world.rows.get(Table::DigestFacts, &table::facts_key(&key)).unwrap().unwrap();
+    assert_eq!(DigestRecord::decode(&row).unwrap().confirmed_at, app.world.now);
 }
 
 #[test]

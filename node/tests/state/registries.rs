@@ -457,3 +457,26 @@ fn an_upstream_that_is_shared_with_another_group_outlives_its_registries() {
     world.propose(Command::DeleteRegistry(other)).unwrap();
     assert_eq!(upstreams(&world), [hub.0]);
 }
+
+#[test]
+fn a_prefix_can_be_released_only_after_its_registry_is_deleted() {
+    let mut world = StateFixture::new();
+    let registry = world.registry("1", "ci");
+    let release = Command::ReleasePrefix(world.registry_row(registry).prefix.unwrap());
+    world.assert_refused(release.clone(), Refusal::PrefixInUse(registry));
+
+    world.propose(Command::DeleteRegistry(registry)).unwrap();
+    assert_eq!(world.configuration().prefixes.len(), 1);
+    world.propose(release).unwrap();
+    assert_eq!(world.configuration().prefixes, []);
+}
+
+#[test]
+fn a_link_that_is_moved_past_the_end_becomes_the_last() {
+    let mut world = StateFixture::new();
+    let registry = world.registry("1", "ci");
+    let [first, second] = ["a", "b"].map(|host| world.upstream(registry, host));
+
+    world.propose(Command::MoveLink { id: world.link_of(registry, first), position: 9 }).unwrap();
+    assert_eq!(world.order(registry), [second, first]);
+}

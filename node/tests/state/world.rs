@@ -23,6 +23,8 @@ use roadstead_proto::time::Timestamp;
 use roadstead_state::memory::MemoryRows;
 use roadstead_state::{apply, read};
 
+use crate::recorded_log::Capture;
+
 /// The time only changes when a test advances it.
 #[derive(Debug, Default)]
 pub(crate) struct StateFixture {
@@ -37,6 +39,7 @@ pub(crate) struct StateFixture {
     pub(crate) is_read_while_downloading: bool,
     /// The group that pulls, if not that of the upstream.
     pub(crate) pulling_group: Option<GroupId>,
+    pub(crate) capture: Capture,
 }
 
 /// A limit that tests do not reach.
@@ -53,7 +56,9 @@ impl StateFixture {
 
     pub(crate) fn apply(&mut self, command: Command) -> Applied {
         self.revision.0 += 1;
-        apply(&mut self.rows, &Proposal { at: self.now, command }, self.revision).unwrap()
+        let proposal = Proposal { at: self.now, command };
+        self.capture.add(&proposal, self.revision);
+        apply(&mut self.rows, &proposal, self.revision).unwrap()
     }
 
     pub(crate) fn propose(&mut self, command: Command) -> Result<Outcome, Refusal> {
@@ -158,7 +163,7 @@ pub(crate) fn sealed(sealing: u8) -> SealedSecret {
 
 /// Commands that gateways send.
 impl StateFixture {
-    fn session(&mut self) -> SessionId {
+    pub(crate) fn session(&mut self) -> SessionId {
         if let Some((session, _)) = read::sessions(&self.rows).unwrap().first() {
             return *session;
         }

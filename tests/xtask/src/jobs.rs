@@ -24,6 +24,7 @@ pub struct Job {
 /// With `--tests`, the programs have the features of the tests, so nothing is compiled twice.
 const BUILD: &str = "cargo build --workspace --locked --tests --bin roadstead --bin test-bucket";
 const BUILD_RELEASE: &str = "cargo build --workspace --locked --release --bins --test e2e";
+const RECORD_LOG: &str = "cargo test --workspace --locked --test state -- --ignored record_the_logs_of_new_tests";
 const TOOLS: &str = ".ci/tools e2e";
 
 /// Runs the end-to-end tests that a filterset of nextest selects.
@@ -190,7 +191,9 @@ pub const JOBS: &[Job] = &[
         ".ci/tools linters",
         "cargo test --workspace --locked --test it -- --ignored record_the_fixture",
         r#"buf build proto/schema --exclude-source-info --output "tests/formats/$1.binpb.gz""#,
+        RECORD_LOG,
     ]),
+    job("record-log", Task, "add the raft logs of new state machine tests to tests/formats", &[RECORD_LOG]),
     job("golden", Task, "write the golden files and the generated pages again", &[
         "UPDATE_GOLDEN=1 cargo test --workspace --locked -- golden:: the_reference_pages_are_current the_documentation_is_up_to_date",
         TOOLS,
