@@ -1771,7 +1771,14 @@ pub struct HalfHourCounts {
     #[prost(uint64, repeated, tag = "1")]
     pub numbers: ::prost::alloc::vec::Vec<u64>,
 }
-/// The number of rows of one series on one day, of one group or of all.
+/// The value of a row of the table `statistics by week`.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct WeekCounts {
+    /// The counts of each day, from the first day of the week until the last one that has any.
+    #[prost(message, repeated, tag = "1")]
+    pub days: ::prost::alloc::vec::Vec<Counts>,
+}
+/// The number of rows of one series on one day or in one week, of one group or of all.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RowCount {
     #[prost(uint64, tag = "1")]
@@ -1862,6 +1869,10 @@ pub struct StatisticsQuery {
     /// The most sums to return. The node lowers it to `STATISTICS_SUMS_MAX`.
     #[prost(uint64, tag = "17")]
     pub limit: u64,
+    /// If set, the node sums only the next slice of the stored rows, which bounds its work. Empty for the first slice, and
+    /// otherwise the `next_slice` of the previous one. Several slices may have sums with the same labels.
+    #[prost(bytes = "vec", optional, tag = "19")]
+    pub slice: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
 }
 #[derive(Eq)]
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1876,6 +1887,9 @@ pub struct StatisticsPage {
     /// Whether more sums follow.
     #[prost(bool, tag = "3")]
     pub has_next: bool,
+    /// Set if the query has asked for a slice, and another one follows.
+    #[prost(bytes = "vec", optional, tag = "4")]
+    pub next_slice: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
 }
 /// The number of rows of one group, or of all, in the table `pullers`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1988,7 +2002,7 @@ pub struct GroupAllowances {
     /// The rows of the table `pullers`. From `max` on, anonymous pulls and refusals get no new rows.
     #[prost(message, optional, tag = "3")]
     pub pullers: ::core::option::Option<Allowance>,
-    /// The daily rows of the series of images, today or yesterday, whichever is fuller.
+    /// The daily or weekly rows of the series of images, today or yesterday, whichever is fullest.
     #[prost(message, optional, tag = "4")]
     pub image_statistics: ::core::option::Option<Allowance>,
     /// The same for the fullest of the other daily series.
@@ -2009,7 +2023,8 @@ pub enum Series {
     /// `refused_pulls` by rule.
     Rules = 2,
     /// What clients were served, by repository, tag and account. The stored row without a tag has the `lookups` and
-    /// `client_downloads` of the whole repository, which queries leave out.
+    /// `client_downloads` of the whole repository, which queries leave out. After `IMAGE_DETAILS_KEPT_DAYS`, only the
+    /// sums by image and the sums by account remain, so a query for both gets rows without an account.
     Images = 3,
     /// `refused_pulls` by repository, tag and account. This is a separate series because clients can invent any number of
     /// names, which must not use up the rows for served images.

@@ -82,16 +82,18 @@ pub const SIGNING_KEY_KEPT: Duration = Duration::from_hours(24);
 /// That is more than a person pages through; GitLab's own limit is 50,000.
 pub const ENTRIES_SCAN_MAX: usize = 100_000;
 
-/// Most rows that the per-image statistics may add per day. There is one row of about 150 bytes for each combination of
-/// image, tag and account. Pulls beyond the limit are summed in one row per registry.
+/// Most rows that the per-image statistics may add per day. There is one row of about 100 bytes for each combination of
+/// image, tag and account. Pulls beyond the limit are summed in one row per registry. The weekly sums by image and by
+/// account may each add as many rows per week.
 ///
-/// One group (tenant) may use half of the rows, which is enough for 100 projects with 50 images each. An image
-/// takes one row for its repository and one for each tag.
-pub const IMAGE_ROWS_MAX: u64 = 20_000;
+/// An image takes one row for its repository and one for each tag, so 2,000 projects with 20 images each take 80,000
+/// rows. One group (tenant) may use half of the limit, and is warned at 80% of that.
+pub const IMAGE_ROWS_MAX: u64 = 250_000;
 /// Most rows that each of these statistics may add per day: totals, downloads by account, refusals by rule, and refused
 /// images. One group (tenant) may use half of the rows. Beyond the limit, requests are still counted, but not broken
-/// down by upstream, account or rule.
-pub const SERIES_ROWS_MAX: u64 = 5000;
+/// down by upstream, account or rule. The limit is enough for 2,000 projects that each cause downloads from four
+/// upstreams.
+pub const SERIES_ROWS_MAX: u64 = 20_000;
 /// Most rows that record which account got which digest. One group may use half of them, and its anonymous clients a
 /// third. A pull adds about three rows, unless the account has pulled the same digest before.
 ///
@@ -107,20 +109,25 @@ pub const DIGESTS_MAX: usize = 1000;
 /// How many days the daily statistics are kept. More than a year, so that an image that is pulled once a year still
 /// appears.
 pub const STATISTICS_KEPT_DAYS: u32 = 400;
+/// For how many days before today the statistics tell which account has pulled which image. That covers the default
+/// period of every report. Older days have only the sums by image and by account, which take a fraction of the space.
+pub const IMAGE_DETAILS_KEPT_DAYS: u32 = 30;
 /// How many days the half-hourly statistics are kept. That is enough to report on the whole previous month at the start
 /// of a new one.
 pub const HALF_HOURS_KEPT_DAYS: u32 = 40;
-/// Limits the rows that one query of the per-image statistics reads. After reaching the limit, the query finishes the
-/// current day and stops. The limit covers a year in most installations, and ten days for a group that writes the most
-/// rows allowed.
+/// Limits the rows that a query of the per-image statistics reads, unless it asks for slices, as reports do. After
+/// reaching the limit, the query finishes the current day or week and stops.
 pub const IMAGE_SCAN_MAX: usize = 100_000;
+/// The number of stored rows in one slice of the per-image statistics. A node sums that many in some tens of
+/// milliseconds, far below the timeout of a metadata call.
+pub const IMAGE_SLICE_ROWS: usize = 20_000;
 /// Limits the work of one query of the half-hourly statistics. Each row and each half-hour value in it counts as one.
 /// After reaching the limit, the query finishes the current day and stops. The limit covers all 40 stored days for 500
 /// busy pairs of registry and upstream.
 pub const SERIES_SCAN_MAX: usize = 1_000_000;
-/// Most rows in one page of statistics from a metadata node. Each page scans the data again, so the limit is high
-/// enough for a weekly report to need only one page. A row has less than 1 KB, so a page fits into [`RPC_MESSAGE_MAX`].
-pub const STATISTICS_SUMS_MAX: u64 = 40_000;
+/// Most rows in one page of statistics from a metadata node. A slice may exceed [`IMAGE_SLICE_ROWS`] by the tags of one
+/// repository, which the limit leaves room for. A row has less than 1 KB, so a page fits into [`RPC_MESSAGE_MAX`].
+pub const STATISTICS_SUMS_MAX: u64 = 50_000;
 /// Most rows of statistics in an answer of the API: some 3 MB of JSON. A spreadsheet export takes a few pages.
 pub const STATISTICS_PER_PAGE_MAX: u64 = 10_000;
 

@@ -16,6 +16,7 @@ mod endpoint_reference;
 mod expiry;
 mod failing_bucket;
 mod first_start;
+mod large_company;
 mod listener_tls;
 mod listeners;
 mod nodes;

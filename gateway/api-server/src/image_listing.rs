@@ -17,7 +17,7 @@ const IMAGES_MAX: usize = 100_000;
 /// The maximum number of manifests by whose digest an image in the listing can be found.
 const MANIFESTS_MAX: usize = 200_000;
 /// Maximum number of per-tag and per-team pull counts in one listing.
-const PULL_ROWS_MAX: usize = 200_000;
+const PULL_ROWS_MAX: usize = 500_000;
 
 /// A repository of an upstream.
 pub(super) type ImageKey = (RepositoryName, UpstreamId);

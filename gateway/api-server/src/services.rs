@@ -150,7 +150,7 @@ pub struct CommonServices {
     pub meta: Arc<dyn MetaStore>,
     pub snapshots: Arc<Snapshots>,
     pub audit: Arc<AuditLog>,
-    /// The record of pulls, which tells whether a change affects images in use.
+    /// The pulls that this gateway has served. They are flushed before the images in use are read.
     pub statistics: Arc<Statistics>,
     pub clock: Arc<dyn Clock>,
     pub limits: Limits,

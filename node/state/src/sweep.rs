@@ -21,7 +21,7 @@ use roadstead_proto::limits;
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::row::{EntryUse, LastUse, Purge, SweepProgress};
 use roadstead_proto::records::facts::IN_USE;
-use roadstead_proto::records::statistics::LostGateway;
+use roadstead_proto::records::statistics::{LostGateway, Series};
 use roadstead_proto::records::story::{STORY_KEPT, Story};
 use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record;
@@ -56,9 +56,10 @@ const UNCACHED_USE_KEPT: Duration = Duration::from_hours(24);
 
 /// The tables that the daily sweep examines, in order. `Routes`, `Usage` and `EntryUses` come after `Tags`, because
 /// their rows become obsolete when their tag is removed.
-const TABLES: [Table; 17] = [
+const TABLES: [Table; 18] = [
     Table::StatisticsByDay,
     Table::StatisticsByHalfHour,
+    Table::StatisticsByWeek,
     Table::Tokens,
     Table::SignOuts,
     Table::EntryCounts,
@@ -108,8 +109,7 @@ pub(super) fn step(context: &mut Context<'_>, confirmed: Timestamp) -> Result<Ou
         let mut rows = context.rows.scan(table, &[], after.as_deref(), left)?;
         if let Some(kept) = kept_days(table) {
             // The keys begin with the day, so the first row that is recent enough ends the sweep of this table.
-            let oldest = id_key(day_of_statistics(context, confirmed)?.before(kept).0.into());
-            rows.retain(|(key, _)| key[..] < oldest[..]);
+            rows.retain(|(key, _)| sweep.is_of_day_older_than(key, kept));
         }
 
         for (key, value) in &rows {
@@ -132,10 +132,12 @@ pub(super) fn step(context: &mut Context<'_>, confirmed: Timestamp) -> Result<Ou
     Ok(Outcome::Swept { rows: removed, is_complete: table == 0 && is_current(&progress) })
 }
 
-/// How many days the rows of a table are kept, if its keys begin with a day.
+/// How many days all rows of a table are kept at least, if its keys begin with a day.
 fn kept_days(table: Table) -> Option<u32> {
     match table {
-        Table::StatisticsByDay => Some(limits::STATISTICS_KEPT_DAYS),
+        Table::StatisticsByDay => Some(limits::IMAGE_DETAILS_KEPT_DAYS),
+        // A week is kept until its last day has expired.
+        Table::StatisticsByWeek => Some(limits::STATISTICS_KEPT_DAYS + table::WEEK_DAYS - 1),
         Table::StatisticsByHalfHour => Some(limits::HALF_HOURS_KEPT_DAYS),
         _ => None,
     }
@@ -184,6 +186,7 @@ fn remove_routes_of_deleted_registries(context: &mut Context<'_>) -> Result<Outc
 /// The parts of the configuration that one step of the sweep needs.
 struct Sweep {
     confirmed: Timestamp,
+    day_of_statistics: Day,
     links: Vec<Link>,
     /// The upstreams that are followed by another upstream in some virtual registry. Their tags are kept longer,
     /// because a stored tag prevents the later upstreams from serving another image under the same name.
@@ -198,7 +201,13 @@ impl Sweep {
         let positions: BTreeSet<_> = links.iter().map(|link| (link.registry, link.position)).collect();
         let has_lower = |link: &&Link| positions.contains(&(link.registry, link.position + 1));
         let reserving = links.iter().filter(has_lower).map(|link| link.upstream).collect();
-        Ok(Self { confirmed, links, reserving, epochs: BTreeMap::new() })
+        let day_of_statistics = day_of_statistics(context, confirmed)?;
+        Ok(Self { confirmed, day_of_statistics, links, reserving, epochs: BTreeMap::new() })
+    }
+
+    /// Whether a key of statistics begins with a day that is more than `days` ago.
+    fn is_of_day_older_than(&self, key: &[u8], days: u32) -> bool {
+        key < &id_key(self.day_of_statistics.before(days).0.into())[..]
     }
 
     /// Removes one row of `table` if it has expired or refers to something that no longer exists. Returns whether it
@@ -215,7 +224,11 @@ impl Sweep {
         let parsed = |entry: Option<EntryRef>| entry.ok_or(InvalidKey(table));
 
         let is_obsolete = match table {
-            Table::StatisticsByDay | Table::StatisticsByHalfHour => true,
+            Table::StatisticsByDay => {
+                table::is_key_of_series(key, Series::Images)
+                    || self.is_of_day_older_than(key, limits::STATISTICS_KEPT_DAYS)
+            }
+            Table::StatisticsByHalfHour | Table::StatisticsByWeek => true,
             Table::Tokens => {
                 let token = Token::decode(value)?;
                 let is_long_past = |at| self.confirmed.since(at) > EXPIRED_TOKEN_KEPT;

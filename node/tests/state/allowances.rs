@@ -8,7 +8,7 @@ use roadstead_proto::records::statistics::{Series, StatisticsRow};
 use roadstead_state::configuration::size_limit::configuration_size;
 use roadstead_state::read;
 
-use crate::image_statistics::pulled;
+use crate::image_statistics::{FREE_ROWS, pulled};
 use crate::world::StateFixture;
 
 const TODAY: Day = Day(20_784);
@@ -31,16 +31,17 @@ fn one_pull_each(registry: RegistryId, repositories: u64) -> Vec<StatisticsRow> 
 }
 
 #[test]
-fn the_image_statistics_are_at_100_percent_when_rows_are_merged_and_until_the_next_day_ends() {
+fn the_image_statistics_are_at_100_percent_when_rows_are_merged_and_for_the_next_day() {
     let (mut world, one, two) = two_groups();
+    world.crowd();
     world.report(one_pull_each(two, 2000));
-    world.report(one_pull_each(one, limits::IMAGE_ROWS_MAX));
+    world.report(one_pull_each(one, FREE_ROWS));
 
-    let max = (limits::IMAGE_ROWS_MAX - 2000) / 2;
+    let max = (FREE_ROWS - 2000) / 2;
     assert_eq!(of_first_group(&world).image_statistics, Some(Allowance { used: max, max }));
     assert_eq!(of_first_group(&world).other_statistics.unwrap().percent(), 0);
 
-    for (days_later, percent) in [(1, 100), (2, 0)] {
+    for (days_later, percent) in [(1, 100), (7, 0)] {
         world.now = TODAY.after(days_later).start();
         world.report(one_pull_each(one, 0));
         assert_eq!(of_first_group(&world).image_statistics.unwrap().percent(), percent);

@@ -37,7 +37,7 @@ use roadstead_proto::metadata::command::{
 };
 use roadstead_proto::metadata::row::{Children, EntryCount, EntryUse, Indexed, LastUse};
 use roadstead_proto::records::facts::{DigestRecord, FactsCount};
-use roadstead_proto::records::statistics::{Counts, HalfHourCounts, RowCount, Series, StatisticsRow};
+use roadstead_proto::records::statistics::{Counts, HalfHourCounts, RowCount, Series, StatisticsRow, WeekCounts};
 use roadstead_proto::records::statistics::{LostGateway, PullerCount};
 use roadstead_proto::records::story::Story;
 use roadstead_proto::time::Timestamp;
@@ -139,6 +139,7 @@ fn statistics() {
     let few = Counts { pulls: 7, served_bytes: 9, ..Counts::default() };
     let half_hours = HalfHourCounts::pack([(1, few), (47, counts)].into());
     golden.add(&half_hours);
+    golden.add(&WeekCounts { days: vec![Counts::default(), few] });
     let row = StatisticsRow {
         digest: "e".to_owned(),
         start: 5,

@@ -4,10 +4,12 @@ use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::day::Day;
 use roadstead_proto::limits;
 use roadstead_proto::records::statistics::{
-    Counts, Resolution, Series, StatisticsPage, StatisticsQuery, StatisticsRow,
+    Counts, Resolution, RowCount, Series, StatisticsPage, StatisticsQuery, StatisticsRow,
 };
+use roadstead_proto::wire::Record as _;
 use roadstead_state::read;
-use roadstead_state::table::Table;
+use roadstead_state::rows::RowsMut as _;
+use roadstead_state::table::{self, Table};
 
 use crate::statistics::ever;
 use crate::world::StateFixture;
@@ -15,8 +17,9 @@ use crate::world::StateFixture;
 const ONE: RegistryId = RegistryId(1);
 const TWO: RegistryId = RegistryId(2);
 const TODAY: Day = Day(20_784);
-/// The most rows per day for a single group.
-const GROUP_ROWS_MAX: u64 = limits::IMAGE_ROWS_MAX / 2;
+/// The rows that remain for today after [`StateFixture::crowd`], and how many of them a single group may take.
+pub(crate) const FREE_ROWS: u64 = 10_000;
+const GROUP_ROWS_MAX: u64 = FREE_ROWS / 2;
 
 /// A world with registries 1 and 2 on a certain day.
 fn world() -> StateFixture {
@@ -61,6 +64,13 @@ fn everything() -> StatisticsQuery {
 }
 
 impl StateFixture {
+    /// Counts all but [`FREE_ROWS`] of today's rows as taken by other groups, so that a test reaches the limit quickly.
+    pub(crate) fn crowd(&mut self) {
+        let key = table::row_count_key(Day::of(self.now), Series::Images, None);
+        let count = RowCount { rows: limits::IMAGE_ROWS_MAX - FREE_ROWS };
+        self.rows.put(Table::StatisticsByDay, &key, &count.encode()).unwrap();
+    }
+
     fn usage(&self, query: &StatisticsQuery) -> StatisticsPage {
         read::statistics(&self.rows, query).unwrap()
     }
@@ -94,6 +104,7 @@ fn reported_pulls_are_added_up() {
 #[test]
 fn pulls_beyond_the_row_limit_of_a_group_are_added_to_one_row_per_registry() {
     let mut world = world();
+    world.crowd();
     world.report(one_pull_each(ONE, 0, GROUP_ROWS_MAX + 5));
     world.report(one_pull_each(TWO, 0, 3));
     world.report(one_pull_each(ONE, 2, 4));
@@ -118,6 +129,7 @@ fn pulls_beyond_the_row_limit_of_a_group_are_added_to_one_row_per_registry() {
 #[test]
 fn a_query_for_one_image_is_marked_as_cut_on_a_day_that_reached_the_row_limit() {
     let mut world = world();
+    world.crowd();
     world.report(one_pull_each(ONE, 0, GROUP_ROWS_MAX + 5));
     world.report(vec![pulled(TODAY.after(1), ONE, "a/n3000", "ci", 1)]);
 
@@ -135,7 +147,8 @@ fn a_query_for_one_image_is_marked_as_cut_on_a_day_that_reached_the_row_limit() 
 fn a_group_with_many_tags_leaves_rows_for_other_groups() {
     let mut world = world();
     let other = world.registry("2", "hub");
-    world.report(one_pull_each(ONE, 0, limits::IMAGE_ROWS_MAX));
+    world.crowd();
+    world.report(one_pull_each(ONE, 0, FREE_ROWS));
     world.report(one_pull_each(other, 0, 1000));
     let query = StatisticsQuery { registry: Some(other.0), limit: 2000, ..everything() };
     let found = world.usage(&query).rows;
@@ -145,12 +158,12 @@ fn a_group_with_many_tags_leaves_rows_for_other_groups() {
         "each pull has its own row"
     );
     // The number of rows per day is limited for any number of groups.
-    for group in 3..30 {
+    for group in 3..10 {
         let registry = world.registry(&group.to_string(), "hub");
         world.report(one_pull_each(registry, 0, GROUP_ROWS_MAX));
     }
-    let overflow_rows_and_row_counts = 29 + 30;
-    assert!(world.rows_in(Table::StatisticsByDay) as u64 <= limits::IMAGE_ROWS_MAX + overflow_rows_and_row_counts);
+    let overflow_rows_and_row_counts = 9 + 10;
+    assert!(world.rows_in(Table::StatisticsByDay) as u64 <= FREE_ROWS + overflow_rows_and_row_counts);
 }
 
 #[test]
@@ -259,12 +272,12 @@ fn rows_are_added_up_over_days() {
 #[test]
 fn a_query_examines_a_limited_number_of_rows() {
     let mut world = world();
-    for day in 0..11 {
-        let rows = (0..GROUP_ROWS_MAX).map(|number| pulled(TODAY.before(day), ONE, &format!("a/n{number}"), "ci", 1));
-        world.report(rows);
+    let rows_per_day = limits::IMAGE_SCAN_MAX / 2;
+    for (day, rows) in [(0, rows_per_day), (1, rows_per_day), (2, 2)] {
+        world.report((0..rows).map(|number| pulled(TODAY.before(day), ONE, &format!("a/n{number}"), "ci", 1)));
     }
-    let days = world.usage(&by_day());
-    assert_eq!((days.rows.len(), days.is_cut), (limits::IMAGE_SCAN_MAX / GROUP_ROWS_MAX as usize, true));
+    let days = world.usage(&StatisticsQuery { image: Some("a/n0".to_owned()), ..everything() });
+    assert_eq!((days.rows.len(), days.is_cut), (2, true));
     let first = world.usage(&everything());
     assert_eq!(
         (first.rows.len(), first.has_next, first.is_cut),
@@ -319,4 +332,60 @@ fn a_query_for_one_repository_finds_its_rows_in_every_registry_and_no_others() {
 
     let found: Vec<_> = rows.iter().map(|row| (row.registry.unwrap(), &*row.repository, &*row.tag)).collect();
     assert_eq!(found, [(1, "app", "1"), (1, "app", "2"), (2, "app", "1"), (2, "app", "2")]);
+}
+
+#[test]
+fn older_days_keep_their_sums_by_image_and_by_account() {
+    let mut world = used_world();
+    let by_image = StatisticsQuery { by_image: true, ..by_day() };
+    let by_account = StatisticsQuery { by_account: true, ..by_day() };
+    let before = [world.lines(&by_image), world.lines(&by_account)];
+
+    world.sweep_after_days(limits::IMAGE_DETAILS_KEPT_DAYS);
+
+    assert_eq!([world.lines(&by_image), world.lines(&by_account)], before);
+    assert_eq!(world.rows_in(Table::StatisticsByDay), 2 + 2, "the last day, and its two row counts");
+    assert_eq!(
+        world.lines(&everything()),
+        [
+            "784 1 library/python:3.11 dev 16",
+            "784 1 library/ruby ci 8",
+            "783 1 library/python:3.11-slim - 4",
+            "783 2 library/python:3.11 - 2",
+            "782 1 library/python:3.11 - 1",
+        ]
+    );
+}
+
+#[test]
+fn slices_add_up_to_the_whole_answer_and_keep_the_tags_of_an_account_together() {
+    let mut world = world();
+    for (days_ago, accounts) in [(0, 3000), (1, 4000), (40, 10)] {
+        for account in 0..accounts {
+            // The download is reported first, so only the query gives its pull to a tag.
+            let reports = [("app", 0, 1), ("app:1", 1, 0), ("app:2", 1, 1), ("other:1", 1, 1)];
+            world.report(reports.map(|(image, lookups, client_downloads)| StatisticsRow {
+                counts: Some(Counts { lookups, client_downloads, ..Counts::default() }),
+                ..pulled(TODAY.before(days_ago), ONE, image, &account.to_string(), 0)
+            }));
+        }
+    }
+
+    for repository in [None, Some("app".to_owned())] {
+        let mut query = StatisticsQuery { repository, limit: limits::STATISTICS_SUMS_MAX, ..everything() };
+        let mut whole = world.lines(&query);
+
+        let mut slices = Vec::new();
+        query.slice = Some(Vec::new());
+        while query.slice.is_some() {
+            let page = world.usage(&query);
+            slices.push(page.rows.iter().map(line).collect::<Vec<_>>());
+            query.slice = page.next_slice;
+        }
+
+        let mut joined = slices.concat();
+        joined.sort();
+        whole.sort();
+        assert!(slices.len() > 1 && joined == whole, "{} slices", slices.len());
+    }
 }

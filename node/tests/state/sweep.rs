@@ -158,8 +158,14 @@ fn all_old_usage_statistics_are_removed_without_further_pulls() {
         world.report((0..pulls).map(|account| pulled(day, registry, "app", &account.to_string(), 1)));
         world.sweep_after_days(1);
     }
-    world.sweep_after_days(limits::STATISTICS_KEPT_DAYS - 1);
+    world.sweep_after_days(limits::IMAGE_DETAILS_KEPT_DAYS - 1);
     assert_eq!(world.rows_in(Table::StatisticsByDay), 7 + 2, "the last day, and its two row counts");
+
+    world.sweep_after_days(limits::STATISTICS_KEPT_DAYS - limits::IMAGE_DETAILS_KEPT_DAYS);
+    assert_eq!(world.rows_in(Table::StatisticsByDay), 0);
+    assert!(world.rows_in(Table::StatisticsByWeek) > 0);
+    world.sweep_after_days(7);
+    assert_eq!(world.rows_in(Table::StatisticsByWeek), 0);
 }
 
 #[test]

@@ -8,7 +8,7 @@ use crate::day::Day;
 use crate::limits;
 pub use crate::pb::meta::v1::{
     Counts, HalfHourCounts, LostGateway, PullerCount, PullersPage, PullersQuery, RecalledImage, Resolution, RowCount,
-    Series, StatisticsPage, StatisticsQuery, StatisticsRow,
+    Series, StatisticsPage, StatisticsQuery, StatisticsRow, WeekCounts,
 };
 use crate::time::Timestamp;
 
@@ -144,7 +144,8 @@ impl HalfHourCounts {
 }
 
 impl Series {
-    /// Whether this kind of statistic is stored as daily sums. Those are kept for [`limits::STATISTICS_KEPT_DAYS`].
+    /// Whether this kind of statistic is stored as daily sums. Those are kept for [`limits::STATISTICS_KEPT_DAYS`],
+    /// or [`limits::IMAGE_DETAILS_KEPT_DAYS`] in the series of images.
     pub fn has_days(self) -> bool {
         matches!(self, Self::Totals | Self::Images | Self::RefusedImages)
     }
@@ -171,6 +172,11 @@ impl StatisticsQuery {
     /// A query for the grand total of one kind of statistic (`series`) in the time range `from..to`, over all groups.
     pub fn total(series: Series, from: Timestamp, to: Timestamp) -> Self {
         Self { series: series.into(), from: from.0, to: to.0, limit: limits::STATISTICS_SUMS_MAX, ..Self::default() }
+    }
+
+    /// Whether the query selects images or groups by them.
+    pub fn concerns_images(&self) -> bool {
+        self.by_image || self.image.is_some() || self.repository.is_some()
     }
 
     /// Whether the query can be answered from the daily rows, without reading the rows by half hour.

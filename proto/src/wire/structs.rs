@@ -59,7 +59,7 @@ used_directly! {
     CheckClaim, CheckListQuery, CheckQueue, CheckQueueQuery, CheckReport, CheckRun, CheckState, ChecksPage, ChecksQuery,
     FactsCount, FindingPage, FindingQuery, Findings, ResultsVoided, VoidResults,
     AddNotices, ClientsPage, ClientsQuery, DeliveryStep, NoticeKeys, Outbox, Outboxes, OutboxesQuery,
-    Counts, Evicted, GroupUsage, HalfHourCounts, LostGateway, PullerCount, PullersPage, PullersQuery, RowCount, StatisticsPage, StatisticsQuery, StatisticsRow, StorySpace,
+    Counts, Evicted, GroupUsage, HalfHourCounts, LostGateway, PullerCount, PullersPage, PullersQuery, RowCount, StatisticsPage, StatisticsQuery, StatisticsRow, StorySpace, WeekCounts,
     Allowances, WarmUp
 }
 

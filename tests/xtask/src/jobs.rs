@@ -100,7 +100,12 @@ pub const JOBS: &[Job] = &[
     job("gitea", Guards(&["gateway/upstream/", "gateway/access/src/authentication/identity_providers/", "gateway/ui/src/sign_in/", "cli/src/settings/oidc.rs", "docs/guides/single-sign-on.md", "tests/e2e/src/gitea.rs"]),
         "Gitea as an upstream and as a single sign-on provider", &[".ci/tools e2e gitea", BUILD, e2e!("test(/^gitea::/)")]),
     job("api", Guards(&["proto/api/", "gateway/api-server/", "clients/python/", ".ci/api", ".ci/lib/"]),
-        "the management API against its OpenAPI document, and the Python client", &[TOOLS, BUILD, ".ci/api \"$@\""]),
+        "the management API against its OpenAPI document, the Python client, and the reports of a large company", &[
+        TOOLS,
+        BUILD,
+        ".ci/api \"$@\"",
+        "cargo test --workspace --locked --test it -- --ignored large_company::",
+    ]),
     job("provider", Guards(&["cli/terraform/", "cli/common/", "gateway/api-server/", "proto/api/", "clients/terraform/", "docs/guides/terraform.md", "tests/e2e/src/provider/"]),
         "the Terraform provider", &[".ci/tools e2e terraform", BUILD, e2e!("test(/^provider::/)")]),
     job("package", Guards(&["deploy/debian/", "deploy/systemd/", "deploy/config/", "deploy/rootfs.sh", "cli/src/", "docs/running/one-server.md", "docs/running/backup-and-upgrade.md", ".ci/package", ".ci/lib/"]),

@@ -58,14 +58,14 @@ fn adoption_text(adoption: &Adoption, names: &Names, limit: usize) -> String {
     }
 
     let mut text = summary(adoption);
-    let weeks = adoption.weeks.iter().map(|week| share_row(cell(&week.to), week.counts));
+    let weeks = adoption.weeks.iter().map(|week| share_row(cell(&week.to), week.counts, week.counts));
     let _ = write!(text, "\n{}", aligned(&["WEEK ENDING", "PULLS", "HARDENED", "COULD BE"], weeks));
 
     let has_groups = adoption.teams.windows(2).any(|pair| pair[0].group_id != pair[1].group_id);
     let of_group = |name: String, group| if has_groups { format!("{name} ({})", names.group(group)) } else { name };
     let teams = adoption.teams.iter().map(|team| {
         let trend = team.weeks.iter().map(|week| percent(week.hardened_pulls, week.pulls).replace(" %", ""));
-        let mut line = share_row(of_group(cell(&team.name), team.group_id), team.total);
+        let mut line = share_row(of_group(cell(&team.name), team.group_id), team.total, team.recent());
         line.push(trend.collect::<Vec<_>>().join(" "));
         line
     });
@@ -152,9 +152,10 @@ fn summary(adoption: &Adoption) -> String {
     text
 }
 
-fn share_row(name: String, counts: AdoptionCounts) -> Vec<String> {
-    let AdoptionCounts { pulls, hardened_pulls, replaceable_pulls } = counts;
-    vec![name, count(pulls), percent(hardened_pulls, pulls), percent(replaceable_pulls, pulls)]
+/// `recent` are the counts of the weeks for which the replaceable pulls are known.
+fn share_row(name: String, counts: AdoptionCounts, recent: AdoptionCounts) -> Vec<String> {
+    let AdoptionCounts { pulls, hardened_pulls, .. } = counts;
+    vec![name, count(pulls), percent(hardened_pulls, pulls), percent(recent.replaceable_pulls, recent.pulls)]
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! The report on how many pulls use hardened (security-minimised) images, and which images could be replaced by them.
 //!
-//! Nothing is stored for this report, and pulls do no work for it. The report reads the statistics by image, one query
-//! per week, and compares them with the current settings and with tag lists in memory. Marking an upstream as hardened,
+//! Nothing is stored for this report, and pulls do no work for it. The report reads the statistics by image, week by
+//! week, and compares them with the current settings and with tag lists in memory. Marking an upstream as hardened,
 //! or configuring a replacement, therefore also changes the results for past weeks.
 
 mod closest_tag;

@@ -20,17 +20,18 @@ use tokio::time::Instant;
 use super::closest_tag::{closest_tag, newer_tag};
 use super::counterparts::{Candidate, GroupUpstreams};
 use super::tag_lists::{TagList, TagLists};
-use super::weeks::{AccountPulls, PulledImage, WeekOfPulls, principal_pulls, requests};
+use super::weeks::{AccountPulls, AccountTotal, PulledImage, TeamCache, WeekOfPulls, principal_pulls, requests};
 use super::work_limit::WorkLimit;
 
 /// How long one report waits in total for the tag lists of hardened upstreams.
 const LISTS_WAIT: Duration = Duration::from_secs(5);
 /// One report looks for hardened replacements of at most this many images.
-const IMAGES_MAX: usize = 20_000;
-/// Maximum number of teams in a report. Each team has counts for every week.
-const TEAMS_MAX: usize = 2_000;
+const IMAGES_MAX: usize = 100_000;
+/// Maximum number of teams in a report. Each team has counts for every week. A token that no named team has is a team
+/// of its own.
+const TEAMS_MAX: usize = 10_000;
 /// Maximum number of (image, principal) rows in a report. Each row takes some 150 bytes in the response.
-const PRINCIPALS_MAX: usize = 20_000;
+const PRINCIPALS_MAX: usize = 250_000;
 
 /// The result of the search for a hardened image that could replace a pulled image.
 enum Lookup {
@@ -43,7 +44,7 @@ enum Lookup {
 /// Accumulates the report on the adoption of hardened images, one week of pulls at a time.
 pub struct AdoptionReport<'a> {
     lists: &'a TagLists,
-    configuration: &'a Configuration,
+    team_names: TeamCache<'a>,
     wait_until: Instant,
     work: WorkLimit,
     groups: HashMap<GroupId, GroupUpstreams>,
@@ -69,7 +70,7 @@ impl<'a> AdoptionReport<'a> {
         groups.retain(|id, _| group.is_none_or(|group| group == *id));
         Self {
             lists,
-            configuration,
+            team_names: TeamCache::new(configuration),
             wait_until: Instant::now() + LISTS_WAIT,
             work: WorkLimit::default(),
             is_complete: groups.values().all(GroupUpstreams::is_fully_searched),
@@ -114,8 +115,7 @@ impl<'a> AdoptionReport<'a> {
     fn count(&mut self, position: usize, week: WeekOfPulls) {
         self.is_complete &= week.is_complete;
         for AccountPulls { image, registry, account, counts } in week.pulls {
-            let is_hardened =
-                self.upstreams.get(&image.upstream).is_some_and(|source| source.is_hardened_for(image.group));
+            let is_hardened = self.is_hardened(image.group, image.upstream);
             let is_replaceable = matches!(self.lookups.get(&image), Some(Lookup::Found(_)));
             let pulls = AdoptionCounts {
                 pulls: requests(counts),
@@ -123,8 +123,10 @@ impl<'a> AdoptionReport<'a> {
                 replaceable_pulls: if is_replaceable { requests(counts) } else { 0 },
             };
 
-            self.weeks[position].counts = sum(self.weeks[position].counts, pulls);
-            self.add_to_team(image.group, &self.configuration.team(image.group, &account), position, pulls);
+            self.weeks[position].counts = self.weeks[position].counts.sum(pulls);
+            if !account.is_empty() {
+                self.add_to_team(image.group, &account, position, pulls);
+            }
 
             if is_replaceable {
                 let key = (image, registry, account);
@@ -135,6 +137,15 @@ impl<'a> AdoptionReport<'a> {
                 }
             }
         }
+
+        for AccountTotal { group, upstream, account, pulls } in week.account_totals {
+            let hardened_pulls = if self.is_hardened(group, upstream) { pulls } else { 0 };
+            self.add_to_team(group, &account, position, AdoptionCounts { pulls, hardened_pulls, replaceable_pulls: 0 });
+        }
+    }
+
+    fn is_hardened(&self, group: GroupId, upstream: UpstreamId) -> bool {
+        self.upstreams.get(&upstream).is_some_and(|source| source.is_hardened_for(group))
     }
 
     /// Searches for the hardened replacement of each pulled image. An image is searched only once, so that all weeks of
@@ -173,8 +184,13 @@ impl<'a> AdoptionReport<'a> {
         }
     }
 
-    fn add_to_team(&mut self, group: GroupId, name: &str, week: usize, pulls: AdoptionCounts) {
-        let key = (group, name.to_owned());
+    fn add_to_team(&mut self, group: GroupId, account: &str, week: usize, mut pulls: AdoptionCounts) {
+        // Refused requests are never rolled up. Counting the older ones would inflate the share of the recent weeks.
+        if week >= TeamAdoption::RECENT_WEEKS {
+            pulls.replaceable_pulls = 0;
+        }
+
+        let key = (group, self.team_names.of(group, account));
         if self.teams.len() >= TEAMS_MAX && !self.teams.contains_key(&key) {
             self.is_complete = false;
             return;
@@ -182,18 +198,18 @@ impl<'a> AdoptionReport<'a> {
 
         let weeks = self.teams.entry(key).or_default();
         weeks.resize(self.weeks.len(), AdoptionCounts::default());
-        weeks[week] = sum(weeks[week], pulls);
+        weeks[week] = weeks[week].sum(pulls);
     }
 
-    pub fn finish(self) -> Adoption {
+    pub fn finish(mut self) -> Adoption {
         let hardened = self.groups.values().flat_map(GroupUpstreams::hardened).map(|view| &view.upstream);
         let names: BTreeMap<_, _> = hardened.map(|upstream| (upstream.id.0, upstream.settings.name.clone())).collect();
         Adoption {
             hardened_upstreams: names.into_iter().map(|(id, name)| HardenedUpstream { id, name }).collect(),
-            total: self.weeks.iter().map(|week| week.counts).fold(AdoptionCounts::default(), sum),
+            total: self.weeks.iter().map(|week| week.counts).fold(AdoptionCounts::default(), AdoptionCounts::sum),
             teams: teams(self.teams, self.weeks.len()),
             weeks: self.weeks.into_iter().rev().collect(),
-            images: images(self.replaceable, &self.lookups, self.configuration),
+            images: images(self.replaceable, &self.lookups, &mut self.team_names),
             unchecked_images: self.lookups.values().filter(|lookup| matches!(lookup, Lookup::Unchecked)).count() as u64,
             failed_images: self.lookups.values().filter(|lookup| matches!(lookup, Lookup::Failed)).count() as u64,
             is_complete: self.is_complete,
@@ -238,26 +254,18 @@ fn first_counterpart(lists: &TagLists, image: &PulledImage, candidates: &[Candid
     lookup
 }
 
-fn sum(a: AdoptionCounts, b: AdoptionCounts) -> AdoptionCounts {
-    AdoptionCounts {
-        pulls: a.pulls.saturating_add(b.pulls),
-        hardened_pulls: a.hardened_pulls.saturating_add(b.hardened_pulls),
-        replaceable_pulls: a.replaceable_pulls.saturating_add(b.replaceable_pulls),
-    }
-}
-
 fn teams(by_team: HashMap<(GroupId, String), Vec<AdoptionCounts>>, week_count: usize) -> Vec<TeamAdoption> {
     let mut teams = Vec::new();
     for ((group, name), mut weeks) in by_team {
         weeks.resize(week_count, AdoptionCounts::default());
         weeks.reverse();
-        let total = weeks.iter().copied().fold(AdoptionCounts::default(), sum);
+        let total = weeks.iter().copied().fold(AdoptionCounts::default(), AdoptionCounts::sum);
         teams.push(TeamAdoption { group_id: group.0, name, total, weeks });
     }
 
-    teams.sort_by_cached_key(|TeamAdoption { group_id, name, total, .. }| {
-        let per_mille = total.replaceable_pulls.saturating_mul(1000) / total.pulls.max(1);
-        (Reverse((per_mille, total.pulls)), *group_id, name.clone())
+    teams.sort_by_cached_key(|team| {
+        let per_mille = team.total.replaceable_pulls.saturating_mul(1000) / team.recent().pulls.max(1);
+        (Reverse((per_mille, team.total.pulls)), team.group_id, team.name.clone())
     });
     teams
 }
@@ -265,7 +273,7 @@ fn teams(by_team: HashMap<(GroupId, String), Vec<AdoptionCounts>>, week_count: u
 fn images(
     replaceable: HashMap<(PulledImage, RegistryId, String), Counts>,
     lookups: &HashMap<PulledImage, Lookup>,
-    configuration: &Configuration,
+    team_names: &mut TeamCache<'_>,
 ) -> Vec<ReplaceableImage> {
     let mut by_image = BTreeMap::<(PulledImage, RegistryId), Vec<(String, Counts)>>::new();
     for ((image, registry, account), counts) in replaceable {
@@ -284,8 +292,13 @@ fn images(
             total.add(*counts);
         }
 
-        let team = |account: &str| configuration.team(image.group, account);
-        let teams: BTreeSet<_> = accounts.iter().map(|(account, _)| team(account)).collect();
+        // The pulls of weeks that have been rolled up have no account.
+        let principals: Vec<_> = accounts
+            .iter()
+            .filter(|(account, _)| !account.is_empty())
+            .map(|(account, counts)| principal_pulls(team_names.of(image.group, account), account, *counts))
+            .collect();
+        let teams: BTreeSet<_> = principals.iter().map(|principal| principal.team.clone()).collect();
         images.push(ReplaceableImage {
             group_id: image.group.0,
             registry_id: registry.0,
@@ -299,10 +312,7 @@ fn images(
             refused: total.refused_pulls,
             last_pulled_at: Timestamp(total.last_pulled_at).into(),
             teams: teams.into_iter().collect(),
-            principals: accounts
-                .iter()
-                .map(|(account, counts)| principal_pulls(team(account), account, *counts))
-                .collect(),
+            principals,
         });
     }
 

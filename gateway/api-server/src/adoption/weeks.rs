@@ -1,19 +1,24 @@
 //! Splits the time span of a report into weeks, and holds the pulls of each week.
 
+use std::cmp::Reverse;
+use std::collections::HashMap;
+
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use roadstead_api::PrincipalPulls;
+use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use roadstead_proto::day::Day;
 use roadstead_proto::image::name::{RepositoryName, Tag};
+use roadstead_proto::limits;
 use roadstead_proto::metadata::MetaError;
-use roadstead_proto::records::statistics::{Counts, Series, StatisticsPage, StatisticsQuery, StatisticsRow};
+use roadstead_proto::records::statistics::{Counts, Series, StatisticsQuery, StatisticsRow};
 use roadstead_proto::time::Timestamp;
 use roadstead_records::statistics::Statistics;
 
 pub const WEEK_DAYS: u32 = 7;
 /// The number of weeks that are read at the same time.
-const QUERIES_AT_ONCE: usize = 4;
+const QUERIES_AT_ONCE: usize = 2;
 
 /// An image that a group has pulled, with the upstream that it came from.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -30,18 +35,53 @@ pub struct PulledImage {
 pub struct AccountPulls {
     pub image: PulledImage,
     pub registry: RegistryId,
+    /// Empty in a week that has been rolled up. The counts are then those of all accounts.
     pub account: String,
     pub counts: Counts,
 }
 
-/// The pulls of at most seven days.
+/// The pulls of all images from one upstream by one account.
 #[derive(Debug)]
+pub struct AccountTotal {
+    pub group: GroupId,
+    pub upstream: UpstreamId,
+    pub account: String,
+    pub pulls: u64,
+}
+
+/// Remembers the team of each account. Finding it takes up to a thousand patterns, and an account has many rows.
+pub(crate) struct TeamCache<'a> {
+    configuration: &'a Configuration,
+    teams: HashMap<GroupId, HashMap<String, String>>,
+}
+
+impl<'a> TeamCache<'a> {
+    pub(crate) fn new(configuration: &'a Configuration) -> Self {
+        Self { configuration, teams: HashMap::new() }
+    }
+
+    pub(crate) fn of(&mut self, group: GroupId, account: &str) -> String {
+        let teams = self.teams.entry(group).or_default();
+        if let Some(team) = teams.get(account) {
+            return team.clone();
+        }
+
+        let team = self.configuration.team(group, account);
+        teams.insert(account.to_owned(), team.clone());
+        team
+    }
+}
+
+/// The pulls of at most seven days.
+#[derive(Debug, Default)]
 pub struct WeekOfPulls {
     pub from: Day,
     /// The last day of the week (inclusive).
     pub to: Day,
     /// The served pulls or the refused requests, depending on which statistics were queried.
     pub pulls: Vec<AccountPulls>,
+    /// The same pulls by account, if the week has been rolled up. Otherwise this is empty.
+    pub account_totals: Vec<AccountTotal>,
     /// False if the query hit a limit, or if some pulls were recorded without the name of their image.
     pub is_complete: bool,
 }
@@ -61,17 +101,20 @@ pub(crate) struct PullFilter<'a> {
     pub(crate) repository: Option<&'a RepositoryName>,
 }
 
-/// Reads pulls for a caller of the group `caller`. They include those that this gateway has just served.
+/// Reads the pulls of the last `days` days for a caller of the group `caller`, the newest week first. They include those
+/// that this gateway has just served.
 pub(crate) async fn read<'a>(
     statistics: &'a Statistics,
     caller: GroupId,
     series: Series,
     filter: PullFilter<'a>,
-    weeks: Vec<(Day, Day)>,
+    today: Day,
+    days: u32,
 ) -> BoxStream<'a, Result<WeekOfPulls, MetaError>> {
     statistics.flush().await;
 
     let read_week = move |(from, to): (Day, Day)| async move {
+        let is_rolled_up = series == Series::Images && from < today.before(limits::IMAGE_DETAILS_KEPT_DAYS);
         let query = StatisticsQuery {
             group: filter.group.map(|group| group.0),
             registry: filter.registry,
@@ -80,22 +123,31 @@ pub(crate) async fn read<'a>(
             by_registry: true,
             by_upstream: true,
             by_image: true,
-            by_account: true,
-            most_pulled_first: true,
+            by_account: !is_rolled_up,
             ..StatisticsQuery::total(series, from.start(), to.after(1).start())
         };
-        let page = statistics.read(caller, &query).await?;
-        Ok(WeekOfPulls::new(from, to, page))
+
+        let mut week = WeekOfPulls { from, to, is_complete: true, ..WeekOfPulls::default() };
+        let has_all_images = statistics.read_slices(caller, &query, |rows| week.add_pulls(rows)).await?;
+        week.is_complete &= has_all_images;
+        // If a report reaches one of its limits, it leaves out the least pulled images.
+        week.pulls.sort_by_cached_key(|pulls| Reverse(pulls.counts.pulls));
+
+        if is_rolled_up {
+            let query = StatisticsQuery { by_image: false, by_account: true, ..query };
+            let has_all_accounts = statistics.read_slices(caller, &query, |rows| week.add_totals(rows)).await?;
+            week.is_complete &= has_all_accounts;
+        }
+        Ok(week)
     };
-    futures::stream::iter(weeks).map(read_week).buffered(QUERIES_AT_ONCE).boxed()
+    futures::stream::iter(weeks(today, days)).map(read_week).buffered(QUERIES_AT_ONCE).boxed()
 }
 
 impl WeekOfPulls {
-    /// Builds the week from statistics rows that are grouped by group, registry, upstream, image and account.
-    pub fn new(from: Day, to: Day, page: StatisticsPage) -> Self {
-        let StatisticsPage { mut rows, has_next, is_cut } = page;
+    /// Adds statistics rows that are grouped by group, registry, upstream and image, and perhaps by account.
+    fn add_pulls(&mut self, mut rows: Vec<StatisticsRow>) {
         rows.retain(|row| requests(row.counts()) > 0 || row.counts().lookups > 0);
-        let is_complete = !has_next && !is_cut && rows.iter().all(|row| !row.repository.is_empty());
+        self.is_complete &= rows.iter().all(|row| !row.repository.is_empty());
 
         let parse = |row: StatisticsRow| {
             let image = PulledImage {
@@ -111,8 +163,20 @@ impl WeekOfPulls {
                 account: row.account,
             })
         };
-        let pulls = rows.into_iter().filter_map(parse).collect();
-        Self { from, to, pulls, is_complete }
+        self.pulls.extend(rows.into_iter().filter_map(parse));
+    }
+
+    /// Adds statistics rows that are grouped by group, upstream and account.
+    fn add_totals(&mut self, rows: Vec<StatisticsRow>) {
+        for row in rows.into_iter().filter(|row| row.counts().pulls > 0) {
+            if row.account.is_empty() {
+                self.is_complete = false;
+                continue;
+            }
+
+            let (group, upstream, pulls) = (GroupId(row.group()), UpstreamId(row.upstream()), row.counts().pulls);
+            self.account_totals.push(AccountTotal { group, upstream, account: row.account, pulls });
+        }
     }
 }
 
@@ -150,15 +214,12 @@ mod tests {
     }
 
     #[test]
-    fn a_week_is_incomplete_if_a_limit_was_reached() {
+    fn a_week_is_incomplete_if_pulls_were_recorded_without_their_labels() {
         let overflow = StatisticsRow { counts: Some(Counts { pulls: 1, ..Counts::default() }), ..Default::default() };
-        for (page, is_complete) in [
-            (StatisticsPage::default(), true),
-            (StatisticsPage { has_next: true, ..StatisticsPage::default() }, false),
-            (StatisticsPage { is_cut: true, ..StatisticsPage::default() }, false),
-            (StatisticsPage { rows: vec![overflow], ..StatisticsPage::default() }, false),
-        ] {
-            assert_eq!(WeekOfPulls::new(Day(1), Day(7), page).is_complete, is_complete);
+        for add in [WeekOfPulls::add_pulls, WeekOfPulls::add_totals] {
+            let mut week = WeekOfPulls { is_complete: true, ..WeekOfPulls::default() };
+            add(&mut week, vec![overflow.clone()]);
+            assert!(!week.is_complete);
         }
     }
 }

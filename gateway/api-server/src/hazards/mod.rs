@@ -1,8 +1,8 @@
 //! Finds the hazards of a change by comparing the configuration before and after it, so that it does not matter which
 //! client or endpoint makes the change.
 //!
-//! What matters only to images in use is a hazard only if pulls are recorded. Setting up a new registry therefore asks
-//! nothing, unless it publishes an account or gives up owned names.
+//! What matters only to images in use is a hazard only if there are any. Setting up a registry with new upstreams
+//! therefore asks nothing, unless it publishes an account or gives up owned names.
 
 mod access;
 pub(crate) mod admission;
@@ -30,7 +30,7 @@ use self::lineup::Lineup;
 use self::usage::Usage;
 use crate::services::CommonServices;
 
-/// Compares configurations for one caller. It reads the pulls of each group at most once.
+/// Compares configurations for one caller. It reads the images in use of each group at most once.
 pub(crate) struct Examiner {
     common: Arc<CommonServices>,
     caller: AuthenticatedPrincipal,
@@ -128,12 +128,12 @@ impl Examiner {
         }
 
         let usage = self.usage(registry.group).await;
-        if !usage.may_include(registry.id) {
+        let pulled = usage.of_upstreams(|upstream| old.upstream(upstream).is_some());
+        if pulled.is_empty() && !usage.is_incomplete {
             return Vec::new();
         }
 
-        let pulled = usage.pulls.keys().filter(|(used, _)| *used == registry.id).map(|(_, image)| image);
-        hazards.extend(lineup::moved_images(old, new, &pulled.collect::<Vec<_>>()));
+        hazards.extend(lineup::moved_images(old, new, &pulled));
         for (former, upstream) in filters {
             hazards.extend(rules::filtered_out(former, upstream, registry.group, &usage).await);
         }
@@ -169,7 +169,7 @@ impl Examiner {
             return Arc::clone(usage);
         }
 
-        let usage = Arc::new(Usage::read(&self.common, self.caller.group, group).await);
+        let usage = Arc::new(Usage::read(&self.common, group).await);
         self.usage.insert(group, Arc::clone(&usage));
         usage
     }

@@ -2,25 +2,29 @@
 //!
 //! A `deny` without a wildcard names the one image that it refuses, and is no hazard.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 
+use futures::future::try_join_all;
 use roadstead_api::hazard::{Hazard, HazardKind};
-use roadstead_metadata::snapshot::Snapshot;
+use roadstead_metadata::snapshot::{RegistryView, Snapshot, UpstreamView};
 use roadstead_proto::configuration::Configuration;
-use roadstead_proto::configuration::registry::{Group, GroupId, RegistryId};
+use roadstead_proto::configuration::registry::{Group, GroupId, Registry, RegistryId};
 use roadstead_proto::configuration::rule::{CheckName, Effect, Rule};
 use roadstead_proto::configuration::upstream::Upstream;
-use roadstead_proto::image::name::Tag;
+use roadstead_proto::image::name::{Reference, Tag};
 use roadstead_proto::image_reference::with_reference;
 use roadstead_proto::metadata::MetaError;
-use roadstead_proto::policy::{ClientRules, ImageRules};
+use roadstead_proto::policy::{ClientRules, ImageRules, StoredEvidence};
 use roadstead_proto::text::counted;
 
 use super::admission::{Shift, requests, shift};
-use super::usage::Usage;
+use super::usage::{Clients, Usage};
 use crate::adoption::weeks::PulledImage;
 use crate::adoption::work_limit::WorkLimit;
 use crate::services::CommonServices;
+
+/// The number of images whose evidence is read at the same time.
+const READS_AT_ONCE: usize = 16;
 
 fn names_one_image(rule: &Rule) -> bool {
     rule.effect == Effect::Deny && !rule.image.as_str().contains('*')
@@ -33,14 +37,18 @@ fn restrictions(group: &Group) -> Vec<Rule> {
     rules
 }
 
-/// Whether the change of a group can have a hazard, so that its pulls have to be read.
+/// Whether the change of a group can have a hazard, so that its images in use have to be read.
 pub(super) fn may_differ(old: &Group, new: &Group) -> bool {
     if old.rules == new.rules && old.teams == new.teams {
         return false;
     }
 
-    let rules = restrictions(new);
-    restrictions(old) != rules || (old.teams != new.teams && rules.iter().any(|rule| !rule.teams.is_empty()))
+    let [before, after] = [old, new].map(restrictions);
+    before != after || (old.teams != new.teams && after.iter().any(names_teams))
+}
+
+fn names_teams(rule: &Rule) -> bool {
+    !rule.teams.is_empty()
 }
 
 /// The names of the images in use that a change affects, by what happens to them.
@@ -62,26 +70,23 @@ pub(super) async fn hazards(
     usage: &Usage,
 ) -> Vec<Hazard> {
     let snapshot = common.snapshots.current();
-    let comparison = Comparison { common, snapshot: &snapshot, configuration, old, new };
+    let mut comparison = Comparison {
+        common,
+        snapshot: &snapshot,
+        configuration,
+        old,
+        new,
+        restrictions: [old, new].map(restrictions),
+        client_rules: HashMap::new(),
+        effects: Effects::default(),
+        is_complete: !usage.is_incomplete,
+    };
+    let has_failed = comparison.add_all(usage).await.is_err();
+    let is_complete = comparison.is_complete && !has_failed;
 
-    let mut effects = Effects::default();
-    let mut work = WorkLimit::default();
-    let mut is_complete = !usage.is_incomplete;
-    for ((registry, image), accounts) in &usage.pulls {
-        let Some(changed) = work.run(|| comparison.changed_rules(*registry, image, accounts, &mut effects)).await
-        else {
-            is_complete = false;
-            break;
-        };
-        if comparison.add_shifts(*registry, image, &changed, &mut effects).await.is_err() {
-            is_complete = false;
-            break;
-        }
-    }
-
-    let mut hazards = effects.hazards();
+    let mut hazards = comparison.effects.hazards();
     if !is_complete && hazards.is_empty() {
-        let message = "Not all recorded pulls could be examined, so the rules may refuse images in use.".to_owned();
+        let message = "Not all images in use could be examined, so the rules may refuse some of them.".to_owned();
         hazards.push(Hazard { kind: HazardKind::PullsRefused, message });
     }
     hazards
@@ -93,32 +98,124 @@ struct Comparison<'a> {
     configuration: &'a Configuration,
     old: &'a Group,
     new: &'a Group,
+    /// The [`restrictions`] before and after the change.
+    restrictions: [Vec<Rule>; 2],
+    /// The rules before and after the change, for each registry and account so far.
+    client_rules: HashMap<(RegistryId, String), [ClientRules; 2]>,
+    effects: Effects,
+    is_complete: bool,
 }
 
-impl Comparison<'_> {
+/// A registry through which clients can pull from a repository.
+#[derive(Clone, Copy)]
+struct Source<'a> {
+    registry: &'a Registry,
+    view: &'a RegistryView,
+    upstream: &'a UpstreamView,
+}
+
+/// An image whose cooldown or checks change. Only evidence tells what that does.
+struct ChangedImage<'a> {
+    source: Source<'a>,
+    image: PulledImage,
+    /// The rules before and after, for each account whose rules change.
+    rules: Vec<[ImageRules; 2]>,
+}
+
+impl<'a> Comparison<'a> {
+    async fn add_all(&mut self, usage: &Usage) -> Result<(), MetaError> {
+        let images = Vec::from_iter(&usage.images);
+        let mut work = WorkLimit::default();
+
+        for images in images.chunk_by(|a, b| (a.upstream, &a.repository) == (b.upstream, &b.repository)) {
+            let PulledImage { group, upstream, repository, .. } = images[0];
+            let Some(upstream) = self.configuration.upstream(*upstream) else { continue };
+            let name = upstream.full_name(*group, repository);
+            if !self.may_affect(&name) {
+                continue;
+            }
+
+            let mut clients = Clients::default();
+            if self.depends_on_team(&name) {
+                clients = Clients::read(self.common, *group, repository).await?;
+                self.is_complete &= !clients.is_incomplete;
+            }
+
+            let mut changed = Vec::new();
+            for source in self.sources(&name, images[0]) {
+                for image in images {
+                    let accounts = clients.accounts.get(&image.tag);
+                    let Some(rules) = work.run(|| self.changed_rules(source, &name, image, accounts)).await else {
+                        self.is_complete = false;
+                        return Ok(());
+                    };
+                    if !rules.is_empty() {
+                        let image = PulledImage { upstream: source.upstream.upstream.id, ..(*image).clone() };
+                        changed.push(ChangedImage { source, image, rules });
+                    }
+                }
+            }
+            self.add_shifts(&name, &changed).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether the change concerns any rule for this full name.
+    fn may_affect(&self, name: &str) -> bool {
+        let [before, after] = self
+            .restrictions
+            .each_ref()
+            .map(|rules| rules.iter().filter(|rule| rule.image.matches_name(name)).collect::<Vec<_>>());
+        before != after || (self.old.teams != self.new.teams && after.into_iter().any(names_teams))
+    }
+
+    fn depends_on_team(&self, name: &str) -> bool {
+        let now = self.common.clock.now();
+        let groups = [self.old, self.new];
+        groups.iter().any(|group| ClientRules::of_all_clients(&group.rules, now).of_image(name).depends_on_team())
+    }
+
+    /// The registries that can serve the repository of `image` under `name`. Those that no rule names all have the same
+    /// rules, so one of them stands for the others.
+    fn sources(&self, name: &str, image: &PulledImage) -> Vec<Source<'a>> {
+        let mut sources = Vec::new();
+        for registry in self.configuration.registries.iter().filter(|registry| registry.group == image.group) {
+            let Some(view) = self.snapshot.registries.get(&registry.id) else { continue };
+            let with_same_name = || view.upstreams.iter().find(|other| other.full_name(&image.repository) == name);
+            if let Some(upstream) = view.upstream(image.upstream).or_else(with_same_name) {
+                sources.push(Source { registry, view, upstream });
+            }
+        }
+
+        let (mut named, others): (Vec<_>, Vec<_>) = sources.into_iter().partition(|source| {
+            self.restrictions.iter().flatten().any(|rule| rule.registry.as_ref() == Some(&source.registry.name))
+        });
+        // The upstream that the image came from has the evidence about it.
+        named.extend(others.into_iter().min_by_key(|source| source.upstream.upstream.id != image.upstream));
+        named
+    }
+
     /// Notes if the image becomes denied. Returns the rules before and after for each account whose cooldown or checks
-    /// change, because only evidence tells what that does.
+    /// change. Without `accounts`, it examines the rules of a client that is in no team.
     fn changed_rules(
-        &self,
-        registry: RegistryId,
+        &mut self,
+        source: Source<'_>,
+        name: &str,
         image: &PulledImage,
-        accounts: &BTreeSet<String>,
-        effects: &mut Effects,
+        accounts: Option<&BTreeSet<String>>,
     ) -> Vec<[ImageRules; 2]> {
-        let (Some(stored), Some(view)) =
-            (self.configuration.registry(registry), self.snapshot.registries.get(&registry))
-        else {
-            return Vec::new();
-        };
-        let Some(upstream) = view.upstream(image.upstream) else { return Vec::new() };
-        let (name, tag, now) = (upstream.full_name(&image.repository), image.tag.as_ref(), self.common.clock.now());
+        let (tag, now) = (image.tag.as_ref(), self.common.clock.now());
+        let without_team = BTreeSet::from([String::new()]);
 
         let mut changed = Vec::new();
-        for account in accounts {
-            let [before, after] = [self.old, self.new].map(|group| {
-                let rules = ClientRules::new(&group.rules, &group.teams, &stored.name, || account.clone(), now);
-                rules.with_verdicts(view.verdicts.clone()).of_image(&name)
+        for account in accounts.unwrap_or(&without_team) {
+            let client_rules = self.client_rules.entry((source.registry.id, account.clone())).or_insert_with(|| {
+                [self.old, self.new].map(|group| {
+                    ClientRules::new(&group.rules, &group.teams, &source.registry.name, || account.clone(), now)
+                        .with_verdicts(source.view.verdicts.clone())
+                })
             });
+            let [before, after] = client_rules.each_ref().map(|rules| rules.of_image(name));
 
             // The client does not get this image today, or is meant to get another one.
             if before.denying_or_replacing(tag).is_some() {
@@ -126,7 +223,7 @@ impl Comparison<'_> {
             }
             if let Some(deciding) = after.denying_or_replacing(tag) {
                 if deciding.rule.effect == Effect::Deny && !names_one_image(&deciding.rule) {
-                    effects.denied.insert((name.clone(), image.tag.clone()));
+                    self.effects.denied.insert((name.to_owned(), image.tag.clone()));
                 }
                 continue;
             }
@@ -141,40 +238,17 @@ impl Comparison<'_> {
         changed
     }
 
-    async fn add_shifts(
-        &self,
-        registry: RegistryId,
-        image: &PulledImage,
-        changed: &[[ImageRules; 2]],
-        effects: &mut Effects,
-    ) -> Result<(), MetaError> {
-        if changed.is_empty() {
-            return Ok(());
-        }
-        let Some(registry) = self.snapshot.registries.get(&registry) else { return Ok(()) };
-        let Some(upstream) = registry.upstream(image.upstream) else { return Ok(()) };
-        let requests = requests(&*self.common.meta, registry, upstream, image, self.common.clock.now()).await?;
+    async fn add_shifts(&mut self, name: &str, changed: &[ChangedImage<'_>]) -> Result<(), MetaError> {
+        let (meta, now) = (&*self.common.meta, self.common.clock.now());
+        for batch in changed.chunks(READS_AT_ONCE) {
+            let mut reads = Vec::new();
+            for ChangedImage { source, image, .. } in batch {
+                reads.push(requests(meta, source.view, source.upstream, image, now));
+            }
 
-        let name = upstream.full_name(&image.repository);
-        for [before, after] in changed {
-            let (old_checks, new_checks) = (checks(before, image.tag.as_ref()), checks(after, image.tag.as_ref()));
-            for (reference, evidence) in &requests {
-                let Some(shift) = shift(before, after, reference, evidence) else { continue };
-                let requested = with_reference(&name, &reference.to_string());
-                match shift {
-                    Shift::Released => {
-                        let dropped = old_checks.difference(&new_checks).next();
-                        effects.released.extend(dropped.map(|check| (requested, check.to_string())));
-                    }
-                    _ if !new_checks.is_subset(&old_checks) => {
-                        effects.unchecked.insert((name.clone(), image.tag.clone()));
-                    }
-                    Shift::Refused => {
-                        effects.held.insert(requested);
-                    }
-                    Shift::SetBack => {
-                        effects.set_back.insert(requested);
-                    }
+            for (changed, requests) in batch.iter().zip(try_join_all(reads).await?) {
+                for rules in &changed.rules {
+                    self.effects.add_shifts(name, &changed.image, rules, &requests);
                 }
             }
         }
@@ -191,6 +265,35 @@ fn images(count: usize) -> String {
 }
 
 impl Effects {
+    fn add_shifts(
+        &mut self,
+        name: &str,
+        image: &PulledImage,
+        [before, after]: &[ImageRules; 2],
+        requests: &[(Reference, StoredEvidence)],
+    ) {
+        let (old_checks, new_checks) = (checks(before, image.tag.as_ref()), checks(after, image.tag.as_ref()));
+        for (reference, evidence) in requests {
+            let Some(shift) = shift(before, after, reference, evidence) else { continue };
+            let requested = with_reference(name, &reference.to_string());
+            match shift {
+                Shift::Released => {
+                    let dropped = old_checks.difference(&new_checks).next();
+                    self.released.extend(dropped.map(|check| (requested, check.to_string())));
+                }
+                _ if !new_checks.is_subset(&old_checks) => {
+                    self.unchecked.insert((name.to_owned(), image.tag.clone()));
+                }
+                Shift::Refused => {
+                    self.held.insert(requested);
+                }
+                Shift::SetBack => {
+                    self.set_back.insert(requested);
+                }
+            }
+        }
+    }
+
     fn hazards(&self) -> Vec<Hazard> {
         let mut hazards = Vec::new();
         let mut add = |kind, message| hazards.push(Hazard { kind, message });
@@ -247,7 +350,7 @@ pub(super) async fn filtered_out(old: &Upstream, new: &Upstream, group: GroupId,
 
     let mut lost = BTreeSet::new();
     let mut work = WorkLimit::default();
-    for (_, image) in usage.pulls.keys() {
+    for image in &usage.images {
         // An image that there was no time for counts as lost.
         if image.upstream == new.id && work.run(|| is_lost(image)).await.unwrap_or(true) {
             lost.insert(image);

@@ -1,68 +1,95 @@
-//! The images that a group has in use.
+//! The images that a group has in use, by the same definition that notices and checks use.
+//!
+//! That definition does not say through which registry an image was pulled. An image therefore counts for each of the
+//! group's registries that can serve it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures::StreamExt as _;
-use roadstead_proto::configuration::registry::{GroupId, RegistryId};
-use roadstead_proto::day::Day;
-use roadstead_proto::records::statistics::Series;
+use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
+use roadstead_proto::image::name::{RepositoryName, Tag};
+use roadstead_proto::metadata::MetaError;
+use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::records::facts::{IN_USE, ImageInUse, InUseQuery};
+use roadstead_proto::records::notices::ClientsQuery;
+use roadstead_proto::time::Timestamp;
 
-use crate::adoption::weeks::{self, PullFilter, PulledImage, WeekOfPulls};
+use crate::adoption::weeks::PulledImage;
 use crate::services::CommonServices;
-
-/// An image is in use if it was pulled within this many days.
-const IN_USE_DAYS: u32 = 28;
 
 #[derive(Default)]
 pub(super) struct Usage {
-    /// The accounts that have pulled each image through each registry.
-    pub(super) pulls: BTreeMap<(RegistryId, PulledImage), BTreeSet<String>>,
-    /// Whether pulls may be missing, because the statistics could not be read or have reached a limit. That is not an
-    /// error, because an urgent change must not depend on the statistics.
+    /// Each tag of the digests in use, and the repository alone for those without a tag.
+    pub(super) images: BTreeSet<PulledImage>,
+    /// Whether images may be missing, because the metadata could not be read. That is not an error, because the caller
+    /// can accept the resulting hazard, and the change may be urgent.
     pub(super) is_incomplete: bool,
 }
 
 impl Usage {
-    pub(super) async fn read(common: &CommonServices, caller: GroupId, group: GroupId) -> Self {
-        let spans = weeks::weeks(Day::of(common.clock.now()), IN_USE_DAYS);
-        let filter = PullFilter { group: Some(group), ..PullFilter::default() };
-        let mut read = weeks::read(&common.statistics, caller, Series::Images, filter, spans).await;
+    pub(super) async fn read(common: &CommonServices, group: GroupId) -> Self {
+        // The pulls that this gateway has just served count too.
+        common.statistics.flush().await;
 
         let mut usage = Self::default();
-        while let Some(week) = read.next().await {
-            usage.add(week.ok());
+        let mut query = InUseQuery { group, name: None, now: common.clock.now(), with_platforms: true, after: None };
+        loop {
+            let Ok(page) = common.meta.in_use(&query, Consistency::Local).await else {
+                return Self { is_incomplete: true, ..usage };
+            };
+            for image in page.images {
+                usage.add(group, image);
+            }
+
+            query.after = page.next;
+            if query.after.is_none() {
+                return usage;
+            }
         }
-        usage
     }
 
-    /// Adds the pulls of one week, which is `None` if it could not be read.
-    fn add(&mut self, week: Option<WeekOfPulls>) {
-        self.is_incomplete |= !week.as_ref().is_some_and(|week| week.is_complete);
-        for pulls in week.into_iter().flat_map(|week| week.pulls) {
-            self.pulls.entry((pulls.registry, pulls.image)).or_default().insert(pulls.account);
+    fn add(&mut self, group: GroupId, ImageInUse { upstream, repository, facts, .. }: ImageInUse) {
+        // A platform is represented by its index, unless a tag points to it.
+        let by_digest = (facts.tags.is_empty() && facts.indexes.is_empty()).then_some(None);
+        for tag in facts.tags.into_iter().map(Some).chain(by_digest) {
+            self.images.insert(PulledImage { group, upstream, repository: repository.clone(), tag });
         }
     }
 
-    pub(super) fn may_include(&self, registry: RegistryId) -> bool {
-        self.is_incomplete || self.pulls.keys().any(|(used, _)| *used == registry)
+    /// The images in use that come from the upstreams that `is_selected` accepts.
+    pub(super) fn of_upstreams(&self, is_selected: impl Fn(UpstreamId) -> bool) -> Vec<&PulledImage> {
+        self.images.iter().filter(|image| is_selected(image.upstream)).collect()
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use roadstead_proto::records::statistics::StatisticsPage;
+/// The accounts that have pulled from one repository. They matter only to rules that name teams.
+#[derive(Default)]
+pub(super) struct Clients {
+    pub(super) accounts: BTreeMap<Option<Tag>, BTreeSet<String>>,
+    /// Whether accounts may be missing, because the records of who pulled have been full.
+    pub(super) is_incomplete: bool,
+}
 
-    use super::*;
+impl Clients {
+    pub(super) async fn read(
+        common: &CommonServices,
+        group: GroupId,
+        repository: &RepositoryName,
+    ) -> Result<Self, MetaError> {
+        let from = common.clock.now().before(IN_USE);
+        let mut query = ClientsQuery { group: group.0, repository: repository.to_string(), from: from.0, after: None };
 
-    #[test]
-    fn any_registry_may_be_in_use_if_the_statistics_are_incomplete() {
-        let week = |has_next| WeekOfPulls::new(Day(1), Day(7), StatisticsPage { has_next, ..Default::default() });
+        let mut clients = Self::default();
+        loop {
+            let page = common.meta.clients(&query, Consistency::Local).await?;
+            clients.is_incomplete = Timestamp(page.dropped_at) > from;
+            for client in page.clients {
+                clients.accounts.entry(client.tag.parse().ok()).or_default().insert(client.account);
+            }
 
-        for (read, may_be_in_use) in [(Some(week(false)), false), (Some(week(true)), true), (None, true)] {
-            let mut usage = Usage::default();
-            usage.add(read);
-            usage.add(Some(week(false)));
-            assert_eq!(usage.may_include(RegistryId(1)), may_be_in_use);
+            query.after = page.next;
+            if query.after.is_none() {
+                return Ok(clients);
+            }
         }
     }
 }

@@ -2,7 +2,7 @@
 //! have refused. For a group's rule, it lists all pulls that the rule would have matched.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use roadstead_api::{DeniedImage, RuleTrial};
 use roadstead_proto::configuration::Configuration;
@@ -14,19 +14,20 @@ use roadstead_proto::policy::ClientRules;
 use roadstead_proto::records::statistics::Counts;
 use roadstead_proto::time::Timestamp;
 
-use crate::adoption::weeks::{AccountPulls, PulledImage, WeekOfPulls, principal_pulls};
+use crate::adoption::weeks::{AccountPulls, PulledImage, TeamCache, WeekOfPulls, principal_pulls};
 use crate::adoption::work_limit::WorkLimit;
 
 /// The maximum number of (image, principal) rows in the result of a rule's dry run. Each row takes some 200 bytes in
 /// the response.
-const REFUSED_MAX: usize = 20_000;
+const REFUSED_MAX: usize = 250_000;
 
 /// Whether the rule applies to the pull of an image by an account.
-type Applies<'a> = Box<dyn Fn(&AccountPulls) -> bool + Send + Sync + 'a>;
+type Applies<'a> = Box<dyn FnMut(&AccountPulls) -> bool + Send + Sync + 'a>;
 
 /// Accumulates the past pulls that a proposed rule would have affected, one week at a time.
 pub struct RuleTrialReport<'a> {
     configuration: &'a Configuration,
+    team_names: TeamCache<'a>,
     rule: String,
     /// The teams of the rule that have not been seen to pull.
     unseen: Vec<TeamPattern>,
@@ -83,10 +84,13 @@ impl<'a> RuleTrialReport<'a> {
         let rules = with_rule(&group.rules, rule)?;
 
         let teams = group.teams.clone();
+        let mut rules_by_client = HashMap::new();
         let applies = move |AccountPulls { image, registry, account, .. }: &AccountPulls| {
-            let registry = configuration.registry(*registry).map_or("", |registry| &registry.name);
-            let name = full_name(configuration, image);
-            let rules = ClientRules::new(&rules, &teams, registry, || account.clone(), at).of_image(&name);
+            let client_rules = rules_by_client.entry((*registry, account.clone())).or_insert_with(|| {
+                let registry = configuration.registry(*registry).map_or("", |registry| &registry.name);
+                ClientRules::new(&rules, &teams, registry, || account.clone(), at)
+            });
+            let rules = client_rules.of_image(&full_name(configuration, image));
             let tag = image.tag.as_ref();
             let deciding = match rule.effect {
                 Effect::Deny | Effect::Replace => rules.denying_or_replacing(tag),
@@ -111,6 +115,7 @@ impl<'a> RuleTrialReport<'a> {
     ) -> Self {
         Self {
             configuration,
+            team_names: TeamCache::new(configuration),
             rule: rule.to_string(),
             unseen: rule.teams.clone(),
             upstream,
@@ -138,7 +143,7 @@ impl<'a> RuleTrialReport<'a> {
 
             let examine = || {
                 self.unseen.retain(|team| {
-                    !team.selects(&pulls.account, &self.configuration.team(pulls.image.group, &pulls.account))
+                    !team.selects(&pulls.account, &self.team_names.of(pulls.image.group, &pulls.account))
                 });
                 (self.applies)(&pulls)
             };
@@ -182,18 +187,18 @@ impl<'a> RuleTrialReport<'a> {
         }
     }
 
-    pub fn finish(self, days: u32) -> RuleTrial {
+    pub fn finish(mut self, days: u32) -> RuleTrial {
         let keys = || self.refused.keys();
         let principals: HashSet<_> = keys().map(|(image, account)| (image.group, account)).collect();
         let teams: HashSet<_> =
-            keys().map(|(image, account)| (image.group, self.configuration.team(image.group, account))).collect();
+            keys().map(|(image, account)| (image.group, self.team_names.of(image.group, account))).collect();
         let images: HashSet<_> = keys().map(|(image, _)| (&image.repository, &image.tag)).collect();
 
         let refused = self.refused.iter().map(|((image, account), counts)| DeniedImage {
             group_id: image.group.0,
             image: full_name(self.configuration, image),
             tag: image.tag.as_ref().map(ToString::to_string),
-            by: principal_pulls(self.configuration.team(image.group, account), account, *counts),
+            by: principal_pulls(self.team_names.of(image.group, account), account, *counts),
         });
         let mut refused: Vec<DeniedImage> = refused.collect();
         refused.sort_by_key(|denied| Reverse(denied.by.pulls));
@@ -248,7 +253,7 @@ mod tests {
             account: "token:ci".to_owned(),
             counts: Counts { pulls, ..Counts::default() },
         });
-        WeekOfPulls { from: Day(1), to: Day(7), pulls: pulls.into(), is_complete: true }
+        WeekOfPulls { from: Day(1), to: Day(7), pulls: pulls.into(), account_totals: Vec::new(), is_complete: true }
     }
 
     #[tokio::test]

@@ -1,18 +1,22 @@
 //! A gateway's access to the statistics in the metadata: it adds its counts once a minute, and reads those of all
 //! gateways.
 
-use std::collections::HashMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_base::limits::concurrency::ConcurrencyLimits;
 use roadstead_base::memory::hasher::SeededHasher;
 use roadstead_proto::configuration::registry::GroupId;
-use roadstead_proto::limits;
+use roadstead_proto::day::Day;
+use roadstead_proto::limits::STATISTICS_SUMS_MAX;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::{MetaError, MetaStore};
-use roadstead_proto::records::statistics::{Counts, Series, StatisticsPage, StatisticsQuery, StatisticsRow};
+use roadstead_proto::records::statistics::{
+    Counts, Resolution, Series, StatisticsPage, StatisticsQuery, StatisticsRow,
+};
 use roadstead_proto::time::Timestamp;
 use tokio_util::sync::CancellationToken;
 
@@ -21,8 +25,12 @@ use crate::metrics::RecordMetrics;
 
 /// Maximum number of statistics rows in one write to the metadata: about 150 KiB of the raft log.
 const ROWS_PER_COMMAND: usize = 1000;
-/// Rows that are kept while the metadata is unavailable, some 400 bytes each.
-const WAITING_MAX: usize = 3 * limits::IMAGE_ROWS_MAX as usize;
+/// Rows that are kept while the metadata is unavailable, some 400 bytes each. That is all of a day's images and digests
+/// for 2,000 projects with 20 images each.
+const WAITING_MAX: usize = 200_000;
+/// Most sums that one query collects from its slices, some 400 bytes each. That is a week in which 2,000 projects pull
+/// 20 other images every day.
+const SLICED_SUMS_MAX: usize = 600_000;
 /// Maximum number of concurrent statistics queries. Each may make a metadata node read a million rows.
 const QUERIES_MAX: usize = 8;
 const QUERIES_OF_A_GROUP_MAX: usize = 4;
@@ -103,28 +111,139 @@ impl Statistics {
     /// Runs a statistics query, subject to the concurrency limit of the caller's group (tenant). If the raft group has
     /// no quorum, a single node answers with the data that it has.
     pub async fn read(&self, caller: GroupId, query: &StatisticsQuery) -> Result<StatisticsPage, MetaError> {
+        if query.series().has_half_hours() {
+            return self.ask_node(caller, query, &mut Consistency::Linearizable).await;
+        }
+
+        let offset = usize::try_from(query.offset).unwrap_or(usize::MAX);
+        let limit = usize::try_from(query.limit).unwrap_or(usize::MAX);
+        let mut page = StatisticsPage::default();
+        let mut skipped = 0;
+        for part in self.parts(caller, query).await? {
+            let mut sums = Vec::new();
+            page.is_cut |= !self.read_slices(caller, &part, |slice| sums.extend(slice)).await?;
+            merge(&mut sums, query);
+
+            let before_page = sums.len().min(offset - skipped);
+            skipped += before_page;
+            page.rows.extend(sums.into_iter().skip(before_page));
+            if page.rows.len() > limit {
+                page.rows.truncate(limit);
+                page.has_next = true;
+                break;
+            }
+        }
+        Ok(page)
+    }
+
+    /// Splits a query for the images of each day into one query for each day that has pulls, the newest first. Only one
+    /// day is then in memory at a time, and the days after the requested page are not read.
+    async fn parts(&self, caller: GroupId, query: &StatisticsQuery) -> Result<Vec<StatisticsQuery>, MetaError> {
+        if query.resolution() != Resolution::Day || !query.by_image {
+            return Ok(vec![query.clone()]);
+        }
+
+        let totals = StatisticsQuery {
+            resolution: query.resolution,
+            group: query.group,
+            registry: query.registry,
+            ..StatisticsQuery::total(query.series(), Timestamp(query.from), Timestamp(query.to))
+        };
+        let mut days = BTreeSet::new();
+        self.read_slices(caller, &totals, |slice| days.extend(slice.iter().map(|sum| Day::of(Timestamp(sum.start)))))
+            .await?;
+
+        let of_day = |day: Day| StatisticsQuery { from: day.start().0, to: day.after(1).start().0, ..query.clone() };
+        Ok(days.into_iter().rev().map(of_day).collect())
+    }
+
+    /// Reads all sums of a query about images, whatever its `offset` and `limit`, and passes them to `consume` slice by
+    /// slice. Returns whether they are complete.
+    ///
+    /// A month of a large company has millions of rows, which no node can sum within the timeout of one call. Sums with
+    /// the same labels may come in several slices, unless the query groups by all labels of the stored rows.
+    pub async fn read_slices(
+        &self,
+        caller: GroupId,
+        query: &StatisticsQuery,
+        mut consume: impl FnMut(Vec<StatisticsRow>),
+    ) -> Result<bool, MetaError> {
+        let mut query =
+            StatisticsQuery { slice: Some(Vec::new()), offset: 0, limit: STATISTICS_SUMS_MAX, ..query.clone() };
+        let mut consistency = Consistency::Linearizable;
+        let mut is_complete = true;
+        let mut sums = 0;
+
+        while query.slice.is_some() {
+            if sums >= SLICED_SUMS_MAX {
+                return Ok(false);
+            }
+
+            let page = self.ask_node(caller, &query, &mut consistency).await?;
+            is_complete &= !page.is_cut && !page.has_next;
+            sums += page.rows.len();
+            query.slice = page.next_slice;
+            consume(page.rows);
+        }
+        Ok(is_complete)
+    }
+
+    /// Makes one call to a metadata node. Without a quorum, it lowers `consistency`, so that the remaining calls for the
+    /// same query do not wait for a leader again.
+    async fn ask_node(
+        &self,
+        caller: GroupId,
+        query: &StatisticsQuery,
+        consistency: &mut Consistency,
+    ) -> Result<StatisticsPage, MetaError> {
         let slot = self.queries.take(&caller).await;
         let meta = Arc::clone(&self.meta);
         let query = query.clone();
+        let wanted = *consistency;
 
         // The query runs in its own task, so that it counts towards the concurrency limit until the metadata node has
         // answered. The node keeps working on it even if the client disconnects.
         let read = tokio::spawn(async move {
             let _slot = slot;
-            match meta.statistics(&query, Consistency::Linearizable).await {
-                Err(MetaError::Unavailable(_) | MetaError::NotLeader { .. }) => {
-                    meta.statistics(&query, Consistency::Local).await
+            match meta.statistics(&query, wanted).await {
+                Err(MetaError::Unavailable(_) | MetaError::NotLeader { .. }) if wanted == Consistency::Linearizable => {
+                    (meta.statistics(&query, Consistency::Local).await, Consistency::Local)
                 }
-                answer => answer,
+                answer => (answer, wanted),
             }
         });
-        read.await.map_err(|error| MetaError::Unavailable(error.to_string()))?
+
+        let (answer, used) = read.await.map_err(|error| MetaError::Unavailable(error.to_string()))?;
+        *consistency = used;
+        answer
     }
 
     /// Sends the buffered counts to the metadata every minute until `stop` is cancelled, and then one last time.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
         self.sender.run(&stop).await;
     }
+}
+
+/// Adds up the sums that different slices have for the same period and labels, and orders them as a node does.
+fn merge(sums: &mut Vec<StatisticsRow>, query: &StatisticsQuery) {
+    fn labels(sum: &StatisticsRow) -> impl Ord {
+        (sum.start, sum.group, sum.registry, sum.upstream, &sum.repository, &sum.account, &sum.tag, &sum.rule)
+    }
+
+    sums.sort_by(|left, right| labels(left).cmp(&labels(right)));
+    sums.dedup_by(|later, first| {
+        let is_same = labels(later) == labels(first);
+        if is_same {
+            first.counts.get_or_insert_default().add(later.counts());
+        }
+        is_same
+    });
+
+    // The sort is stable, so sums of equal rank stay in the order of their labels.
+    sums.sort_by_cached_key(|sum| {
+        let counts = sum.counts();
+        Reverse((sum.start, query.most_pulled_first.then_some((counts.pulls, counts.served_bytes))))
+    });
 }
 
 #[cfg(test)]

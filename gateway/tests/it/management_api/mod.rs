@@ -9,6 +9,7 @@ mod diagnosis;
 mod entries;
 mod groups;
 mod identity;
+mod images_in_use;
 mod keys;
 mod links;
 mod openapi;

@@ -9,7 +9,8 @@ use roadstead_proto::records::statistics::Series;
 use super::facts;
 use super::single::counters;
 use crate::configuration::size_limit::ConfigurationSizes;
-use crate::records::{pullers, statistics};
+use crate::records::pullers;
+use crate::records::statistics::Partition;
 use crate::resource_tables::load_resources;
 use crate::rows::{Rows, RowsError};
 
@@ -37,8 +38,8 @@ pub fn of_all_groups(rows: &dyn Rows) -> Result<Allowances, RowsError> {
             group: id,
             configuration: Some(share(configuration, sizes.of(group.id).group, HALF)),
             pullers: Some(share(all_pullers, pullers::count(rows, id)?.rows, THIRD)),
-            image_statistics: Some(fullest_series(rows, id, today, &[Series::Images])?),
-            other_statistics: Some(fullest_series(rows, id, today, &OTHER_SERIES)?),
+            image_statistics: Some(fullest(rows, id, today, image_partitions)?),
+            other_statistics: Some(fullest(rows, id, today, other_partitions)?),
             digests: facts::count(rows, group.id)?.rows,
         });
     }
@@ -51,15 +52,25 @@ fn share(all: Allowance, used: u64, parts: u64) -> Allowance {
     Allowance { used, max: all.max.saturating_sub(of_others) / parts }
 }
 
+fn image_partitions(day: Day) -> Vec<Partition> {
+    vec![Partition::of_day(day, Series::Images), Partition::images_of_week(day), Partition::accounts_of_week(day)]
+}
+
+fn other_partitions(day: Day) -> Vec<Partition> {
+    OTHER_SERIES.map(|series| Partition::of_day(day, series)).into()
+}
+
 /// Yesterday counts too, so that a warning does not end at midnight, when the counts start again.
-fn fullest_series(rows: &dyn Rows, group: u64, today: Day, all_series: &[Series]) -> Result<Allowance, RowsError> {
+fn fullest(
+    rows: &dyn Rows,
+    group: u64,
+    today: Day,
+    partitions_of: fn(Day) -> Vec<Partition>,
+) -> Result<Allowance, RowsError> {
     let mut shares = Vec::new();
-    for &series in all_series {
-        for day in [today.before(1), today] {
-            let all =
-                Allowance { used: statistics::row_count(rows, day, series, None)?, max: statistics::rows_max(series) };
-            shares.push(share(all, statistics::row_count(rows, day, series, Some(group))?, HALF));
-        }
+    for partition in [today.before(1), today].into_iter().flat_map(partitions_of) {
+        let all = Allowance { used: partition.row_count(rows, None)?, max: partition.rows_max() };
+        shares.push(share(all, partition.row_count(rows, Some(group))?, HALF));
     }
     Ok(shares.into_iter().max_by_key(|allowance| allowance.percent()).unwrap_or_default())
 }

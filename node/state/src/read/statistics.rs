@@ -10,21 +10,25 @@ use roadstead_proto::day::Day;
 use roadstead_proto::image::filter::ImageFilter;
 use roadstead_proto::limits;
 use roadstead_proto::records::statistics::{
-    Counts, HALF_HOURS_PER_DAY, HalfHour, HalfHourCounts, Resolution, StatisticsPage, StatisticsQuery, StatisticsRow,
+    Counts, HALF_HOURS_PER_DAY, HalfHour, HalfHourCounts, Resolution, Series, StatisticsPage, StatisticsQuery,
+    StatisticsRow, WeekCounts,
 };
 use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record as _;
 
-use crate::records::statistics::unpack;
+use crate::records::statistics::{Partition, unpack};
 use crate::rows::{InvalidKey, Row, Rows, RowsError, load};
-use crate::table::{self, Labels, Table, id_key};
+use crate::table::{Labels, Table, id_key};
+
+/// No name contains this byte, so a key that ends with it follows all keys with the same beginning.
+const AFTER_ALL_NAMES: u8 = u8::MAX;
 
 /// Runs the query. The newest day is read first, so that a limit cuts off the oldest counts.
 pub fn statistics(rows: &dyn Rows, query: &StatisticsQuery) -> Result<StatisticsPage, RowsError> {
     let mut page = StatisticsPage::default();
     let Some(mut sums) = Sums::new(query) else { return Ok(page) };
 
-    let owner = owner_prefix(rows, query)?;
+    let scanner = Scanner { rows, owner: owner_prefix(rows, query)?, repository: query.repository.as_deref() };
     let offset = usize::try_from(query.offset).unwrap_or(usize::MAX);
     let end = offset.saturating_add(usize::try_from(query.limit.min(limits::STATISTICS_SUMS_MAX)).unwrap_or_default());
     let scan_max = if query.series().has_half_hours() { limits::SERIES_SCAN_MAX } else { limits::IMAGE_SCAN_MAX };
@@ -33,18 +37,24 @@ pub fn statistics(rows: &dyn Rows, query: &StatisticsQuery) -> Result<Statistics
     let today = Day::of(super::single::counters(rows)?.now);
     let last = sums.span.end().day().min(today.after(1));
     let first = sums.span.start().day().max(last.before(limits::STATISTICS_KEPT_DAYS + 1));
+    let sources = sums.sources(first..=last, today);
 
-    for day in (first.0..=last.0).rev().map(Day) {
-        if sums.closed.len() > end {
-            break;
+    if let Some(after) = &query.slice {
+        let slice = scanner.slice(&sources, after)?;
+        page.next_slice = slice.end;
+        for (source, stored) in sources.iter().zip(slice.rows) {
+            sums.add_source(source, &stored)?;
         }
-        if sums.scanned >= scan_max {
-            page.is_cut = true;
-            break;
-        }
-        sums.add_day(rows, day, today, &owner)?;
-        if query.resolution() != Resolution::Total {
-            sums.close(HalfHour::in_day(day, 0));
+    } else {
+        for source in &sources {
+            if sums.closed.len() > end {
+                break;
+            }
+            if sums.scanned >= scan_max {
+                page.is_cut = true;
+                break;
+            }
+            sums.add_source(source, &scanner.scan(source.partition, &[], usize::MAX)?)?;
         }
     }
 
@@ -63,33 +73,87 @@ fn owner_prefix(rows: &dyn Rows, query: &StatisticsQuery) -> Result<Vec<u8>, Row
     Ok([group, query.registry].into_iter().map_while(|id| id).flat_map(id_key).collect())
 }
 
-/// Reads one day's rows of a repository and the catch-all rows, and skips the rows of all other repositories.
-///
-/// Rows are sorted by group, registry and upstream before the repository. The scan therefore visits each combination of
-/// those that has rows, and jumps to the repository within it.
-fn scan_repository(
-    rows: &dyn Rows,
-    table: Table,
-    series_prefix: &[u8],
-    owner: &[u8],
-    repository: &str,
-) -> Result<Vec<Row>, RowsError> {
-    let prefix = [series_prefix, owner].concat();
-    let mut found = Vec::new();
-    let mut after = None::<Vec<u8>>;
+/// A partition that a query reads, with those of its days that the query covers.
+struct Source {
+    partition: Partition,
+    days: RangeInclusive<Day>,
+}
 
-    while let Some((key, value)) = rows.scan(table, &prefix, after.as_deref(), 1)?.pop() {
-        let source = key.get(..series_prefix.len() + Labels::IDS_LEN).ok_or(InvalidKey(table))?;
-        found.extend(rows.scan(table, &[source, repository.as_bytes(), &[0]].concat(), None, usize::MAX)?);
-        // No name contains the byte 255, so this key follows all rows of the source.
-        after = Some([source, &[u8::MAX]].concat());
+/// The rows within one range of labels, from all sources of a query.
+struct Slice {
+    /// The rows of each source.
+    rows: Vec<Vec<Row>>,
+    /// The encoded labels after which the next slice begins. `None` in the last slice.
+    end: Option<Vec<u8>>,
+}
 
-        // A catch-all row has no repository, so it is the first row of its source.
-        if key.get(source.len()) == Some(&0) {
-            found.push((key, value));
+/// Reads the rows of the queried group, registry and repository, and skips all others.
+struct Scanner<'a> {
+    rows: &'a dyn Rows,
+    /// See [`owner_prefix`].
+    owner: Vec<u8>,
+    repository: Option<&'a str>,
+}
+
+impl Scanner<'_> {
+    /// Returns at most `limit` rows whose encoded labels follow `after`, in key order. Catch-all rows are included.
+    fn scan(&self, partition: Partition, after: &[u8], limit: usize) -> Result<Vec<Row>, RowsError> {
+        let (table, prefix) = (partition.table, partition.prefix());
+        let of_owner = [&prefix[..], &self.owner].concat();
+        let mut after = [&prefix, after].concat();
+        let Some(repository) = self.repository else { return self.rows.scan(table, &of_owner, Some(&after), limit) };
+
+        // Rows are sorted by group, registry and upstream before the repository. The scan therefore visits each
+        // combination of those that has rows, and jumps to the repository within it.
+        let mut found = Vec::new();
+        while found.len() < limit
+            && let Some((key, _)) = self.rows.scan(table, &of_owner, Some(&after), 1)?.pop()
+        {
+            let ids = key.get(..prefix.len() + Labels::IDS_LEN).ok_or(InvalidKey(table))?;
+            // A catch-all row has no repository.
+            for name in ["", repository] {
+                let of_name = [ids, name.as_bytes(), &[0]].concat();
+                found.extend(self.rows.scan(table, &of_name, Some(&after), limit - found.len())?);
+            }
+            after = [ids, &[AFTER_ALL_NAMES]].concat();
         }
+        Ok(found)
     }
-    Ok(found)
+
+    /// Reads about [`limits::IMAGE_SLICE_ROWS`] rows whose encoded labels follow `after`.
+    ///
+    /// A slice has the same labels from every day, so that the node can sum them over the days. It never separates the
+    /// tags of one account in one repository, which [`attribute_to_tags`] needs together.
+    fn slice(&self, sources: &[Source], after: &[u8]) -> Result<Slice, RowsError> {
+        let share = limits::IMAGE_SLICE_ROWS.div_ceil(sources.len().max(1));
+
+        let mut rows = Vec::new();
+        let mut ends = Vec::new();
+        for Source { partition, .. } in sources {
+            let mut stored = self.scan(*partition, after, share)?;
+            if let Some((last, _)) = stored.get(share - 1) {
+                let prefix = partition.prefix();
+                let labels = Labels::parse(&last[prefix.len()..]).ok_or(InvalidKey(partition.table))?;
+                let account = labels.account_prefix();
+
+                let of_account = [&prefix[..], &account].concat();
+                let remaining_tags = self.rows.scan(partition.table, &of_account, Some(last), usize::MAX)?;
+                stored.extend(remaining_tags);
+                ends.push([account, vec![AFTER_ALL_NAMES]].concat());
+            }
+            rows.push(stored);
+        }
+
+        // The slice ends with the source that has got the least far. The next slice reads the rest of the others again.
+        let end = ends.into_iter().min();
+        if let Some(end) = &end {
+            for (source, stored) in sources.iter().zip(&mut rows) {
+                let end_key = [&source.partition.prefix()[..], end].concat();
+                stored.truncate(stored.partition_point(|(key, _)| *key < end_key));
+            }
+        }
+        Ok(Slice { rows, end })
+    }
 }
 
 struct Sum {
@@ -157,57 +221,134 @@ impl<'a> Sums<'a> {
         })
     }
 
-    fn table(&self, day: Day, today: Day) -> Table {
+    /// The smallest partitions that can answer the query for these days, the newest first.
+    fn sources(&self, days: RangeInclusive<Day>, today: Day) -> Vec<Source> {
+        let mut sources = Vec::<Source>::new();
+        for day in (days.start().0..=days.end().0).rev().map(Day) {
+            let partition = self.partition(day, today);
+            match sources.last_mut() {
+                Some(week) if week.partition == partition => week.days = day..=*week.days.end(),
+                _ => sources.push(Source { partition, days: day..=day }),
+            }
+        }
+        sources
+    }
+
+    fn partition(&self, day: Day, today: Day) -> Partition {
+        let (query, series) = (self.query, self.query.series());
         let is_whole =
             [0, HALF_HOURS_PER_DAY - 1].iter().all(|index| self.span.contains(&HalfHour::in_day(day, *index)));
-        let has_half_hours = self.query.series().has_half_hours() && day >= today.before(limits::HALF_HOURS_KEPT_DAYS);
-        if self.query.reads_days() && (is_whole || !has_half_hours) {
-            Table::StatisticsByDay
+        let has_half_hours = series.has_half_hours() && day >= today.before(limits::HALF_HOURS_KEPT_DAYS);
+        if !query.reads_days() || (has_half_hours && !is_whole) {
+            return Partition::of_half_hours(day, series);
+        }
+        if series != Series::Images {
+            return Partition::of_day(day, series);
+        }
+
+        if !query.concerns_images() {
+            Partition::accounts_of_week(day)
+        } else if query.by_account && day >= today.before(limits::IMAGE_DETAILS_KEPT_DAYS) {
+            Partition::of_day(day, series)
         } else {
-            Table::StatisticsByHalfHour
+            Partition::images_of_week(day)
         }
     }
 
-    fn add_day(&mut self, rows: &dyn Rows, day: Day, today: Day, owner: &[u8]) -> Result<(), RowsError> {
-        let table = self.table(day, today);
-        let prefix = table::series_prefix(day, self.query.series());
-        let stored = match &self.query.repository {
-            Some(repository) => scan_repository(rows, table, &prefix, owner, repository)?,
-            None => rows.scan(table, &[&prefix, owner].concat(), None, usize::MAX)?,
-        };
+    fn add_source(&mut self, source: &Source, stored: &[Row]) -> Result<(), RowsError> {
+        let Partition { table, first_day, .. } = source.partition;
+        let prefix_length = source.partition.prefix().len();
         self.scanned += stored.len();
 
         let selects_images = self.query.repository.is_some() || self.image.is_some();
-        let mut whole_days = Vec::new();
-        for (key, value) in &stored {
-            let labels = Labels::parse(&key[prefix.len()..]).ok_or(InvalidKey(table))?;
+        let mut labelled = Vec::new();
+        for (key, value) in stored {
+            let labels = Labels::parse(&key[prefix_length..]).ok_or(InvalidKey(table))?;
             if selects_images && labels.repository.is_empty() {
                 self.has_unattributed_pulls = true;
-            } else if table == Table::StatisticsByDay {
-                let mut counts = Counts::decode(value)?;
-                if labels.tag.is_empty() {
-                    // These are sums over the whole repository, which serve only to count its pulls.
-                    counts = Counts { lookups: 0, client_downloads: 0, ..counts };
-                }
-                whole_days.push((labels, counts));
-            } else if self.selects(&labels) {
+            } else {
+                labelled.push((labels, &value[..]));
+            }
+        }
+
+        match table {
+            Table::StatisticsByHalfHour => self.add_half_hours(first_day, &labelled),
+            Table::StatisticsByWeek => self.add_week(source, &labelled),
+            _ => self.add_day(first_day, &labelled),
+        }
+    }
+
+    fn add_half_hours(&mut self, day: Day, stored: &[(Labels<'_>, &[u8])]) -> Result<(), RowsError> {
+        for (labels, value) in stored {
+            if self.selects(labels) {
                 let mut half_hours = unpack(&HalfHourCounts::decode(value)?)?;
                 self.scanned += half_hours.len();
                 half_hours.retain(|(index, _)| self.span.contains(&HalfHour::in_day(day, *index)));
-                self.add(labels, &half_hours);
+                self.add(*labels, &half_hours);
+            }
+        }
+        self.finish_day(day);
+        Ok(())
+    }
+
+    fn add_day(&mut self, day: Day, stored: &[(Labels<'_>, &[u8])]) -> Result<(), RowsError> {
+        let mut counted = Vec::new();
+        for (labels, value) in stored {
+            counted.push((*labels, Counts::decode(value)?));
+        }
+        self.add_whole_days(counted);
+        self.finish_day(day);
+        Ok(())
+    }
+
+    fn add_week(&mut self, source: &Source, stored: &[(Labels<'_>, &[u8])]) -> Result<(), RowsError> {
+        let mut weeks = Vec::new();
+        for (labels, value) in stored {
+            weeks.push((*labels, WeekCounts::decode(value)?));
+        }
+
+        let days: Vec<Day> = (source.days.start().0..=source.days.end().0).rev().map(Day).collect();
+        let period_days = if self.query.resolution() == Resolution::Total { days.len() } else { 1 };
+        for period in days.chunks(period_days) {
+            let counted = weeks.iter().map(|(labels, week)| {
+                let mut sum = Counts::default();
+                for day in period {
+                    let index = (day.0 - source.partition.first_day.0) as usize;
+                    sum.add(week.days.get(index).copied().unwrap_or_default());
+                }
+                (*labels, sum)
+            });
+            self.add_whole_days(counted.collect());
+            self.finish_day(period[0]);
+        }
+        Ok(())
+    }
+
+    /// Adds counts that are not divided into half hours. They must be in key order.
+    fn add_whole_days(&mut self, mut counted: Vec<(Labels<'_>, Counts)>) {
+        for (labels, counts) in &mut counted {
+            if labels.tag.is_empty() {
+                // These are sums over the whole repository, which serve only to count its pulls.
+                *counts = Counts { lookups: 0, client_downloads: 0, ..*counts };
             }
         }
 
         let is_same_account = |left: &Labels<'_>, right: &Labels<'_>| Labels { tag: right.tag, ..*left } == *right;
-        for of_account in whole_days.chunk_by_mut(|left, right| is_same_account(&left.0, &right.0)) {
+        for of_account in counted.chunk_by_mut(|left, right| is_same_account(&left.0, &right.0)) {
             attribute_to_tags(of_account);
         }
-        for (labels, counts) in whole_days {
-            if self.selects(&labels) {
+
+        for (labels, counts) in counted {
+            if !counts.is_zero() && self.selects(&labels) {
                 self.add(labels, &[(0, counts)]);
             }
         }
-        Ok(())
+    }
+
+    fn finish_day(&mut self, day: Day) {
+        if self.query.resolution() != Resolution::Total {
+            self.close(HalfHour::in_day(day, 0));
+        }
     }
 
     fn selects(&self, labels: &Labels<'_>) -> bool {
@@ -271,7 +412,8 @@ impl<'a> Sums<'a> {
 /// pulls. This function divides the untagged pulls equally among such tags. No tag ends up with more pulls than lookups
 /// as a result.
 ///
-/// `rows` are the counts of one account in one repository on one day. The row without a tag must come first.
+/// `rows` are the counts of one account in one repository, or the rolled-up counts of all accounts. The row without a
+/// tag must come first.
 fn attribute_to_tags(rows: &mut [(Labels<'_>, Counts)]) {
     let [(Labels { tag: "", .. }, by_digest), tags @ ..] = rows else { return };
     let unmatched = |counts: &Counts| counts.lookups.saturating_sub(counts.pulls);

@@ -3,19 +3,24 @@
 //! Each statistics table has one row for each day and set of labels, such as repository and tag. In
 //! `Table::StatisticsByHalfHour`, that row contains all 48 half hours of the day, so that a query reads fewer rows.
 //!
+//! The daily rows of images tell which account has pulled which image. There are many of them, so they are kept only
+//! briefly. The same counts are therefore rolled up into `Table::StatisticsByWeek` twice: by image without the account,
+//! and by account without the image. Doing that at once, and not when the daily rows expire, lets most reports read the
+//! small sums for recent days too.
+//!
 //! Clients choose some labels, so the number of rows per day is limited for each kind of statistic (series). A group
 //! (tenant) may add a row only while it has fewer rows than remain free. One group can therefore take at most half of
 //! the rows.
 
-use std::collections::BTreeMap;
-
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use roadstead_proto::configuration::registry::Registry;
 use roadstead_proto::day::Day;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::outcome::{Changed, Outcome};
-use roadstead_proto::records::statistics::{Counts, HalfHour, HalfHourCounts, RowCount, Series, StatisticsRow};
+use roadstead_proto::records::statistics::{
+    Counts, HalfHour, HalfHourCounts, RowCount, Series, StatisticsRow, WeekCounts,
+};
 use roadstead_proto::time::Timestamp;
 
 use crate::rows::{Rows, RowsError, load, store};
@@ -53,9 +58,12 @@ pub(crate) fn record(context: &mut Context<'_>, rows: &[StatisticsRow]) -> Resul
             tag: &row.tag,
             rule: &row.rule,
         };
-        let key = key_within_limit(context, half_hour.day(), series, labels)?;
+        let key = key_within_limit(context, Partition::of_day(half_hour.day(), series), labels)?;
         if series == Series::Images && counts.distinct_pulls() > 0 {
             counts = count_pulls(context, half_hour, labels, &key, counts)?;
+        }
+        if series == Series::Images {
+            roll_up(context, half_hour.day(), labels, counts)?;
         }
         if series.has_days() {
             add_to_day(context, &key, counts)?;
@@ -71,6 +79,58 @@ pub(crate) fn record(context: &mut Context<'_>, rows: &[StatisticsRow]) -> Resul
     Ok(Outcome::Done)
 }
 
+/// The rows of one series for one day or week. They are adjacent in their table, and share a limit.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Partition {
+    pub(crate) table: Table,
+    pub(crate) first_day: Day,
+    series: Series,
+}
+
+impl Partition {
+    /// A series that is stored both by day and by half hour is counted in the table of days.
+    pub(crate) fn of_day(day: Day, series: Series) -> Self {
+        let table = if series.has_days() { Table::StatisticsByDay } else { Table::StatisticsByHalfHour };
+        Self { table, first_day: day, series }
+    }
+
+    pub(crate) fn of_half_hours(day: Day, series: Series) -> Self {
+        Self { table: Table::StatisticsByHalfHour, first_day: day, series }
+    }
+
+    /// The sums by image, without accounts, of the week that includes `day`.
+    pub(crate) fn images_of_week(day: Day) -> Self {
+        Self { table: Table::StatisticsByWeek, first_day: table::week_start(day), series: Series::Images }
+    }
+
+    /// The sums by account and upstream, without images, of the week that includes `day`.
+    pub(crate) fn accounts_of_week(day: Day) -> Self {
+        Self { series: Series::Accounts, ..Self::images_of_week(day) }
+    }
+
+    pub(crate) fn prefix(self) -> Vec<u8> {
+        table::series_prefix(self.first_day, self.series)
+    }
+
+    /// The most rows that all groups together may add.
+    pub(crate) fn rows_max(self) -> u64 {
+        if self.series == Series::Images || self.table == Table::StatisticsByWeek {
+            return limits::IMAGE_ROWS_MAX;
+        }
+        limits::SERIES_ROWS_MAX
+    }
+
+    /// The rows that a group has added, or that all groups have if `group` is `None`.
+    pub(crate) fn row_count(self, rows: &dyn Rows, group: Option<u64>) -> Result<u64, RowsError> {
+        let count: Option<RowCount> = load(rows, self.table, &self.row_count_key(group))?;
+        Ok(count.unwrap_or_default().rows)
+    }
+
+    fn row_count_key(self, group: Option<u64>) -> Vec<u8> {
+        table::row_count_key(self.first_day, self.series, group)
+    }
+}
+
 /// Turns the lookups and downloads that a gateway has reported into pulls, and adds those to the totals. Returns the
 /// counts for the image's own row, which has the key `image_key`.
 ///
@@ -84,7 +144,8 @@ fn count_pulls(
     reported: Counts,
 ) -> Result<Counts, RowsError> {
     let Counts { lookups, client_downloads, .. } = reported;
-    let repository_key = key_within_limit(context, at.day(), Series::Images, Labels { tag: "", ..labels })?;
+    let images = Partition::of_day(at.day(), Series::Images);
+    let repository_key = key_within_limit(context, images, Labels { tag: "", ..labels })?;
     let mut sum: Counts = load(context.rows, Table::StatisticsByDay, &repository_key)?.unwrap_or_default();
     let known_pulls = sum.distinct_pulls();
     sum.add(Counts { lookups, client_downloads, ..Counts::default() });
@@ -95,8 +156,7 @@ fn count_pulls(
     if pulls > 0 {
         let totals_key = key_within_limit(
             context,
-            at.day(),
-            Series::Totals,
+            Partition::of_day(at.day(), Series::Totals),
             Labels { repository: "", account: "", tag: "", ..labels },
         )?;
         let totals = Counts { pulls, hits, ..Counts::default() };
@@ -105,57 +165,52 @@ fn count_pulls(
     }
 
     // A tag keeps its own lookups, so that a query can give it the pulls that were counted by their download.
-    let is_row_of_tag =
-        !labels.tag.is_empty() && image_key == labels.key(&table::series_prefix(at.day(), Series::Images));
+    let is_row_of_tag = !labels.tag.is_empty() && image_key == labels.key(&images.prefix());
     Ok(Counts { pulls, hits, lookups: if is_row_of_tag { lookups } else { 0 }, client_downloads: 0, ..reported })
 }
 
 /// Returns the key of the statistics row that counts with these labels are added to.
 ///
-/// If that would be a new row and the daily limit of rows is reached, returns the key of a catch-all row instead. A
+/// If that would be a new row and the limit of rows is reached, returns the key of a catch-all row instead. A
 /// catch-all row has no labels that clients choose, such as repository names, so there are only a few such rows.
-fn key_within_limit(
-    context: &mut Context<'_>,
-    day: Day,
-    series: Series,
-    labels: Labels<'_>,
-) -> Result<Vec<u8>, RowsError> {
-    let prefix = table::series_prefix(day, series);
+fn key_within_limit(context: &mut Context<'_>, partition: Partition, labels: Labels<'_>) -> Result<Vec<u8>, RowsError> {
+    let Partition { table, series, .. } = partition;
+    let prefix = partition.prefix();
     let key = labels.key(&prefix);
     let upstream = if series.has_days() { 0 } else { labels.upstream };
     let overflow = Labels { group: labels.group, registry: labels.registry, upstream, ..Labels::default() };
-    let table = table_of(series);
     if labels == overflow || context.rows.contains(table, &key)? {
         return Ok(key);
     }
 
-    let total_rows = row_count(context.rows, day, series, None)?;
-    let group_rows = row_count(context.rows, day, series, Some(labels.group))?;
-    if group_rows >= rows_max(series).saturating_sub(total_rows) {
+    let total_rows = partition.row_count(context.rows, None)?;
+    let group_rows = partition.row_count(context.rows, Some(labels.group))?;
+    if group_rows >= partition.rows_max().saturating_sub(total_rows) {
         return Ok(overflow.key(&prefix));
     }
 
-    let total_key = table::row_count_key(day, series, None);
-    let group_key = table::row_count_key(day, series, Some(labels.group));
-    store(context.rows, table, &total_key, &RowCount { rows: total_rows + 1 })?;
-    store(context.rows, table, &group_key, &RowCount { rows: group_rows + 1 })?;
+    store(context.rows, table, &partition.row_count_key(None), &RowCount { rows: total_rows + 1 })?;
+    store(context.rows, table, &partition.row_count_key(Some(labels.group)), &RowCount { rows: group_rows + 1 })?;
     Ok(key)
 }
 
-/// The table in which the rows of a series are counted.
-fn table_of(series: Series) -> Table {
-    if series.has_days() { Table::StatisticsByDay } else { Table::StatisticsByHalfHour }
-}
+/// Adds the counts of one account for one image to the week's sums by image and by account.
+fn roll_up(context: &mut Context<'_>, day: Day, labels: Labels<'_>, counts: Counts) -> Result<(), RowsError> {
+    for (partition, labels) in [
+        (Partition::images_of_week(day), Labels { account: "", ..labels }),
+        (Partition::accounts_of_week(day), Labels { repository: "", tag: "", ..labels }),
+    ] {
+        let key = key_within_limit(context, partition, labels)?;
+        let mut week: WeekCounts = load(context.rows, partition.table, &key)?.unwrap_or_default();
 
-/// The most rows of a series that all groups together may add in a day.
-pub(crate) fn rows_max(series: Series) -> u64 {
-    if series == Series::Images { limits::IMAGE_ROWS_MAX } else { limits::SERIES_ROWS_MAX }
-}
-
-/// The rows of a series that a group has added on a day, or that all groups have if `group` is `None`.
-pub(crate) fn row_count(rows: &dyn Rows, day: Day, series: Series, group: Option<u64>) -> Result<u64, RowsError> {
-    let count: Option<RowCount> = load(rows, table_of(series), &table::row_count_key(day, series, group))?;
-    Ok(count.unwrap_or_default().rows)
+        let index = (day.0 - partition.first_day.0) as usize;
+        if week.days.len() <= index {
+            week.days.resize(index + 1, Counts::default());
+        }
+        week.days[index].add(counts);
+        store(context.rows, partition.table, &key, &week)?;
+    }
+    Ok(())
 }
 
 fn add_to_day(context: &mut Context<'_>, key: &[u8], counts: Counts) -> Result<(), RowsError> {

@@ -58,6 +58,7 @@
 //! | 53 | check list | group, rank, time of queueing (descending), key in table 48 | empty | checks |
 //! | 54 | check states | group, check | `CheckState` | checks, changes of rules |
 //! | 55 | announced events | group, webhook, its creation time, hash of the event | `LastUse`: when the row expires | notices |
+//! | 56 | statistics by week | as in table 39, with the first day of the week | `WeekCounts`; or `RowCount` | statistics |
 //!
 //! Key parts: ids are 8 bytes, big-endian. Texts end with a zero byte, which none of them can contain. A digest is one byte for
 //! the algorithm (1 SHA-256, 2 SHA-512) and the raw hash. A reference is `t` and a text, or `d` and a digest. So the rows of one
@@ -152,6 +153,7 @@ tables! {
     CheckList = 53 "check list",
     CheckStates = 54 "check states",
     AnnouncedEvents = 55 "announced events",
+    StatisticsByWeek = 56 "statistics by week",
 }
 
 impl Table {

@@ -1,4 +1,4 @@
-//! Builds and parses the keys of `Table::StatisticsByDay`, `Table::StatisticsByHalfHour` and `Table::Pullers`.
+//! Builds and parses the keys of the tables of statistics and of `Table::Pullers`.
 
 use roadstead_proto::day::Day;
 use roadstead_proto::image::digest::{Algorithm, Digest};
@@ -9,6 +9,21 @@ use super::keys::{Key, Parts, id_key};
 /// Marks a key whose value is the number of statistics rows of a day, and not a statistic. The byte follows the day in
 /// the key. Ordinary keys have a `Series` number there, which is never 255.
 const ROW_COUNT: u8 = u8::MAX;
+
+/// The number of days in a row of `Table::StatisticsByWeek`.
+pub const WEEK_DAYS: u32 = 7;
+
+/// The day with which the keys of `Table::StatisticsByWeek` begin for the week of `day`. Weeks are counted from
+/// 1970-01-01.
+pub fn week_start(day: Day) -> Day {
+    day.before(day.0 % WEEK_DAYS)
+}
+
+/// Whether a key belongs to a series, as one of its rows or row counts.
+pub fn is_key_of_series(key: &[u8], series: Series) -> bool {
+    let after_day = key.get(size_of::<u64>()..).unwrap_or_default();
+    after_day.strip_prefix(&[ROW_COUNT]).unwrap_or(after_day).first() == Some(&(series as u8))
+}
 
 /// The common key prefix of all rows of one kind of statistic (series) on one day.
 pub fn series_prefix(day: Day, series: Series) -> Vec<u8> {
@@ -49,6 +64,13 @@ impl<'a> Labels<'a> {
         let ids = [self.group, self.registry, self.upstream].map(id_key);
         let texts = [self.repository, self.account, self.tag, self.rule].join("\0");
         [prefix, ids.as_flattened(), texts.as_bytes()].concat()
+    }
+
+    /// The beginning that these labels have in common with those that differ only in the tag and the rule.
+    pub fn account_prefix(&self) -> Vec<u8> {
+        let mut key = Labels { tag: "", rule: "", ..*self }.key(&[]);
+        key.pop();
+        key
     }
 
     /// Parses a key without its prefix.

@@ -1,6 +1,7 @@
 use std::collections::HashSet;
 
 use roadstead_proto::configuration::rule as domain;
+use roadstead_proto::limits::IMAGE_DETAILS_KEPT_DAYS;
 use roadstead_proto::text::counted;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -80,6 +81,17 @@ pub struct AdoptionCounts {
     pub replaceable_pulls: u64,
 }
 
+impl AdoptionCounts {
+    #[must_use]
+    pub fn sum(self, other: Self) -> Self {
+        Self {
+            pulls: self.pulls.saturating_add(other.pulls),
+            hardened_pulls: self.hardened_pulls.saturating_add(other.hardened_pulls),
+            replaceable_pulls: self.replaceable_pulls.saturating_add(other.replaceable_pulls),
+        }
+    }
+}
+
 /// The pulls in a seven-day period.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AdoptionWeek {
@@ -101,10 +113,22 @@ pub struct TeamAdoption {
     /// The name of the team. For CI jobs it is the first segment of the project path, such as `shop` for `shop/web`.
     /// For other clients it is their identity, such as `token:ci`.
     pub name: String,
-    /// The team's pulls over all weeks of the report.
+    /// The team's pulls over all weeks of the report. Its `replaceable_pulls` cover at most the last four weeks.
     pub total: AdoptionCounts,
-    /// The team's pulls in each week of the report.
+    /// The team's pulls in each week of the report. Before the last four weeks, it is not known which images a team has
+    /// pulled, so `replaceable_pulls` is 0.
     pub weeks: Vec<AdoptionCounts>,
+}
+
+impl TeamAdoption {
+    /// The number of weeks for which it is known which images a team has pulled.
+    pub const RECENT_WEEKS: usize = IMAGE_DETAILS_KEPT_DAYS as usize / 7;
+
+    /// The counts of the weeks that `total.replaceable_pulls` covers.
+    pub fn recent(&self) -> AdoptionCounts {
+        let recent = self.weeks.iter().rev().take(Self::RECENT_WEEKS);
+        recent.copied().fold(AdoptionCounts::default(), AdoptionCounts::sum)
+    }
 }
 
 /// A pulled image that could be replaced by an equivalent hardened image.
@@ -133,9 +157,10 @@ pub struct ReplaceableImage {
     pub refused: u64,
     /// When the image was last requested.
     pub last_pulled_at: Time,
-    /// The names of the teams that pulled the image.
+    /// The names of the teams that pulled the image in the last four weeks.
     pub teams: Vec<String>,
-    /// The clients (tokens, CI jobs or anonymous) that pulled the image, the one with the most pulls first.
+    /// The clients (tokens, CI jobs or anonymous) that pulled the image in the last four weeks, the one with the most
+    /// pulls first.
     pub principals: Vec<PrincipalPulls>,
 }
 
@@ -198,7 +223,8 @@ pub struct RuleTrialQuery {
     /// The rule that would be added, as text. For a group, it may have short names such as `python`.
     #[schemars(extend("examples" = ["deny library/python"]))]
     pub rule: String,
-    /// How many days of past pulls are examined, up to today. Default: 28.
+    /// How many days of past pulls are examined, up to today. Only the last 30 days can be examined, so a higher number
+    /// is lowered to that. Default: 28.
     #[schemars(range(min = 1, max = 371))]
     pub days: Option<u64>,
 }

@@ -30,7 +30,8 @@ pub struct Usage {
     pub name: Option<String>,
     /// The tag. Null in a sum over all tags, and for pulls by digest.
     pub tag: Option<String>,
-    /// Who pulled, such as `token:ci`, `job:group/project` or `anonymous`.
+    /// Who pulled, such as `token:ci`, `job:group/project` or `anonymous`. Null in a sum over all clients, and for the
+    /// pulls of an image that are more than 30 days old.
     pub principal: Option<String>,
     /// Pulls, including those of clients that already had the image.
     pub pulls: u64,

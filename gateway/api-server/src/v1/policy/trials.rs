@@ -4,6 +4,7 @@ use futures::StreamExt as _;
 use roadstead_api::{RuleTrial, RuleTrialQuery, v1};
 use roadstead_proto::configuration::registry::{GroupId, Registry};
 use roadstead_proto::configuration::rule::{Rule, RulesError};
+use roadstead_proto::limits;
 use roadstead_proto::records::statistics::Series;
 
 use super::rules::check_registry;
@@ -82,6 +83,8 @@ async fn read_pulls<'a>(
     report: Result<RuleTrialReport<'a>, RulesError>,
 ) -> Result<(RuleTrialReport<'a>, u32), ApiError> {
     let days = within("days", query.days, WEEKS_DEFAULT * WEEK_DAYS, WEEKS_MAX * WEEK_DAYS)?;
+    // A rule may name teams, and older statistics no longer tell which team has pulled an image.
+    let days = days.min(limits::IMAGE_DETAILS_KEPT_DAYS);
     let mut report = report?;
 
     let _slot = call.services.usage_reports.take(&call.caller.group).await;

@@ -97,16 +97,15 @@ pub(crate) fn within(name: &'static str, number: Option<u64>, default: u32, most
     number.ok_or_else(|| ApiError::field(name, format_args!("must be 1 to {most}")))
 }
 
-/// Reads the pulls of the last `days` days, the newest week first. Each week is a separate query, so that no query
-/// exceeds the limit on scanned rows.
+/// Reads the pulls of the last `days` days, the newest week first.
 pub(crate) async fn read_weeks<'a>(
     call: &'a ReportCall,
     series: Series,
     filter: PullFilter<'a>,
     days: u32,
 ) -> impl Stream<Item = Result<WeekOfPulls, ApiError>> + Unpin {
-    let weeks = weeks::weeks(Day::of(call.now()), days);
-    let read = weeks::read(&call.services.statistics, call.caller.group, series, filter, weeks).await;
+    let today = Day::of(call.now());
+    let read = weeks::read(&call.services.statistics, call.caller.group, series, filter, today, days).await;
     read.map(|week| week.map_err(ApiError::from))
 }
 

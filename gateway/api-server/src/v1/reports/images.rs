@@ -26,7 +26,7 @@ use roadstead_proto::time::Timestamp;
 use super::adoption::read_weeks;
 use super::storage::for_each_object;
 use crate::adoption::report::AdoptionReport;
-use crate::adoption::weeks::PullFilter;
+use crate::adoption::weeks::{PullFilter, TeamCache};
 use crate::call::ReportCall;
 use crate::error::ApiError;
 use crate::image_listing::{ImageKey, ImageListing, ListedImage};
@@ -328,12 +328,13 @@ async fn add_images(
     let mut report =
         AdoptionReport::new(&call.services.hardened_tags, configuration, &call.snapshot(), group).without_waiting();
     let filter = PullFilter { group, registry: None, repository };
+    let mut teams = TeamCache::new(configuration);
     let mut weeks = read_weeks(call, Series::Images, filter, IMAGE_USE_DAYS).await;
     while let Some(week) = weeks.next().await {
         let week = week?;
         listing.is_cut |= !week.is_complete;
         for pulls in &week.pulls {
-            listing.add_pulls(pulls, configuration.team(pulls.image.group, &pulls.account));
+            listing.add_pulls(pulls, teams.of(pulls.image.group, &pulls.account));
         }
         report.add(week).await;
     }

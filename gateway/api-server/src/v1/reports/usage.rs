@@ -82,7 +82,7 @@ async fn usage(call: ReportCall, query: UsageQuery) -> Result<Reply, ApiError> {
     };
 
     call.services.statistics.flush().await;
-    let StatisticsPage { rows, has_next, is_cut } =
+    let StatisticsPage { rows, has_next, is_cut, .. } =
         call.services.statistics.read(call.caller.group, &statistics_query).await?;
 
     let full_name = |row: &Usage| {

@@ -9,6 +9,7 @@ use roadstead_proto::configuration::upstream::UpstreamSettings;
 use roadstead_proto::day::Day;
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::Command;
+use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::records::statistics::{Counts, Series, StatisticsRow};
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Config, Fault, Kind};
@@ -138,6 +139,31 @@ async fn the_report_has_weeks_teams_and_images_to_replace() {
     let first = "\r\n1,1,library/python,3.13-slim,2,python,3.13-debian13,shop,job:shop/checkout,4,";
     assert!(csv.contains(first) && csv.lines().count() == 4, "{csv}");
     office.reader().get("/api/v1/adoption?weeks=54").await.refused("weeks", "must be 1 to 53");
+}
+
+#[tokio::test]
+async fn the_trend_keeps_26_weeks_after_older_days_have_been_rolled_up() {
+    let mut office = with_hardened_upstream().await;
+    office.world.stop().await;
+    office.world.clock.advance(200 * DAY);
+    office.world.start_again().await;
+    for days_ago in 0..26 * 7 {
+        let pulls = [(1, "library/python:3.13", 1), (2, "python:3.13", 2), (1, "library/ruby:3", 4)];
+        office.record_pulls(1, &pulls.map(|(upstream, image, n)| (days_ago, upstream, image, "job:shop/web", n))).await;
+    }
+    let sweep = Command::Sweep(office.world.clock.now());
+    while let Outcome::Swept { is_complete: false, .. } = office.world.meta.propose(sweep.clone()).await.unwrap() {}
+
+    let report = office.adoption("?weeks=26").await;
+    assert_eq!((&report["total"], &report["is_complete"]), (&counts(26 * 49, 26 * 14, 26 * 7), &json!(true)));
+    assert!(report["weeks"].as_array().unwrap().iter().all(|week| week["pulls"] == 49), "{report}");
+    let of_team = [vec![counts(49, 14, 0); 22], vec![counts(49, 14, 7); 4]].concat();
+    assert_eq!(report["teams"][0]["weeks"], json!(of_team));
+    let image = &report["images"][0];
+    assert_eq!((&image["pulls"], &image["teams"]), (&json!(26 * 7), &json!(["shop"])));
+
+    let trial = office.reader().get("/api/v1/upstreams/1/filters/trial?rule=deny+python&days=90").await.body;
+    assert_eq!((&trial["days"], &trial["pulls"]), (&json!(30), &json!(30)));
 }
 
 #[tokio::test]

@@ -1,0 +1,74 @@
+//! Hazards concern the images in use, whatever the statistics say.
+
+use roadstead_proto::clock::Clock as _;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::metadata::MetaStore as _;
+use roadstead_proto::metadata::command::Command;
+use roadstead_proto::records::statistics::{Counts, Series, StatisticsRow};
+use roadstead_proto::time::DAY;
+
+use super::ManagementWorld;
+use crate::support::world::GatewayFixture;
+
+/// A gateway whose Docker Hub served `library/app:1` to a project of the team `shop` this many days ago.
+async fn with_a_pull(days_ago: u32) -> ManagementWorld {
+    let mut world = GatewayFixture::as_docker_hub().await;
+    world.stop().await;
+    world.clock.advance(DAY);
+
+    let counts = Counts { lookups: 1, last_pulled_at: world.clock.now().0, ..Counts::default() };
+    let pull = StatisticsRow {
+        series: Series::Digests.into(),
+        registry: Some(1),
+        upstream: Some(1),
+        repository: "library/app".to_owned(),
+        tag: "1".to_owned(),
+        digest: Digest::sha256(b"image").to_string(),
+        account: "job:shop/web".to_owned(),
+        counts: Some(counts),
+        ..StatisticsRow::default()
+    };
+    world.meta.propose(Command::RecordStatistics(vec![pull])).await.unwrap();
+
+    world.clock.advance(days_ago * DAY);
+    world.start_again().await;
+    ManagementWorld::over(world).await
+}
+
+async fn is_hazard(office: &ManagementWorld, rule: &str) -> bool {
+    let trial = office.admin().get(&format!("/api/v1/groups/default/rules/trial?rule={rule}")).await;
+    !trial.body["hazards"].as_array().unwrap_or_else(|| panic!("{trial:?}")).is_empty()
+}
+
+#[tokio::test]
+async fn an_image_is_in_use_for_90_days() {
+    for (days_ago, expected) in [(89, true), (91, false)] {
+        assert_eq!(is_hazard(&with_a_pull(days_ago).await, "deny **").await, expected, "{days_ago}");
+    }
+}
+
+#[tokio::test]
+async fn a_rule_for_a_team_is_a_hazard_only_if_that_team_uses_the_image() {
+    let office = with_a_pull(0).await;
+    assert!(is_hazard(&office, "deny ** for shop").await);
+    assert!(!is_hazard(&office, "deny ** for data").await);
+}
+
+#[tokio::test]
+async fn full_records_do_not_turn_a_rule_for_unused_images_into_a_hazard() {
+    let office = with_a_pull(0).await;
+    // Rows without labels are what remains of pulls that found no room.
+    let lost = |series: Series| StatisticsRow {
+        start: office.world.clock.now().0,
+        series: series.into(),
+        registry: Some(1),
+        counts: Some(Counts { pulls: 1, ..Counts::default() }),
+        ..StatisticsRow::default()
+    };
+    let rows = vec![lost(Series::Images), lost(Series::Digests)];
+    office.world.meta.propose(Command::RecordStatistics(rows)).await.unwrap();
+
+    assert!(!is_hazard(&office, "deny docker.io/unused/**").await);
+    assert!(!is_hazard(&office, "deny docker.io/unused/** for data").await);
+    assert!(is_hazard(&office, "deny ** for data").await, "the team's pull may be among the lost ones");
+}
