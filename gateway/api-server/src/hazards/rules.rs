@@ -195,8 +195,8 @@ impl<'a> Comparison<'a> {
         named
     }
 
-    /// Notes if the image becomes denied. Returns the rules before and after for each account whose cooldown or checks
-    /// change. Without `accounts`, it examines the rules of a client that is in no team.
+    /// Notes if the image becomes denied. Returns the rules before and after for each account whose cooldown, checks or
+    /// allowed digests may change. Without `accounts`, it examines the rules of a client that is in no team.
     fn changed_rules(
         &mut self,
         source: Source<'_>,
@@ -231,7 +231,9 @@ impl<'a> Comparison<'a> {
             let cooldowns = [&before, &after].map(|rules| {
                 rules.deciding(Effect::Cooldown, tag, now).map(|entry| (entry.rule.delay, entry.rule.strict))
             });
-            if cooldowns[0] != cooldowns[1] || checks(&before, tag) != checks(&after, tag) {
+            let limits_digests =
+                tag.is_none() && after.denial_of_other_tags().is_some_and(|by| !names_one_image(&by.rule));
+            if limits_digests || cooldowns[0] != cooldowns[1] || checks(&before, tag) != checks(&after, tag) {
                 changed.push([before, after]);
             }
         }

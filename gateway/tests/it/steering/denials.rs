@@ -90,3 +90,15 @@ async fn an_allowed_tag_opens_its_own_digests_and_no_others_also_in_an_outage() 
     assert_eq!(office.by_digest(image(3).digest()).await.status, 200);
     assert_ne!(office.by_digest(image(1).digest()).await.status, 200);
 }
+
+#[tokio::test]
+async fn allowing_only_a_tag_is_a_hazard_for_a_digest_in_use() {
+    let office = with_one_upstream().await;
+    office.world.upstream().push("app", "2.7", &image(1));
+    assert_eq!(office.by_digest(image(1).digest()).await.status, 200);
+
+    let change = json!({ "add": [super::rule("deny **"), super::rule("allow corp.example/app:3.13")] });
+    let steps = json!({ "steps": [{ "operation": "changeGroupRules", "id": "1", "body": change.to_string() }] });
+    let preview = office.maintainer().post("/api/v1/previews", steps).await;
+    assert!(preview.body.to_string().contains("It would refuse 1 image in use"), "{preview:?}");
+}
