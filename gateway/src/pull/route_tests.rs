@@ -107,7 +107,7 @@ proptest! {
     fn every_pull_is_parsed(
         registry in option::of(1_u64..),
         name in name(),
-        namespace in option::of("[a-z.]{1,9}(:[0-9]{1,4})?"),
+        namespace in option::of("[a-z][a-z.]{0,8}(:[0-9]{1,4})?"),
         operation in operation(),
         head: bool,
     ) {

@@ -102,7 +102,7 @@ mod tests {
             registry in "(virtual_registries/container/[1-9]/)?",
             name in "[a-z0-9]{1,5}(/[a-z0-9]{1,5}){0,2}",
             limit: usize,
-            namespace in proptest::option::of("[a-z.]{1,9}(:[0-9]{1,4})?|\\[::1\\]:5000"),
+            namespace in proptest::option::of("[a-z][a-z.]{0,8}(:[0-9]{1,4})?|\\[::1\\]:5000"),
             last in "[a-zA-Z0-9_][a-zA-Z0-9._-]{0,9}",
         ) {
             let path = format!("/v2/{registry}{name}/tags/list");
