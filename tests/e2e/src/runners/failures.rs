@@ -81,17 +81,18 @@ async fn with_the_servers_packets_dropped_a_runner_is_switched_to_fallback_and_b
     }
     sandbox.run("roadstead rule create 'deny docker.io/library/hello-world'");
     runner.enforce();
-    let guide = page("guides/ci-fleet");
+    let blocks = page("guides/ci-fleet").chapter("Practise the way out").blocks();
+    let [way_out, way_back] = [0, 1].map(|position| &blocks[position].content);
 
     // The limit is the promise that is tested. Without a short dial timeout, each of the pull's requests waits 30 s.
     sandbox.run(&format!("iptables -A INPUT -d {SERVER_ADDRESS} -j DROP"));
-    let way_out = guide.block_after("<!-- commands: way out -->").with("docker pull", "timeout 15 docker pull");
+    let way_out = way_out.with("docker pull", "timeout 15 docker pull");
     println!("{}", sandbox.run(&format!("{}; echo took $SECONDS s", way_out.commands().join("; "))));
     sandbox.run("timeout 15 ctr images pull --hosts-dir /etc/containerd/certs.d docker.io/library/hello-world:latest");
     assert!(!runner.direct_requests().is_empty());
 
     sandbox.run(&format!("iptables -D INPUT -d {SERVER_ADDRESS} -j DROP"));
-    sandbox.run(&guide.block_after("<!-- commands: way back -->").commands().join("\n"));
+    sandbox.run(&way_back.commands().join("\n"));
     sandbox.run("env -u ROADSTEAD_URL -u ROADSTEAD_TOKEN -u ROADSTEAD_CA roadstead doctor --refused hello-world --with containerd");
 }
 
