@@ -20,6 +20,7 @@ use roadstead_proto::configuration::rule::{CheckName, GroupRules, Rule};
 use roadstead_proto::configuration::upstream::{Upstream, UpstreamSettings};
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::media_type::{MediaType, OCI_INDEX, OCI_MANIFEST};
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_proto::metadata::command::{Bootstrap, Command};
@@ -192,12 +193,12 @@ impl Driver {
     /// Reads the tag's history and facts, and decides. Returns `false` if the tag is refused for lack of a check.
     async fn is_served(&self, image: &NewImage) -> Result<bool, Failure> {
         let NewImage { repository, tag, digest } = image;
-        let name = format!("{}/{repository}", self.host());
+        let name = FullName::new(&self.host(), repository);
         let entry = self.meta.tag_entry(self.upstream.id, repository, tag, Consistency::Local).await?;
         let history = entry.ok_or("the tag was not recorded")?.history;
         let query = FactsQuery {
             group: self.registry.group,
-            name: name.as_str().into(),
+            name: name.clone(),
             upstreams: vec![self.upstream.id],
             repository: repository.clone(),
             digests: vec![*digest],

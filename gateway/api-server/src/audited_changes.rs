@@ -149,10 +149,10 @@ pub(super) fn described(command: &Command, outcome: Option<&Outcome>, snapshot: 
         Command::MoveLink { id, .. } => change("link.move", Some(id.0), None, None),
         Command::Unlink(id) => change("link.delete", Some(id.0), None, None),
         Command::PurgeEntry(entry) => {
-            let (row, path) = (find_upstream(entry.upstream), entry.repository.as_str());
+            let row = find_upstream(entry.upstream);
             let name = match row {
-                Some(row) => row.full_name(row.group, path),
-                None => path.to_owned(),
+                Some(row) => row.full_name(row.group, &entry.repository).into(),
+                None => entry.repository.to_string(),
             };
             let name = with_reference(&name, &entry.reference.to_string());
             change("cache_entry.delete", None, Some(&name), row.map(|row| row.group))

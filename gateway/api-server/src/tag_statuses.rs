@@ -11,6 +11,7 @@ use roadstead_metadata::snapshot::{RegistryView, Snapshot};
 use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use roadstead_proto::configuration::verdict::VerdictKind;
 use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::metadata::MetaStore;
 use roadstead_proto::metadata::query::Consistency;
@@ -49,7 +50,7 @@ pub(crate) struct TagRow {
     pub(crate) registries: Vec<RegistryId>,
     pub(crate) upstream: UpstreamId,
     /// The full name, such as `docker.io/library/python`.
-    pub(crate) name: String,
+    pub(crate) name: FullName,
     pub(crate) tag: Tag,
     /// The status for a client without rules of its own. If that client gets the newest digest, it is the status under
     /// the rules for particular teams.
@@ -175,14 +176,14 @@ impl TagStatuses {
                     None if depends_on_team => team_rules.status(tag, &evidence, runs).filter(is_notable),
                     default => default,
                 };
-                let mut add_row = |upstream, name: &str, status: TagStatus, depends_on_team| {
+                let mut add_row = |upstream, name: &FullName, status: TagStatus, depends_on_team| {
                     let of_tag = rows.entry((upstream, tag)).or_default();
-                    match of_tag.iter_mut().find(|row| row.status == status && row.name == name) {
+                    match of_tag.iter_mut().find(|row| row.status == status && row.name == *name) {
                         Some(row) => row.registries.push(id),
                         None => of_tag.push(TagRow {
                             registries: vec![id],
                             upstream,
-                            name: name.to_owned(),
+                            name: name.clone(),
                             tag: tag.clone(),
                             status,
                             depends_on_team,

@@ -17,6 +17,7 @@ use roadstead_proto::configuration::token::{Token, TokenHash};
 use roadstead_proto::configuration::upstream::{Credentials, SourceId, Upstream};
 use roadstead_proto::configuration::verdict::Verdicts;
 use roadstead_proto::epoch::Revision;
+use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::image::namespace::{HUB, Namespace};
 use roadstead_proto::policy::ClientRules;
@@ -418,8 +419,8 @@ impl UpstreamView {
     }
 
     /// The full name of a repository at this upstream, such as `docker.io/library/python`.
-    pub fn full_name(&self, repository: &RepositoryName) -> String {
-        [&self.host, "/", repository.as_str()].concat()
+    pub fn full_name(&self, repository: &RepositoryName) -> FullName {
+        FullName::new(&self.host, repository)
     }
 
     /// The group (tenant) whose limits and circuit breakers apply to pulls through this view. For a shared upstream

@@ -7,6 +7,7 @@ use axum::body::Body;
 use axum::response::Response;
 use roadstead_access::authentication::Principal;
 use roadstead_base::headers::content_headers::DOCKER_CONTENT_DIGEST;
+use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::Reference;
 use roadstead_records::audit::audited_requests::is_audited;
 use roadstead_records::audit::body::AuditedBody;
@@ -22,7 +23,7 @@ impl PullHandler {
     pub(super) fn audited_pull(
         &self,
         pull: Pull,
-        name: Option<String>,
+        name: Option<FullName>,
         principal: Principal,
         request: RequestHead<'_>,
         started: Instant,

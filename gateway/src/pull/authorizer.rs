@@ -19,6 +19,7 @@ use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::prefix::Prefix;
 use roadstead_proto::configuration::registry::RegistryId;
+use roadstead_proto::image::full_name::FullName;
 use roadstead_records::statistics::UsageLog;
 use tracing::{debug, warn};
 
@@ -216,7 +217,7 @@ impl PullAuthorizer {
     }
 
     /// The full name of the requested image, if it has only one.
-    pub(super) fn full_name(&self, pull: &Pull) -> Option<String> {
+    pub(super) fn full_name(&self, pull: &Pull) -> Option<FullName> {
         let registry = pull.registry.or(self.mirror_registry)?;
         authorization::full_name(self.snapshots.current().registries.get(&registry)?, &pull.image_request())
     }

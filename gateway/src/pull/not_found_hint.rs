@@ -29,7 +29,9 @@ pub(super) fn pull_error(
         Operation::Referrers { .. } => RequestedContent::Referrers,
     };
     let name = match &candidate.replaced {
-        Some(replaced) => format!("{} (which replaces {} because of a rule)", candidate.full_name(), replaced.original),
+        Some(replaced) => {
+            format!("{} (which replaces {} because of a rule)", candidate.tagged_name(), replaced.original)
+        }
         None => pull.name(candidate.permit.repository()),
     };
     let error = match error {

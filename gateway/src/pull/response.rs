@@ -7,6 +7,7 @@ use roadstead_access::authorization::{AppliedReplacement, Candidate, Candidates,
 use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::rule::Notice;
+use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::{Reference, RepositoryName};
 use roadstead_records::audit::record::AuditedPull;
 
@@ -62,7 +63,7 @@ pub(super) struct OtherImage {
     reference: Option<Reference>,
     pub(super) replaced: Option<Arc<AppliedReplacement>>,
     /// The full name, if the pull has failed.
-    pub(super) name: Option<String>,
+    pub(super) name: Option<FullName>,
 }
 
 impl OtherImage {

@@ -19,6 +19,7 @@ use roadstead_proto::configuration::rule::CheckName;
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::epoch::{FencingToken, Revision};
 use roadstead_proto::image::digest::{Algorithm, Digest};
+use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::media_type::{MediaType, OCI_MANIFEST};
 use roadstead_proto::image::name::{Reference, RepositoryName};
 use roadstead_proto::metadata::row::{EntryCount, Indexed, LastUse};
@@ -192,7 +193,7 @@ impl<'a> Images<'a> {
                 passed.extend(run.passes());
             }
 
-            let key = FactsKey { group, name: format!("{host}/{repository}").into(), digest };
+            let key = FactsKey { group, name: FullName::new(&host, &repository), digest };
             let record = DigestRecord {
                 confirmed_at: now,
                 last_used_at: now,

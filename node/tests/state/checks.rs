@@ -6,6 +6,7 @@ use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use roadstead_proto::configuration::rule::GroupRules;
 use roadstead_proto::configuration::verdict::{Verdict, VerdictKind};
 use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::query::{Query, QueryResponse};
@@ -122,7 +123,11 @@ impl Gate {
             clients: vec![client],
             group: self.group.0,
             check: CHECK.to_owned(),
-            name: self.world.upstream_row(self.upstream).full_name(self.group, repository(image)),
+            name: self
+                .world
+                .upstream_row(self.upstream)
+                .full_name(self.group, &repository(image).parse().unwrap())
+                .into(),
             digest: digest(image),
             upstream: self.upstream.0,
             repository: repository(image).to_owned(),
@@ -443,7 +448,7 @@ fn a_gate_that_was_off_begins_anew() {
 fn a_released_image_is_the_baseline_of_its_rebuild() {
     let mut gate = Gate::new();
     gate.publish_and_scan("app/first", Err(&["CVE-1", "CVE-2"]));
-    let name = Some(gate.run("app/first").name);
+    let name = Some(FullName::from_stored(gate.run("app/first").name));
     let release = Verdict { name, ..Verdict::new(VerdictKind::Released, Digest::sha256(b"app/first")) };
     gate.world
         .propose(Command::ChangeVerdicts { group: Some(gate.group), add: vec![release], remove: vec![] })
@@ -457,7 +462,7 @@ fn a_released_image_is_the_baseline_of_its_rebuild() {
 fn an_image_that_a_person_has_accepted_is_no_baseline() {
     let mut gate = Gate::new();
     gate.publish_and_scan("app/first", Err(&["CVE-1", "CVE-2"]));
-    let name = Some(gate.run("app/first").name);
+    let name = Some(FullName::from_stored(gate.run("app/first").name));
     let accept = Verdict { name, ..Verdict::new(VerdictKind::Accepted, Digest::sha256(b"app/first")) };
     gate.world.propose(Command::ChangeVerdicts { group: Some(gate.group), add: vec![accept], remove: vec![] }).unwrap();
 

@@ -8,6 +8,7 @@ use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use roadstead_proto::configuration::rule::GroupRules;
 use roadstead_proto::configuration::verdict::{Verdict, VerdictKind};
 use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::outcome::{Changed, Outcome};
 use roadstead_proto::metadata::refusal::Refusal;
@@ -27,7 +28,7 @@ struct Repository {
     group: GroupId,
     registry: RegistryId,
     upstream: UpstreamId,
-    name: String,
+    name: FullName,
 }
 
 impl Repository {
@@ -42,14 +43,14 @@ impl Repository {
         world
             .propose(Command::ChangeRules { group: row.group, rules, unpinned: none.clone(), if_rules: none })
             .unwrap();
-        Self { world, group: row.group, registry, upstream, name: row.full_name(row.group, "app") }
+        Self { world, group: row.group, registry, upstream, name: row.full_name(row.group, &"app".parse().unwrap()) }
     }
 
     fn queue(&self, manifest: &[u8]) -> Command {
         Command::QueueChecks(vec![CheckRun {
             group: self.group.0,
             check: "signed".to_owned(),
-            name: self.name.clone(),
+            name: self.name.to_string(),
             digest: Digest::sha256(manifest).to_string(),
             upstream: self.upstream.0,
             repository: "app".to_owned(),
@@ -63,7 +64,7 @@ impl Repository {
         let claim = CheckClaim {
             group: self.group.0,
             check: "signed".to_owned(),
-            name: self.name.clone(),
+            name: self.name.to_string(),
             digest: Digest::sha256(manifest).to_string(),
             worker: "signer".to_owned(),
         };
@@ -100,7 +101,7 @@ impl Repository {
     fn is_covered(&self, manifest: &[u8]) -> bool {
         let query = FactsQuery {
             group: self.group,
-            name: self.name.as_str().into(),
+            name: self.name.clone(),
             upstreams: vec![self.upstream],
             repository: "app".parse().unwrap(),
             digests: vec![Digest::sha256(manifest)],
@@ -236,7 +237,7 @@ fn a_confirmation_is_recorded_in_the_facts_of_the_digest() {
     app.world.now = app.world.now.after(DAY);
     app.world.propose(Command::ConfirmDigest { group: app.group, entry, digest }).unwrap();
 
-    let key = FactsKey { group: app.group, name: app.name.as_str().into(), digest };
+    let key = FactsKey { group: app.group, name: app.name.clone(), digest };
     let row = app.world.rows.get(Table::DigestFacts, &table::facts_key(&key)).unwrap().unwrap();
     assert_eq!(DigestRecord::decode(&row).unwrap().confirmed_at, app.world.now);
 }

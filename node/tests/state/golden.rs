@@ -29,6 +29,7 @@ use roadstead_proto::configuration::verdict::{Verdict, VerdictKind};
 use roadstead_proto::day::Day;
 use roadstead_proto::epoch::{Epoch, FencingToken, Revision};
 use roadstead_proto::image::digest::{Algorithm, Digest, encode_hex};
+use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::media_type::MediaType;
 use roadstead_proto::image::name::Reference;
 use roadstead_proto::image::tag_history::SeenDigest;
@@ -376,7 +377,7 @@ fn team() -> Team {
 }
 
 fn verdict() -> Verdict {
-    let (name, reason) = (Some("a.io/b".to_owned()), "r".parse().ok());
+    let (name, reason) = (Some(FullName::from_stored("a.io/b")), "r".parse().ok());
     let released = Verdict::new(VerdictKind::Released, digest());
     Verdict {
         group: Some(GroupId(2)),

@@ -3,6 +3,7 @@
 use roadstead_proto::cache::entry::{ContentKind, EntryRef, Route, TagKey};
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::records::facts::FactsQuery;
 use roadstead_state::read;
@@ -21,7 +22,7 @@ fn with_upstream() -> (StateFixture, UpstreamId) {
 fn tagged_as(world: &StateFixture, upstream: UpstreamId, manifest: &[u8]) -> Vec<Digest> {
     let query = FactsQuery {
         group: world.upstream_row(upstream).group,
-        name: "a/app".into(),
+        name: FullName::from_stored("a/app"),
         upstreams: vec![upstream],
         repository: "app".parse().unwrap(),
         digests: vec![Digest::sha256(manifest)],

@@ -9,6 +9,7 @@ use foldhash::HashMap;
 
 use super::id::GroupId;
 use crate::image::digest::Digest;
+use crate::image::full_name::FullName;
 use crate::text::Note;
 use crate::time::Timestamp;
 
@@ -30,7 +31,7 @@ pub struct Verdict {
     pub group: Option<GroupId>,
     /// The full name under which the verdict holds. `None` for a digest that a person has recalled, which is refused
     /// under every name.
-    pub name: Option<String>,
+    pub name: Option<FullName>,
     /// The digest that a person has recalled, if this is one of its platforms, or a tag's newest image that lists it. See
     /// also [`Verdict::is_marker`].
     pub cause: Option<Digest>,
@@ -52,7 +53,7 @@ pub struct Verdicts(Option<Arc<Index>>);
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Index {
     recalls: HashMap<Digest, Verdict>,
-    by_name: BTreeMap<String, Arc<NamedVerdicts>>,
+    by_name: BTreeMap<FullName, Arc<NamedVerdicts>>,
 }
 
 /// The verdicts that hold under one full name: releases, acceptances, and the recalls of platforms.
@@ -180,7 +181,7 @@ impl Verdicts {
         self.0.as_ref()?.recalls.get(digest)
     }
 
-    pub(crate) fn of_name(&self, name: &str) -> Option<Arc<NamedVerdicts>> {
+    pub(crate) fn of_name(&self, name: &FullName) -> Option<Arc<NamedVerdicts>> {
         self.0.as_ref()?.by_name.get(name).cloned()
     }
 }

@@ -2,6 +2,7 @@
 
 pub mod digest;
 pub mod filter;
+pub mod full_name;
 pub mod media_type;
 pub mod name;
 pub mod namespace;

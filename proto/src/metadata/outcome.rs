@@ -7,6 +7,7 @@ use crate::configuration::registry::{
     ClaimRuleId, GroupId, IdentityProviderId, LinkId, RegistryId, SigningKeyId, TokenId, UpstreamId,
 };
 use crate::epoch::Revision;
+use crate::image::full_name::FullName;
 use crate::metadata::refusal::Refusal;
 use crate::records::checks::{ChecksPage, ResultsVoided};
 use crate::records::facts::PassesChanged;
@@ -122,7 +123,7 @@ pub enum Changed {
     Passes(PassesChanged),
     /// An image with this full name has a new client, has new findings or has failed a check. The gateway that sends
     /// notices reviews it.
-    Image { group: GroupId, name: String },
+    Image { group: GroupId, name: FullName },
 }
 
 /// An event in the stream by which a gateway follows the changes of the metadata.

@@ -4,6 +4,7 @@ use crate::configuration::rule::GroupRules;
 use crate::configuration::team::Teams;
 use crate::configuration::verdict::{VerdictKind, Verdicts};
 use crate::day::Day;
+use crate::image::full_name::FullName;
 use crate::policy::{ClientRules, ManifestKind, ManifestTraits, StoredDigest};
 
 const TODAY: Day = Day(20_818);
@@ -29,14 +30,16 @@ fn rules_of(texts: &[&str], name: &str) -> ImageRules {
         match statement(text) {
             Some(("recalled", digest)) => verdicts.push(recalled_today(digest)),
             Some(("released", digest)) => {
-                verdicts
-                    .push(Verdict { name: Some("a.io/b".to_owned()), ..Verdict::new(VerdictKind::Released, digest) });
+                verdicts.push(Verdict {
+                    name: Some(FullName::from_stored("a.io/b")),
+                    ..Verdict::new(VerdictKind::Released, digest)
+                });
             }
             Some((words, digest)) if let Some((days, kind)) = words.split_once(" days ago: ") => {
                 let at = TODAY.before(days.parse().unwrap()).start();
                 let (kind, name) = match kind {
                     "recalled" => (VerdictKind::Recalled, None),
-                    _ => (VerdictKind::Accepted, Some("a.io/b".to_owned())),
+                    _ => (VerdictKind::Accepted, Some(FullName::from_stored("a.io/b"))),
                 };
                 verdicts.push(Verdict { at, name, ..Verdict::new(kind, digest) });
             }
@@ -44,7 +47,7 @@ fn rules_of(texts: &[&str], name: &str) -> ImageRules {
             None => rules.push(*text),
         }
     }
-    client_rules(&rules).with_verdicts(Verdicts::by_group(verdicts)(GroupId(1))).of_image(name)
+    client_rules(&rules).with_verdicts(Verdicts::by_group(verdicts)(GroupId(1))).of_image(&FullName::from_stored(name))
 }
 
 fn recalled_today(digest: Digest) -> Verdict {
@@ -218,11 +221,11 @@ fn a_rule_for_one_registry_ranks_below_images_and_teams_and_above_dates() {
 #[test]
 fn a_digest_is_not_replaced_and_neither_is_a_replacement() {
     let all = client_rules(&["replace a.io/** with b.io/c/**", "replace b.io/c/** with a.io/**", "deny b.io/c/x/y:2"]);
-    let rules = all.of_image("a.io/x/y");
+    let rules = all.of_image(&FullName::from_stored("a.io/x/y"));
     assert_eq!(rules.denying_or_replacing(None), None);
     let name = rules.denying_or_replacing(Some(&tag("1"))).unwrap().replacement("a.io/x/y").unwrap();
     assert_eq!(name, "b.io/c/x/y");
-    let of_target = all.without_replacements().of_image(&name);
+    let of_target = all.without_replacements().of_image(&FullName::from_stored(name));
     assert_eq!(
         ["1", "2"].map(|text| of_target.denying_or_replacing(Some(&tag(text))).map(|rule| rule.number)),
         [None, Some(3)]
@@ -330,7 +333,7 @@ fn the_digests_that_any_team_may_get_are_selectable() {
         let recalls = recalls.map(|(_, digest)| recalled_today(digest)).collect();
         let rules = ClientRules::of_all_clients(&GroupRules::new(own).unwrap(), TODAY.start())
             .with_verdicts(Verdicts::by_group(recalls)(GroupId(1)))
-            .of_image("a.io/b");
+            .of_image(&FullName::from_stored("a.io/b"));
 
         let stored = |digest| {
             Ok::<_, ()>(StoredDigest { facts: known.facts_of(digest), is_cached: !known.says("evicted", digest) })

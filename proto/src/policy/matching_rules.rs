@@ -7,6 +7,7 @@ use crate::configuration::rule::{CheckName, Effect, GroupRule, GroupRules, Notic
 use crate::configuration::team::Teams;
 use crate::configuration::verdict::{NamedVerdicts, Verdict, VerdictKind, Verdicts};
 use crate::image::digest::Digest;
+use crate::image::full_name::FullName;
 use crate::image::name::Tag;
 use crate::image::pattern::PatternInput;
 use crate::limits;
@@ -146,7 +147,7 @@ impl ClientRules {
     }
 
     /// The rules for a full name, such as `docker.io/library/python`.
-    pub fn of_image(&self, name: &str) -> ImageRules {
+    pub fn of_image(&self, name: &FullName) -> ImageRules {
         let input = PatternInput::new(name);
         ImageRules {
             matching: self.filtered(|entry| entry.rule.image.matches_input(&input)),

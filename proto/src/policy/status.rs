@@ -153,6 +153,7 @@ mod tests {
     use crate::configuration::rule::GroupRules;
     use crate::configuration::verdict::{Verdict, VerdictKind, Verdicts};
     use crate::day::Day;
+    use crate::image::full_name::FullName;
     use crate::image::tag_history::SeenDigest;
     use crate::policy::{ClientRules, StoredEvidence};
     use crate::records::facts::DigestFacts;
@@ -168,7 +169,9 @@ mod tests {
     fn rules(texts: &[&str], verdicts: Vec<Verdict>) -> ImageRules {
         let rules = GroupRules::new(texts.iter().map(|text| text.parse().unwrap()).collect()).unwrap();
         let verdicts = Verdicts::by_group(verdicts)(GroupId(1));
-        ClientRules::of_all_clients(&rules, TODAY.start()).with_verdicts(verdicts).of_image("a.io/b")
+        ClientRules::of_all_clients(&rules, TODAY.start())
+            .with_verdicts(verdicts)
+            .of_image(&FullName::from_stored("a.io/b"))
     }
 
     /// The status of a tag that moved 1, 2 and 9 days ago. Only its oldest digest has passed the check `signed`.

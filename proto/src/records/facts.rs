@@ -5,7 +5,6 @@
 
 use std::fmt;
 use std::str::FromStr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cache::entry::{EntryRef, TagEntry};
@@ -13,6 +12,7 @@ use crate::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use crate::configuration::rule::CheckName;
 use crate::epoch::Revision;
 use crate::image::digest::Digest;
+use crate::image::full_name::FullName;
 use crate::image::name::{RepositoryName, Tag};
 use crate::image::tag_history::TagHistory;
 pub use crate::pb::meta::v1::FactsCount;
@@ -25,8 +25,7 @@ pub const IN_USE: Duration = Duration::from_hours(90 * 24);
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct FactsKey {
     pub group: GroupId,
-    /// The full name, such as `docker.io/library/python`.
-    pub name: Arc<str>,
+    pub name: FullName,
     pub digest: Digest,
 }
 
@@ -91,8 +90,7 @@ pub struct DigestFacts {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FactsQuery {
     pub group: GroupId,
-    /// The full name of the repository.
-    pub name: Arc<str>,
+    pub name: FullName,
     /// The upstreams that stand for the host of `name`.
     pub upstreams: Vec<UpstreamId>,
     pub repository: RepositoryName,
@@ -123,7 +121,7 @@ pub struct PassesChanged {
 pub struct InUseQuery {
     pub group: GroupId,
     /// Limits the query to one full name.
-    pub name: Option<String>,
+    pub name: Option<FullName>,
     pub now: Timestamp,
     /// Whether to list the platforms of indexes too. Otherwise a platform is represented by its index.
     pub with_platforms: bool,

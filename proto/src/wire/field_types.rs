@@ -32,6 +32,7 @@ use crate::configuration::verdict::VerdictKind;
 use crate::day::Day;
 use crate::epoch::{Epoch, FencingToken, Revision};
 use crate::image::digest::{Algorithm, Digest};
+use crate::image::full_name::FullName;
 use crate::image::media_type::MediaType;
 use crate::image::name::{Reference, RepositoryName, Tag};
 use crate::image::namespace::Namespace;
@@ -91,7 +92,7 @@ wire_fields! {
 
     GatewayId => String: |id| id.0.clone(), |text| Some(Self(text));
     Arc<str> => String: ToString::to_string, |text| Some(text.into());
-    RegistryBaseUrl => String: |base| base.as_str().to_owned(), |text| Some(Self::from_stored(text));
+    FullName, RegistryBaseUrl => String: |text| text.as_str().to_owned(), |text| Some(Self::from_stored(text));
     Cause => String: |cause| cause.name().to_owned(), |name| Some(Self::from_name(&name));
     SearchTerms => String: ToString::to_string, |text| Some(Self::of(&text));
     IpAddr, Namespace, Note, Pass, Prefix, ProtectedImages, Reference
@@ -222,7 +223,7 @@ macro_rules! empty_if_absent {
     )*};
 }
 
-empty_if_absent!(Digest => Vec<u8>, Prefix => String, u128 => Vec<u8>);
+empty_if_absent!(Digest => Vec<u8>, FullName => String, Prefix => String, u128 => Vec<u8>);
 
 /// Implements [`WireField`] for types that are nested in another message as a required field. Decoding fails if the
 /// field is absent.

@@ -9,6 +9,7 @@ use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::rule::Notice;
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_proto::image::namespace::Namespace;
 use roadstead_proto::policy::{ImageRules, Obstacle, Pin};
@@ -48,7 +49,7 @@ pub struct Candidate {
 #[derive(Debug)]
 pub struct AppliedReplacement {
     /// The full name that the rule has matched.
-    pub original: String,
+    pub original: FullName,
     pub(super) notice: Notice,
     pub(super) rule: usize,
 }
@@ -120,10 +121,10 @@ impl Candidate {
     }
 
     /// The full name at the first upstream, with the tag.
-    pub fn full_name(&self) -> String {
+    pub fn tagged_name(&self) -> String {
         let repository = self.permit.repository();
         let name = match self.permit.registry().upstreams.first() {
-            Some(view) => view.full_name(repository),
+            Some(view) => view.full_name(repository).into(),
             None => repository.to_string(),
         };
 
@@ -134,7 +135,7 @@ impl Candidate {
     }
 
     /// The full name without the tag, if all upstreams serve the same host.
-    pub fn name_at_only_host(&self) -> Option<String> {
+    pub fn name_at_only_host(&self) -> Option<FullName> {
         let (first, others) = self.permit.registry().upstreams.split_first()?;
         if others.iter().any(|view| view.host != first.host) {
             return None;
@@ -154,7 +155,7 @@ impl Candidate {
     pub fn steps(&self) -> Vec<Step> {
         let mut story = Vec::new();
         if let Some(replaced) = &self.replaced {
-            story.push(steps::replaced(&replaced.original, &self.full_name(), replaced.rule));
+            story.push(steps::replaced(&replaced.original, &self.tagged_name(), replaced.rule));
         }
 
         let names = self.permit.registry().upstreams.iter().map(|view| view.upstream.settings.name.as_str());
@@ -217,7 +218,7 @@ impl Candidates {
         let mut story = self.list[first].steps();
         story.extend(self.denial.iter().map(steps::excluded));
         if self.request.digest().is_none() {
-            story.extend(self.list[first + 1..].iter().map(|later| steps::else_means(&later.full_name())));
+            story.extend(self.list[first + 1..].iter().map(|later| steps::else_means(&later.tagged_name())));
         }
         story
     }

@@ -24,6 +24,7 @@ use std::sync::Arc;
 use roadstead_metadata::snapshot::{RegistryView, UpstreamView};
 use roadstead_proto::configuration::rule::GroupRule;
 use roadstead_proto::configuration::team::ANONYMOUS;
+use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::{Reference, RepositoryName};
 use roadstead_proto::image::namespace::{HUB, Namespace};
 use roadstead_proto::limits;
@@ -131,11 +132,11 @@ pub fn before_rules(registry: &Arc<RegistryView>, request: &ImageRequest) -> Vec
 }
 
 /// The full name of a requested image, whether or not it exists. `None` if the name may mean images at several hosts.
-pub fn full_name(registry: &Arc<RegistryView>, request: &ImageRequest) -> Option<String> {
+pub fn full_name(registry: &Arc<RegistryView>, request: &ImageRequest) -> Option<FullName> {
     let mut names = before_rules(registry, request).into_iter().map(|(view, repository)| view.full_name(&repository));
     let Some(first) = names.next() else {
         let host = request.host.as_ref()?;
-        return Some(format!("{host}/{}", request.repository));
+        return Some(FullName::new(host.as_str(), &request.repository));
     };
     names.all(|name| name == first).then_some(first)
 }
@@ -204,7 +205,7 @@ impl<'a> ListBuilder<'a> {
         let (repository, tag) = (whole.permit.repository(), whole.tag());
         let (view, excluded) = upstream_filter::apply(&whole.permit.registry, repository, tag);
         let with_name = |denial: Denial| {
-            let replacement = if whole.replaced.is_some() { Some(whole.full_name()) } else { None };
+            let replacement = if whole.replaced.is_some() { Some(whole.tagged_name()) } else { None };
             Arc::new(denial.of_replacement(replacement))
         };
         self.excluded = self.excluded.take().or(excluded.map(with_name));
@@ -269,7 +270,7 @@ impl<'a> ListBuilder<'a> {
     }
 
     /// For a request by digest, remembers the replacements of `whole`, which has the full name `name`.
-    fn collect_replacements(&mut self, whole: &Candidate, name: &str, rules: &ImageRules) {
+    fn collect_replacements(&mut self, whole: &Candidate, name: &FullName, rules: &ImageRules) {
         for rule in rules.replacing() {
             if self.replacements.len() < limits::REPLACEMENTS_MAX
                 && let Some(target) = rule.replacement(name)
@@ -316,7 +317,7 @@ impl<'a> ListBuilder<'a> {
 fn replacement(
     registry: &RegistryView,
     original: &Candidate,
-    name: &str,
+    name: &FullName,
     rule: &GroupRule,
     rules: &ImageRules,
 ) -> Option<Candidate> {
@@ -330,7 +331,7 @@ fn replacement(
     Some(Candidate {
         permit: Permit::new(Arc::clone(view), repository),
         reference: other_tag.or_else(|| original.reference.clone()),
-        replaced: Some(Arc::new(AppliedReplacement { original: name.to_owned(), notice, rule: rule.number })),
+        replaced: Some(Arc::new(AppliedReplacement { original: name.clone(), notice, rule: rule.number })),
         rules: Vec::new(),
     })
 }

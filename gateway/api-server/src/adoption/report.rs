@@ -240,7 +240,7 @@ fn first_counterpart(lists: &TagLists, image: &PulledImage, candidates: &[Candid
             if let Some(tag) = tag {
                 let upstream_id = candidate.view.upstream.id.0;
                 let image = candidate.repository.to_string();
-                let name = candidate.view.full_name(&candidate.repository);
+                let name = candidate.view.full_name(&candidate.repository).into();
                 return Lookup::Found(Counterpart { upstream_id, image, name, tag: tag.to_string(), is_newer });
             }
         }

@@ -5,6 +5,7 @@ use roadstead_api::{Adoption, AppliedRule};
 use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
 use roadstead_proto::configuration::rule::Effect;
+use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::Tag;
 use roadstead_proto::policy::ImageRules;
 use roadstead_proto::time::Timestamp;
@@ -25,7 +26,11 @@ pub async fn add(adoption: &mut Adoption, snapshot: &Snapshot, now: Timestamp) {
         for puller in &mut image.principals {
             let find_rule = || {
                 let rules = view.rules_for(|| puller.principal.clone(), now);
-                puller.rule = applied_rule(&rules.of_image(&image.name), &image.name, tag.as_ref());
+                puller.rule = applied_rule(
+                    &rules.of_image(&FullName::from_stored(image.name.as_str())),
+                    &image.name,
+                    tag.as_ref(),
+                );
             };
             adoption.is_complete &= work.run(find_rule).await.is_some();
         }

@@ -11,6 +11,7 @@ use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::{Group, GroupId, Registry, RegistryId};
 use roadstead_proto::configuration::rule::{CheckName, Effect, Rule};
 use roadstead_proto::configuration::upstream::Upstream;
+use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::{Reference, Tag};
 use roadstead_proto::image_reference::with_reference;
 use roadstead_proto::metadata::MetaError;
@@ -161,7 +162,7 @@ impl<'a> Comparison<'a> {
     }
 
     /// Whether the change concerns any rule for this full name.
-    fn may_affect(&self, name: &str) -> bool {
+    fn may_affect(&self, name: &FullName) -> bool {
         let [before, after] = self
             .restrictions
             .each_ref()
@@ -169,7 +170,7 @@ impl<'a> Comparison<'a> {
         before != after || (self.old.teams != self.new.teams && after.into_iter().any(names_teams))
     }
 
-    fn depends_on_team(&self, name: &str) -> bool {
+    fn depends_on_team(&self, name: &FullName) -> bool {
         let now = self.common.clock.now();
         let groups = [self.old, self.new];
         groups.iter().any(|group| ClientRules::of_all_clients(&group.rules, now).of_image(name).depends_on_team())
@@ -177,11 +178,11 @@ impl<'a> Comparison<'a> {
 
     /// The registries that can serve the repository of `image` under `name`. Those that no rule names all have the same
     /// rules, so one of them stands for the others.
-    fn sources(&self, name: &str, image: &PulledImage) -> Vec<Source<'a>> {
+    fn sources(&self, name: &FullName, image: &PulledImage) -> Vec<Source<'a>> {
         let mut sources = Vec::new();
         for registry in self.configuration.registries.iter().filter(|registry| registry.group == image.group) {
             let Some(view) = self.snapshot.registries.get(&registry.id) else { continue };
-            let with_same_name = || view.upstreams.iter().find(|other| other.full_name(&image.repository) == name);
+            let with_same_name = || view.upstreams.iter().find(|other| other.full_name(&image.repository) == *name);
             if let Some(upstream) = view.upstream(image.upstream).or_else(with_same_name) {
                 sources.push(Source { registry, view, upstream });
             }
@@ -200,7 +201,7 @@ impl<'a> Comparison<'a> {
     fn changed_rules(
         &mut self,
         source: Source<'_>,
-        name: &str,
+        name: &FullName,
         image: &PulledImage,
         accounts: Option<&BTreeSet<String>>,
     ) -> Vec<[ImageRules; 2]> {
@@ -223,7 +224,7 @@ impl<'a> Comparison<'a> {
             }
             if let Some(deciding) = after.denying_or_replacing(tag) {
                 if deciding.rule.effect == Effect::Deny && !names_one_image(&deciding.rule) {
-                    self.effects.denied.insert((name.to_owned(), image.tag.clone()));
+                    self.effects.denied.insert((name.to_string(), image.tag.clone()));
                 }
                 continue;
             }
@@ -240,7 +241,7 @@ impl<'a> Comparison<'a> {
         changed
     }
 
-    async fn add_shifts(&mut self, name: &str, changed: &[ChangedImage<'_>]) -> Result<(), MetaError> {
+    async fn add_shifts(&mut self, name: &FullName, changed: &[ChangedImage<'_>]) -> Result<(), MetaError> {
         let (meta, now) = (&*self.common.meta, self.common.clock.now());
         for batch in changed.chunks(READS_AT_ONCE) {
             let mut reads = Vec::new();
@@ -269,7 +270,7 @@ fn images(count: usize) -> String {
 impl Effects {
     fn add_shifts(
         &mut self,
-        name: &str,
+        name: &FullName,
         image: &PulledImage,
         [before, after]: &[ImageRules; 2],
         requests: &[(Reference, StoredEvidence)],
@@ -284,7 +285,7 @@ impl Effects {
                     self.released.extend(dropped.map(|check| (requested, check.to_string())));
                 }
                 _ if !new_checks.is_subset(&old_checks) => {
-                    self.unchecked.insert((name.to_owned(), image.tag.clone()));
+                    self.unchecked.insert((name.to_string(), image.tag.clone()));
                 }
                 Shift::Refused => {
                     self.held.insert(requested);

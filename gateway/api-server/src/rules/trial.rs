@@ -10,6 +10,7 @@ use roadstead_proto::configuration::registry::{Group, UpstreamId};
 use roadstead_proto::configuration::rule::{Effect, GroupRules, Rule, Rules, RulesError, UpstreamPolicy};
 use roadstead_proto::configuration::team::TeamPattern;
 use roadstead_proto::configuration::upstream::Upstream;
+use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::policy::ClientRules;
 use roadstead_proto::records::statistics::Counts;
 use roadstead_proto::time::Timestamp;
@@ -42,10 +43,11 @@ pub struct RuleTrialReport<'a> {
     is_complete: bool,
 }
 
-fn full_name(configuration: &Configuration, image: &PulledImage) -> String {
+fn full_name(configuration: &Configuration, image: &PulledImage) -> FullName {
     match configuration.upstream(image.upstream) {
         Some(upstream) => upstream.full_name(image.group, &image.repository),
-        None => image.repository.to_string(),
+        // The host of a deleted upstream is no longer known.
+        None => FullName::from_stored(image.repository.as_str()),
     }
 }
 
@@ -196,7 +198,7 @@ impl<'a> RuleTrialReport<'a> {
 
         let refused = self.refused.iter().map(|((image, account), counts)| DeniedImage {
             group_id: image.group.0,
-            image: full_name(self.configuration, image),
+            image: full_name(self.configuration, image).into(),
             tag: image.tag.as_ref().map(ToString::to_string),
             by: principal_pulls(self.team_names.of(image.group, account), account, *counts),
         });

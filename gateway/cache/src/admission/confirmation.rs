@@ -106,7 +106,7 @@ impl Confirmations {
             Ok(UpstreamAnswer::Here(())) => {}
             Ok(UpstreamAnswer::NotHere(miss)) if miss.kind == MissKind::NotFound => {
                 let name = view.full_name(repository);
-                warn!(name, %digest, "the upstream deleted an image during its cooldown, so the image is not served");
+                warn!(name = name.as_str(), %digest, "the upstream deleted an image during its cooldown, so the image is not served");
                 return Answer::Deleted;
             }
             _ => return Answer::Unknown,

@@ -49,7 +49,7 @@ pub fn query(
     let of_host = registry.upstreams.iter().filter(|other| other.host == view.host);
     FactsQuery {
         group: registry.registry.group,
-        name: view.full_name(repository).into(),
+        name: view.full_name(repository),
         upstreams: of_host.map(|other| other.upstream.id).collect(),
         repository: repository.clone(),
         digests,
@@ -102,13 +102,13 @@ impl FactsCache {
         query: FactsQuery,
         consistency: Consistency,
     ) -> Result<Vec<Arc<DigestFacts>>, MetaError> {
-        let (group, name) = (query.group, Arc::clone(&query.name));
+        let (group, name) = (query.group, query.name.clone());
         let page = self.meta.facts(query, consistency).await?;
 
         let missed = self.missed.lock();
         let mut all = Vec::new();
         for mut facts in page.facts {
-            let key = FactsKey { group, name: Arc::clone(&name), digest: facts.digest };
+            let key = FactsKey { group, name: name.clone(), digest: facts.digest };
             let known = self.slots.get(&key);
             // Without a slot, an announcement after the read may have been about this digest.
             let may_be_outdated = known.is_none() && page.revision < *missed;

@@ -9,6 +9,7 @@ use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::cache::entry::EntryRef;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::{Reference, Tag};
 use roadstead_proto::image::tag_history::{SeenDigest, TagHistory};
 use roadstead_proto::metadata::query::Consistency;
@@ -49,7 +50,7 @@ pub(super) struct Inquiry<'a> {
     mode: Mode,
     /// `None` for a digest, and for a pinned tag that has not been resolved.
     history: Option<TagHistory>,
-    full_name: OnceLock<Arc<str>>,
+    full_name: OnceLock<FullName>,
     found: Found,
 }
 
@@ -422,8 +423,8 @@ impl<'a> Inquiry<'a> {
 
     fn facts_key(&self, digest: Digest) -> FactsKey {
         let permit = &self.candidate.permit;
-        let name = self.full_name.get_or_init(|| self.view.full_name(permit.repository()).into());
-        FactsKey { group: permit.group(), name: Arc::clone(name), digest }
+        let name = self.full_name.get_or_init(|| self.view.full_name(permit.repository()));
+        FactsKey { group: permit.group(), name: name.clone(), digest }
     }
 
     fn is_preview(&self) -> bool {

@@ -270,7 +270,7 @@ impl Admission {
 
     /// Serves the image that a name had before another upstream took it over.
     async fn keep_previous(&self, candidates: &Candidates, previous: Candidate) -> Result<Served, ServeError> {
-        trace::step(|| steps::taken_over(&previous.full_name()));
+        trace::step(|| steps::taken_over(&previous.tagged_name()));
         let reference = previous.manifest().ok_or(FetchError::NotFound)?;
         let current = self.resolver.manifest(&previous.permit, &reference).await?;
 

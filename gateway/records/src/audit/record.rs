@@ -9,6 +9,7 @@ use roadstead_access::authorization::RuleRefusal;
 use roadstead_api::{ChangeLine, ObjectLine, PrincipalLine, Record, RecordBody, iso8601};
 use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use roadstead_proto::configuration::rule::Notice;
+use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::{Reference, RepositoryName};
 use roadstead_proto::time::{Timestamp, millis};
 use serde::Serialize;
@@ -24,7 +25,7 @@ pub struct AuditedPull {
     pub registry: RegistryId,
     pub repository: RepositoryName,
     /// The full name, if no upstream has answered and the repository has only one.
-    pub name: Option<String>,
+    pub name: Option<FullName>,
     pub reference: Reference,
     /// The image that the client named, if a rule has replaced it.
     pub requested: Option<Box<str>>,
@@ -174,7 +175,10 @@ impl PullRecord {
         let line = line.text(r#","operation":""#).text(pull.operation);
         let line = line.text(r#"","method":""#).text(pull.method.as_str());
         let line = line.text(r#"","image":""#).text(pull.repository.as_str());
-        let name = names.host.map(|host| format!("{host}/{}", pull.repository)).or_else(|| pull.name.clone());
+        let name = names
+            .host
+            .map(|host| format!("{host}/{}", pull.repository))
+            .or_else(|| pull.name.clone().map(String::from));
         let line = line.text("\"").optional(r#","name":"#, name).text(r#","reference":""#);
         let line = match &pull.reference {
             Reference::Tag(tag) => line.text(tag.as_str()),

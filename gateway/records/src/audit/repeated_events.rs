@@ -297,6 +297,8 @@ fn event_hash(event: &AuditEvent, client: u64, detail: Detail) -> u64 {
 mod tests {
     use http::Method;
 
+    use roadstead_proto::image::full_name::FullName;
+
     use super::*;
     use crate::audit::record::{AuditedPull, PullRecord, ResolvedNames};
     use crate::audit::tests::{NOON, audited_pull, change, outcome};
@@ -383,7 +385,7 @@ mod tests {
         let at_host = |host: &str| {
             let mut event = pull("a/b:1", "10.0.0.1", 0);
             if let AuditEvent::Pull(record) = &mut event {
-                record.pull.name = Some(format!("{host}/a/b"));
+                record.pull.name = Some(FullName::from_stored(format!("{host}/a/b")));
             }
             event
         };

@@ -19,7 +19,7 @@ pub fn sum(rows: Vec<StatisticsRow>, recalled: &[RecalledImage], configuration: 
             names.entry((group, upstream, row.repository)).or_insert_with_key(|(_, _, repository)| match configuration
                 .upstream(upstream)
             {
-                Some(found) => found.full_name(group, repository),
+                Some(found) => format!("{}/{repository}", found.host_for(group)),
                 None => repository.clone(),
             });
         let (tags, sum) = sums.entry((group, row.account, name.clone(), row.digest)).or_default();

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use roadstead_metadata::snapshot::{RegistryView, Snapshot};
 use roadstead_proto::cache::entry::EntryRef;
 use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::namespace::HUB;
 use roadstead_proto::metadata::outcome::Changed;
 use tokio::sync::Notify;
@@ -35,7 +36,7 @@ pub(super) struct GroupSignals {
 /// What the next review covers.
 pub(super) enum Scope {
     /// The full names of the repositories that have changed, in the order of their first change.
-    Names(IndexSet<String>),
+    Names(IndexSet<FullName>),
     All,
 }
 
@@ -76,20 +77,20 @@ impl ImageChanges {
 }
 
 /// The full name of a tag that has changed. Under a cooldown, also the names that the tag may be taking over.
-fn affected_names(registry: &RegistryView, entry: &EntryRef) -> Vec<String> {
+fn affected_names(registry: &RegistryView, entry: &EntryRef) -> Vec<FullName> {
     let Some(own) = registry.upstream(entry.upstream) else { return Vec::new() };
     let mut names = vec![own.full_name(&entry.repository)];
 
     if registry.rules.has_cooldown() {
         names.extend(registry.upstreams.iter().map(|view| view.full_name(&entry.repository)));
         let official = registry.for_host(HUB, &entry.repository).filter(|_| entry.repository.has_one_segment());
-        names.extend(official.map(|(_, repository)| format!("{HUB}/{repository}")));
+        names.extend(official.map(|(_, repository)| FullName::new(HUB, &repository)));
     }
     names
 }
 
 impl GroupSignals {
-    fn review(&self, name: String) {
+    fn review(&self, name: FullName) {
         let mut scope = self.scope.lock();
         match &mut *scope {
             Scope::Names(names) if names.len() < NAMES_MAX => drop(names.insert(name)),
@@ -122,7 +123,7 @@ impl GroupSignals {
 mod tests {
     use super::*;
 
-    fn take_names(signals: &GroupSignals) -> Vec<String> {
+    fn take_names(signals: &GroupSignals) -> Vec<FullName> {
         match signals.take_scope() {
             Scope::Names(names) => Vec::from_iter(names),
             Scope::All => panic!("all images would be reviewed"),
@@ -132,7 +133,8 @@ mod tests {
     #[test]
     fn a_burst_of_changes_is_spread_over_several_reviews_in_the_order_of_arrival() {
         let signals = GroupSignals::default();
-        let names: Vec<_> = (0..=NAMES_PER_REVIEW).rev().map(|number| format!("app-{number:03}")).collect();
+        let names: Vec<_> =
+            (0..=NAMES_PER_REVIEW).rev().map(|number| FullName::from_stored(format!("a.io/app-{number:03}"))).collect();
         for name in names.iter().chain(&names) {
             signals.review(name.clone());
         }
@@ -146,7 +148,7 @@ mod tests {
     fn a_review_of_all_images_does_not_wait_behind_a_burst() {
         let signals = GroupSignals::default();
         for number in 0..2 * NAMES_PER_REVIEW {
-            signals.review(format!("app-{number}"));
+            signals.review(FullName::from_stored(format!("a.io/app-{number}")));
         }
         signals.review_all();
 

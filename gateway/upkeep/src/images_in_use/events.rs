@@ -7,6 +7,7 @@ use roadstead_proto::cache::entry::TagEntry;
 use roadstead_proto::configuration::rule::{Effect, Rule, time_text};
 use roadstead_proto::configuration::verdict::Verdict;
 use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::{Reference, Tag};
 use roadstead_proto::policy::{ImageRules, StoredEvidence};
 use roadstead_proto::records::checks::CheckRun;
@@ -36,7 +37,7 @@ pub(super) enum EventKind {
 #[derive(Debug, Clone)]
 pub(super) struct Event {
     pub kind: EventKind,
-    pub name: String,
+    pub name: FullName,
     /// What distinguishes it from other events of its kind and name, in every review.
     pub subject: String,
     pub tag: Option<String>,
@@ -55,7 +56,7 @@ pub(super) struct Event {
 
 /// A digest that clients have got by a tag, or by digest.
 pub(super) struct ImageUse<'a> {
-    pub name: &'a str,
+    pub name: &'a FullName,
     pub tag: Option<&'a Tag>,
     pub digest: Digest,
     /// Whether it is a platform that was pulled by digest, so that the checks of its index cover it.
@@ -133,7 +134,7 @@ impl ImageUse<'_> {
     fn event(&self, kind: EventKind, subject: String, predicate: String) -> Event {
         Event {
             kind,
-            name: self.name.to_owned(),
+            name: self.name.clone(),
             subject,
             tag: self.tag.map(Tag::to_string),
             digest: self.digest,

@@ -90,7 +90,7 @@ impl Recipients {
         let Event { kind, name, tag, digest, new_digest, predicate, .. } = event;
         let image = match tag {
             Some(tag) => format!("{name}:{tag}"),
-            None => name.clone(),
+            None => name.to_string(),
         };
 
         let own_url = &self.webhook(recipient).own_url;
@@ -106,7 +106,7 @@ impl Recipients {
 
         let notice = json!({
             "kind": kind.name(),
-            "image": name,
+            "image": name.as_str(),
             "tag": tag,
             "digest": digest.to_string(),
             "new_digest": new_digest.map(|digest| digest.to_string()),

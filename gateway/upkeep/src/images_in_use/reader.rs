@@ -7,6 +7,7 @@ use roadstead_cache::admission::facts;
 use roadstead_metadata::snapshot::{RegistryView, Snapshot, UpstreamView};
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::{MetaError, MetaStore};
 use roadstead_proto::policy::{ClientRules, StoredEvidence, is_on_probation};
@@ -31,7 +32,7 @@ pub struct RepositoryReader<'a> {
 /// The images in use under one full name.
 pub struct ListedRepository {
     /// The full name, such as `docker.io/library/python`.
-    pub name: String,
+    pub name: FullName,
     pub images: Vec<ImageInUse>,
 }
 
@@ -49,7 +50,7 @@ impl<'a> RepositoryReader<'a> {
         meta: &'a dyn MetaStore,
         registries: Vec<&'a RegistryView>,
         group: GroupId,
-        name: Option<String>,
+        name: Option<FullName>,
         now: Timestamp,
     ) -> Self {
         let query = InUseQuery { group, name, now, with_platforms: true, after: None };
@@ -118,7 +119,7 @@ impl<'a> RepositoryReader<'a> {
             let query =
                 ChecksQuery { group: self.query.group.0, digests: batch.iter().map(Digest::to_string).collect() };
             for run in meta.checks(&query, Consistency::Local).await?.runs {
-                if run.name == name
+                if run.name == name.as_str()
                     && let Ok(digest) = run.digest.parse()
                 {
                     runs.entry(digest).or_default().push(run);
@@ -164,7 +165,7 @@ impl<'a> RepositoryReader<'a> {
             let evidence = facts::tag_evidence(self.meta, registry, view, &successor.repository, history).await?;
             let query = ChecksQuery { group: self.query.group.0, digests: vec![newest.digest.to_string()] };
             let mut newest_runs = self.meta.checks(&query, Consistency::Local).await?.runs;
-            newest_runs.retain(|run| run.name == name);
+            newest_runs.retain(|run| run.name == name.as_str());
             successors.push(SuccessorTag { takeover, name, evidence, newest_runs });
         }
         Ok(successors)

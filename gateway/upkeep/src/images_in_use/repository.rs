@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
 use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::policy::{ClientRules, ImageRules, StoredEvidence, Successor, TagStatus};
 use roadstead_proto::records::checks::{CheckPriority, CheckRun};
@@ -14,7 +15,7 @@ use super::events::{Event, ImageUse};
 
 /// The images in use under one full name, and what the metadata knows about them.
 pub struct Repository<'a> {
-    pub name: String,
+    pub name: FullName,
     pub path: &'a RepositoryName,
     pub images: BTreeMap<Digest, &'a ImageInUse>,
     pub evidence: StoredEvidence,
@@ -25,7 +26,7 @@ pub struct Repository<'a> {
 /// A tag that is taking a name over from one of the repository, and what the metadata knows about it.
 pub(super) struct SuccessorTag<'a> {
     pub takeover: &'a Takeover,
-    pub name: String,
+    pub name: FullName,
     pub evidence: StoredEvidence,
     pub newest_runs: Vec<CheckRun>,
 }
@@ -35,7 +36,7 @@ pub struct HeldTakeover<'a> {
     /// The upstream of the successor.
     pub upstream: UpstreamId,
     /// The full name of the successor.
-    pub name: &'a str,
+    pub name: &'a FullName,
     pub status: TagStatus,
 }
 

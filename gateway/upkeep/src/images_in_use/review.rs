@@ -15,6 +15,7 @@ use roadstead_proto::configuration::registry::{Group, GroupId, UpstreamId};
 use roadstead_proto::configuration::rule::Effect;
 use roadstead_proto::configuration::team::ANONYMOUS;
 use roadstead_proto::configuration::verdict::Verdicts;
+use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::refusal::Refusal;
@@ -151,7 +152,7 @@ impl Review<'_> {
     }
 
     /// Reviews the images under one full name, or all.
-    async fn review_images(&mut self, name: Option<String>) -> Result<(), MetaError> {
+    async fn review_images(&mut self, name: Option<FullName>) -> Result<(), MetaError> {
         let reviewer = self.reviewer;
         let mut reader = RepositoryReader::new(&*reviewer.meta, self.registries.clone(), self.group.id, name, self.now);
         while let Some(listed) = reader.next_repository().await? {

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use roadstead_proto::configuration::registry::{GroupId, Link, UpstreamId};
 use roadstead_proto::configuration::verdict::Verdicts;
 use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::image::tag_history::{SeenDigest, TagHistory};
 use roadstead_proto::policy::{ClientRules, ImageRules};
@@ -22,7 +23,7 @@ pub(crate) struct KeepingRules(BTreeMap<(UpstreamId, GroupId), (String, ClientRu
 /// The rules of one group for one repository.
 pub(crate) struct RepositoryRules {
     group: GroupId,
-    name: String,
+    name: FullName,
     upstream: UpstreamId,
     repository: RepositoryName,
     rules: ImageRules,
@@ -53,7 +54,7 @@ impl KeepingRules {
     pub(crate) fn of(&self, upstream: UpstreamId, repository: &RepositoryName) -> Vec<RepositoryRules> {
         let mut found = Vec::new();
         for ((_, group), (host, rules)) in self.0.range((upstream, GroupId(0))..=(upstream, GroupId(u64::MAX))) {
-            let name = format!("{host}/{repository}");
+            let name = FullName::new(host, repository);
             let rules = rules.of_image(&name);
             if rules.may_select_older() {
                 found.push(RepositoryRules { group: *group, name, upstream, repository: repository.clone(), rules });

@@ -11,6 +11,7 @@ use roadstead_proto::cache::entry::{ContentAccess, EntryRef};
 use roadstead_proto::configuration::registry::{GroupId, Link, Registry};
 use roadstead_proto::configuration::verdict::{Verdict, VerdictKind};
 use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::query::TagView;
@@ -191,7 +192,7 @@ pub(crate) fn manifest_seen(context: &mut Context<'_>, manifest: &EntryRef, dige
 }
 
 /// A full name under which platforms are recalled, and the only group for which it counts, if it does not for all.
-type Scope = (String, Option<GroupId>);
+type Scope = (FullName, Option<GroupId>);
 
 /// The recall of `digest` that follows from `recall` under one name.
 fn caused_by(recall: &Verdict, (name, only_in): Scope, digest: Digest) -> Verdict {

@@ -180,7 +180,9 @@ fn recalled_images(
             continue;
         }
 
-        let name = upstream(rows, id)?.map(|upstream| upstream.full_name(group, &repository)).unwrap_or_default();
+        let name = upstream(rows, id)?
+            .map(|upstream| format!("{}/{repository}", upstream.host_for(group)))
+            .unwrap_or_default();
         if candidates.iter().any(|recall| recall.recalls_in(group, &name)) {
             recalled.push(RecalledImage { group: group.0, digest: digest.to_string() });
         }

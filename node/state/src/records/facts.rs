@@ -8,6 +8,7 @@ use std::time::Duration;
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::limits;
 use roadstead_proto::metadata::outcome::{Changed, Outcome};
@@ -33,14 +34,14 @@ const UNSERVED_KEPT: Duration = Duration::from_hours(1);
 /// A repository at an upstream, as one group names it.
 pub(crate) struct NamedRepository<'a> {
     pub(crate) group: GroupId,
-    pub(crate) name: &'a str,
+    pub(crate) name: &'a FullName,
     pub(crate) upstream: UpstreamId,
     pub(crate) repository: &'a RepositoryName,
 }
 
 impl NamedRepository<'_> {
     pub(crate) fn key(&self, digest: Digest) -> FactsKey {
-        FactsKey { group: self.group, name: self.name.into(), digest }
+        FactsKey { group: self.group, name: self.name.clone(), digest }
     }
 }
 

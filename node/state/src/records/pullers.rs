@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::configuration::team::ANONYMOUS;
 use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::limits;
 use roadstead_proto::records::statistics::{Counts, PullerCount, StatisticsRow};
 use roadstead_proto::time::Timestamp;
@@ -35,7 +36,7 @@ pub(super) fn record(
     context: &mut Context<'_>,
     group: u64,
     row: &StatisticsRow,
-    with_new_clients: &mut BTreeSet<(GroupId, String)>,
+    with_new_clients: &mut BTreeSet<(GroupId, FullName)>,
 ) -> Result<(), RowsError> {
     let now = context.counters.now.0;
     let dropped = |context| change_count(context, group, |count| count.dropped_at = now);
@@ -75,7 +76,7 @@ fn record_use(
     group: GroupId,
     digest: Digest,
     row: &StatisticsRow,
-) -> Result<Option<String>, RowsError> {
+) -> Result<Option<FullName>, RowsError> {
     let Some(upstream) = read::upstream(context.rows, UpstreamId(row.upstream()))? else { return Ok(None) };
     let Ok(repository) = row.repository.parse() else { return Ok(None) };
 

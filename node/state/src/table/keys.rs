@@ -11,6 +11,7 @@ use roadstead_proto::configuration::upstream::RegistryBaseUrl;
 use roadstead_proto::configuration::verdict::Verdict;
 use roadstead_proto::epoch::{Epoch, FencingToken, Revision};
 use roadstead_proto::image::digest::{Algorithm, Digest};
+use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_proto::records::facts::FactsKey;
 use roadstead_proto::time::Timestamp;
@@ -245,7 +246,11 @@ pub fn facts_key(key: &FactsKey) -> Vec<u8> {
 /// Parses a [`facts_key`]. `None` for the key of a group's count.
 pub fn parse_facts_key(key: &[u8]) -> Option<FactsKey> {
     let mut parts = Parts(key);
-    let key = FactsKey { group: GroupId(parts.id()?), name: parts.text::<String>()?.into(), digest: parts.digest()? };
+    let key = FactsKey {
+        group: GroupId(parts.id()?),
+        name: FullName::from_stored(parts.text::<String>()?),
+        digest: parts.digest()?,
+    };
     parts.finish(key)
 }
 

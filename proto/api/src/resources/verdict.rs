@@ -112,7 +112,7 @@ impl From<&domain::Verdict> for DigestVerdict {
             kind: verdict.kind.into(),
             digest: verdict.digest.to_string(),
             group_id: verdict.group.map(|group| group.0),
-            name: verdict.name.clone(),
+            name: verdict.name.clone().map(String::from),
             cause: verdict.cause.map(|digest| digest.to_string()),
             author: verdict.author.clone(),
             reason: verdict.reason.as_ref().map(ToString::to_string),

@@ -10,6 +10,7 @@ use super::definition::{Effect, Rule, RuleError, RulesError};
 use super::patterns::Replacement;
 use super::precedence::precedence;
 use crate::configuration::check_name::CheckName;
+use crate::image::full_name::FullName;
 use crate::image::name::{Tag, split_host};
 use crate::image::namespace::{HUB, Namespace};
 use crate::image::pattern::PatternInput;
@@ -183,7 +184,7 @@ impl GroupRules {
 
     /// Whether requests by digest for the full name `name` may be denied to some client, in some registry, at some
     /// time. Only an `allow` rule without teams, a registry or dates overrides a less specific `deny` rule here.
-    pub fn may_deny(&self, name: &str) -> bool {
+    pub fn may_deny(&self, name: &FullName) -> bool {
         let name = PatternInput::new(name);
         let always_allows = |rule: &Rule| {
             rule.effect == Effect::Allow

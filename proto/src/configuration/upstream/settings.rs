@@ -1,6 +1,5 @@
 //! An upstream, its settings, and their defaults.
 
-use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +10,8 @@ use crate::configuration::counterpart::CounterpartExceptions;
 use crate::configuration::registry::{GroupId, UpstreamId};
 use crate::configuration::rule::{OwnedImages, Rules, UpstreamPolicy};
 use crate::epoch::Epoch;
-use crate::image::name::Tag;
+use crate::image::full_name::FullName;
+use crate::image::name::{RepositoryName, Tag};
 use crate::image::namespace::{HUB, Namespace};
 use crate::limits;
 use crate::time::Timestamp;
@@ -82,9 +82,14 @@ impl Upstream {
         UpstreamSettings { stands_for, ..UpstreamSettings::new(name, self.settings.url.clone()) }
     }
 
+    /// The start of the full names of this upstream's repositories for `group`, such as `docker.io`.
+    pub fn host_for(&self, group: GroupId) -> String {
+        self.naming_for(group).host()
+    }
+
     /// The full name of one of this upstream's repositories for `group`, such as `docker.io/library/python`.
-    pub fn full_name(&self, group: GroupId, repository: impl Display) -> String {
-        format!("{}/{repository}", self.naming_for(group).host())
+    pub fn full_name(&self, group: GroupId, repository: &RepositoryName) -> FullName {
+        FullName::new(&self.host_for(group), repository)
     }
 
     /// Whether the upstream's images count as hardened in the reports of a group.

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use crate::configuration::registry::{GroupId, RegistryId};
 use crate::configuration::team::ANONYMOUS;
+use crate::image::full_name::FullName;
 use crate::image::name::{Reference, RepositoryName};
 pub use crate::pb::meta::v1::{StepKind, StorySpace};
 use crate::time::Timestamp;
@@ -195,7 +196,7 @@ pub struct Story {
     /// `None` for a sign-in that names no image.
     pub repository: Option<RepositoryName>,
     /// The full name of the repository, if it has only one.
-    pub name: Option<String>,
+    pub name: Option<FullName>,
     /// `None` for a sign-in or a list of tags.
     pub reference: Option<Reference>,
     /// `manifest`, `blob`, `tags`, `referrers` or `token`.

@@ -29,6 +29,7 @@ use crate::configuration::upstream::{Credentials, Upstream, UpstreamSettings};
 use crate::configuration::{Configuration, ConfigurationQuota};
 use crate::epoch::{Epoch, FencingToken, Revision};
 use crate::image::digest::Digest;
+use crate::image::full_name::FullName;
 use crate::image::name::Reference;
 use crate::image::tag_history::SeenDigest;
 use crate::metadata::command::{Command, Proposal, PutToken};
@@ -229,7 +230,7 @@ proptest! {
             let (upstreams, digest) = (vec![upstream], fetched.then(|| Digest::sha256(b"")));
             queries.push(Query::Facts(crate::records::facts::FactsQuery {
                 group: GroupId(1),
-                name: "a.io/b".into(),
+                name: FullName::from_stored("a.io/b"),
                 upstreams,
                 repository: repository.clone(),
                 digests: Vec::from_iter(digest),

@@ -105,7 +105,8 @@ pub(super) async fn last_failure(
         let is_of_image = story.reference.as_ref().is_some_and(|reference| references.contains(reference));
         story.has_failed
             && is_of_image
-            && (explained.by_rules.replaces.is_some() || story.name.as_ref().is_none_or(|name| *name == explained.name))
+            && (explained.by_rules.replaces.is_some()
+                || story.name.as_ref().is_none_or(|name| name.as_str() == explained.name))
             && story.repository.as_ref() == Some(repository)
             && now.since(story.at) <= limits::FAILURES_SHOWN_FOR
     })?;

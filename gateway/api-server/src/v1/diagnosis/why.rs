@@ -107,7 +107,7 @@ async fn digest_of_another_image(call: &DiagnosisCall, why: &Why) -> Option<Stri
         // The cache of a shared upstream would reveal what other groups pull.
         let upstream = registry.upstream(tag.entry.upstream).filter(|view| call.caller.can_see(view.upstream.group))?;
         let name = upstream.full_name(&tag.entry.repository);
-        (Some(&name) != story.name.as_ref()).then_some(name)
+        (story.name.as_deref() != Some(&name)).then_some(name)
     })?;
     Some(format!(
         "This digest belongs to {other}. It was probably pinned while a `replace` rule served that image under the \
@@ -345,7 +345,7 @@ pub(super) fn shown(mut story: story::Story, caller: Option<&AuthenticatedPrinci
         registry_id: story.registry.map(|id| id.0),
         repository: story.repository.map(|name| name.to_string()),
         // The host of an upstream may be an internal address.
-        name: if caller.is_some() { story.name } else { None },
+        name: if caller.is_some() { story.name.map(String::from) } else { None },
         reference: story.reference.map(|reference| reference.to_string()),
         operation: story.operation,
         principal: Some(story.principal).filter(|name| sees_names && !name.is_empty()),

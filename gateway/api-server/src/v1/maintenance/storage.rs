@@ -137,7 +137,7 @@ async fn verify_all(call: &MaintenanceCall, progress: &Progress) -> Result<Scrub
             scrub.repaired_objects += u64::from(is_repaired);
             let image =
                 object.references.first().map(|(upstream, repository)| match call.snapshot().upstream(*upstream) {
-                    Some(view) => view.full_name(repository),
+                    Some(view) => view.full_name(repository).into(),
                     None => repository.to_string(),
                 });
             let damaged = Some(DamagedObject { digest: object.object.digest.to_string(), image, is_repaired });

@@ -59,7 +59,7 @@ async fn download(call: MaintenanceCall, fields: WarmUpFields) -> Result<Reply, 
                     let (repository, source) = (image.permit.repository(), image.permit.registry().upstreams.first());
                     let line = WarmedImage {
                         repository: Some(repository.to_string()),
-                        name: source.map(|view| view.full_name(repository)),
+                        name: source.map(|view| view.full_name(repository).into()),
                         upstream: source.map(|view| view.upstream.settings.name.clone()),
                         ..warmed(&name, &image.progress, true)
                     };

@@ -36,7 +36,7 @@ async fn list(call: ReportCall, query: HeldQuery) -> Result<Reply, ApiError> {
 fn held_tag(row: &TagRow) -> HeldTag {
     let status = &row.status;
     HeldTag {
-        name: row.name.clone(),
+        name: row.name.to_string(),
         tag: row.tag.to_string(),
         upstream_id: row.upstream.0,
         registry_ids: row.registries.iter().map(|id| id.0).collect(),

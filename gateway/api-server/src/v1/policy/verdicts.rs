@@ -10,6 +10,7 @@ use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::verdict::{Verdict, VerdictKind};
 use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::split_host;
 use roadstead_proto::image_reference::ImageReference;
 use roadstead_proto::limits;
@@ -73,7 +74,7 @@ async fn add_under_names(call: ReportCall, kind: VerdictKind, request: Release) 
         let expected = || ApiError::field("images", "must be full image names with a digest");
         let (name, digest) = text.split_once('@').filter(is_full).ok_or_else(expected)?;
         let unnamed = verdict(&call, kind, parse_digest("images", digest)?, reason.as_ref());
-        Ok(Verdict { name: Some(name.to_owned()), ..unnamed })
+        Ok(Verdict { name: Some(FullName::from_stored(name)), ..unnamed })
     })?;
     change(call, Some(group), add, Vec::new()).await
 }
@@ -209,7 +210,7 @@ async fn fallbacks(
             let (Some(view), Some(tag)) = (registry.upstream(entry.upstream), entry.reference.tag()) else { continue };
             let name = view.full_name(&entry.repository);
             // The cache of a shared upstream would reveal what other groups pull.
-            let is_own = |puller: &Puller| puller.name == name && puller.tags.contains(tag.as_str());
+            let is_own = |puller: &Puller| puller.name == name.as_str() && puller.tags.contains(tag.as_str());
             if !call.caller.can_see(view.upstream.group) && !pulled.pullers.iter().any(is_own) {
                 continue;
             }

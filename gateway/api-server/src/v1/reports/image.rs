@@ -38,7 +38,7 @@ async fn show(call: ReportCall, ImageDetailsQuery { image }: ImageDetailsQuery) 
     let mut teams = BTreeMap::<&str, u64>::new();
     for link in configuration.links_of(registry.id) {
         let Some(upstream) = configuration.upstream(link.upstream) else { continue };
-        let path = image.strip_prefix(&upstream.full_name(registry.group, "")).unwrap_or(&image);
+        let path = image.strip_prefix(&format!("{}/", upstream.host_for(registry.group))).unwrap_or(&image);
         let Ok(repository) = path.parse::<RepositoryName>() else { continue };
 
         let key = (repository.clone(), link.upstream);
@@ -123,7 +123,7 @@ async fn entries(
 async fn purge(call: ReportCall, ImagePurgeFields { image, reference }: ImagePurgeFields) -> Result<Reply, ApiError> {
     let reference = reference.map(|text| text.parse()).transpose().map_err(|_| ApiError::invalid("reference"))?;
     let upstream = call.upstream_in_path().await?;
-    let path = image.strip_prefix(&upstream.full_name(upstream.group, "")).unwrap_or(&image);
+    let path = image.strip_prefix(&format!("{}/", upstream.host_for(upstream.group))).unwrap_or(&image);
     let repository: RepositoryName = path.parse().map_err(|_| ApiError::invalid("image"))?;
     let upstream = upstream.id;
 

@@ -221,7 +221,7 @@ pub(super) fn shown(
         .iter()
         .min_by_key(|registry| (upstream.is_some_and(|own| own.group != registry.group), registry.id.0));
     let name = match upstream {
-        Some(upstream) => upstream.full_name(upstream.group, repository),
+        Some(upstream) => upstream.full_name(upstream.group, repository).into(),
         None => repository.to_string(),
     };
 
@@ -295,8 +295,8 @@ pub(super) async fn listing_of_image(
         .upstreams
         .iter()
         .filter(|upstream| group.is_none_or(|group| upstream.group == group) || used.contains(&upstream.id))
-        .flat_map(|upstream| [upstream.full_name(upstream.group, ""), format!("{}/", upstream.settings.host())]);
-    let paths = hosts.filter_map(|host| name.strip_prefix(&host)).chain([name]);
+        .flat_map(|upstream| [upstream.host_for(upstream.group), upstream.settings.host()]);
+    let paths = hosts.filter_map(|host| name.strip_prefix(&host)?.strip_prefix('/')).chain([name]);
     let repositories: BTreeSet<RepositoryName> = paths.filter_map(|path| path.parse().ok()).collect();
 
     let mut listing = ImageListing::default();

@@ -86,9 +86,9 @@ async fn show(call: ReportCall, query: api::PullersQuery) -> Result<Reply, ApiEr
 
     let verdicts = verdicts(&configuration, group).filter(|verdict| Some(verdict.digest) == digest);
     // A group knows the names under which it has asked for the digest.
-    let own_names: BTreeSet<&String> =
-        answer.pullers.iter().chain(&answer.refused).map(|puller| &puller.name).collect();
-    let has_own_name = |verdict: &Verdict| verdict.name.as_ref().is_some_and(|name| own_names.contains(name));
+    let own_names: BTreeSet<&str> =
+        answer.pullers.iter().chain(&answer.refused).map(|puller| puller.name.as_str()).collect();
+    let has_own_name = |verdict: &Verdict| verdict.name.as_deref().is_some_and(|name| own_names.contains(name));
     answer.verdict = verdicts
         .filter(|verdict| call.may_see_verdict(verdict) || has_own_name(verdict))
         .min_by_key(|verdict| (verdict.kind != VerdictKind::Recalled, verdict.group, verdict.cause))

@@ -160,7 +160,7 @@ impl Counts {
 
     fn uses(self, configuration: &Configuration) -> Vec<StorageUse> {
         let name = |user: &User| {
-            Some(configuration.upstream(user.upstream?)?.full_name(user.group, user.repository.as_ref()?))
+            Some(configuration.upstream(user.upstream?)?.full_name(user.group, user.repository.as_ref()?).into())
         };
         let mut uses: Vec<StorageUse> = self
             .users

@@ -8,6 +8,7 @@ use roadstead_api::{
     Rule, TeamPulls, Time, Usage, v1,
 };
 use roadstead_proto::configuration::rule::GroupRules;
+use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::{Tag, split_host};
 use roadstead_proto::image_reference::{ImageReference, with_reference};
 use roadstead_proto::policy::ClientRules;
@@ -318,7 +319,8 @@ impl ImagePage<'_> {
         let text_if_matching = |rule: &Rule| {
             let of_teams = rule.to_domain().ok().filter(|rule| !rule.teams.is_empty())?;
             let rules = GroupRules::new(vec![of_teams]).ok()?;
-            let rules = ClientRules::of_all_clients(&rules, self.visit.clock.now).of_image(name);
+            let rules =
+                ClientRules::of_all_clients(&rules, self.visit.clock.now).of_image(&FullName::from_stored(name));
             rules.denying_or_replacing(tag.as_ref()).map(|_| rule.to_string())
         };
         self.rules.iter().filter_map(text_if_matching).collect()

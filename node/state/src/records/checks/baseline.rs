@@ -15,6 +15,7 @@ use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::configuration::rule::{GroupRules, ImagePattern, Rule, TagPattern};
 use roadstead_proto::configuration::verdict::VerdictKind;
 use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::records::checks::{CheckPriority, CheckRun, CheckState, Findings, RequiredPeriod};
 use roadstead_proto::records::facts::FactsKey;
@@ -157,7 +158,8 @@ impl Review<'_> {
     }
 
     fn was_pulled_before(&self, rows: &dyn Rows, digest: Digest, time: Timestamp) -> Result<bool, RowsError> {
-        let key = FactsKey { group: GroupId(self.run.group), name: self.run.name.as_str().into(), digest };
+        let key =
+            FactsKey { group: GroupId(self.run.group), name: FullName::from_stored(self.run.name.as_str()), digest };
         let first_used_at = read::facts::record(rows, &key)?.map_or(Timestamp(0), |facts| facts.first_used_at);
         Ok(Timestamp(0) < first_used_at && first_used_at < time)
     }

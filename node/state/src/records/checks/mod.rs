@@ -9,6 +9,7 @@ pub(crate) mod results;
 
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::records::checks::{CheckPriority, CheckRun, CheckState, Findings};
 use roadstead_proto::records::facts::FactsKey;
 use roadstead_proto::wire::Record as _;
@@ -53,7 +54,11 @@ impl Entry {
     }
 
     fn facts_key(&self) -> FactsKey {
-        FactsKey { group: GroupId(self.run.group), name: self.run.name.as_str().into(), digest: self.digest }
+        FactsKey {
+            group: GroupId(self.run.group),
+            name: FullName::from_stored(self.run.name.as_str()),
+            digest: self.digest,
+        }
     }
 
     fn findings(&self, rows: &dyn Rows) -> Result<Option<Findings>, RowsError> {

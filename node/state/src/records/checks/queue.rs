@@ -15,6 +15,7 @@ use std::time::Duration;
 use roadstead_proto::configuration::registry::{GroupId, Link, Registry, RegistryId, UpstreamId};
 use roadstead_proto::configuration::rule::CheckName;
 use roadstead_proto::configuration::verdict::VerdictKind;
+use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::policy::ClientRules;
@@ -180,7 +181,8 @@ fn expedite(run: &mut CheckRun, priority: CheckPriority, now: u64) {
 fn reserve_facts(context: &mut Context<'_>, entry: &Entry) -> Result<bool, RowsError> {
     let Ok(repository) = entry.run.repository.parse() else { return Ok(false) };
     let group = GroupId(entry.run.group);
-    let place = NamedRepository { group, name: &entry.run.name, upstream: UpstreamId(0), repository: &repository };
+    let name = FullName::from_stored(entry.run.name.as_str());
+    let place = NamedRepository { group, name: &name, upstream: UpstreamId(0), repository: &repository };
     facts::update(context, &place, entry.digest, |_| ())
 }
 
@@ -320,7 +322,7 @@ fn load_queued(rows: &dyn Rows, queued: &QueuedRun) -> Result<Entry, RowsError> 
 fn is_needed(rows: &dyn Rows, entry: &Entry, rules: &ClientRules, now: Timestamp) -> Result<bool, RowsError> {
     let CheckRun { group, name, wanted_at, .. } = &entry.run;
     let verdict = verdicts::kind_under(rows, GroupId(*group), name, &entry.digest)?;
-    if rules.of_image(name).is_uncovered() || verdict == Some(VerdictKind::Recalled) {
+    if rules.of_image(&FullName::from_stored(name.as_str())).is_uncovered() || verdict == Some(VerdictKind::Recalled) {
         return Ok(false);
     }
 

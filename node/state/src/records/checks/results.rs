@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::outcome::{Changed, Outcome};
 use roadstead_proto::metadata::refusal::Refusal;
@@ -86,7 +87,8 @@ pub(crate) fn report(context: &mut Context<'_>, report: &CheckReport) -> Result<
 
     let has_new_findings = entry.run.scan.as_ref().is_some_and(|scan| scan.added_at == now.0);
     if has_new_findings || (was_requested && entry.run.scan.is_some()) || entry.run.has_failed_persistently() {
-        context.changed(Changed::Image { group: GroupId(entry.run.group), name: entry.run.name });
+        context
+            .changed(Changed::Image { group: GroupId(entry.run.group), name: FullName::from_stored(entry.run.name) });
     }
     Ok(Outcome::Done)
 }

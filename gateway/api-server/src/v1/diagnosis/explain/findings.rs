@@ -112,7 +112,7 @@ impl Findings<'_> {
         };
         let entry = if self.by_rules.is_pinned { None } else { self.foreseen.copy.as_ref().map(|(_, _, entry)| entry) };
         let name = match self.source.and_then(|id| self.registry.upstream(id)) {
-            Some(view) => view.full_name(self.repository),
+            Some(view) => view.full_name(self.repository).into(),
             None => self.repository.to_string(),
         };
 

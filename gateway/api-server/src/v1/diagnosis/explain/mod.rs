@@ -127,7 +127,7 @@ async fn explain_name(
         let explained = Explained { candidates: &candidates, candidate: &candidate, is_previous };
         let mut findings = gather_findings(call, named, permit.repository(), reference, Ok(explained)).await?;
         if let Some(previous) = findings.by_rules.previous.take() {
-            steps.push(steps::taken_over(&previous.full_name()));
+            steps.push(steps::taken_over(&previous.tagged_name()));
             candidate = previous;
             is_previous = true;
             continue;
