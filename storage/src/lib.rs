@@ -35,6 +35,7 @@ pub mod metered;
 mod metrics;
 pub mod object;
 pub mod open;
+mod open_error;
 pub mod part_sizes;
 mod paths;
 pub mod read_ahead;

@@ -21,9 +21,9 @@ use opentelemetry::metrics::Meter;
 use crate::blob::BlobStore;
 use crate::checksums::ChecksumKeys;
 use crate::cloud::bucket_test::BucketTest;
-use crate::cloud::capabilities::{Capabilities, UnusableStore};
-use crate::cloud::client::{self, Client, ClientError};
-use crate::config::{Backend, CHECKSUM_MEMORY_MIN, Cloud, Config, ConfigError};
+use crate::cloud::capabilities::Capabilities;
+use crate::cloud::client::{self, Client};
+use crate::config::{Backend, CHECKSUM_MEMORY_MIN, Cloud, Config};
 use crate::disk_tier::DiskTier;
 use crate::error::Operation;
 use crate::local_files::free_space::FreeSpaceFloor;
@@ -31,44 +31,7 @@ use crate::memory_tier::{ReadMemory, TieredStore};
 use crate::metered::MeteredStore;
 use crate::metrics::observe_checksums;
 use crate::object::{BackendError, ClusterObjects, ObjectTier, ObjectTierOptions, Segments, without_object};
-
-/// Why storage did not open.
-#[derive(Debug, thiserror::Error)]
-pub enum OpenError {
-    /// The settings are invalid.
-    #[error(transparent)]
-    Config(#[from] ConfigError),
-    /// The local directory could not be opened.
-    #[error(transparent)]
-    Backend(#[from] BackendError),
-    /// The bucket could not be opened.
-    #[error("{bucket} cannot be used")]
-    Cloud {
-        /// The URL of the bucket.
-        bucket: String,
-        source: Box<CloudError>,
-    },
-}
-
-/// Why a bucket did not open.
-#[derive(Debug, thiserror::Error)]
-pub enum CloudError {
-    /// The client could not be created.
-    #[error(transparent)]
-    Client(#[from] ClientError),
-    /// The bucket does not exist, refuses requests, or has another layout.
-    #[error(transparent)]
-    Open(#[from] BackendError),
-    /// The bucket lacks a required operation.
-    #[error(transparent)]
-    Unusable(#[from] UnusableStore),
-}
-
-impl OpenError {
-    pub(crate) fn of_bucket(cloud: &Cloud, error: impl Into<CloudError>) -> Self {
-        Self::Cloud { bucket: cloud.to_string(), source: Box::new(error.into()) }
-    }
-}
+pub use crate::open_error::{CloudError, OpenError};
 
 /// The opened storage.
 #[derive(Debug, Clone)]

@@ -11,7 +11,7 @@ use super::client::{self, Client};
 use crate::config::Cloud;
 use crate::metrics::observe_capabilities;
 use crate::object::check_marker;
-use crate::open::{CloudError, OpenError};
+use crate::open_error::{CloudError, OpenError};
 
 pub(crate) struct BucketTest {
     cloud: Cloud,

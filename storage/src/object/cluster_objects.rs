@@ -16,7 +16,7 @@ use super::tier::ObjectTier;
 use crate::cloud::bucket_test::BucketTest;
 use crate::cloud::capabilities::CapabilityAnswer;
 use crate::error::{Operation, Result};
-use crate::open::OpenError;
+use crate::open_error::OpenError;
 use crate::paths::{self, BackupName, BackupPart};
 
 /// Size limit in bytes of the object that names the owning cluster. A larger one is not read.
