@@ -99,8 +99,8 @@ pub const SERIES_ROWS_MAX: u64 = 20_000;
 ///
 /// A third is enough for 2,000 new anonymous runners a day that pull five images each. A row has about 150 bytes.
 pub const PULLER_ROWS_MAX: u64 = 10_000_000;
-/// How long after an account's last pull of a digest that is remembered.
-pub const PULLERS_KEPT: Duration = crate::records::facts::IN_USE;
+/// How long an account's last pull of a digest is remembered. A pod pulls its image once and may run for months.
+pub const PULLERS_KEPT: Duration = Duration::from_hours(90 * 24);
 /// Most descriptors of one manifest that the metadata records. Images have at most 127 layers, and the largest indexes
 /// and artifacts have a few hundred entries.
 pub const DESCRIPTORS_PER_MANIFEST: usize = 1000;

@@ -18,8 +18,8 @@ use crate::image::tag_history::TagHistory;
 pub use crate::pb::meta::v1::FactsCount;
 use crate::time::Timestamp;
 
-/// An image is *in use* for this long after a client last pulled it. A pod pulls its image once and may run for months.
-pub const IN_USE: Duration = Duration::from_hours(90 * 24);
+/// An image is *in use* for this long after a client last pulled it, so its users are always known.
+pub const IN_USE: Duration = crate::limits::PULLERS_KEPT;
 
 /// Identifies the facts about one digest.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
