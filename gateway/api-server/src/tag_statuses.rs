@@ -24,7 +24,7 @@ use tokio::task::coop::consume_budget;
 
 use crate::error::ApiError;
 use crate::report_cache::{ComputedReport, CountSource, ReportCache};
-use crate::services::CommonServices;
+use crate::services::common::CommonServices;
 
 /// Reading stops once a group has this many rows, to bound the memory of one result.
 const ROWS_MAX: usize = 50_000;

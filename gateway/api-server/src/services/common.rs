@@ -1,0 +1,82 @@
+//! The services that every API handler has, and reads of the metadata that work while its raft group has no quorum.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use roadstead_base::config::{AnonymousPull, Limits};
+use roadstead_base::limits::concurrency::ConcurrencyLimits;
+use roadstead_metadata::configuration_watch::Snapshots;
+use roadstead_proto::cache::object::{StorageQuery, StoreUsage};
+use roadstead_proto::clock::Clock;
+use roadstead_proto::configuration::Configuration;
+use roadstead_proto::configuration::registry::{GroupId, RegionId};
+use roadstead_proto::epoch::Revision;
+use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::{MetaError, MetaStore};
+use roadstead_records::audit::queue::AuditLog;
+use roadstead_records::statistics::Statistics;
+use tokio_util::sync::CancellationToken;
+use tracing::debug;
+
+/// What every call may use: the metadata, the audit log and the settings of this gateway.
+pub struct CommonServices {
+    pub meta: Arc<dyn MetaStore>,
+    pub snapshots: Arc<Snapshots>,
+    pub audit: Arc<AuditLog>,
+    /// The pulls that this gateway has served. They are flushed before the images in use are read.
+    pub statistics: Arc<Statistics>,
+    pub clock: Arc<dyn Clock>,
+    pub limits: Limits,
+    /// The region whose object store is used.
+    pub region: RegionId,
+    /// Whether the gateway allows anonymous pulls from all registries, regardless of each registry's own setting.
+    pub anonymous_pull: AnonymousPull,
+    /// The number of configuration changes that were made through this gateway. Cached reports use it to detect that
+    /// they are outdated.
+    pub changes: AtomicU64,
+    /// Allows each group only one configuration change at a time. This limits the load, because every change makes all
+    /// gateways reload the configuration. It also keeps concurrent changes out of each other's audit records, which are
+    /// built by comparing the configuration before and after.
+    pub change_turns: ConcurrencyLimits<GroupId>,
+    /// Cancelled when the gateway stops.
+    pub draining: CancellationToken,
+}
+
+impl CommonServices {
+    /// Reads the current configuration. If the metadata nodes have no quorum, the result may be out of date.
+    pub(crate) async fn configuration(&self) -> Result<Configuration, MetaError> {
+        newest_available(|consistency| self.meta.configuration(consistency)).await
+    }
+
+    /// The space that this region's object store takes.
+    pub(crate) async fn store_usage(&self) -> Result<StoreUsage, MetaError> {
+        Ok(self.meta.storage(&usage_query(self.region.clone()), Consistency::Local).await?.usage)
+    }
+
+    /// Reads the configuration after a change, and waits until this gateway uses that configuration for pulls.
+    pub(crate) async fn after_a_change(&self) -> Result<Configuration, MetaError> {
+        let configuration = self.configuration().await?;
+        self.snapshots.wait_for(configuration.revision).await;
+        Ok(configuration)
+    }
+}
+
+/// Builds a query for the used space of a region's object store. The query would also list the objects that were marked
+/// for deletion after the revision `after`. That list is not needed, so `after` is set beyond any real revision.
+pub(crate) fn usage_query(region: RegionId) -> StorageQuery {
+    StorageQuery { region, after: Revision(u64::MAX - 1) }
+}
+
+/// Runs a linearizable read. Without a quorum it reads from any node instead, whose answer may be out of date.
+pub(crate) async fn newest_available<T, F>(read: impl Fn(Consistency) -> F) -> Result<T, MetaError>
+where
+    F: Future<Output = Result<T, MetaError>>,
+{
+    match read(Consistency::Linearizable).await {
+        Err(error @ (MetaError::Unavailable(_) | MetaError::NotLeader { .. })) => {
+            debug!(%error, "reading the metadata without a quorum");
+            read(Consistency::Local).await
+        }
+        answer => answer,
+    }
+}
