@@ -22,7 +22,6 @@ mod pagination;
 mod params;
 mod presented_token;
 mod preview;
-mod progress;
 mod reply;
 pub mod report_cache;
 mod router;

@@ -12,8 +12,8 @@ use roadstead_upkeep::store_space::{ListedObjects, OwnerError, ScrubError};
 use crate::audited_changes::{backed_up, taken_over};
 use crate::call::MaintenanceCall;
 use crate::error::ApiError;
-use crate::progress::{self, Progress};
 use crate::reply::Reply;
+use crate::reply::progress::{self, Progress};
 use crate::router::Route;
 
 /// When an admin requests a garbage collection, unreferenced objects are deleted if they are at least this old. The

@@ -10,8 +10,7 @@ use tracing::info;
 
 use crate::call::MaintenanceCall;
 use crate::error::ApiError;
-use crate::progress;
-use crate::reply::Reply;
+use crate::reply::{Reply, progress};
 use crate::router::Route;
 
 pub(crate) fn routes() -> Vec<Route> {

@@ -1,5 +1,7 @@
 //! Successful answers.
 
+pub(crate) mod progress;
+
 use axum::body::Body;
 use axum::response::{IntoResponse as _, Response};
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};

@@ -15,14 +15,14 @@ use serde::Serialize;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use crate::reply::Reply;
+use super::Reply;
 
 /// The minimum time between two progress lines of one response.
 const REPORT_EVERY: Duration = Duration::from_millis(250);
 
 /// Sends lines to the client.
 #[derive(Debug)]
-pub(super) struct Progress {
+pub(crate) struct Progress {
     lines: mpsc::Sender<Bytes>,
     next_report: Mutex<Instant>,
 }
@@ -30,7 +30,7 @@ pub(super) struct Progress {
 impl Progress {
     /// Sends a progress line. The line is dropped if the previous one is too recent, or if the client is not keeping
     /// up.
-    pub(super) fn report(&self, line: &impl Serialize) {
+    pub(crate) fn report(&self, line: &impl Serialize) {
         let now = Instant::now();
         let mut next = self.next_report.lock();
         if now >= *next {
@@ -40,7 +40,7 @@ impl Progress {
     }
 
     /// Sends a line that must not be dropped, such as a result. Waits for slow clients.
-    pub(super) async fn send(&self, line: &impl Serialize) {
+    pub(crate) async fn send(&self, line: &impl Serialize) {
         // Fails only if the client has disconnected, which ends the work.
         let _ = self.lines.send(json_line(line)).await;
     }
@@ -53,7 +53,7 @@ fn json_line(line: &impl Serialize) -> Bytes {
 }
 
 /// Returns a streaming response with the progress lines that `work` sends. The work is cancelled when `end` completes.
-pub(super) fn reply<F>(end: impl Future<Output = ()> + Send + 'static, work: impl FnOnce(Progress) -> F) -> Reply
+pub(crate) fn reply<F>(end: impl Future<Output = ()> + Send + 'static, work: impl FnOnce(Progress) -> F) -> Reply
 where
     F: Future<Output = ()> + Send + 'static,
 {
