@@ -71,3 +71,41 @@ impl RequestHandler for Api {
         router::serve(self.0.clone(), request).await
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use http::StatusCode;
+    use schemars::SchemaGenerator;
+
+    use super::*;
+
+    /// The source is read because a list of the constants would be one more place in which to forget an endpoint.
+    const DECLARATIONS: &str = concat!(
+        include_str!("../../../proto/api/src/endpoints/v1.rs"),
+        include_str!("../../../proto/api/src/endpoints/v4.rs")
+    );
+
+    #[test]
+    fn every_declared_endpoint_has_one_route() {
+        let routed = endpoints();
+        let declarations: Vec<_> = DECLARATIONS.split(": Endpoint<").skip(1).collect();
+
+        for declaration in &declarations {
+            let id = declaration.split('"').nth(1).expect("the first string of a declaration is its ID");
+            let routes = routed.iter().filter(|endpoint| endpoint.id == id).count();
+            assert_eq!(routes, 1, "{id} needs exactly one `Route::new`");
+        }
+        assert_eq!(declarations.len(), routed.len(), "some endpoints are declared in another file");
+    }
+
+    #[test]
+    fn exactly_the_endpoints_without_a_response_type_have_status_204() {
+        let mut generator = SchemaGenerator::default();
+        let unit = generator.subschema_for::<()>();
+
+        for endpoint in endpoints() {
+            let is_unit = (endpoint.answer)(&mut generator) == unit;
+            assert_eq!(is_unit, endpoint.success == StatusCode::NO_CONTENT, "{}", endpoint.id);
+        }
+    }
+}

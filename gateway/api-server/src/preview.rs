@@ -9,11 +9,9 @@ use roadstead_api::v1;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 
-use crate::call::{Call, PreviewState};
+use crate::call::{AllServicesCall, Call, PreviewState};
 use crate::error::ApiError;
-use crate::reply::Reply;
 use crate::router::Route;
-use crate::services::Services;
 
 /// A preview ends after this time. Each step repeats the commands of the earlier ones, so a long series becomes slow.
 /// After a concurrent change, a handler may also retry in vain, because it keeps seeing the preview's configuration.
@@ -21,23 +19,17 @@ const PREVIEW_TIME_MAX: Duration = Duration::from_secs(10);
 
 pub(super) fn route(all: &[Route]) -> Route {
     let routes: Arc<[Route]> = all.iter().filter(|route| route.endpoint.can_be_previewed()).cloned().collect();
-    Route::with_services(v1::PREVIEW_CHANGES, move |call, services, fields| {
-        preview(call, services, Arc::clone(&routes), fields)
-    })
+    Route::new(v1::PREVIEW_CHANGES, move |call, fields| preview(call, Arc::clone(&routes), fields))
 }
 
-async fn preview(
-    call: Call,
-    services: Arc<Services>,
-    routes: Arc<[Route]>,
-    fields: PreviewFields,
-) -> Result<Reply, ApiError> {
+async fn preview(call: AllServicesCall, routes: Arc<[Route]>, fields: PreviewFields) -> Result<Preview, ApiError> {
+    let services = &call.services;
     call.authorise(call.caller.group)?;
     let _slot = services.reports.usage_reports.take(&call.caller.group).await;
     let deadline = Instant::now() + PREVIEW_TIME_MAX;
 
     let state = Arc::new(Mutex::new(PreviewState::begin(&call).await?));
-    let call = Call { preview: Some(Arc::clone(&state)), ..call };
+    let call = Call { preview: Some(Arc::clone(&state)), ..Call::clone(&call) };
 
     let mut is_complete = true;
     for step in fields.steps {
@@ -47,7 +39,7 @@ async fn preview(
                 "may only create groups, or change rules, teams, registries, upstreams, links and sign-in rules",
             ));
         };
-        let running = timeout_at(deadline, route.run_step(call.clone(), &services, step));
+        let running = timeout_at(deadline, route.run_step(call.clone(), services, step));
         if Instant::now() > deadline || !running.await.is_ok_and(|result| result.is_ok()) {
             is_complete = false;
             break;
@@ -55,5 +47,5 @@ async fn preview(
     }
 
     let hazards = std::mem::take(&mut state.lock().await.hazards);
-    Reply::json(&Preview { hazards, is_complete })
+    Ok(Preview { hazards, is_complete })
 }

@@ -26,9 +26,9 @@ impl Call {
         }
     }
 
-    /// The group in the path, if the caller is authorised for it.
-    pub(crate) fn group(&self, configuration: &Configuration) -> Result<Group, ApiError> {
-        let group = find_group(configuration, &self.group_name()?)?;
+    /// The group with this ID or path, if the caller is authorised for it.
+    pub(crate) fn group(&self, configuration: &Configuration, name: &GroupName) -> Result<Group, ApiError> {
+        let group = find_group(configuration, name)?;
         self.authorise(group.id)?;
         Ok(group.clone())
     }
@@ -66,16 +66,22 @@ impl Call {
         Ok(upstream.clone())
     }
 
-    /// The registry in the path, if the caller is authorised for it.
-    pub(crate) async fn registry_in_path(&self) -> Result<Registry, ApiError> {
+    /// Reads a group from the current configuration, if the caller is authorised for it.
+    pub(crate) async fn load_group(&self, name: &GroupName) -> Result<Group, ApiError> {
         let configuration = self.configuration().await?;
-        self.registry(&configuration, self.id())
+        self.group(&configuration, name)
     }
 
-    /// The upstream in the path, if the caller is authorised for it.
-    pub(crate) async fn upstream_in_path(&self) -> Result<Upstream, ApiError> {
+    /// Reads a registry from the current configuration, if the caller is authorised for it.
+    pub(crate) async fn load_registry(&self, id: u64) -> Result<Registry, ApiError> {
         let configuration = self.configuration().await?;
-        self.upstream(&configuration, self.id())
+        self.registry(&configuration, id)
+    }
+
+    /// Reads an upstream from the current configuration, if the caller is authorised for it.
+    pub(crate) async fn load_upstream(&self, id: u64) -> Result<Upstream, ApiError> {
+        let configuration = self.configuration().await?;
+        self.upstream(&configuration, id)
     }
 
     /// Refuses a command with which the owner of a shared upstream would weaken the policy of the other groups.

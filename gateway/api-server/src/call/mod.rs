@@ -1,4 +1,4 @@
-//! Defines `Call`, the context that every API handler receives: the caller, the parameters, and shared helper methods.
+//! Defines `Call`, the context that every API handler receives: the caller, the requested page, and shared helper methods.
 
 mod edit;
 mod examination;
@@ -29,7 +29,6 @@ use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::time::Timestamp;
 use roadstead_records::audit::record::ChangeRecord;
 use serde::Serialize;
-use serde_json::Value;
 use tokio::sync::Mutex;
 use tracing::info;
 
@@ -57,8 +56,6 @@ pub(crate) struct Call {
     pub(crate) caller: AuthenticatedPrincipal,
     /// The caller's address.
     pub(crate) client: IpAddr,
-    /// The ID in the path; null if the path has none.
-    pub(crate) id: Value,
     /// The requested page of a list.
     pub(crate) page: PageParams,
     /// The names of the parameters in the query and body, for the audit log. The values are not kept, because they may
@@ -98,12 +95,21 @@ impl<S> Deref for CallWith<S> {
 
 /// The first argument of a handler. Its type selects the services that the handler gets.
 pub(crate) trait FromCall: 'static {
-    fn from_call(call: Call, services: &Services) -> Self;
+    fn from_call(call: Call, services: &Arc<Services>) -> Self;
 }
 
 impl FromCall for Call {
-    fn from_call(call: Call, _: &Services) -> Self {
+    fn from_call(call: Call, _: &Arc<Services>) -> Self {
         call
+    }
+}
+
+/// A call whose handler combines several families of endpoints.
+pub(crate) type AllServicesCall = CallWith<Arc<Services>>;
+
+impl FromCall for AllServicesCall {
+    fn from_call(call: Call, services: &Arc<Services>) -> Self {
+        Self { call, services: Arc::clone(services) }
     }
 }
 
@@ -112,7 +118,7 @@ macro_rules! calls {
         pub(crate) type $name = CallWith<Arc<$services>>;
 
         impl FromCall for $name {
-            fn from_call(call: Call, services: &Services) -> Self {
+            fn from_call(call: Call, services: &Arc<Services>) -> Self {
                 Self { call, services: Arc::clone(&services.$field) }
             }
         }
@@ -184,8 +190,9 @@ impl Call {
     }
 
     /// Applies a change, such as a deletion, whose response has no body.
-    pub(crate) async fn execute(&self, command: Command) -> Result<Reply, ApiError> {
-        self.change(command).await.map(|_| Reply::empty())
+    pub(crate) async fn execute(&self, command: Command) -> Result<(), ApiError> {
+        self.change(command).await?;
+        Ok(())
     }
 
     /// Applies a change that creates or replaces an object. Returns the object's ID and the new configuration.
@@ -381,27 +388,18 @@ impl Call {
         }
     }
 
-    /// The numeric ID in the path.
-    pub(crate) fn id(&self) -> u64 {
-        self.id.as_u64().unwrap_or_default()
-    }
-
-    pub(crate) fn group_name(&self) -> Result<GroupName, ApiError> {
-        serde_json::from_value(self.id.clone()).map_err(|_| ApiError::invalid("id"))
-    }
-
     /// Answers with the requested page of a list in memory.
     pub(crate) fn page_of<T, B: Serialize>(
         &self,
         all: impl IntoIterator<Item = T>,
         render: impl Fn(T) -> B,
-    ) -> Result<Reply, ApiError> {
+    ) -> Result<Reply<Vec<B>>, ApiError> {
         let (entries, extent) = self.page.cut(all, render);
         self.paged(&entries, extent)
     }
 
     /// Answers with one page of a list.
-    pub(crate) fn paged(&self, body: &impl Serialize, extent: ListExtent) -> Result<Reply, ApiError> {
+    pub(crate) fn paged<R: Serialize>(&self, body: &R, extent: ListExtent) -> Result<Reply<R>, ApiError> {
         Ok(Reply::json(body)?.with(self.page.headers(extent, &self.base, &self.uri)))
     }
 }

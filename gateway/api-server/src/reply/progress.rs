@@ -4,13 +4,14 @@
 //! list of jobs. Interrupted work can safely be started again.
 
 use std::convert::Infallible;
+use std::marker::PhantomData;
 use std::time::Duration;
 
 use axum::body::Body;
 use bytes::Bytes;
 use futures::stream;
 use parking_lot::Mutex;
-use roadstead_api::endpoints::JSON_LINES;
+use roadstead_api::endpoints::{JSON_LINES, Lines};
 use serde::Serialize;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -20,17 +21,18 @@ use super::Reply;
 /// The minimum time between two progress lines of one response.
 const REPORT_EVERY: Duration = Duration::from_millis(250);
 
-/// Sends lines to the client.
+/// Sends lines of the type `T` to the client.
 #[derive(Debug)]
-pub(crate) struct Progress {
+pub(crate) struct Progress<T> {
     lines: mpsc::Sender<Bytes>,
     next_report: Mutex<Instant>,
+    line_type: PhantomData<fn(T)>,
 }
 
-impl Progress {
+impl<T: Serialize> Progress<T> {
     /// Sends a progress line. The line is dropped if the previous one is too recent, or if the client is not keeping
     /// up.
-    pub(crate) fn report(&self, line: &impl Serialize) {
+    pub(crate) fn report(&self, line: &T) {
         let now = Instant::now();
         let mut next = self.next_report.lock();
         if now >= *next {
@@ -40,7 +42,7 @@ impl Progress {
     }
 
     /// Sends a line that must not be dropped, such as a result. Waits for slow clients.
-    pub(crate) async fn send(&self, line: &impl Serialize) {
+    pub(crate) async fn send(&self, line: &T) {
         // Fails only if the client has disconnected, which ends the work.
         let _ = self.lines.send(json_line(line)).await;
     }
@@ -53,13 +55,16 @@ fn json_line(line: &impl Serialize) -> Bytes {
 }
 
 /// Returns a streaming response with the progress lines that `work` sends. The work is cancelled when `end` completes.
-pub(crate) fn reply<F>(end: impl Future<Output = ()> + Send + 'static, work: impl FnOnce(Progress) -> F) -> Reply
+pub(crate) fn reply<T, F>(
+    end: impl Future<Output = ()> + Send + 'static,
+    work: impl FnOnce(Progress<T>) -> F,
+) -> Reply<Lines<T>>
 where
     F: Future<Output = ()> + Send + 'static,
 {
     let (sender, mut lines) = mpsc::channel(16);
     let disconnected = sender.clone();
-    let work = work(Progress { lines: sender, next_report: Mutex::new(Instant::now()) });
+    let work = work(Progress { lines: sender, next_report: Mutex::new(Instant::now()), line_type: PhantomData });
     tokio::spawn(async move {
         tokio::select! {
             () = work => {}

@@ -1,5 +1,8 @@
 //! Handles a request: verifies the caller, reads the parameters, calls the handler and renders the answer.
 
+mod handler;
+
+use std::any::TypeId;
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Arc, LazyLock, OnceLock};
@@ -10,7 +13,6 @@ use axum::response::Response;
 use axum::routing::{MethodFilter, MethodRouter, get};
 use axum::{Extension, Router};
 use bytes::Bytes;
-use futures::future::BoxFuture;
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
 use http::{HeaderValue, Uri};
@@ -21,19 +23,20 @@ use roadstead_api::hazard::{ACCEPT_HAZARDS, AcceptedHazards, PreviewStep};
 use roadstead_base::http_server::{Authentication, Authorized, IncomingRequest, request_body};
 use roadstead_base::limits::buffer_memory::{Buffer, BufferOwner};
 use roadstead_proto::configuration::token::Role;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::{Map, Value};
+use serde_json::Value;
 
-use crate::call::{Call, FromCall};
+use self::handler::{Handler, JsonArguments, Started, encode};
+use crate::call::Call;
 use crate::error::{ApiError, ErrorFormat};
 use crate::pagination::PageParams;
-use crate::reply::Reply;
+use crate::reply::EncodedReply;
 use crate::services::{CommonServices, DiagnosisServices, Services};
 use crate::{openapi, params, presented_token};
 
-/// A type-erased handler. Its last argument holds the parameters of the query or body as a JSON object.
-type Handler<C = Call> =
-    Arc<dyn Fn(C, &Arc<Services>, Map<String, Value>) -> BoxFuture<'static, Result<Reply, ApiError>> + Send + Sync>;
+/// A handler whose types have been checked against its endpoint, and then erased.
+type ErasedHandler<C = Call> = Arc<dyn Fn(C, &Arc<Services>, JsonArguments) -> Started + Send + Sync>;
 
 type PathParameters = Result<Path<HashMap<String, String>>, PathRejection>;
 
@@ -53,48 +56,51 @@ pub(super) struct Route {
     /// The endpoint's parameters. They are generated from its schema on first use, because generating them for all
     /// endpoints would slow down the start of the process.
     parameters: OnceLock<Vec<Parameter>>,
-    handler: Handler,
+    handler: ErasedHandler,
     /// The handler for calls without credentials. Most endpoints have none, and refuse such calls.
-    anonymous: Option<Handler<AnonymousCall>>,
+    anonymous: Option<ErasedHandler<AnonymousCall>>,
 }
 
 impl Route {
-    /// Creates the route for an endpoint that has no query or body parameters, apart from those for pagination.
-    pub(super) fn new<C: FromCall, I, R, F>(
-        endpoint: Endpoint<I, (), R>,
-        handler: impl Fn(C) -> F + Send + Sync + 'static,
-    ) -> Self
-    where
-        F: Future<Output = Result<Reply, ApiError>> + Send + 'static,
-    {
-        let handler: Handler = Arc::new(move |call, services, _| Box::pin(handler(C::from_call(call, services))));
-        Self { endpoint: endpoint.operation, parameters: OnceLock::new(), handler, anonymous: None }
+    /// Pairs an endpoint with its handler, which must have this signature:
+    ///
+    /// ```text
+    /// async fn(call: impl FromCall, id: Id, fields: Fields) -> Result<R, ApiError>
+    /// ```
+    ///
+    /// The handler leaves out `id` or `fields` if its type is `()`. It may return a [`Reply<R>`](crate::reply::Reply)
+    /// instead of an `R`.
+    pub(super) fn new<Id: 'static, Fields: 'static, R: 'static, Signature>(
+        endpoint: Endpoint<Id, Fields, R>,
+        handler: impl Handler<Id, Fields, R, Signature>,
+    ) -> Self {
+        let handler: ErasedHandler =
+            Arc::new(move |call, services, arguments| handler.start(call, services, arguments));
+        Self::erased(endpoint.operation, TypeId::of::<Endpoint<Id, Fields, R>>(), handler)
     }
 
-    /// An endpoint whose handler takes the parameters of the query or body as a `T`.
-    pub(super) fn with<C: FromCall, I, T, R, F>(
-        endpoint: Endpoint<I, T, R>,
-        handler: impl Fn(C, T) -> F + Send + Sync + 'static,
+    /// Like [`Self::new`], with a second handler for calls without credentials. It may be used only for a GET endpoint.
+    pub(super) fn with_anonymous<Fields, R, Signature, F>(
+        endpoint: Endpoint<(), Fields, R>,
+        handler: impl Handler<(), Fields, R, Signature>,
+        anonymous: fn(AnonymousCall, Fields) -> F,
     ) -> Self
     where
-        T: DeserializeOwned + 'static,
-        F: Future<Output = Result<Reply, ApiError>> + Send + 'static,
+        Fields: DeserializeOwned + 'static,
+        R: Serialize + 'static,
+        F: Future<Output = Result<R, ApiError>> + Send + 'static,
     {
-        let handler: Handler = parsing(move |call, services, fields| handler(C::from_call(call, services), fields));
-        Self { endpoint: endpoint.operation, parameters: OnceLock::new(), handler, anonymous: None }
+        let anonymous: ErasedHandler<AnonymousCall> = Arc::new(move |call, _, arguments| {
+            let running = anonymous(call, arguments.parse_fields()?);
+            Ok(encode::<R, R>(Box::pin(running)))
+        });
+        Self { anonymous: Some(anonymous), ..Self::new(endpoint, handler) }
     }
 
-    /// An endpoint whose handler calls those of other routes, and so needs all services.
-    pub(super) fn with_services<I, T, R, F>(
-        endpoint: Endpoint<I, T, R>,
-        handler: impl Fn(Call, Arc<Services>, T) -> F + Send + Sync + 'static,
-    ) -> Self
-    where
-        T: DeserializeOwned + 'static,
-        F: Future<Output = Result<Reply, ApiError>> + Send + 'static,
-    {
-        let handler: Handler = parsing(move |call, services, fields| handler(call, Arc::clone(services), fields));
-        Self { endpoint: endpoint.operation, parameters: OnceLock::new(), handler, anonymous: None }
+    fn erased(endpoint: Operation, checked_type: TypeId, handler: ErasedHandler) -> Self {
+        // The methods with which clients build requests, such as `read_as`, change the type of an endpoint.
+        assert!(checked_type == endpoint.declared_type, "{} must be routed with its declared types", endpoint.id);
+        Self { endpoint, parameters: OnceLock::new(), handler, anonymous: None }
     }
 
     /// Runs the handler for one step of the preview that `call` belongs to.
@@ -103,7 +109,7 @@ impl Route {
         call: Call,
         services: &Arc<Services>,
         step: PreviewStep,
-    ) -> Result<Reply, ApiError> {
+    ) -> Result<EncodedReply, ApiError> {
         if self.endpoint.role == Role::Admin && !call.is_admin() {
             return Err(ApiError::Forbidden);
         }
@@ -114,33 +120,10 @@ impl Route {
         let body = Bytes::from(step.body);
 
         let parameters = self.parameters.get_or_init(|| self.endpoint.parameters());
-        let mut parameters = params::read(parameters, self.endpoint.unknown_parameters(), &path, &head, &body).await?;
-        let id = parameters.remove("id").unwrap_or_default();
-        let call = Call { id, role: self.endpoint.role, ..call };
-        (self.handler)(call, services, parameters).await
+        let parameters = params::read(parameters, self.endpoint.unknown_parameters(), &path, &head, &body).await?;
+        let call = Call { role: self.endpoint.role, ..call };
+        (self.handler)(call, services, JsonArguments::new(parameters))?.await
     }
-
-    /// Adds a handler for calls without credentials. It may be used only on a GET endpoint whose parameters are all in
-    /// the query.
-    pub(super) fn or_anonymous<T, F>(self, handler: impl Fn(AnonymousCall, T) -> F + Send + Sync + 'static) -> Self
-    where
-        T: DeserializeOwned + 'static,
-        F: Future<Output = Result<Reply, ApiError>> + Send + 'static,
-    {
-        Self { anonymous: Some(parsing(move |call, _, fields| handler(call, fields))), ..self }
-    }
-}
-
-/// Passes the parameters to a handler as a `T`.
-fn parsing<C, T, F>(handler: impl Fn(C, &Arc<Services>, T) -> F + Send + Sync + 'static) -> Handler<C>
-where
-    T: DeserializeOwned + 'static,
-    F: Future<Output = Result<Reply, ApiError>> + Send + 'static,
-{
-    Arc::new(move |call, services, parameters| match serde_json::from_value(parameters.into()) {
-        Ok(parameters) => Box::pin(handler(call, services, parameters)),
-        Err(error) => Box::pin(std::future::ready(Err(ApiError::Malformed(error.to_string())))),
-    })
 }
 
 pub(super) fn router(services: Arc<Services>, routes: Vec<Route>) -> Router {
@@ -198,7 +181,7 @@ async fn answer(
     origin: RequestOrigin,
     path: PathParameters,
     request: Request,
-) -> Result<Reply, ApiError> {
+) -> Result<EncodedReply, ApiError> {
     let (head, body) = request.into_parts();
     let parameters = route.parameters.get_or_init(|| route.endpoint.parameters());
     let unknown = route.endpoint.unknown_parameters();
@@ -213,7 +196,7 @@ async fn answer(
             client: origin.client,
             is_anonymous_pull_on: services.common.anonymous_pull.applies(&head),
         };
-        return handler(call, services, parameters).await;
+        return handler(call, services, JsonArguments::new(parameters))?.await;
     }
 
     let caller = signed_in(services, &route.endpoint, &head, &origin).await?;
@@ -234,7 +217,7 @@ async fn answer(
     } else {
         Bytes::new()
     };
-    let mut parameters = params::read(parameters, unknown, &path, &head, &body).await?;
+    let parameters = params::read(parameters, unknown, &path, &head, &body).await?;
 
     // The rights are checked again, because the caller may have lost them while it slowly sent the body.
     let caller = caller.renewed(&services.common.snapshots.current()).ok_or(ApiError::Unauthorized)?;
@@ -244,17 +227,16 @@ async fn answer(
         return Err(ApiError::Forbidden);
     }
 
-    let id = parameters.remove("id").unwrap_or_default();
-    let [page, per_page] = ["page", "per_page"].map(|name| parameters.get(name).and_then(Value::as_i64));
+    let arguments = JsonArguments::new(parameters);
+    let [page, per_page] = ["page", "per_page"].map(|name| arguments.fields.get(name).and_then(Value::as_i64));
     let accepted = accepted_hazards(&head, origin.error_format)?;
     let call = Call {
         base: services.router.public_url.of(&head),
         common: Arc::clone(&services.common),
         caller,
         client: origin.client,
-        id,
         page: PageParams::new(page, per_page),
-        fields: parameters.keys().cloned().collect(),
+        fields: arguments.fields.keys().cloned().collect(),
         uri: head.uri,
         role: route.endpoint.role,
         outlives_quorum: route.endpoint.outlives_quorum,
@@ -264,7 +246,7 @@ async fn answer(
         accepted,
         preview: None,
     };
-    (route.handler)(call, services, parameters).await
+    (route.handler)(call, services, arguments)?.await
 }
 
 /// The hazards that a request accepts. GitLab's API knows no hazards, so its clients accept all.

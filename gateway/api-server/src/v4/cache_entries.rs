@@ -13,11 +13,15 @@ use crate::router::Route;
 use crate::services::newest_available;
 
 pub(super) fn routes() -> Vec<Route> {
-    vec![Route::with(v4::LIST_CACHE_ENTRIES, list), Route::new(v4::DELETE_CACHE_ENTRY, delete)]
+    vec![Route::new(v4::LIST_CACHE_ENTRIES, list), Route::new(v4::DELETE_CACHE_ENTRY, delete)]
 }
 
-async fn list(call: SettingsCall, CacheEntryQuery { search, reserved }: CacheEntryQuery) -> Result<Reply, ApiError> {
-    let upstream = call.upstream_in_path().await?;
+async fn list(
+    call: SettingsCall,
+    id: u64,
+    CacheEntryQuery { search, reserved }: CacheEntryQuery,
+) -> Result<Reply<Vec<CacheEntry>>, ApiError> {
+    let upstream = call.load_upstream(id).await?;
     let page = call.page;
     let per_page = usize::try_from(page.per_page).unwrap_or(limits::PER_PAGE_MAX);
     let query = EntryQuery {
@@ -35,8 +39,8 @@ async fn list(call: SettingsCall, CacheEntryQuery { search, reserved }: CacheEnt
     call.paged(&entries, extent)
 }
 
-async fn delete(call: SettingsCall) -> Result<Reply, ApiError> {
-    let entry = entry_of_id(call.id.as_str().unwrap_or_default()).ok_or(ApiError::NotFound)?;
+async fn delete(call: SettingsCall, id: String) -> Result<(), ApiError> {
+    let entry = entry_of_id(&id).ok_or(ApiError::NotFound)?;
     call.upstream(&call.configuration().await?, entry.upstream.0)?;
-    if call.purge_entry(entry).await? { Ok(Reply::empty()) } else { Err(ApiError::NotFound) }
+    if call.purge_entry(entry).await? { Ok(()) } else { Err(ApiError::NotFound) }
 }

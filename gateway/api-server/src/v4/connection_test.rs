@@ -6,7 +6,7 @@ use std::time::Duration;
 use http::StatusCode;
 use roadstead_api::{
     ConnectionDetails, ConnectionFailure, ConnectionFailureCode as Code, ConnectionTest, ConnectionTestFields,
-    check_auth, v4,
+    GroupName, check_auth, v4,
 };
 use roadstead_base::http_exchange::ConnectionErrorKind;
 use roadstead_base::oci::manifest;
@@ -32,7 +32,6 @@ use super::upstreams::{credentials, permitted};
 use crate::audited_changes::tried;
 use crate::call::SettingsCall;
 use crate::error::{ApiError, ErrorFormat};
-use crate::reply::Reply;
 use crate::router::Route;
 use crate::services::newest_available;
 
@@ -41,7 +40,7 @@ use crate::services::newest_available;
 const CONNECTION_TEST_WAIT: Duration = Duration::from_secs(5);
 
 pub(super) fn routes() -> Vec<Route> {
-    vec![Route::with(v4::TEST_NEW_UPSTREAM, test_new), Route::with(v4::TEST_UPSTREAM, test_stored)]
+    vec![Route::new(v4::TEST_NEW_UPSTREAM, test_new), Route::new(v4::TEST_UPSTREAM, test_stored)]
 }
 
 /// The result for an unknown host and for a host whose address the network policy forbids, also in redirects and token
@@ -164,8 +163,12 @@ fn is_answer(fault: &UpstreamFault) -> bool {
     )
 }
 
-async fn test_new(call: SettingsCall, fields: ConnectionTestFields) -> Result<Reply, ApiError> {
-    let group = call.group(&call.configuration().await?)?;
+async fn test_new(
+    call: SettingsCall,
+    group_name: GroupName,
+    fields: ConnectionTestFields,
+) -> Result<ConnectionTest, ApiError> {
+    let group = call.load_group(&group_name).await?;
     let url = fields.connection.parsed_url()?.ok_or_else(|| ApiError::missing("url"))?;
     let pair = credentials(&call, &fields.connection)?.pair()?;
     permitted_address(&call, &url).await?;
@@ -179,8 +182,8 @@ async fn test_new(call: SettingsCall, fields: ConnectionTestFields) -> Result<Re
         .await
 }
 
-async fn test_stored(call: SettingsCall, fields: ConnectionTestFields) -> Result<Reply, ApiError> {
-    let upstream = call.upstream_in_path().await?;
+async fn test_stored(call: SettingsCall, id: u64, fields: ConnectionTestFields) -> Result<ConnectionTest, ApiError> {
+    let upstream = call.load_upstream(id).await?;
     let stored = &upstream.settings;
     let keyring = &call.services.keyring;
 
@@ -229,9 +232,9 @@ struct Target {
 }
 
 /// Runs in its own task, so that the test is recorded and counts as running even if the client disconnects.
-async fn spawn_test(call: SettingsCall, target: Target) -> Result<Reply, ApiError> {
+async fn spawn_test(call: SettingsCall, target: Target) -> Result<ConnectionTest, ApiError> {
     let result = tokio::spawn(async move { test_and_record(&call, target).await }).await;
-    Reply::json(&result.map_err(ApiError::internal)?)
+    result.map_err(ApiError::internal)
 }
 
 async fn test_and_record(call: &SettingsCall, target: Target) -> ConnectionTest {

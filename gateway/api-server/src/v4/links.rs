@@ -9,34 +9,33 @@ use roadstead_proto::metadata::outcome::Outcome;
 
 use crate::call::{Call, ChangeOptions};
 use crate::error::ApiError;
-use crate::reply::Reply;
 use crate::router::Route;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        Route::with(v4::CREATE_LINK, create),
-        Route::with(v4::MOVE_LINK, move_link),
+        Route::new(v4::CREATE_LINK, create),
+        Route::new(v4::MOVE_LINK, move_link),
         Route::new(v4::DELETE_LINK, delete),
-        Route::with(v1::CREATE_LINK, share),
+        Route::new(v1::CREATE_LINK, share),
     ]
 }
 
 /// Returns the link (between a registry and an upstream) whose ID is in the request path. Fails unless the caller is
 /// authorised for that registry.
-fn link_in_path(call: &Call, configuration: &Configuration) -> Result<Link, ApiError> {
-    let id = LinkId(call.id());
+fn find_link(call: &Call, configuration: &Configuration, id: u64) -> Result<Link, ApiError> {
+    let id = LinkId(id);
     let link = configuration.links.iter().find(|link| link.id == id).ok_or(ApiError::NotFound)?;
     call.registry(configuration, link.registry.0)?;
     Ok(*link)
 }
 
-async fn create(call: Call, fields: LinkFields) -> Result<Reply, ApiError> {
+async fn create(call: Call, fields: LinkFields) -> Result<api::Link, ApiError> {
     let across_groups = false;
     link_upstream(&call, fields, across_groups, ChangeOptions::default()).await
 }
 
 /// Links an upstream that may belong to another group than the registry. Only an admin is authorised for both groups.
-async fn share(call: Call, fields: SharedLinkFields) -> Result<Reply, ApiError> {
+async fn share(call: Call, fields: SharedLinkFields) -> Result<api::Link, ApiError> {
     let open_shared_upstreams = fields.open_shared_upstreams.unwrap_or_default();
     let across_groups = true;
     link_upstream(&call, fields.common, across_groups, ChangeOptions { rules: None, open_shared_upstreams }).await
@@ -48,7 +47,7 @@ async fn link_upstream(
     fields: LinkFields,
     across_groups: bool,
     options: ChangeOptions,
-) -> Result<Reply, ApiError> {
+) -> Result<api::Link, ApiError> {
     let configuration = call.configuration().await?;
     let registry = call.registry(&configuration, fields.registry_id)?;
     let upstream = call.upstream(&configuration, fields.upstream_id)?;
@@ -57,20 +56,20 @@ async fn link_upstream(
     let command = Command::Link { registry: registry.id, upstream: upstream.id, at_most, across_groups };
     let (outcome, _) = call.change_with(command, options).await?;
     let Outcome::Linked { link, position } = outcome else { return Err(ApiError::unexpected(&outcome)) };
-    Reply::json(&api::Link::from(Link { id: link, registry: registry.id, upstream: upstream.id, position }))
+    Ok(api::Link::from(Link { id: link, registry: registry.id, upstream: upstream.id, position }))
 }
 
-async fn move_link(call: Call, LinkPosition { position }: LinkPosition) -> Result<Reply, ApiError> {
-    let link = link_in_path(&call, &call.configuration().await?)?;
+async fn move_link(call: Call, id: u64, LinkPosition { position }: LinkPosition) -> Result<api::Link, ApiError> {
+    let link = find_link(&call, &call.configuration().await?, id)?;
 
     // A position past the end means the last one. A position below 1 becomes 0, which is refused.
     let position = u32::try_from(position.max(0)).unwrap_or(u32::MAX);
     let (outcome, _) = call.change(Command::MoveLink { id: link.id, position }).await?;
     let Outcome::Linked { position, .. } = outcome else { return Err(ApiError::unexpected(&outcome)) };
-    Reply::json(&api::Link::from(Link { position, ..link }))
+    Ok(api::Link::from(Link { position, ..link }))
 }
 
-async fn delete(call: Call) -> Result<Reply, ApiError> {
-    let link = link_in_path(&call, &call.configuration().await?)?;
+async fn delete(call: Call, id: u64) -> Result<(), ApiError> {
+    let link = find_link(&call, &call.configuration().await?, id)?;
     call.execute(Command::Unlink(link.id)).await
 }

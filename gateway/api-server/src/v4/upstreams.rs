@@ -1,8 +1,8 @@
 //! The GitLab-compatible handlers that list, create, show, update, delete and purge upstreams.
 
 use roadstead_api::{
-    self as api, ConnectionFields, UpstreamFields, UpstreamOfRegistry, UpstreamPosition, UpstreamQuery, UpstreamSpec,
-    UpstreamWithRegistries, v4,
+    self as api, ConnectionFields, GroupName, UpstreamFields, UpstreamOfRegistry, UpstreamPosition, UpstreamQuery,
+    UpstreamSpec, UpstreamWithRegistries, v4,
 };
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::RegistryId;
@@ -22,19 +22,23 @@ use crate::v4::own_secrets::has_own_secret;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        Route::with(v4::LIST_UPSTREAMS, list),
+        Route::new(v4::LIST_UPSTREAMS, list),
         Route::new(v4::LIST_REGISTRY_UPSTREAMS, list_of_registry),
-        Route::with(v4::CREATE_UPSTREAM, create),
+        Route::new(v4::CREATE_UPSTREAM, create),
         Route::new(v4::SHOW_UPSTREAM, show),
-        Route::with(v4::UPDATE_UPSTREAM, update),
+        Route::new(v4::UPDATE_UPSTREAM, update),
         Route::new(v4::DELETE_UPSTREAM, delete),
         Route::new(v4::PURGE_UPSTREAM, purge),
     ]
 }
 
-async fn list(call: SettingsCall, query: UpstreamQuery) -> Result<Reply, ApiError> {
+async fn list(
+    call: SettingsCall,
+    group_name: GroupName,
+    query: UpstreamQuery,
+) -> Result<Reply<Vec<api::Upstream>>, ApiError> {
     let configuration = call.configuration().await?;
-    let group = call.group(&configuration)?;
+    let group = call.group(&configuration, &group_name)?;
 
     let words = query.upstream_name.unwrap_or_default().to_lowercase();
     let matches = |upstream: &&Upstream| {
@@ -44,27 +48,27 @@ async fn list(call: SettingsCall, query: UpstreamQuery) -> Result<Reply, ApiErro
     call.page_of(configuration.upstreams.iter().filter(matches), api::Upstream::from)
 }
 
-async fn list_of_registry(call: SettingsCall) -> Result<Reply, ApiError> {
+async fn list_of_registry(call: SettingsCall, id: u64) -> Result<Vec<UpstreamOfRegistry>, ApiError> {
     let configuration = call.configuration().await?;
-    let registry = call.registry(&configuration, call.id())?;
+    let registry = call.registry(&configuration, id)?;
 
     let upstreams = configuration.links_of(registry.id).filter_map(|link| {
         let upstream = configuration.upstream(link.upstream)?;
         Some(UpstreamOfRegistry { common: call.shown_upstream(upstream), registry_upstream: link.into() })
     });
-    Reply::json(&upstreams.collect::<Vec<_>>())
+    Ok(upstreams.collect())
 }
 
-async fn create(call: SettingsCall, fields: UpstreamFields) -> Result<Reply, ApiError> {
+async fn create(call: SettingsCall, id: u64, fields: UpstreamFields) -> Result<UpstreamOfRegistry, ApiError> {
     let fields = UpstreamSpec { common: fields, ..UpstreamSpec::default() };
-    let registry = call.registry_in_path().await?;
+    let registry = call.load_registry(id).await?;
     let settings = new_settings(&call, fields).await?;
     let (upstream, configuration) = create_upstream(&call, registry.id, settings).await?;
 
     let positions = UpstreamPosition::list(&configuration, upstream.id);
-    let position = positions.into_iter().find(|position| position.registry_id == call.id());
+    let position = positions.into_iter().find(|position| position.registry_id == id);
     let registry_upstream = position.ok_or(ApiError::NotFound)?;
-    Reply::json(&UpstreamOfRegistry { common: (&upstream).into(), registry_upstream })
+    Ok(UpstreamOfRegistry { common: (&upstream).into(), registry_upstream })
 }
 
 /// Creates an upstream and adds it to a registry, as one atomic change.
@@ -134,26 +138,27 @@ pub(crate) async fn permitted(call: &SettingsCall, url: &UpstreamUrl) -> Result<
     }
 }
 
-async fn show(call: SettingsCall) -> Result<Reply, ApiError> {
+async fn show(call: SettingsCall, id: u64) -> Result<UpstreamWithRegistries, ApiError> {
     let configuration = call.configuration().await?;
-    let upstream = call.upstream(&configuration, call.id())?;
+    let upstream = call.upstream(&configuration, id)?;
     let registry_upstreams = UpstreamPosition::list(&configuration, upstream.id);
-    Reply::json(&UpstreamWithRegistries { common: (&upstream).into(), registry_upstreams })
+    Ok(UpstreamWithRegistries { common: (&upstream).into(), registry_upstreams })
 }
 
-async fn update(call: SettingsCall, fields: UpstreamFields) -> Result<Reply, ApiError> {
+async fn update(call: SettingsCall, id: u64, fields: UpstreamFields) -> Result<api::Upstream, ApiError> {
     let fields = UpstreamSpec { common: fields, ..UpstreamSpec::default() };
-    let (upstream, _) = update_upstream(&call, fields).await?;
-    Reply::json(&api::Upstream::from(&upstream))
+    let (upstream, _) = update_upstream(&call, id, fields).await?;
+    Ok(api::Upstream::from(&upstream))
 }
 
 /// Updates the upstream in the request path, as one atomic change.
 pub(crate) async fn update_upstream(
     call: &SettingsCall,
+    id: u64,
     fields: UpstreamSpec,
 ) -> Result<(Upstream, Configuration), ApiError> {
     let configuration = call.configuration().await?;
-    let upstream = call.upstream(&configuration, call.id())?;
+    let upstream = call.upstream(&configuration, id)?;
     let url = fields.common.connection.parsed_url()?;
 
     // The network policy is checked only if the address changes. The policy may forbid the existing address by now, and
@@ -264,12 +269,12 @@ pub(crate) async fn amend(
     }
 }
 
-async fn delete(call: SettingsCall) -> Result<Reply, ApiError> {
-    let upstream = call.upstream_in_path().await?;
+async fn delete(call: SettingsCall, id: u64) -> Result<(), ApiError> {
+    let upstream = call.load_upstream(id).await?;
     call.execute(Command::DeleteUpstream(upstream.id)).await
 }
 
-async fn purge(call: SettingsCall) -> Result<Reply, ApiError> {
-    let upstream = call.upstream_in_path().await?;
+async fn purge(call: SettingsCall, id: u64) -> Result<(), ApiError> {
+    let upstream = call.load_upstream(id).await?;
     call.execute(Command::PurgeUpstream(upstream.id)).await
 }

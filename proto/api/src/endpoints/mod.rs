@@ -12,6 +12,7 @@ pub mod ui;
 pub mod v1;
 pub mod v4;
 
+use std::any::TypeId;
 use std::fmt::Display;
 use std::marker::PhantomData;
 
@@ -107,6 +108,8 @@ pub struct Operation {
     pub names_object: bool,
     /// The media types of a successful response.
     pub media_types: &'static [&'static str],
+    /// The type of the endpoint's constant, before a method such as [`Endpoint::read_as`] has changed it.
+    pub declared_type: TypeId,
 }
 
 #[derive(Debug, Clone)]
@@ -135,7 +138,7 @@ pub struct PageFields {
     pub per_page: Option<i64>,
 }
 
-impl<Id, Fields: JsonSchema, Response: JsonSchema> Endpoint<Id, Fields, Response> {
+impl<Id: 'static, Fields: JsonSchema + 'static, Response: JsonSchema + 'static> Endpoint<Id, Fields, Response> {
     const fn new(id: &'static str, method: Method, path: &'static str, summary: &'static str) -> Self {
         let operation = Operation {
             id,
@@ -154,6 +157,7 @@ impl<Id, Fields: JsonSchema, Response: JsonSchema> Endpoint<Id, Fields, Response
             answer: SchemaGenerator::subschema_for::<Response>,
             names_object: false,
             media_types: &["application/json"],
+            declared_type: TypeId::of::<Self>(),
         };
         Self { operation, arguments: Arguments { id: String::new(), fields: Vec::new() }, types: PhantomData }
     }

@@ -10,7 +10,6 @@ use roadstead_proto::metadata::command::Command;
 
 use crate::call::{Call, find_group};
 use crate::error::ApiError;
-use crate::reply::Reply;
 use crate::router::Route;
 
 /// The maximum number of sign-in rules per identity provider. When a CI job signs in, each rule is matched against its
@@ -20,9 +19,9 @@ const CLAIM_RULES_PER_PROVIDER: usize = 200;
 pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::new(v1::LIST_CLAIM_RULES, list),
-        Route::with(v1::CREATE_CLAIM_RULE, create),
+        Route::new(v1::CREATE_CLAIM_RULE, create),
         Route::new(v1::SHOW_CLAIM_RULE, show),
-        Route::with(v1::REPLACE_CLAIM_RULE, replace),
+        Route::new(v1::REPLACE_CLAIM_RULE, replace),
         Route::new(v1::DELETE_CLAIM_RULE, delete),
     ]
 }
@@ -31,25 +30,25 @@ fn find(configuration: &Configuration, id: u64) -> Result<ClaimRule, ApiError> {
     configuration.claim_rules.iter().find(|rule| rule.id.0 == id).map(ClaimRule::from).ok_or(ApiError::NotFound)
 }
 
-async fn list(call: Call) -> Result<Reply, ApiError> {
+async fn list(call: Call) -> Result<Vec<ClaimRule>, ApiError> {
     let configuration = call.configuration().await?;
-    Reply::json(&configuration.claim_rules.iter().map(ClaimRule::from).collect::<Vec<_>>())
+    Ok(configuration.claim_rules.iter().map(ClaimRule::from).collect())
 }
 
-async fn show(call: Call) -> Result<Reply, ApiError> {
+async fn show(call: Call, id: u64) -> Result<ClaimRule, ApiError> {
     let configuration = call.configuration().await?;
-    Reply::json(&find(&configuration, call.id())?)
+    find(&configuration, id)
 }
 
-async fn create(call: Call, fields: ClaimRuleSpec) -> Result<Reply, ApiError> {
+async fn create(call: Call, fields: ClaimRuleSpec) -> Result<ClaimRule, ApiError> {
     put(&call, None, &fields).await
 }
 
-async fn replace(call: Call, fields: ClaimRuleSpec) -> Result<Reply, ApiError> {
-    put(&call, Some(ClaimRuleId(call.id())), &fields).await
+async fn replace(call: Call, id: u64, fields: ClaimRuleSpec) -> Result<ClaimRule, ApiError> {
+    put(&call, Some(ClaimRuleId(id)), &fields).await
 }
 
-async fn put(call: &Call, id: Option<ClaimRuleId>, fields: &ClaimRuleSpec) -> Result<Reply, ApiError> {
+async fn put(call: &Call, id: Option<ClaimRuleId>, fields: &ClaimRuleSpec) -> Result<ClaimRule, ApiError> {
     let configuration = call.configuration().await?;
     if let Some(id) = id {
         find(&configuration, id.0)?;
@@ -68,9 +67,9 @@ async fn put(call: &Call, id: Option<ClaimRuleId>, fields: &ClaimRuleSpec) -> Re
     };
     let at_most = CLAIM_RULES_PER_PROVIDER;
     let (id, configuration) = call.save(Command::PutClaimRule { id, settings, at_most }).await?;
-    Reply::json(&find(&configuration, id)?)
+    find(&configuration, id)
 }
 
-async fn delete(call: Call) -> Result<Reply, ApiError> {
-    call.execute(Command::DeleteClaimRule(ClaimRuleId(call.id()))).await
+async fn delete(call: Call, id: u64) -> Result<(), ApiError> {
+    call.execute(Command::DeleteClaimRule(ClaimRuleId(id))).await
 }

@@ -47,7 +47,7 @@ fn may_see(caller: &AuthenticatedPrincipal, expiring: &Expiring) -> bool {
     }
 }
 
-async fn list(call: AccessCall) -> Result<Reply, ApiError> {
+async fn list(call: AccessCall) -> Result<Reply<Vec<Expiry>>, ApiError> {
     let now = call.now();
     let expiries = visible_expiries(&call.services, &call.snapshot(), Some(&call.caller));
     call.page_of(expiries, |(expiring, at)| {

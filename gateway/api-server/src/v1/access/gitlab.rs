@@ -7,26 +7,25 @@ use roadstead_proto::metadata::command::Command;
 use crate::audited_values::group_path;
 use crate::call::{Call, ChangeOptions, find_group};
 use crate::error::ApiError;
-use crate::reply::Reply;
 use crate::router::Route;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::new(v1::SHOW_GITLAB, show),
-        Route::with(v1::REPLACE_GITLAB, replace),
+        Route::new(v1::REPLACE_GITLAB, replace),
         Route::new(v1::DELETE_GITLAB, delete),
     ]
 }
 
-fn shown(configuration: &Configuration) -> Result<Reply, ApiError> {
-    Reply::json(&GitLab::from(configuration.gitlab.as_ref().ok_or(ApiError::NotFound)?))
+fn shown(configuration: &Configuration) -> Result<GitLab, ApiError> {
+    Ok(GitLab::from(configuration.gitlab.as_ref().ok_or(ApiError::NotFound)?))
 }
 
-async fn show(call: Call) -> Result<Reply, ApiError> {
+async fn show(call: Call) -> Result<GitLab, ApiError> {
     shown(&call.configuration().await?)
 }
 
-async fn replace(call: Call, change: GitLabChange) -> Result<Reply, ApiError> {
+async fn replace(call: Call, change: GitLabChange) -> Result<GitLab, ApiError> {
     shown(&call.edit(|configuration| replacement(&call, configuration, &change)).await?)
 }
 
@@ -57,6 +56,6 @@ async fn replacement(
     Ok((command, ChangeOptions { rules: changes, ..Default::default() }))
 }
 
-async fn delete(call: Call) -> Result<Reply, ApiError> {
+async fn delete(call: Call) -> Result<(), ApiError> {
     call.execute(Command::DeleteGitLab).await
 }

@@ -20,15 +20,15 @@ use crate::v1::settings::upstreams::used_by;
 pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::new(v1::LIST_TEAMS, list_teams),
-        Route::with(v1::CHANGE_TEAMS, change_teams),
+        Route::new(v1::CHANGE_TEAMS, change_teams),
         Route::new(v1::LIST_GROUPS, list),
-        Route::with(v1::CREATE_GROUP, create),
+        Route::new(v1::CREATE_GROUP, create),
         Route::new(v1::SHOW_GROUP, show),
         Route::new(v1::DELETE_GROUP, delete),
     ]
 }
 
-async fn list(call: Call) -> Result<Reply, ApiError> {
+async fn list(call: Call) -> Result<Reply<Vec<api::Group>>, ApiError> {
     let configuration = call.configuration().await?;
     let used = used_by(&configuration, call.caller.group);
     let upstreams = configuration.upstreams.iter().filter(|upstream| used.contains(&upstream.id));
@@ -38,24 +38,24 @@ async fn list(call: Call) -> Result<Reply, ApiError> {
     call.page_of(visible, api::Group::from)
 }
 
-async fn create(call: Call, fields: GroupSpec) -> Result<Reply, ApiError> {
+async fn create(call: Call, fields: GroupSpec) -> Result<api::Group, ApiError> {
     let (id, configuration) = call.save(Command::CreateGroup(fields.parsed_path()?)).await?;
-    Reply::json(&api::Group::from(find_group(&configuration, &GroupName::Id(id))?))
+    Ok(api::Group::from(find_group(&configuration, &GroupName::Id(id))?))
 }
 
-async fn show(call: Call) -> Result<Reply, ApiError> {
-    let group = call.group(&call.configuration().await?)?;
-    Reply::json(&api::Group::from(&group))
+async fn show(call: Call, group_name: GroupName) -> Result<api::Group, ApiError> {
+    let group = call.load_group(&group_name).await?;
+    Ok(api::Group::from(&group))
 }
 
-async fn delete(call: Call) -> Result<Reply, ApiError> {
-    let group = call.group(&call.configuration().await?)?;
+async fn delete(call: Call, group_name: GroupName) -> Result<(), ApiError> {
+    let group = call.load_group(&group_name).await?;
     call.execute(Command::DeleteGroup(group.id)).await
 }
 
-async fn list_teams(call: Call) -> Result<Reply, ApiError> {
-    let group = call.group(&call.configuration().await?)?;
-    Reply::json(&Teams::from(&group))
+async fn list_teams(call: Call, group_name: GroupName) -> Result<Teams, ApiError> {
+    let group = call.load_group(&group_name).await?;
+    Ok(Teams::from(&group))
 }
 
 fn parse_team(name: String, members: &[String]) -> Result<Team, ApiError> {
@@ -72,17 +72,19 @@ fn parse_team(name: String, members: &[String]) -> Result<Team, ApiError> {
     })
 }
 
-async fn change_teams(call: Call, change: TeamsChange) -> Result<Reply, ApiError> {
-    let configuration = call.edit(|configuration| ready(teams_command(&call, &configuration, &change))).await?;
-    Reply::json(&Teams::from(&call.group(&configuration)?))
+async fn change_teams(call: Call, group_name: GroupName, change: TeamsChange) -> Result<Teams, ApiError> {
+    let configuration =
+        call.edit(|configuration| ready(teams_command(&call, &configuration, &group_name, &change))).await?;
+    Ok(Teams::from(&call.group(&configuration, &group_name)?))
 }
 
 fn teams_command(
     call: &Call,
     configuration: &Configuration,
+    group_name: &GroupName,
     change: &TeamsChange,
 ) -> Result<(Command, ChangeOptions), ApiError> {
-    let group = call.group(configuration)?;
+    let group = call.group(configuration, group_name)?;
     let current = Teams::from(&group).teams;
     for (name, expected) in &change.if_teams {
         if current.get(name).map(Vec::as_slice).unwrap_or_default() != expected.as_slice() {

@@ -16,14 +16,13 @@ use tracing::warn;
 
 use crate::call::{AccessCall, ChangeOptions};
 use crate::error::ApiError;
-use crate::reply::Reply;
 use crate::router::Route;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![Route::new(v1::SHOW_SECRETS, show), Route::new(v1::RESEAL_SECRETS, reseal)]
 }
 
-async fn show(call: AccessCall) -> Result<Reply, ApiError> {
+async fn show(call: AccessCall) -> Result<Secrets, ApiError> {
     let configuration = call.configuration().await?;
     let mut counts = BTreeMap::<KeyId, u64>::new();
     for secret in configuration.secrets() {
@@ -32,7 +31,7 @@ async fn show(call: AccessCall) -> Result<Reply, ApiError> {
 
     let sealed_under = counts.into_iter().map(|(key, count)| SealedUnder { key: key.to_string(), count });
     let current_key = call.services.keyring.current().to_string();
-    Reply::json(&Secrets { current_key, sealed_under: sealed_under.collect() })
+    Ok(Secrets { current_key, sealed_under: sealed_under.collect() })
 }
 
 /// The command that re-encrypts a secret with the current key.
@@ -69,7 +68,7 @@ async fn store(call: &AccessCall, secret: StoredSecret<'_>, command: Command) ->
     call.edit(if_unchanged).await.map(drop)
 }
 
-async fn reseal(call: AccessCall) -> Result<Reply, ApiError> {
+async fn reseal(call: AccessCall) -> Result<Resealed, ApiError> {
     let configuration = call.configuration().await?;
     let keyring = &call.services.keyring;
     let outdated: Vec<_> =
@@ -92,5 +91,5 @@ async fn reseal(call: AccessCall) -> Result<Reply, ApiError> {
         }
     }
 
-    Reply::json(&result)
+    Ok(result)
 }

@@ -9,7 +9,6 @@ use roadstead_proto::metadata::command::Command;
 
 use crate::call::AccessCall;
 use crate::error::ApiError;
-use crate::reply::Reply;
 use crate::router::Route;
 
 pub(super) fn routes() -> Vec<Route> {
@@ -34,10 +33,10 @@ fn body(configuration: &Configuration, key: &token::SigningKey) -> SigningKey {
     }
 }
 
-async fn list(call: AccessCall) -> Result<Reply, ApiError> {
+async fn list(call: AccessCall) -> Result<Vec<SigningKey>, ApiError> {
     let configuration = call.configuration().await?;
     let keys = configuration.signing_keys.iter().map(|key| body(&configuration, key));
-    Reply::json(&keys.collect::<Vec<_>>())
+    Ok(keys.collect())
 }
 
 /// Adds a key. Retries once if another client added one at the same time.
@@ -56,14 +55,14 @@ async fn add_key(call: &AccessCall) -> Result<(u64, Configuration), ApiError> {
     }
 }
 
-async fn create(call: AccessCall) -> Result<Reply, ApiError> {
+async fn create(call: AccessCall) -> Result<SigningKey, ApiError> {
     let (id, configuration) = add_key(&call).await?;
     let key = configuration.signing_keys.iter().find(|key| key.id.0 == id).ok_or(ApiError::NotFound)?;
-    Reply::json(&body(&configuration, key))
+    Ok(body(&configuration, key))
 }
 
-async fn retire(call: AccessCall) -> Result<Reply, ApiError> {
-    let id = SigningKeyId(call.id());
+async fn retire(call: AccessCall, id: u64) -> Result<(), ApiError> {
+    let id = SigningKeyId(id);
     let configuration = call.configuration().await?;
     configuration.signing_keys.iter().find(|key| key.id == id).ok_or(ApiError::NotFound)?;
 

@@ -25,26 +25,26 @@ use crate::services::newest_available;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        Route::with(v1::LIST_TOKENS, list),
-        Route::with(v1::CREATE_TOKEN, create),
+        Route::new(v1::LIST_TOKENS, list),
+        Route::new(v1::CREATE_TOKEN, create),
         Route::new(v1::SHOW_TOKEN, show),
-        Route::with(v1::ROTATE_TOKEN, rotate),
+        Route::new(v1::ROTATE_TOKEN, rotate),
         Route::new(v1::REVOKE_TOKEN, revoke),
         Route::new(v1::CREATE_LOGIN_TOKEN, create_for_login),
         Route::new(v1::ROTATE_ADMIN_TOKEN, rotate_admin),
     ]
 }
 
-async fn list(call: Call, query: GroupQuery) -> Result<Reply, ApiError> {
+async fn list(call: Call, query: GroupQuery) -> Result<Reply<Vec<Token>>, ApiError> {
     let group = call.listed_group(&call.configuration().await?, query.group_id.as_ref())?;
     let tokens = newest_available(|read| call.common.meta.tokens(group, read)).await?;
     call.page_of(&tokens, |view| Token::new(&view.token, view.last_used_at))
 }
 
-async fn show(call: Call) -> Result<Reply, ApiError> {
+async fn show(call: Call, id: u64) -> Result<Token, ApiError> {
     let tokens = newest_available(|read| call.common.meta.tokens(None, read)).await?;
-    let view = tokens.iter().find(|view| view.token.id == TokenId(call.id())).ok_or(ApiError::NotFound)?;
-    Reply::json(&Token::new(&view.token, view.last_used_at))
+    let view = tokens.iter().find(|view| view.token.id == TokenId(id)).ok_or(ApiError::NotFound)?;
+    Ok(Token::new(&view.token, view.last_used_at))
 }
 
 /// When a new token expires; `None` if never.
@@ -82,7 +82,7 @@ fn validate_chosen_secret(token: &Secret) -> Result<Secret, ApiError> {
     Ok(token.clone())
 }
 
-async fn create(call: Call, fields: TokenSpec) -> Result<Reply, ApiError> {
+async fn create(call: Call, fields: TokenSpec) -> Result<NewToken, ApiError> {
     let configuration = call.configuration().await?;
     let now = call.now();
     let secret = match &fields.token {
@@ -111,12 +111,12 @@ async fn create(call: Call, fields: TokenSpec) -> Result<Reply, ApiError> {
     }
 
     let (id, configuration) = call.save(Command::CreateToken(create)).await?;
-    Reply::json(&with_secret(&configuration, TokenId(id), &secret)?)
+    with_secret(&configuration, TokenId(id), &secret)
 }
 
-async fn rotate(call: ReportCall, fields: RotateToken) -> Result<Reply, ApiError> {
+async fn rotate(call: ReportCall, id: u64, fields: RotateToken) -> Result<RotatedToken, ApiError> {
     let configuration = call.configuration().await?;
-    let id = TokenId(call.id());
+    let id = TokenId(id);
     let token = configuration.tokens.iter().find(|token| token.id == id).ok_or(ApiError::NotFound)?;
     if configuration.admin_token() == Some(token) {
         let reason = "the admin token is rotated without an overlap; use `roadstead token rotate admin`";
@@ -142,7 +142,7 @@ async fn rotate(call: ReportCall, fields: RotateToken) -> Result<Reply, ApiError
     rotated(&call, &configuration, id, &secret).await
 }
 
-async fn rotate_admin(call: ReportCall) -> Result<Reply, ApiError> {
+async fn rotate_admin(call: ReportCall) -> Result<RotatedToken, ApiError> {
     let secret = generate_secret()?;
     let (id, configuration) = call.save(Command::SetAdminToken(TokenHash::of(secret.expose()))).await?;
     rotated(&call, &configuration, TokenId(id), &secret).await
@@ -154,10 +154,10 @@ async fn rotated(
     configuration: &Configuration,
     id: TokenId,
     secret: &Secret,
-) -> Result<Reply, ApiError> {
+) -> Result<RotatedToken, ApiError> {
     let new = with_secret(configuration, id, secret)?;
     let unconfirmed_gateways = unconfirmed_gateways(call, configuration.revision).await;
-    Reply::json(&RotatedToken { new, unconfirmed_gateways })
+    Ok(RotatedToken { new, unconfirmed_gateways })
 }
 
 fn with_secret(configuration: &Configuration, id: TokenId, secret: &Secret) -> Result<NewToken, ApiError> {
@@ -166,13 +166,13 @@ fn with_secret(configuration: &Configuration, id: TokenId, secret: &Secret) -> R
     Ok(NewToken { common: Token::new(token, None), token: secret.expose().to_owned() })
 }
 
-async fn revoke(call: ReportCall) -> Result<Reply, ApiError> {
-    let (_, configuration) = call.change(Command::RevokeToken(TokenId(call.id()))).await?;
-    Reply::json(&Revocation { unconfirmed_gateways: unconfirmed_gateways(&call, configuration.revision).await })
+async fn revoke(call: ReportCall, id: u64) -> Result<Revocation, ApiError> {
+    let (_, configuration) = call.change(Command::RevokeToken(TokenId(id))).await?;
+    Ok(Revocation { unconfirmed_gateways: unconfirmed_gateways(&call, configuration.revision).await })
 }
 
-async fn create_for_login(call: Call) -> Result<Reply, ApiError> {
-    Reply::json(&login_token(&call).await?)
+async fn create_for_login(call: Call) -> Result<LoginToken, ApiError> {
+    login_token(&call).await
 }
 
 pub(crate) async fn login_token(call: &Call) -> Result<LoginToken, ApiError> {

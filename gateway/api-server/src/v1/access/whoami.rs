@@ -5,14 +5,13 @@ use roadstead_proto::metadata::query::Consistency;
 
 use crate::call::Call;
 use crate::error::ApiError;
-use crate::reply::Reply;
 use crate::router::Route;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![Route::new(v1::WHOAMI, show)]
 }
 
-async fn show(call: Call) -> Result<Reply, ApiError> {
+async fn show(call: Call) -> Result<Caller, ApiError> {
     let who = call.caller.name();
     let expires_at = call.caller.token().and_then(|token| token.expires_at);
     let has_previous_secret = match call.caller.token() {
@@ -23,7 +22,7 @@ async fn show(call: Call) -> Result<Reply, ApiError> {
         None => false,
     };
 
-    Reply::json(&Caller {
+    Ok(Caller {
         kind: who.kind.label().to_owned(),
         name: who.name.to_owned(),
         subject: who.subject(),

@@ -19,7 +19,6 @@ mod tags;
 mod upstreams;
 mod webhooks;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_api::{Attention, AttentionItem, AttentionQuery, v1};
@@ -29,9 +28,8 @@ use roadstead_proto::time::Timestamp;
 use tracing::debug;
 
 use self::item::Scope;
-use crate::call::{Call, FromCall as _, SettingsCall};
+use crate::call::{AllServicesCall, Call, FromCall as _, SettingsCall};
 use crate::error::ApiError;
-use crate::reply::Reply;
 use crate::router::Route;
 use crate::services::Services;
 use crate::v1::access::expiries::visible_expiries;
@@ -43,7 +41,7 @@ const SOURCE_TIMEOUT: Duration = Duration::from_secs(3);
 const QUERIES_AT_ONCE: usize = 16;
 
 pub(crate) fn routes() -> Vec<Route> {
-    vec![Route::with_services(v1::SHOW_ATTENTION, show)]
+    vec![Route::new(v1::SHOW_ATTENTION, show)]
 }
 
 /// The result of one or more sources.
@@ -57,7 +55,8 @@ struct Findings {
     out_of_scope: Option<String>,
 }
 
-async fn show(call: Call, services: Arc<Services>, query: AttentionQuery) -> Result<Reply, ApiError> {
+async fn show(call: AllServicesCall, query: AttentionQuery) -> Result<Attention, ApiError> {
+    let services = &call.services;
     let snapshot = call.snapshot();
     let scope = Scope::new(Some(&call.caller), &snapshot, call.now());
     let registry = match query.registry_id {
@@ -70,7 +69,7 @@ async fn show(call: Call, services: Arc<Services>, query: AttentionQuery) -> Res
     };
 
     // Each source requires the same role as the endpoint that shows its data.
-    let reader = ClusterReader::of(&services);
+    let reader = ClusterReader::of(services);
     let servers = async { Ok(cluster::findings(&reader.without_usage(reader.nodes().await), scope.now)) };
     let readings = &services.diagnosis.limit_readings;
     let (servers, checks, tags, webhooks, limits) = tokio::join!(
@@ -81,12 +80,12 @@ async fn show(call: Call, services: Arc<Services>, query: AttentionQuery) -> Res
         read(&call, Role::Maintainer, "limits", limits::read(&call, &scope, readings)),
     );
 
-    let mut items = urgent_items(&services, &scope, registry);
-    items.extend(upstreams::low_pull_limits(&SettingsCall::from_call(call.clone(), &services), &scope, registry));
+    let mut items = urgent_items(services, &scope, registry);
+    items.extend(upstreams::low_pull_limits(&SettingsCall::from_call(Call::clone(&call), services), &scope, registry));
     items.extend(upstreams::failed_warm_ups(&scope, registry));
     items.extend(recalls::items(&scope));
 
-    Reply::json(&attention(items, [servers, checks, tags, webhooks, limits], scope.now))
+    Ok(attention(items, [servers, checks, tags, webhooks, limits], scope.now))
 }
 
 /// The items of all sources that can find an error, except for the state of the cluster. `registry` narrows the

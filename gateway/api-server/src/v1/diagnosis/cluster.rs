@@ -13,7 +13,6 @@ use roadstead_upkeep::store_space::EvictionThresholds;
 
 use crate::call::DiagnosisCall;
 use crate::error::ApiError;
-use crate::reply::Reply;
 use crate::router::Route;
 use crate::services::{CommonServices, DiagnosisServices, Services, usage_query};
 
@@ -21,11 +20,11 @@ pub(crate) fn routes() -> Vec<Route> {
     vec![Route::new(v1::SHOW_CLUSTER, show)]
 }
 
-async fn show(call: DiagnosisCall) -> Result<Reply, ApiError> {
+async fn show(call: DiagnosisCall) -> Result<Cluster, ApiError> {
     let reader = ClusterReader { common: &call.common, services: &call.services };
     let regions = join_all(reader.region_names().into_iter().map(|name| reader.region_with_usage(name)));
     let (regions, nodes) = tokio::join!(regions, reader.nodes());
-    Reply::json(&reader.cluster(regions, nodes))
+    Ok(reader.cluster(regions, nodes))
 }
 
 /// Finds out the state of the cluster, as this gateway sees it.

@@ -17,7 +17,6 @@ use roadstead_records::audit::read::{AuditError, AuditFilter, AuditSearch};
 use super::why;
 use crate::call::DiagnosisCall;
 use crate::error::ApiError;
-use crate::reply::Reply;
 use crate::router::Route;
 use crate::v1::reports::audit::read_error;
 
@@ -30,7 +29,7 @@ const SUCCESSES_OF: Duration = Duration::from_hours(1);
 const RECORDS_MAX: usize = 1000;
 
 pub(crate) fn routes() -> Vec<Route> {
-    vec![Route::with(v1::SHOW_PULLED, pulled)]
+    vec![Route::new(v1::SHOW_PULLED, pulled)]
 }
 
 /// Reads the newest audit records from `from` until now.
@@ -43,7 +42,7 @@ async fn search(call: &DiagnosisCall, filter: AuditFilter, from: Timestamp) -> R
 async fn pulled(
     call: DiagnosisCall,
     PulledQuery { registry_id, image, since_ms }: PulledQuery,
-) -> Result<Reply, ApiError> {
+) -> Result<Pulled, ApiError> {
     let image: ImageReference = image.parse().map_err(|_| ApiError::invalid("image"))?;
     let repositories = Vec::from_iter(image.repository.official().into_iter().chain([image.repository.clone()]));
     let registry = call.registry(&call.configuration().await?, registry_id)?;
@@ -78,7 +77,7 @@ async fn pulled(
     let session = &call.services.session;
     let is_alone = session.neighbours(&session.fleet()).next().is_none();
     let delay_seconds = if is_alone { 0 } else { limits::AUDIT_SEGMENT_AGE.as_secs() };
-    Reply::json(&Pulled { pulled: !clients.is_empty(), is_from_caller, now_ms: now.0, delay_seconds })
+    Ok(Pulled { pulled: !clients.is_empty(), is_from_caller, now_ms: now.0, delay_seconds })
 }
 
 /// Returns the record of the last failed pull of any of the `references` in a repository, with its steps and its cause.

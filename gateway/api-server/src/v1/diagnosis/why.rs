@@ -28,7 +28,6 @@ use roadstead_proto::time::millis;
 use super::story_outline::outline;
 use crate::call::DiagnosisCall;
 use crate::error::ApiError;
-use crate::reply::Reply;
 use crate::router::{AnonymousCall, Route};
 use crate::services::CommonServices;
 
@@ -49,7 +48,7 @@ const SURVIVED: &str = "Clients carry on if a build cache or a signature is miss
                         succeeds. To see the failed requests for an image, search for its name.";
 
 pub(crate) fn routes() -> Vec<Route> {
-    vec![Route::with(v1::WHY, why).or_anonymous(why_without_token)]
+    vec![Route::with_anonymous(v1::WHY, why, why_without_token)]
 }
 
 fn account(caller: &AuthenticatedPrincipal) -> String {
@@ -81,13 +80,13 @@ pub(super) async fn search(call: &DiagnosisCall, mut query: StoryQuery) -> (Foun
     call.services.stories.search(&query).await
 }
 
-async fn why(call: DiagnosisCall, query: WhyQuery) -> Result<Reply, ApiError> {
+async fn why(call: DiagnosisCall, query: WhyQuery) -> Result<Why, ApiError> {
     let query = parse_query(&call.common, query)?;
     let mut why = find_cause(query, Some(&call.caller), |query| search(&call, query)).await;
     if let Some(advice) = digest_of_another_image(&call, &why).await {
         why.advice = advice;
     }
-    Reply::json(&why)
+    Ok(why)
 }
 
 /// Explains a digest that was not found under the requested name, but is cached under another one.
@@ -116,7 +115,7 @@ async fn digest_of_another_image(call: &DiagnosisCall, why: &Why) -> Option<Stri
     ))
 }
 
-async fn why_without_token(call: AnonymousCall, query: WhyQuery) -> Result<Reply, ApiError> {
+async fn why_without_token(call: AnonymousCall, query: WhyQuery) -> Result<Why, ApiError> {
     let query = parse_query(&call.common, query)?;
     let terms = &query.terms;
     let needs_no_story = terms.cause_at_client().is_some() || terms.is_unauthorized() || terms.shows_no_failure();
@@ -124,8 +123,7 @@ async fn why_without_token(call: AnonymousCall, query: WhyQuery) -> Result<Reply
         return Err(ApiError::Unauthorized);
     }
 
-    let why = find_cause(query, None, |query| search_anonymous(&call, query)).await;
-    Reply::json(&why)
+    Ok(find_cause(query, None, |query| search_anonymous(&call, query)).await)
 }
 
 /// Finds the recorded failed pull that explains an error text from a user. If no recent record matches the text, any

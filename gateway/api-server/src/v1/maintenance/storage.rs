@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use roadstead_api::endpoints::Lines;
 use roadstead_api::{Backup, DamagedObject, Garbage, GarbageFields, Scrub, StoredBackup, v1};
 use roadstead_proto::metadata::MetaError;
 use roadstead_upkeep::backups::{BackupError, BackupKind};
@@ -26,7 +27,7 @@ const DELETION_WAIT: Duration = Duration::from_secs(10);
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
-        Route::with(v1::COLLECT_GARBAGE, collect_garbage),
+        Route::new(v1::COLLECT_GARBAGE, collect_garbage),
         Route::new(v1::SCRUB, scrub),
         Route::new(v1::TAKE_OVER_STORAGE, take_over),
         Route::new(v1::LIST_BACKUPS, list_backups),
@@ -34,7 +35,7 @@ pub(crate) fn routes() -> Vec<Route> {
     ]
 }
 
-async fn list_backups(call: MaintenanceCall) -> Result<Reply, ApiError> {
+async fn list_backups(call: MaintenanceCall) -> Result<Vec<StoredBackup>, ApiError> {
     let names = call.services.backups.list().await.map_err(|error| {
         tracing::warn!(error = &error as &dyn std::error::Error, "cannot list the backups");
         ApiError::Unavailable("the object store could not be read; see the gateway's log for the cause")
@@ -42,10 +43,10 @@ async fn list_backups(call: MaintenanceCall) -> Result<Reply, ApiError> {
 
     let backups: Vec<_> =
         names.into_iter().map(|name| StoredBackup { name: name.to_string(), created_at: name.time().into() }).collect();
-    Reply::json(&backups)
+    Ok(backups)
 }
 
-async fn back_up(call: MaintenanceCall) -> Result<Reply, ApiError> {
+async fn back_up(call: MaintenanceCall) -> Result<Backup, ApiError> {
     let backups = Arc::clone(&call.services.backups);
     // The backup is finished even if the caller stops waiting.
     let task = tokio::spawn(async move { backups.create(BackupKind::Manual).await });
@@ -63,19 +64,19 @@ async fn back_up(call: MaintenanceCall) -> Result<Reply, ApiError> {
 
     let name = name.to_string();
     call.record(backed_up(&name), "ok".to_owned()).await;
-    Reply::json(&Backup { name, bytes: bytes as u64 })
+    Ok(Backup { name, bytes: bytes as u64 })
 }
 
-async fn take_over(call: MaintenanceCall) -> Result<Reply, ApiError> {
+async fn take_over(call: MaintenanceCall) -> Result<(), ApiError> {
     match call.services.scrubber.owner.take_over().await {
         Ok(()) => call.record(taken_over(&call.common.region), "ok".to_owned()).await,
         Err(OwnerError::Metadata(error)) => return Err(error.into()),
         Err(_) => return Err(ApiError::Unavailable("the object store is unreachable; try again later")),
     }
-    Ok(Reply::empty())
+    Ok(())
 }
 
-async fn collect_garbage(call: MaintenanceCall, fields: GarbageFields) -> Result<Reply, ApiError> {
+async fn collect_garbage(call: MaintenanceCall, fields: GarbageFields) -> Result<Reply<Lines<Garbage>>, ApiError> {
     Ok(progress::reply(call.until_end(), move |progress| async move {
         let last = match find_garbage(&call, &fields, &progress).await {
             Ok(garbage) => Garbage { is_complete: true, ..garbage },
@@ -88,7 +89,7 @@ async fn collect_garbage(call: MaintenanceCall, fields: GarbageFields) -> Result
 async fn find_garbage(
     call: &MaintenanceCall,
     fields: &GarbageFields,
-    progress: &Progress,
+    progress: &Progress<Garbage>,
 ) -> Result<Garbage, ScrubError> {
     let is_dry_run = fields.dry_run.unwrap_or(false);
     let age = call.services.scrubber.unknown_after.min(REQUESTED_AGE);
@@ -113,7 +114,7 @@ async fn find_garbage(
     Ok(garbage)
 }
 
-async fn scrub(call: MaintenanceCall) -> Result<Reply, ApiError> {
+async fn scrub(call: MaintenanceCall) -> Result<Reply<Lines<Scrub>>, ApiError> {
     Ok(progress::reply(call.until_end(), move |progress| async move {
         let last = match verify_all(&call, &progress).await {
             Ok(scrub) => Scrub { is_complete: scrub.error.is_none(), ..scrub },
@@ -123,7 +124,7 @@ async fn scrub(call: MaintenanceCall) -> Result<Reply, ApiError> {
     }))
 }
 
-async fn verify_all(call: &MaintenanceCall, progress: &Progress) -> Result<Scrub, MetaError> {
+async fn verify_all(call: &MaintenanceCall, progress: &Progress<Scrub>) -> Result<Scrub, MetaError> {
     let total_bytes = call.common.store_usage().await?.live_bytes;
     let mut scrub = Scrub { total_bytes, ..Scrub::default() };
     let mut after = None;

@@ -1,6 +1,7 @@
 //! The handlers for warm-ups, which download images before a client pulls them, either now or on a schedule.
 
 use roadstead_access::authentication::Principal;
+use roadstead_api::endpoints::Lines;
 use roadstead_api::{ScheduledWarmUp, WARM_UP_HOURS_DEFAULT, WarmUpFields, WarmUpSpec, WarmedImage, v1};
 use roadstead_cache::warm_up::{WarmUpError, WarmUpProgress, WarmUpRequest};
 use roadstead_proto::configuration::registry::{Registry, WarmUp};
@@ -15,16 +16,16 @@ use crate::router::Route;
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
-        Route::with(v1::WARM_UP, download),
+        Route::new(v1::WARM_UP, download),
         Route::new(v1::SHOW_WARM_UP, show),
-        Route::with(v1::SCHEDULE_WARM_UP, schedule),
+        Route::new(v1::SCHEDULE_WARM_UP, schedule),
         Route::new(v1::DELETE_WARM_UP, clear),
     ]
 }
 
-async fn download(call: MaintenanceCall, fields: WarmUpFields) -> Result<Reply, ApiError> {
+async fn download(call: MaintenanceCall, id: u64, fields: WarmUpFields) -> Result<Reply<Lines<WarmedImage>>, ApiError> {
     let configuration = call.configuration().await?;
-    let registry = call.registry(&configuration, call.id())?.id;
+    let registry = call.registry(&configuration, id)?.id;
     call.common.snapshots.wait_for(configuration.revision).await;
     let platforms = fields.checked_platforms()?;
 
@@ -88,8 +89,8 @@ fn warmed(image: &str, state: &WarmUpProgress, is_complete: bool) -> WarmedImage
     }
 }
 
-fn reply(registry: &Registry) -> Result<Reply, ApiError> {
-    let scheduled = match &registry.warm_up {
+fn schedule_of(registry: &Registry) -> ScheduledWarmUp {
+    match &registry.warm_up {
         Some(warm_up) => ScheduledWarmUp::from(warm_up),
         None => ScheduledWarmUp {
             images: Vec::new(),
@@ -98,27 +99,26 @@ fn reply(registry: &Registry) -> Result<Reply, ApiError> {
             pulled_days: None,
             last_run: None,
         },
-    };
-    Reply::json(&scheduled)
+    }
 }
 
-async fn show(call: MaintenanceCall) -> Result<Reply, ApiError> {
-    reply(&call.registry_in_path().await?)
+async fn show(call: MaintenanceCall, id: u64) -> Result<ScheduledWarmUp, ApiError> {
+    Ok(schedule_of(&call.load_registry(id).await?))
 }
 
-async fn change(call: &MaintenanceCall, warm_up: Option<WarmUp>) -> Result<Registry, ApiError> {
-    let registry = call.registry_in_path().await?;
+async fn change(call: &MaintenanceCall, id: u64, warm_up: Option<WarmUp>) -> Result<Registry, ApiError> {
+    let registry = call.load_registry(id).await?;
     let update = UpdateRegistry { warm_up: Some(warm_up), ..UpdateRegistry::of(registry.id) };
     let (_, configuration) = call.change(Command::UpdateRegistry(update)).await?;
     call.registry(&configuration, registry.id.0)
 }
 
-async fn schedule(call: MaintenanceCall, fields: WarmUpSpec) -> Result<Reply, ApiError> {
-    let registry = change(&call, Some(fields.scheduled()?)).await?;
-    reply(&registry)
+async fn schedule(call: MaintenanceCall, id: u64, fields: WarmUpSpec) -> Result<ScheduledWarmUp, ApiError> {
+    let registry = change(&call, id, Some(fields.scheduled()?)).await?;
+    Ok(schedule_of(&registry))
 }
 
-async fn clear(call: MaintenanceCall) -> Result<Reply, ApiError> {
-    change(&call, None).await?;
-    Ok(Reply::empty())
+async fn clear(call: MaintenanceCall, id: u64) -> Result<(), ApiError> {
+    change(&call, id, None).await?;
+    Ok(())
 }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use roadstead_access::authorization::split_host;
 use roadstead_api::{
-    CheckClaim, CheckFilter, CheckHeartbeat, CheckQueue, CheckReport, CheckResult, CheckTask, Finding, VoidChecks,
-    VoidedChecks, v1,
+    CheckClaim, CheckFilter, CheckHeartbeat, CheckQueue, CheckReport, CheckResult, CheckTask, Finding, GroupName,
+    VoidChecks, VoidedChecks, v1,
 };
 use roadstead_metadata::snapshot::RegistryView;
 use roadstead_proto::configuration::registry::RegistryId;
@@ -33,17 +33,21 @@ const COUNTED_MAX: u64 = 100_000;
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
-        Route::with(v1::LIST_CHECKS, list),
+        Route::new(v1::LIST_CHECKS, list),
         Route::new(v1::LIST_CHECK_QUEUES, list_queues),
-        Route::with(v1::VOID_CHECKS, void),
-        Route::with(v1::CLAIM_CHECK, claim),
-        Route::with(v1::EXTEND_CHECK_CLAIM, heartbeat),
-        Route::with(v1::REPORT_CHECK, report),
+        Route::new(v1::VOID_CHECKS, void),
+        Route::new(v1::CLAIM_CHECK, claim),
+        Route::new(v1::EXTEND_CHECK_CLAIM, heartbeat),
+        Route::new(v1::REPORT_CHECK, report),
     ]
 }
 
-async fn list(call: ReportCall, CheckFilter { worker }: CheckFilter) -> Result<Reply, ApiError> {
-    let group = call.group(&call.configuration().await?)?.id;
+async fn list(
+    call: ReportCall,
+    group_name: GroupName,
+    CheckFilter { worker }: CheckFilter,
+) -> Result<Reply<Vec<CheckResult>>, ApiError> {
+    let group = call.load_group(&group_name).await?.id;
     let per_page = call.page.per_page;
     // One more run than fits on the page shows whether another page follows.
     let query = CheckListQuery {
@@ -62,8 +66,8 @@ async fn list(call: ReportCall, CheckFilter { worker }: CheckFilter) -> Result<R
     call.paged(&results, extent)
 }
 
-async fn list_queues(call: ReportCall) -> Result<Reply, ApiError> {
-    let group = call.group(&call.configuration().await?)?;
+async fn list_queues(call: ReportCall, group_name: GroupName) -> Result<Vec<CheckQueue>, ApiError> {
+    let group = call.load_group(&group_name).await?;
     let _slot = call.services.usage_reports.take(&call.caller.group).await;
 
     let mut queues = Vec::new();
@@ -73,11 +77,15 @@ async fn list_queues(call: ReportCall) -> Result<Reply, ApiError> {
         let queue = newest_available(|consistency| call.common.meta.check_queue(&query, consistency)).await?;
         queues.push(CheckQueue::new(query.check, &queue));
     }
-    Reply::json(&queues)
+    Ok(queues)
 }
 
-async fn void(call: Call, VoidChecks { worker, check }: VoidChecks) -> Result<Reply, ApiError> {
-    let group = call.group(&call.configuration().await?)?.id;
+async fn void(
+    call: Call,
+    group_name: GroupName,
+    VoidChecks { worker, check }: VoidChecks,
+) -> Result<VoidedChecks, ApiError> {
+    let group = call.load_group(&group_name).await?.id;
     let (worker, check) = (worker.unwrap_or_default(), check.unwrap_or_default());
     if worker.is_empty() && check.is_empty() {
         return Err(ApiError::Malformed("worker or check is missing".to_owned()));
@@ -86,7 +94,7 @@ async fn void(call: Call, VoidChecks { worker, check }: VoidChecks) -> Result<Re
     // The batches run in their own task, so that all results are voided even if the client disconnects.
     let first = VoidResults { group: group.0, check, worker, after: None };
     let voided = tokio::spawn(async move { void_in_batches(&call, first).await });
-    Reply::json(&voided.await.map_err(ApiError::internal)??)
+    voided.await.map_err(ApiError::internal)?
 }
 
 /// Only the first batch is recorded in the audit log.
@@ -110,7 +118,7 @@ fn check_of_worker(call: &Call) -> Result<&CheckName, ApiError> {
     call.caller.check().ok_or(ApiError::Forbidden)
 }
 
-async fn claim(call: Call, CheckClaim { check: name }: CheckClaim) -> Result<Reply, ApiError> {
+async fn claim(call: Call, CheckClaim { check: name }: CheckClaim) -> Result<Option<CheckTask>, ApiError> {
     let group = call.caller.group;
     let check = check_of_worker(&call)?.clone();
     if name != check.as_str() {
@@ -122,7 +130,7 @@ async fn claim(call: Call, CheckClaim { check: name }: CheckClaim) -> Result<Rep
     let queue = call.common.meta.check_queue(&query, Consistency::Local).await?;
     let was_seen = queue.worker_seen_at > 0 && call.now().since(Timestamp(queue.worker_seen_at)) < WORKER_SEEN_EVERY;
     if queue.is_empty() && was_seen {
-        return Reply::json(&None::<CheckTask>);
+        return Ok(None);
     }
 
     let worker = call.caller.name().name.to_owned();
@@ -133,11 +141,11 @@ async fn claim(call: Call, CheckClaim { check: name }: CheckClaim) -> Result<Rep
 
     let snapshot = call.snapshot();
     let claimed = runs.pop().and_then(|run| Some((snapshot.registries.get(&RegistryId(run.registry))?, run)));
-    let Some((registry, run)) = claimed else { return Reply::json(&None::<CheckTask>) };
+    let Some((registry, run)) = claimed else { return Ok(None) };
 
     let reference = pull_reference(registry, &run);
     let password = login_token(&call).await?.token;
-    Reply::json(&CheckTask { name: run.name, digest: run.digest, reference, password })
+    Ok(Some(CheckTask { name: run.name, digest: run.digest, reference, password }))
 }
 
 /// A name cannot contain a port. The host is left out if it would mean another one without its port.
@@ -160,12 +168,12 @@ fn claim_of(call: &Call, name: String, digest: String) -> Result<checks::CheckCl
     })
 }
 
-async fn heartbeat(call: Call, CheckHeartbeat { name, digest }: CheckHeartbeat) -> Result<Reply, ApiError> {
+async fn heartbeat(call: Call, CheckHeartbeat { name, digest }: CheckHeartbeat) -> Result<(), ApiError> {
     call.common.meta.propose(Command::ExtendClaim(claim_of(&call, name, digest)?)).await?;
-    Ok(Reply::empty())
+    Ok(())
 }
 
-async fn report(call: Call, report: CheckReport) -> Result<Reply, ApiError> {
+async fn report(call: Call, report: CheckReport) -> Result<(), ApiError> {
     let CheckReport { name, digest, has_passed, output, findings, again_in_seconds } = report;
     let findings = findings.map(|reported| {
         let findings = reported.into_iter().map(Finding::from);
@@ -183,7 +191,7 @@ async fn report(call: Call, report: CheckReport) -> Result<Reply, ApiError> {
         again_ms: millis(interval.min(INTERVAL_MAX)),
     };
     call.common.meta.propose(Command::ReportCheck(report)).await?;
-    Ok(Reply::empty())
+    Ok(())
 }
 
 /// The first `length` characters of a worker's text, without those that could disguise it in a terminal.

@@ -1,6 +1,6 @@
 //! The handler that lists the tags in use whose newest digest is not served.
 
-use roadstead_api::{HeldQuery, HeldTag, HeldTags, Rule, TagState, v1};
+use roadstead_api::{GroupName, HeldQuery, HeldTag, HeldTags, Rule, TagState, v1};
 
 use crate::call::ReportCall;
 use crate::error::ApiError;
@@ -9,11 +9,11 @@ use crate::router::Route;
 use crate::tag_statuses::{Recency, TagRow, TagStatuses};
 
 pub(crate) fn routes() -> Vec<Route> {
-    vec![Route::with(v1::LIST_HELD_TAGS, list)]
+    vec![Route::new(v1::LIST_HELD_TAGS, list)]
 }
 
-async fn list(call: ReportCall, query: HeldQuery) -> Result<Reply, ApiError> {
-    let group = call.group(&call.configuration().await?)?.id;
+async fn list(call: ReportCall, group_name: GroupName, query: HeldQuery) -> Result<Reply<HeldTags>, ApiError> {
+    let group = call.load_group(&group_name).await?.id;
     let statuses = TagStatuses::of_group(&call.services.tag_statuses, &call.common, group, Recency::Current).await?;
 
     let search = query.search.unwrap_or_default().to_ascii_lowercase();

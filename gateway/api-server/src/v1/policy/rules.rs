@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use roadstead_api::{FilterList, Rule, RuleChange, v1};
+use roadstead_api::{FilterList, GroupName, Rule, RuleChange, v1};
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::rule::{self as domain, Effect, GroupRules};
@@ -13,26 +13,29 @@ use roadstead_proto::time::Timestamp;
 use crate::audited_changes::rule_changes;
 use crate::call::{CHANGE_TRIES_MAX, Call, ChangeOptions, check_unchanged};
 use crate::error::ApiError;
-use crate::reply::Reply;
 use crate::router::Route;
 use crate::v4::upstreams::amend;
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::new(v1::LIST_FILTERS, show),
-        Route::with(v1::REPLACE_FILTERS, replace),
+        Route::new(v1::REPLACE_FILTERS, replace),
         Route::new(v1::LIST_GROUP_RULES, list),
-        Route::with(v1::CHANGE_GROUP_RULES, change),
+        Route::new(v1::CHANGE_GROUP_RULES, change),
     ]
 }
 
-async fn show(call: Call) -> Result<Reply, ApiError> {
-    let upstream = call.upstream_in_path().await?;
-    Reply::json(&Rule::list(&upstream.settings.rules))
+async fn show(call: Call, id: u64) -> Result<Vec<Rule>, ApiError> {
+    let upstream = call.load_upstream(id).await?;
+    Ok(Rule::list(&upstream.settings.rules))
 }
 
-async fn replace(call: Call, FilterList { filters, if_updated_at }: FilterList) -> Result<Reply, ApiError> {
-    let upstream = call.upstream_in_path().await?;
+async fn replace(
+    call: Call,
+    id: u64,
+    FilterList { filters, if_updated_at }: FilterList,
+) -> Result<Vec<Rule>, ApiError> {
+    let upstream = call.load_upstream(id).await?;
     let filters = Rule::parse(&filters)?;
     let attempt = Command::UpdateUpstream { id: upstream.id, settings: upstream.settings.clone(), if_updated_at: None };
     call.refuse_if_changed(&attempt, if_updated_at.as_ref(), Some(upstream.updated_at)).await?;
@@ -47,19 +50,19 @@ async fn replace(call: Call, FilterList { filters, if_updated_at }: FilterList) 
         Ok(settings)
     };
     let (upstream, _) = amend(&call, upstream, with_filters).await?;
-    Reply::json(&Rule::list(&upstream.settings.rules))
+    Ok(Rule::list(&upstream.settings.rules))
 }
 
-async fn list(call: Call) -> Result<Reply, ApiError> {
-    let group = call.group(&call.configuration().await?)?;
-    Reply::json(&Rule::of_group(&group.rules))
+async fn list(call: Call, group_name: GroupName) -> Result<Vec<Rule>, ApiError> {
+    let group = call.load_group(&group_name).await?;
+    Ok(Rule::of_group(&group.rules))
 }
 
 /// Changes the rules of a group. Retries if another client has changed them at the same time.
-async fn change(call: Call, change: RuleChange) -> Result<Reply, ApiError> {
+async fn change(call: Call, group_name: GroupName, change: RuleChange) -> Result<Vec<Rule>, ApiError> {
     for _ in 0..CHANGE_TRIES_MAX {
         let configuration = call.configuration().await?;
-        let group = call.group(&configuration)?;
+        let group = call.group(&configuration, &group_name)?;
         let before = group.rules.to_vec();
         let rules = apply_change(before.clone(), &change, call.now())?;
         let after = rules.to_vec();
@@ -75,7 +78,7 @@ async fn change(call: Call, change: RuleChange) -> Result<Reply, ApiError> {
         };
 
         match call.change_with(command, options).await {
-            Ok(_) => return Reply::json(&Rule::of_group(&rules)),
+            Ok(_) => return Ok(Rule::of_group(&rules)),
             Err(ApiError::Changed) => {}
             Err(error) => return Err(error),
         }

@@ -1,7 +1,7 @@
 //! Rule trials, which report the past pulls that a proposed rule would have affected.
 
 use futures::StreamExt as _;
-use roadstead_api::{RuleTrial, RuleTrialQuery, v1};
+use roadstead_api::{GroupName, RuleTrial, RuleTrialQuery, v1};
 use roadstead_proto::configuration::registry::{GroupId, Registry};
 use roadstead_proto::configuration::rule::{Rule, RulesError};
 use roadstead_proto::limits;
@@ -11,7 +11,6 @@ use super::rules::check_registry;
 use crate::adoption::weeks::{PullFilter, WEEK_DAYS};
 use crate::call::ReportCall;
 use crate::error::ApiError;
-use crate::reply::Reply;
 use crate::router::Route;
 use crate::rules::admission_changes::admission_changes;
 use crate::rules::completion::RuleCheck;
@@ -19,22 +18,22 @@ use crate::rules::trial::{RuleTrialReport, with_rule};
 use crate::v1::reports::adoption::{WEEKS_DEFAULT, WEEKS_MAX, read_weeks, within};
 
 pub(crate) fn routes() -> Vec<Route> {
-    vec![Route::with(v1::TRY_FILTER, try_rule), Route::with(v1::TRY_GROUP_RULE, try_group_rule)]
+    vec![Route::new(v1::TRY_FILTER, try_rule), Route::new(v1::TRY_GROUP_RULE, try_group_rule)]
 }
 
-async fn try_rule(call: ReportCall, query: RuleTrialQuery) -> Result<Reply, ApiError> {
+async fn try_rule(call: ReportCall, id: u64, query: RuleTrialQuery) -> Result<RuleTrial, ApiError> {
     let configuration = call.configuration().await?;
-    let upstream = call.upstream(&configuration, call.id())?;
+    let upstream = call.upstream(&configuration, id)?;
     let group = (!call.is_admin()).then_some(upstream.group);
     let report = RuleTrialReport::new(&configuration, &upstream, &parse_rule(&query)?);
     let (report, days) = read_pulls(&call, &query, group, report).await?;
     let trial = report.finish(days);
-    Reply::json(&RuleTrial { has_other_groups: group.is_some() && configuration.is_shared(&upstream), ..trial })
+    Ok(RuleTrial { has_other_groups: group.is_some() && configuration.is_shared(&upstream), ..trial })
 }
 
-async fn try_group_rule(call: ReportCall, query: RuleTrialQuery) -> Result<Reply, ApiError> {
+async fn try_group_rule(call: ReportCall, group_name: GroupName, query: RuleTrialQuery) -> Result<RuleTrial, ApiError> {
     let configuration = call.configuration().await?;
-    let group = call.group(&configuration)?;
+    let group = call.group(&configuration, &group_name)?;
     let rule = parse_rule(&query)?;
     check_registry(&configuration, group.id, &rule)?;
 
@@ -68,7 +67,7 @@ async fn try_group_rule(call: ReportCall, query: RuleTrialQuery) -> Result<Reply
     }
     let _slot = call.services.usage_reports.take(&call.caller.group).await;
     trial.hazards = call.examiner().hazards(&configuration, &after, false).await?;
-    Reply::json(&trial)
+    Ok(trial)
 }
 
 fn parse_rule(query: &RuleTrialQuery) -> Result<Rule, ApiError> {

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use roadstead_api::spec::WHOLE_OBJECT;
-use roadstead_api::{DigestVerdict, Puller, Pullers, Recall, Release, TagFallback, UndoVerdicts, VerdictEffects, v1};
+use roadstead_api::{
+    DigestVerdict, GroupName, Puller, Pullers, Recall, Release, TagFallback, UndoVerdicts, VerdictEffects, v1,
+};
 use roadstead_cache::admission::facts::tag_evidence;
 use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::Configuration;
@@ -31,23 +33,23 @@ use crate::v1::reports::pullers::{parse_digest, pullers, verdicts};
 pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::new(v1::LIST_VERDICTS, list),
-        Route::with(v1::RECALL_DIGESTS, recall),
-        Route::with(v1::RELEASE_IMAGES, release),
-        Route::with(v1::ACCEPT_IMAGES, accept),
-        Route::with(v1::UNDO_VERDICTS, undo),
+        Route::new(v1::RECALL_DIGESTS, recall),
+        Route::new(v1::RELEASE_IMAGES, release),
+        Route::new(v1::ACCEPT_IMAGES, accept),
+        Route::new(v1::UNDO_VERDICTS, undo),
     ]
 }
 
-async fn list(call: Call) -> Result<Reply, ApiError> {
+async fn list(call: Call, group_name: GroupName) -> Result<Reply<Vec<DigestVerdict>>, ApiError> {
     let configuration = call.configuration().await?;
-    let mut all: Vec<_> = verdicts(&configuration, Some(call.group(&configuration)?.id)).collect();
+    let mut all: Vec<_> = verdicts(&configuration, Some(call.group(&configuration, &group_name)?.id)).collect();
     all.retain(|verdict| call.may_see_verdict(verdict));
     all.sort_by_key(|verdict| (std::cmp::Reverse(verdict.at), verdict.cause));
     call.page_of(all, DigestVerdict::from)
 }
 
-async fn recall(call: ReportCall, request: Recall) -> Result<Reply, ApiError> {
-    let group = scope(&call, &call.configuration().await?, request.all_groups)?;
+async fn recall(call: ReportCall, group_name: GroupName, request: Recall) -> Result<VerdictEffects, ApiError> {
+    let group = scope(&call, &call.configuration().await?, &group_name, request.all_groups)?;
     let digests = parse_list("digests", &request.digests, |text| parse_digest("digests", text))?;
     let reason = parse_reason(&request.reason)?;
     if !request.force {
@@ -58,16 +60,21 @@ async fn recall(call: ReportCall, request: Recall) -> Result<Reply, ApiError> {
     change(call, group, add, Vec::new()).await
 }
 
-async fn release(call: ReportCall, request: Release) -> Result<Reply, ApiError> {
-    add_under_names(call, VerdictKind::Released, request).await
+async fn release(call: ReportCall, group_name: GroupName, request: Release) -> Result<VerdictEffects, ApiError> {
+    add_under_names(call, &group_name, VerdictKind::Released, request).await
 }
 
-async fn accept(call: ReportCall, request: Release) -> Result<Reply, ApiError> {
-    add_under_names(call, VerdictKind::Accepted, request).await
+async fn accept(call: ReportCall, group_name: GroupName, request: Release) -> Result<VerdictEffects, ApiError> {
+    add_under_names(call, &group_name, VerdictKind::Accepted, request).await
 }
 
-async fn add_under_names(call: ReportCall, kind: VerdictKind, request: Release) -> Result<Reply, ApiError> {
-    let group = call.group(&call.configuration().await?)?.id;
+async fn add_under_names(
+    call: ReportCall,
+    group_name: &GroupName,
+    kind: VerdictKind,
+    request: Release,
+) -> Result<VerdictEffects, ApiError> {
+    let group = call.load_group(group_name).await?.id;
     let reason = request.reason.as_deref().map(parse_reason).transpose()?;
     let add = parse_list("images", &request.images, |text| {
         let is_full = |(name, _): &(&str, _)| split_host(name).is_some() && name.parse::<ImageReference>().is_ok();
@@ -79,9 +86,9 @@ async fn add_under_names(call: ReportCall, kind: VerdictKind, request: Release) 
     change(call, Some(group), add, Vec::new()).await
 }
 
-async fn undo(call: ReportCall, request: UndoVerdicts) -> Result<Reply, ApiError> {
+async fn undo(call: ReportCall, group_name: GroupName, request: UndoVerdicts) -> Result<VerdictEffects, ApiError> {
     let configuration = call.configuration().await?;
-    let group = scope(&call, &configuration, request.all_groups)?;
+    let group = scope(&call, &configuration, &group_name, request.all_groups)?;
     let digests = parse_list("digests", &request.digests, |text| parse_digest("digests", text))?;
 
     let has_verdict = |digest: &Digest| {
@@ -100,8 +107,13 @@ async fn undo(call: ReportCall, request: UndoVerdicts) -> Result<Reply, ApiError
 }
 
 /// The group in the path, or `None` if an admin acts on all groups.
-fn scope(call: &Call, configuration: &Configuration, all_groups: bool) -> Result<Option<GroupId>, ApiError> {
-    let group = call.group(configuration)?.id;
+fn scope(
+    call: &Call,
+    configuration: &Configuration,
+    group_name: &GroupName,
+    all_groups: bool,
+) -> Result<Option<GroupId>, ApiError> {
+    let group = call.group(configuration, group_name)?.id;
     if all_groups && !call.is_admin() {
         return Err(ApiError::Forbidden);
     }
@@ -114,7 +126,7 @@ async fn change(
     group: Option<GroupId>,
     add: Vec<Verdict>,
     remove: Vec<Digest>,
-) -> Result<Reply, ApiError> {
+) -> Result<VerdictEffects, ApiError> {
     let recalled: Vec<_> =
         add.iter().filter(|verdict| verdict.kind == VerdictKind::Recalled).map(|verdict| verdict.digest).collect();
 
@@ -155,7 +167,7 @@ async fn change(
         effects.pulled = pullers(&call, &configuration, &recalled, search).await?;
     }
     effects.tags = fallbacks(&call, &before, group, &images.tags, &all, &effects.pulled).await?;
-    Reply::json(&effects)
+    Ok(effects)
 }
 
 /// Refuses to recall an image ID or a layer. Such a recall would look like a success, and stop nothing.

@@ -17,7 +17,7 @@ use crate::adoption::rules;
 use crate::adoption::weeks::{self, PullFilter, WEEK_DAYS, WeekOfPulls};
 use crate::call::ReportCall;
 use crate::error::ApiError;
-use crate::reply::Reply;
+use crate::reply::{CsvExport, Reply};
 use crate::report_cache::{ComputedReport, CountSource};
 use crate::router::Route;
 
@@ -25,10 +25,10 @@ pub(crate) const WEEKS_DEFAULT: u32 = 4;
 pub(crate) const WEEKS_MAX: u32 = 53;
 
 pub(crate) fn routes() -> Vec<Route> {
-    vec![Route::with(v1::SHOW_ADOPTION, show)]
+    vec![Route::new(v1::SHOW_ADOPTION, show)]
 }
 
-async fn show(call: ReportCall, query: AdoptionQuery) -> Result<Reply, ApiError> {
+async fn show(call: ReportCall, query: AdoptionQuery) -> Result<Reply<Adoption>, ApiError> {
     // The cached report is labelled with the number of configuration changes so far. That number must be read before
     // the configuration. Otherwise a change between the two reads would make an outdated report look current.
     let source = CountSource { changes: call.common.changes.load(Ordering::Relaxed), entries: Vec::new() };
@@ -52,7 +52,7 @@ async fn show(call: ReportCall, query: AdoptionQuery) -> Result<Reply, ApiError>
     }
 
     // An image whose counterpart is still unknown has no lines, so that also makes the export incomplete.
-    let reply = Reply::new(to_csv(&adoption), csv::MEDIA_TYPE);
+    let reply = Reply::csv(&*adoption);
     if adoption.is_complete && adoption.unchecked_images == 0 && adoption.failed_images == 0 {
         return Ok(reply);
     }
@@ -109,33 +109,35 @@ pub(crate) async fn read_weeks<'a>(
     read.map(|week| week.map_err(ApiError::from))
 }
 
-fn to_csv(adoption: &Adoption) -> String {
-    let mut text = "group_id,upstream_id,image,tag,counterpart_upstream_id,counterpart_image,counterpart_tag,team,principal,pulls,\
+impl CsvExport for Adoption {
+    fn export(&self) -> String {
+        let mut text = "group_id,upstream_id,image,tag,counterpart_upstream_id,counterpart_image,counterpart_tag,team,principal,pulls,\
                     last_pulled_at,refused,registry_id,counterpart_is_newer,rule,rule_from,name,counterpart_name\r\n"
         .to_owned();
-    for image in &adoption.images {
-        for puller in &image.principals {
-            text += &csv::line(&[
-                &image.group_id,
-                &image.upstream_id,
-                &image.image,
-                &image.tag.as_deref().unwrap_or_default(),
-                &image.counterpart.upstream_id,
-                &image.counterpart.image,
-                &image.counterpart.tag,
-                &puller.team,
-                &puller.principal,
-                &puller.pulls,
-                &puller.last_pulled_at,
-                &puller.refused,
-                &image.registry_id,
-                &image.counterpart.is_newer,
-                &puller.rule.as_ref().map(|rule| rule.effect.to_string()).unwrap_or_default(),
-                &puller.rule.as_ref().and_then(|rule| Some(rule.from.as_ref()?.to_string())).unwrap_or_default(),
-                &image.name,
-                &image.counterpart.name,
-            ]);
+        for image in &self.images {
+            for puller in &image.principals {
+                text += &csv::line(&[
+                    &image.group_id,
+                    &image.upstream_id,
+                    &image.image,
+                    &image.tag.as_deref().unwrap_or_default(),
+                    &image.counterpart.upstream_id,
+                    &image.counterpart.image,
+                    &image.counterpart.tag,
+                    &puller.team,
+                    &puller.principal,
+                    &puller.pulls,
+                    &puller.last_pulled_at,
+                    &puller.refused,
+                    &image.registry_id,
+                    &image.counterpart.is_newer,
+                    &puller.rule.as_ref().map(|rule| rule.effect.to_string()).unwrap_or_default(),
+                    &puller.rule.as_ref().and_then(|rule| Some(rule.from.as_ref()?.to_string())).unwrap_or_default(),
+                    &image.name,
+                    &image.counterpart.name,
+                ]);
+            }
         }
+        text
     }
-    text
 }

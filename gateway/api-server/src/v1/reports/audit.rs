@@ -1,7 +1,7 @@
 //! The handler that searches the audit log.
 
 use http::{HeaderName, HeaderValue};
-use roadstead_api::{AuditQuery, iso8601, v1};
+use roadstead_api::{AuditQuery, Record, iso8601, v1};
 use roadstead_proto::limits;
 use roadstead_records::audit::read::{AuditError, AuditFilter, AuditSearch};
 use tracing::warn;
@@ -18,10 +18,10 @@ use crate::router::Route;
 const LOOKED_BACK_TO: HeaderName = HeaderName::from_static("x-looked-back-to");
 
 pub(crate) fn routes() -> Vec<Route> {
-    vec![Route::with(v1::LIST_AUDIT_RECORDS, list)]
+    vec![Route::new(v1::LIST_AUDIT_RECORDS, list)]
 }
 
-async fn list(call: ReportCall, query: AuditQuery) -> Result<Reply, ApiError> {
+async fn list(call: ReportCall, query: AuditQuery) -> Result<Reply<Vec<Record>>, ApiError> {
     let configuration = call.configuration().await?;
     let group = call.listed_group(&configuration, query.group_id.as_ref())?;
     authorise(&call, &configuration, query.registry_id, query.upstream_id)?;

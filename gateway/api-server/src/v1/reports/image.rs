@@ -15,7 +15,6 @@ use super::images::{listing_of_image, shown};
 use crate::call::ReportCall;
 use crate::error::ApiError;
 use crate::image_listing::ImagePulls;
-use crate::reply::Reply;
 use crate::router::Route;
 use crate::services::newest_available;
 
@@ -24,13 +23,17 @@ use crate::services::newest_available;
 const PAGES_MAX: u64 = 10;
 
 pub(crate) fn routes() -> Vec<Route> {
-    vec![Route::with(v1::SHOW_IMAGE, show), Route::with(v1::PURGE_IMAGE, purge)]
+    vec![Route::new(v1::SHOW_IMAGE, show), Route::new(v1::PURGE_IMAGE, purge)]
 }
 
-async fn show(call: ReportCall, ImageDetailsQuery { image }: ImageDetailsQuery) -> Result<Reply, ApiError> {
+async fn show(
+    call: ReportCall,
+    id: u64,
+    ImageDetailsQuery { image }: ImageDetailsQuery,
+) -> Result<ImageDetails, ApiError> {
     without_registry(&image).parse::<RepositoryName>().map_err(|_| ApiError::invalid("image"))?;
     let configuration = call.configuration().await?;
-    let registry = call.registry(&configuration, call.id())?;
+    let registry = call.registry(&configuration, id)?;
     let group = call.listed_group(&configuration, None)?;
     let listing = listing_of_image(&call, &configuration, group, &image).await?;
 
@@ -66,7 +69,7 @@ async fn show(call: ReportCall, ImageDetailsQuery { image }: ImageDetailsQuery) 
     details.tags.sort_by_key(|tag| Reverse(tag.pulls));
     details.teams = teams.into_iter().map(|(team, pulls)| TeamPulls { team: team.to_owned(), pulls }).collect();
     details.teams.sort_by_key(|team| Reverse(team.pulls));
-    Reply::json(&details)
+    Ok(details)
 }
 
 /// The API form of a cached tag. `None` if the cache entry is for a digest, or if its upstream is unknown.
@@ -120,16 +123,20 @@ async fn entries(
     }
 }
 
-async fn purge(call: ReportCall, ImagePurgeFields { image, reference }: ImagePurgeFields) -> Result<Reply, ApiError> {
+async fn purge(
+    call: ReportCall,
+    id: u64,
+    ImagePurgeFields { image, reference }: ImagePurgeFields,
+) -> Result<PurgedImage, ApiError> {
     let reference = reference.map(|text| text.parse()).transpose().map_err(|_| ApiError::invalid("reference"))?;
-    let upstream = call.upstream_in_path().await?;
+    let upstream = call.load_upstream(id).await?;
     let path = image.strip_prefix(&format!("{}/", upstream.host_for(upstream.group))).unwrap_or(&image);
     let repository: RepositoryName = path.parse().map_err(|_| ApiError::invalid("image"))?;
     let upstream = upstream.id;
 
     if let Some(reference) = reference {
         let entries = u64::from(call.purge_entry(EntryRef { upstream, repository, reference }).await?);
-        return Reply::json(&PurgedImage { entries, is_complete: true });
+        return Ok(PurgedImage { entries, is_complete: true });
     }
 
     let mut purged = PurgedImage { entries: 0, is_complete: true };
@@ -143,5 +150,5 @@ async fn purge(call: ReportCall, ImagePurgeFields { image, reference }: ImagePur
             purged.entries += u64::from(call.purge_entry(cached.entry).await?);
         }
     }
-    Reply::json(&purged)
+    Ok(purged)
 }

@@ -43,10 +43,10 @@ const FAILURES_TIMEOUT: Duration = Duration::from_secs(1);
 const STATES_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) fn routes() -> Vec<Route> {
-    vec![Route::with(v1::LIST_IMAGES, list)]
+    vec![Route::new(v1::LIST_IMAGES, list)]
 }
 
-async fn list(call: ReportCall, query: ImageQuery) -> Result<Reply, ApiError> {
+async fn list(call: ReportCall, query: ImageQuery) -> Result<Reply<Images>, ApiError> {
     let configuration = call.configuration().await?;
     let group = call.listed_group(&configuration, query.group_id.as_ref())?;
     let listing = match &query.image {

@@ -19,7 +19,6 @@ use tracing::warn;
 
 use crate::call::ReportCall;
 use crate::error::ApiError;
-use crate::reply::Reply;
 use crate::router::Route;
 
 /// Widens the searched period, because the statistics and the audit log do not take the time at the same moment.
@@ -53,11 +52,11 @@ pub(super) async fn behind(
 }
 
 /// Lists the machines that have sent a secret after it was replaced, and not the current one after that.
-async fn outdated(call: ReportCall) -> Result<Reply, ApiError> {
+async fn outdated(call: ReportCall, id: u64) -> Result<Machines, ApiError> {
     let configuration = call.configuration().await?;
-    let token = configuration.tokens.iter().find(|token| token.id == TokenId(call.id())).ok_or(ApiError::NotFound)?;
+    let token = configuration.tokens.iter().find(|token| token.id == TokenId(id)).ok_or(ApiError::NotFound)?;
     if token.rotation.is_none() {
-        return Reply::json(&Machines::default());
+        return Ok(Machines::default());
     }
 
     let filter = AuditFilter { token: Some(token.id.0), ..AuditFilter::default() };
@@ -80,7 +79,7 @@ async fn outdated(call: ReportCall) -> Result<Reply, ApiError> {
     // A machine's latest request decides.
     let mut addresses = HashSet::new();
     seen.retain(|(machine, is_outdated)| addresses.insert(machine.address.clone()) && *is_outdated);
-    Reply::json(&Machines { found: seen.into_iter().map(|(machine, _)| machine).collect(), missing })
+    Ok(Machines { found: seen.into_iter().map(|(machine, _)| machine).collect(), missing })
 }
 
 /// The number of the secret with which a pull was made.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use http::HeaderValue;
-use roadstead_api::{self as api, Puller, Pullers, PullersSubject, ScanCoverage, UsageFormat, csv, v1};
+use roadstead_api::{self as api, Puller, Pullers, PullersSubject, ScanCoverage, UsageFormat, v1};
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::rule::time_text;
@@ -16,7 +16,7 @@ use roadstead_proto::records::checks::{FindingPage, FindingQuery};
 use roadstead_proto::records::statistics::{PullersPage, PullersQuery};
 use roadstead_proto::text::{count, counted, list};
 use roadstead_proto::time::Timestamp;
-use roadstead_records::statistics::pullers::{sum, to_json};
+use roadstead_records::statistics::pullers::sum;
 
 use super::filters::span;
 use super::images::listing_of_all;
@@ -24,17 +24,17 @@ use super::machines;
 use super::usage::INCOMPLETE;
 use crate::call::ReportCall;
 use crate::error::ApiError;
-use crate::reply::Reply;
+use crate::reply::{CsvExport, Reply};
 use crate::router::Route;
 use crate::services::newest_available;
 
 const INVALID_DIGEST: &str = "is not a valid digest. Enter the full digest, or at least its first 12 digits";
 
 pub(crate) fn routes() -> Vec<Route> {
-    vec![Route::with(v1::SHOW_PULLERS, show)]
+    vec![Route::new(v1::SHOW_PULLERS, show)]
 }
 
-async fn show(call: ReportCall, query: api::PullersQuery) -> Result<Reply, ApiError> {
+async fn show(call: ReportCall, query: api::PullersQuery) -> Result<Reply<Pullers>, ApiError> {
     let configuration = call.configuration().await?;
     let group = call.listed_group(&configuration, query.group_id.as_ref())?;
     let (from, to) = span(&call, query.from.as_deref(), query.to.as_deref())?;
@@ -95,14 +95,20 @@ async fn show(call: ReportCall, query: api::PullersQuery) -> Result<Reply, ApiEr
         .map(Into::into);
 
     if query.format != Some(UsageFormat::Csv) {
-        return Ok(Reply::new(to_json(&answer).map_err(ApiError::internal)?, "application/json"));
+        return Reply::optimised_json(&answer);
     }
 
-    let reply = Reply::new(answer.to_csv(), csv::MEDIA_TYPE);
+    let reply = Reply::csv(&answer);
     if answer.missing.is_empty() {
         return Ok(reply);
     }
     Ok(reply.with([(INCOMPLETE, HeaderValue::from_static("true"))].into_iter().collect()))
+}
+
+impl CsvExport for Pullers {
+    fn export(&self) -> String {
+        self.to_csv()
+    }
 }
 
 /// Expands a short digest to the only known digest that starts with `digits`. An unknown one is an error, because an

@@ -15,14 +15,13 @@ use tokio::time::Instant;
 
 use crate::call::ReportCall;
 use crate::error::ApiError;
-use crate::reply::Reply;
 use crate::router::Route;
 
 pub(crate) fn routes() -> Vec<Route> {
-    vec![Route::with(v1::SHOW_STORAGE, show)]
+    vec![Route::new(v1::SHOW_STORAGE, show)]
 }
 
-async fn show(call: ReportCall, query: StorageQuery) -> Result<Reply, ApiError> {
+async fn show(call: ReportCall, query: StorageQuery) -> Result<Storage, ApiError> {
     let configuration = call.configuration().await?;
     let group = call.listed_group(&configuration, query.group_id.as_ref())?;
     let grouping = query.group_by.unwrap_or(StorageGrouping::Upstream);
@@ -33,7 +32,7 @@ async fn show(call: ReportCall, query: StorageQuery) -> Result<Reply, ApiError> 
     let usage = call.common.store_usage().await?;
 
     let of_admin = |bytes: u64| call.is_admin().then_some(bytes);
-    Reply::json(&Storage {
+    Ok(Storage {
         region: call.common.region.to_string(),
         used_bytes: of_admin(usage.bytes()),
         reclaimable_bytes: of_admin(usage.retired_bytes),

@@ -23,20 +23,19 @@ use roadstead_proto::time::Timestamp;
 use super::{filters, savings};
 use crate::call::ReportCall;
 use crate::error::ApiError;
-use crate::reply::Reply;
 use crate::router::Route;
 use crate::v1::settings::upstreams::used_by;
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
-        Route::with(v1::SHOW_TRAFFIC, over_time),
-        Route::with(v1::SHOW_SAVINGS, saved),
-        Route::with(v1::SHOW_PULL_LIMIT_USE, pull_limit),
-        Route::with(v1::SHOW_REFUSALS, refusals),
+        Route::new(v1::SHOW_TRAFFIC, over_time),
+        Route::new(v1::SHOW_SAVINGS, saved),
+        Route::new(v1::SHOW_PULL_LIMIT_USE, pull_limit),
+        Route::new(v1::SHOW_REFUSALS, refusals),
     ]
 }
 
-async fn over_time(call: ReportCall, query: TrafficQuery) -> Result<Reply, ApiError> {
+async fn over_time(call: ReportCall, query: TrafficQuery) -> Result<Traffic, ApiError> {
     let configuration = call.configuration().await?;
     let selected = totals_query(&call, &configuration, &query.filter).await?;
     let query = StatisticsQuery {
@@ -48,19 +47,19 @@ async fn over_time(call: ReportCall, query: TrafficQuery) -> Result<Reply, ApiEr
     };
     let (span, mut sums) = read_statistics(&call, &query).await?;
     sums.sort_by_key(|sum| sum.start);
-    Reply::json(&Traffic { span, periods: sums.iter().map(TrafficPeriod::from).collect() })
+    Ok(Traffic { span, periods: sums.iter().map(TrafficPeriod::from).collect() })
 }
 
-async fn saved(call: ReportCall, query: SavingsQuery) -> Result<Reply, ApiError> {
+async fn saved(call: ReportCall, query: SavingsQuery) -> Result<Savings, ApiError> {
     let configuration = call.configuration().await?;
     let selected = totals_query(&call, &configuration, &query.filter).await?;
     let (span, sums) = read_statistics(&call, &selected).await?;
     let price_per_gb = query.price_per_gb.unwrap_or(DEFAULT_PRICE_PER_GB);
     let (total, parts) = savings::calculate(&sums, query.group_by, price_per_gb);
-    Reply::json(&Savings { span, price_per_gb, total, parts })
+    Ok(Savings { span, price_per_gb, total, parts })
 }
 
-async fn pull_limit(call: ReportCall, filter: TrafficFilter) -> Result<Reply, ApiError> {
+async fn pull_limit(call: ReportCall, filter: TrafficFilter) -> Result<PullLimitUse, ApiError> {
     let configuration = call.configuration().await?;
     let selected = totals_query(&call, &configuration, &filter).await?;
     let mut totals = StatisticsQuery { by_registry: false, ..selected };
@@ -85,7 +84,7 @@ async fn pull_limit(call: ReportCall, filter: TrafficFilter) -> Result<Reply, Ap
     }
 
     accounts.sort_by_key(|account| Reverse(account.manifest_downloads));
-    Reply::json(&PullLimitUse { span, accounts })
+    Ok(PullLimitUse { span, accounts })
 }
 
 /// The time window in which the selected upstreams count pulls. If they report different ones, it is the longest.
@@ -124,7 +123,7 @@ fn downloads_by_other_groups(
     downloads.into_iter().filter(|(_, count)| *count > 0).map(unnamed).collect()
 }
 
-async fn refusals(call: ReportCall, filter: TrafficFilter) -> Result<Reply, ApiError> {
+async fn refusals(call: ReportCall, filter: TrafficFilter) -> Result<Refusals, ApiError> {
     let configuration = call.configuration().await?;
     let selected = totals_query(&call, &configuration, &filter).await?;
     let (span, sums) = read_statistics(&call, &StatisticsQuery { series: Series::Rules.into(), ..selected }).await?;
@@ -136,7 +135,7 @@ async fn refusals(call: ReportCall, filter: TrafficFilter) -> Result<Reply, ApiE
     };
     let mut rules: Vec<_> = sums.into_iter().map(refused).collect();
     rules.sort_by_key(|rule| Reverse(rule.refused_pulls));
-    Reply::json(&Refusals { span, rules })
+    Ok(Refusals { span, rules })
 }
 
 /// Builds the statistics query for traffic totals by registry and upstream. The query applies `filter`, and covers only

@@ -11,39 +11,41 @@ use super::filters::{authorise, image, span};
 use crate::call::ReportCall;
 use crate::error::ApiError;
 use crate::pagination::ListExtent;
-use crate::reply::Reply;
+use crate::reply::{CsvExport, Reply};
 use crate::router::Route;
 
 /// The response header that is set if the usage report is incomplete because some data was not read.
 pub(super) const INCOMPLETE: HeaderName = HeaderName::from_static(INCOMPLETE_HEADER);
 
 pub(crate) fn routes() -> Vec<Route> {
-    vec![Route::with(v1::LIST_USAGE, usage)]
+    vec![Route::new(v1::LIST_USAGE, usage)]
 }
 
-fn to_csv(rows: &[Usage]) -> String {
-    let number = |number: Option<u64>| number.map(|number| number.to_string()).unwrap_or_default();
-    let mut text =
-        "day,registry_id,upstream_id,image,tag,principal,pulls,hits,bytes,last_pulled_at,name\r\n".to_owned();
-    for row in rows {
-        text += &csv::line(&[
-            &row.day.as_deref().unwrap_or_default(),
-            &number(row.registry_id),
-            &number(row.upstream_id),
-            &row.image.as_deref().unwrap_or_default(),
-            &row.tag.as_deref().unwrap_or_default(),
-            &row.principal.as_deref().unwrap_or_default(),
-            &row.pulls,
-            &row.hits,
-            &row.bytes,
-            &row.last_pulled_at,
-            &row.name.as_deref().unwrap_or_default(),
-        ]);
+impl CsvExport for Vec<Usage> {
+    fn export(&self) -> String {
+        let number = |number: Option<u64>| number.map(|number| number.to_string()).unwrap_or_default();
+        let mut text =
+            "day,registry_id,upstream_id,image,tag,principal,pulls,hits,bytes,last_pulled_at,name\r\n".to_owned();
+        for row in self {
+            text += &csv::line(&[
+                &row.day.as_deref().unwrap_or_default(),
+                &number(row.registry_id),
+                &number(row.upstream_id),
+                &row.image.as_deref().unwrap_or_default(),
+                &row.tag.as_deref().unwrap_or_default(),
+                &row.principal.as_deref().unwrap_or_default(),
+                &row.pulls,
+                &row.hits,
+                &row.bytes,
+                &row.last_pulled_at,
+                &row.name.as_deref().unwrap_or_default(),
+            ]);
+        }
+        text
     }
-    text
 }
 
-async fn usage(call: ReportCall, query: UsageQuery) -> Result<Reply, ApiError> {
+async fn usage(call: ReportCall, query: UsageQuery) -> Result<Reply<Vec<Usage>>, ApiError> {
     let configuration = call.configuration().await?;
     let group = call.listed_group(&configuration, query.group_id.as_ref())?;
     authorise(&call, &configuration, query.registry_id, None)?;
@@ -96,7 +98,7 @@ async fn usage(call: ReportCall, query: UsageQuery) -> Result<Reply, ApiError> {
     if is_cut {
         headers.insert(INCOMPLETE, HeaderValue::from_static("true"));
     }
-    let reply = if is_csv { Reply::new(to_csv(&rows), csv::MEDIA_TYPE) } else { Reply::json(&rows)? };
+    let reply = if is_csv { Reply::csv(&rows) } else { Reply::json(&rows)? };
     Ok(reply.with(headers))
 }
 
@@ -113,6 +115,6 @@ mod tests {
         row.image = Some("library/python".to_owned());
         row.tag = Some("=1".to_owned());
         let line = ",,,library/python,'=1,\"token:a \"\"b\"\", c\",0,0,0,1970-01-01T00:00:00.000Z,\r\n";
-        assert_eq!(to_csv(&[row]).split_once("\r\n").unwrap().1, line);
+        assert_eq!(vec![row].export().split_once("\r\n").unwrap().1, line);
     }
 }

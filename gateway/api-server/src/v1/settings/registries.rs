@@ -19,10 +19,10 @@ use crate::router::Route;
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
-        Route::with(v1::LIST_REGISTRIES, list),
+        Route::new(v1::LIST_REGISTRIES, list),
         Route::new(v1::SHOW_REGISTRY, show),
-        Route::with(v1::UPDATE_REGISTRY, update),
-        Route::with(v1::REPLACE_REGISTRY_UPSTREAMS, replace_upstreams),
+        Route::new(v1::UPDATE_REGISTRY, update),
+        Route::new(v1::REPLACE_REGISTRY_UPSTREAMS, replace_upstreams),
         Route::new(v1::RELEASE_PREFIX, release_prefix),
     ]
 }
@@ -51,7 +51,7 @@ fn mirrors(configuration: &Configuration, registry: &Registry) -> Vec<String> {
     hosts.map(|host| host.to_string()).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
-async fn list(call: SettingsCall, query: GroupQuery) -> Result<Reply, ApiError> {
+async fn list(call: SettingsCall, query: GroupQuery) -> Result<Reply<Vec<FullRegistry>>, ApiError> {
     let configuration = call.configuration().await?;
     let group = call.listed_group(&configuration, query.group_id.as_ref())?;
     let matches = |registry: &&Registry| group.is_none_or(|group| registry.group == group);
@@ -59,14 +59,14 @@ async fn list(call: SettingsCall, query: GroupQuery) -> Result<Reply, ApiError> 
     call.page_of(registries, |registry| full_registry(&call, &configuration, registry))
 }
 
-async fn show(call: SettingsCall) -> Result<Reply, ApiError> {
+async fn show(call: SettingsCall, id: u64) -> Result<FullRegistry, ApiError> {
     let configuration = call.configuration().await?;
-    let registry = call.registry(&configuration, call.id())?;
-    Reply::json(&full_registry(&call, &configuration, &registry))
+    let registry = call.registry(&configuration, id)?;
+    Ok(full_registry(&call, &configuration, &registry))
 }
 
-async fn update(call: SettingsCall, fields: FullRegistryFields) -> Result<Reply, ApiError> {
-    let registry = call.registry_in_path().await?;
+async fn update(call: SettingsCall, id: u64, fields: FullRegistryFields) -> Result<FullRegistry, ApiError> {
+    let registry = call.load_registry(id).await?;
     let FullRegistryFields { anonymous_pull, official_images, open_shared_upstreams, .. } = fields;
     let prefix = fields.parsed_prefix()?;
     if let Some(new) = prefix.as_ref().filter(|new| **new != registry.chosen_prefix) {
@@ -81,7 +81,7 @@ async fn update(call: SettingsCall, fields: FullRegistryFields) -> Result<Reply,
     });
     let options = ChangeOptions { rules: None, open_shared_upstreams: open_shared_upstreams == Some(true) };
     let (_, configuration) = call.change_with(command, options).await?;
-    Reply::json(&full_registry(&call, &configuration, &call.registry(&configuration, registry.id.0)?))
+    Ok(full_registry(&call, &configuration, &call.registry(&configuration, registry.id.0)?))
 }
 
 fn check_prefix(call: &SettingsCall, prefix: Option<&Prefix>) -> Result<(), ApiError> {
@@ -96,24 +96,25 @@ fn check_prefix(call: &SettingsCall, prefix: Option<&Prefix>) -> Result<(), ApiE
     Err(ApiError::field("prefix", reason))
 }
 
-async fn release_prefix(call: SettingsCall) -> Result<Reply, ApiError> {
+async fn release_prefix(call: SettingsCall, id: String) -> Result<(), ApiError> {
     let mut claims = call.configuration().await?.prefixes.into_iter();
-    let claim = claims.find(|claim| call.id == claim.prefix.as_str()).ok_or(ApiError::NotFound)?;
+    let claim = claims.find(|claim| id == claim.prefix.as_str()).ok_or(ApiError::NotFound)?;
     call.execute(Command::ReleasePrefix(claim.prefix)).await
 }
 
 /// Replaces the registry's list of upstreams in one command, so that no pull sees a partly changed list.
-async fn replace_upstreams(call: SettingsCall, order: UpstreamOrder) -> Result<Reply, ApiError> {
-    let configuration = call.edit(|configuration| ready(links_command(&call, &configuration, &order))).await?;
-    Reply::json(&full_registry(&call, &configuration, &call.registry(&configuration, call.id())?))
+async fn replace_upstreams(call: SettingsCall, id: u64, order: UpstreamOrder) -> Result<FullRegistry, ApiError> {
+    let configuration = call.edit(|configuration| ready(links_command(&call, &configuration, id, &order))).await?;
+    Ok(full_registry(&call, &configuration, &call.registry(&configuration, id)?))
 }
 
 fn links_command(
     call: &SettingsCall,
     configuration: &Configuration,
+    id: u64,
     order: &UpstreamOrder,
 ) -> Result<(Command, ChangeOptions), ApiError> {
-    let registry = call.registry(configuration, call.id())?;
+    let registry = call.registry(configuration, id)?;
     let current: Vec<u64> = configuration.links_of(registry.id).map(|link| link.upstream.0).collect();
     if order.if_upstream_ids.as_ref().is_some_and(|expected| *expected != current) {
         return Err(ApiError::Changed);

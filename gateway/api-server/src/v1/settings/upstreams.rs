@@ -21,15 +21,15 @@ use crate::v4::upstreams::{create_upstream, new_settings, update_upstream};
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
-        Route::with(v1::LIST_UPSTREAMS, list),
+        Route::new(v1::LIST_UPSTREAMS, list),
         Route::new(v1::SHOW_UPSTREAM, show),
-        Route::with(v1::UPDATE_UPSTREAM, update),
-        Route::with(v1::CREATE_UPSTREAM, create),
-        Route::with(v1::CREATE_UNLINKED_UPSTREAM, create_unlinked),
+        Route::new(v1::UPDATE_UPSTREAM, update),
+        Route::new(v1::CREATE_UPSTREAM, create),
+        Route::new(v1::CREATE_UNLINKED_UPSTREAM, create_unlinked),
     ]
 }
 
-async fn list(call: SettingsCall, query: GroupQuery) -> Result<Reply, ApiError> {
+async fn list(call: SettingsCall, query: GroupQuery) -> Result<Reply<Vec<FullUpstream>>, ApiError> {
     let configuration = call.configuration().await?;
     let group = call.listed_group(&configuration, query.group_id.as_ref())?;
     let used = group.map(|group| used_by(&configuration, group)).unwrap_or_default();
@@ -78,8 +78,8 @@ fn full_upstream(
     shown
 }
 
-fn reply(call: &SettingsCall, configuration: &Configuration, upstream: &Upstream) -> Result<Reply, ApiError> {
-    Reply::json(&full_upstream(call, configuration, &call.services.failures.sources(), &pull_limits(call), upstream))
+fn reply(call: &SettingsCall, configuration: &Configuration, upstream: &Upstream) -> Result<FullUpstream, ApiError> {
+    Ok(full_upstream(call, configuration, &call.services.failures.sources(), &pull_limits(call), upstream))
 }
 
 /// Returns the pull rate limit that each upstream reported most recently. A limit is left out if it was reported in
@@ -119,36 +119,36 @@ pub(crate) fn failure(
     Some(UpstreamFailure { at: call.now().before(age).into(), gateway, cause, refuses_credentials, renewal_failed })
 }
 
-async fn show(call: SettingsCall) -> Result<Reply, ApiError> {
+async fn show(call: SettingsCall, id: u64) -> Result<FullUpstream, ApiError> {
     let configuration = call.configuration().await?;
-    let id = UpstreamId(call.id());
+    let id = UpstreamId(id);
     match configuration.upstream(id) {
         Some(upstream) if used_by(&configuration, call.caller.group).contains(&id) => {
             reply(&call, &configuration, upstream)
         }
-        _ => reply(&call, &configuration, &call.upstream(&configuration, call.id())?),
+        _ => reply(&call, &configuration, &call.upstream(&configuration, id.0)?),
     }
 }
 
 /// Updates an upstream. Its address and its rules change atomically, so that a new address is never used with the old
 /// rules.
-async fn update(call: SettingsCall, fields: UpstreamSpec) -> Result<Reply, ApiError> {
+async fn update(call: SettingsCall, id: u64, fields: UpstreamSpec) -> Result<FullUpstream, ApiError> {
     if let Some(name) = &fields.common.name {
         let configuration = call.configuration().await?;
-        let upstream = call.upstream(&configuration, call.id())?;
+        let upstream = call.upstream(&configuration, id)?;
         let name = spec::name(name)?;
         if name.as_str() != upstream.settings.name {
             check_name(&configuration, upstream.group, name.as_str())?;
         }
     }
 
-    let (upstream, configuration) = update_upstream(&call, fields).await?;
+    let (upstream, configuration) = update_upstream(&call, id, fields).await?;
     reply(&call, &configuration, &upstream)
 }
 
 /// Creates the upstream and its rules in one step, so that it never serves an image before the rules apply.
-async fn create(call: SettingsCall, fields: UpstreamSpec) -> Result<Reply, ApiError> {
-    let registry = call.registry_in_path().await?;
+async fn create(call: SettingsCall, id: u64, fields: UpstreamSpec) -> Result<FullUpstream, ApiError> {
+    let registry = call.load_registry(id).await?;
     let settings = new_settings(&call, fields.with_defaults(call.caller.role)).await?;
     let configuration = call.configuration().await?;
     check_new_name(&configuration, registry.group, &settings)?;
@@ -157,7 +157,7 @@ async fn create(call: SettingsCall, fields: UpstreamSpec) -> Result<Reply, ApiEr
     reply(&call, &configuration, &upstream)
 }
 
-async fn create_unlinked(call: SettingsCall, fields: UnlinkedUpstreamFields) -> Result<Reply, ApiError> {
+async fn create_unlinked(call: SettingsCall, fields: UnlinkedUpstreamFields) -> Result<FullUpstream, ApiError> {
     let group = find_group(&call.configuration().await?, &fields.group_id)?.id;
     call.authorise(group)?;
     let settings = new_settings(&call, fields.settings.with_defaults(call.caller.role)).await?;

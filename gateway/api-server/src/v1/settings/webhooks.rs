@@ -3,7 +3,7 @@
 use std::future::ready;
 
 use roadstead_api::spec::WHOLE_OBJECT;
-use roadstead_api::{self as api, WebhookChange, WebhookName, WebhookSecret, WebhookSpec, v1};
+use roadstead_api::{self as api, GroupName, WebhookChange, WebhookName, WebhookSecret, WebhookSpec, v1};
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::team::TeamPattern;
@@ -15,22 +15,21 @@ use roadstead_proto::time::Timestamp;
 
 use crate::call::{ChangeOptions, SettingsCall};
 use crate::error::ApiError;
-use crate::reply::Reply;
 use crate::router::Route;
 use crate::services::newest_available;
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::new(v1::LIST_WEBHOOKS, list),
-        Route::with(v1::PUT_WEBHOOK, put),
-        Route::with(v1::UPDATE_WEBHOOK, update),
-        Route::with(v1::DELETE_WEBHOOK, delete),
-        Route::with(v1::TEST_WEBHOOK, test),
+        Route::new(v1::PUT_WEBHOOK, put),
+        Route::new(v1::UPDATE_WEBHOOK, update),
+        Route::new(v1::DELETE_WEBHOOK, delete),
+        Route::new(v1::TEST_WEBHOOK, test),
     ]
 }
 
-async fn list(call: SettingsCall) -> Result<Reply, ApiError> {
-    let group = call.group(&call.configuration().await?)?;
+async fn list(call: SettingsCall, group_name: GroupName) -> Result<Vec<api::Webhook>, ApiError> {
+    let group = call.load_group(&group_name).await?;
     let query = OutboxesQuery { group: group.id.0, webhook: String::new() };
     let outboxes = newest_available(|consistency| call.common.meta.outboxes(&query, consistency)).await?.outboxes;
     let shown = |Webhook { name, host, teams, reports_moves, .. }| {
@@ -46,11 +45,11 @@ async fn list(call: SettingsCall) -> Result<Reply, ApiError> {
             error: Some(outbox.error).filter(|error| !error.is_empty()),
         }
     };
-    Reply::json(&Vec::from_iter(group.webhooks.into_iter().map(shown)))
+    Ok(Vec::from_iter(group.webhooks.into_iter().map(shown)))
 }
 
-async fn put(call: SettingsCall, spec: WebhookSpec) -> Result<Reply, ApiError> {
-    call.group(&call.configuration().await?)?;
+async fn put(call: SettingsCall, group_name: GroupName, spec: WebhookSpec) -> Result<WebhookSecret, ApiError> {
+    call.load_group(&group_name).await?;
     let name = api::spec::name(&spec.name.name)?.as_str().to_owned();
     let address = spec.address.ok_or_else(|| ApiError::missing("address"))?;
     let destination = call.services.webhooks.seal(&address, spec.secret).await?;
@@ -64,17 +63,19 @@ async fn put(call: SettingsCall, spec: WebhookSpec) -> Result<Reply, ApiError> {
         created_at: call.now(),
     };
 
-    call.edit(|configuration| ready(put_command(&call, &configuration, webhook.clone(), spec.if_absent))).await?;
-    Reply::json(&WebhookSecret { secret: destination.secret.expose().to_owned() })
+    call.edit(|configuration| ready(put_command(&call, &configuration, &group_name, webhook.clone(), spec.if_absent)))
+        .await?;
+    Ok(WebhookSecret { secret: destination.secret.expose().to_owned() })
 }
 
 fn put_command(
     call: &SettingsCall,
     configuration: &Configuration,
+    group_name: &GroupName,
     mut webhook: Webhook,
     if_absent: bool,
 ) -> Result<(Command, ChangeOptions), ApiError> {
-    let group = call.group(configuration)?;
+    let group = call.group(configuration, group_name)?;
     match group.webhooks.iter().find(|former| former.name == webhook.name) {
         Some(_) if if_absent => {
             return Err(ApiError::field("name", "is taken: a webhook with this name already exists"));
@@ -91,18 +92,19 @@ fn put_command(
     Ok((command, ChangeOptions::default()))
 }
 
-async fn update(call: SettingsCall, change: WebhookChange) -> Result<Reply, ApiError> {
-    call.edit(|configuration| update_command(&call, configuration, change.clone())).await?;
-    Ok(Reply::empty())
+async fn update(call: SettingsCall, group_name: GroupName, change: WebhookChange) -> Result<(), ApiError> {
+    call.edit(|configuration| update_command(&call, configuration, &group_name, change.clone())).await?;
+    Ok(())
 }
 
 async fn update_command(
     call: &SettingsCall,
     configuration: Configuration,
+    group_name: &GroupName,
     change: WebhookChange,
 ) -> Result<(Command, ChangeOptions), ApiError> {
     let WebhookChange { name: WebhookName { name }, address, secret, teams, reports_moves } = change;
-    let (group, mut webhook) = find_webhook(call, &configuration, &name)?;
+    let (group, mut webhook) = find_webhook(call, &configuration, group_name, &name)?;
 
     if let Some(teams) = teams {
         webhook.teams = parse_teams(&teams)?;
@@ -126,23 +128,24 @@ fn parse_teams(teams: &[String]) -> Result<Vec<TeamPattern>, ApiError> {
 fn find_webhook(
     call: &SettingsCall,
     configuration: &Configuration,
+    group_name: &GroupName,
     name: &str,
 ) -> Result<(GroupId, Webhook), ApiError> {
-    let group = call.group(configuration)?;
+    let group = call.group(configuration, group_name)?;
     let webhook = group.webhooks.into_iter().find(|hook| hook.name == name);
     let missing = || ApiError::field(WHOLE_OBJECT, format_args!("the group has no webhook named `{name}`"));
     Ok((group.id, webhook.ok_or_else(missing)?))
 }
 
-async fn delete(call: SettingsCall, WebhookName { name }: WebhookName) -> Result<Reply, ApiError> {
-    let (group, _) = find_webhook(&call, &call.configuration().await?, &name)?;
+async fn delete(call: SettingsCall, group_name: GroupName, WebhookName { name }: WebhookName) -> Result<(), ApiError> {
+    let (group, _) = find_webhook(&call, &call.configuration().await?, &group_name, &name)?;
     call.execute(Command::ChangeWebhook { group, name, webhook: None }).await
 }
 
-async fn test(call: SettingsCall, WebhookName { name }: WebhookName) -> Result<Reply, ApiError> {
-    let (group, webhook) = find_webhook(&call, &call.configuration().await?, &name)?;
+async fn test(call: SettingsCall, group_name: GroupName, WebhookName { name }: WebhookName) -> Result<(), ApiError> {
+    let (group, webhook) = find_webhook(&call, &call.configuration().await?, &group_name, &name)?;
     let is_reader = false;
     let _slot = call.services.connection_tests.take(&(group, is_reader)).await;
     call.services.webhooks.send_test(group, &webhook).await.map_err(|reason| ApiError::field("base", reason))?;
-    Ok(Reply::empty())
+    Ok(())
 }

@@ -33,18 +33,17 @@ use self::stored_images::{ImageContent, stored_content};
 use super::recent_activity::{last_deletion, last_failure};
 use crate::call::DiagnosisCall;
 use crate::error::ApiError;
-use crate::reply::Reply;
 use crate::router::Route;
 use crate::v1::settings::upstreams::failure;
 
 pub(crate) fn routes() -> Vec<Route> {
-    vec![Route::with(v1::EXPLAIN, explain)]
+    vec![Route::new(v1::EXPLAIN, explain)]
 }
 
 async fn explain(
     call: DiagnosisCall,
     ExplanationQuery { registry_id, image, team }: ExplanationQuery,
-) -> Result<Reply, ApiError> {
+) -> Result<Explanation, ApiError> {
     let named: ImageReference = image.parse().map_err(|error| ApiError::invalid_because("image", error))?;
     let reference = named.reference_or_latest();
     let configuration = call.configuration().await?;
@@ -80,7 +79,7 @@ async fn explain(
         let upstream = view.upstream(UpstreamId(explained.id));
         explained.failure = upstream.and_then(|view| failure(&call, &configuration, &failing, &view.upstream));
     }
-    Reply::json(&body)
+    Ok(body)
 }
 
 /// Explains what a pull of `image` would get, without asking an upstream. Also returns the repository name under which
