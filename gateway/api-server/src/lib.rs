@@ -75,6 +75,7 @@ impl RequestHandler for Api {
 #[cfg(test)]
 mod tests {
     use http::StatusCode;
+    use roadstead_api::endpoints::ParameterLocation;
     use schemars::SchemaGenerator;
 
     use super::*;
@@ -85,17 +86,41 @@ mod tests {
         include_str!("../../../proto/api/src/endpoints/v4.rs")
     );
 
+    /// The text of each declaration, starting at its ID type.
+    fn declarations() -> impl Iterator<Item = &'static str> {
+        DECLARATIONS.split(": Endpoint<").skip(1)
+    }
+
+    fn operation_id(declaration: &str) -> &str {
+        declaration.split('"').nth(1).expect("the first string of a declaration is its operation ID")
+    }
+
     #[test]
     fn every_declared_endpoint_has_one_route() {
         let routed = endpoints();
-        let declarations: Vec<_> = DECLARATIONS.split(": Endpoint<").skip(1).collect();
 
-        for declaration in &declarations {
-            let id = declaration.split('"').nth(1).expect("the first string of a declaration is its ID");
+        for id in declarations().map(operation_id) {
             let routes = routed.iter().filter(|endpoint| endpoint.id == id).count();
             assert_eq!(routes, 1, "{id} needs exactly one `Route::new`");
         }
-        assert_eq!(declarations.len(), routed.len(), "some endpoints are declared in another file");
+        assert_eq!(declarations().count(), routed.len(), "some endpoints are declared in another file");
+    }
+
+    #[test]
+    fn the_declared_id_type_matches_the_path() {
+        for endpoint in endpoints() {
+            let parameters = endpoint.parameters();
+            let in_path = parameters.iter().find(|parameter| parameter.location == ParameterLocation::Path);
+            let expected = match in_path {
+                None => "()",
+                Some(id) if id.schema["type"] == "integer" => "u64",
+                Some(id) if id.schema["type"] == "string" => "String",
+                Some(_) => "GroupName",
+            };
+
+            let declaration = declarations().find(|declaration| operation_id(declaration) == endpoint.id).unwrap();
+            assert!(declaration.starts_with(expected), "the path of {} needs the ID type {expected}", endpoint.id);
+        }
     }
 
     #[test]
