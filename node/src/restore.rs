@@ -17,7 +17,7 @@ use roadstead_proto::metadata::row::{Counters, Session};
 use roadstead_proto::records::statistics::LostGateway;
 use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record as _;
-use roadstead_state::table::Table;
+use roadstead_state::table::TableId;
 
 use crate::directory::create_private;
 use crate::raft::codec::StoredValue;
@@ -156,15 +156,15 @@ fn verify_backup(mut rows: SnapshotReader) -> io::Result<Backup> {
 
     let mut sessions = Vec::new();
     while let Some((key, value)) = rows.next_row()? {
-        if table_of(&key) == Some(Table::Sessions) {
+        if table_of(&key) == Some(TableId::Sessions) {
             sessions.push(Session::decode(&value).map_err(|error| damaged(error.to_string()))?);
         }
     }
     Ok(Backup { last_entry, sessions })
 }
 
-fn table_of(key: &[u8]) -> Option<Table> {
-    key.first_chunk().and_then(|id| Table::from_id(u16::from_be_bytes(*id)))
+fn table_of(key: &[u8]) -> Option<TableId> {
+    key.first_chunk().and_then(|id| TableId::from_id(u16::from_be_bytes(*id)))
 }
 
 /// The keys and values of the rows that mark the gateways with these sessions as lost.
@@ -176,7 +176,7 @@ fn lost_gateways(sessions: Vec<Session>, now: Timestamp) -> BTreeMap<Vec<u8>, Ve
             continue;
         }
 
-        let key = [&Table::LostGateways.id().to_be_bytes(), gateway.as_bytes()].concat();
+        let key = [&TableId::LostGateways.id().to_be_bytes(), gateway.as_bytes()].concat();
         let region = region.as_str().to_owned();
         let lost = LostGateway { gateway, region, at: now.0, is_accounted_for: false, is_from_before_restore: true };
         rows.insert(key, lost.encode());
@@ -203,8 +203,8 @@ fn restored_value(key: &[u8], value: Vec<u8>, now: Timestamp) -> io::Result<Opti
         // Gateway sessions and download leases are not restored. The backup may contain a lease that its gateway has
         // released since. That gateway would keep the session alive but never release the lease again, which would
         // block other gateways.
-        Some(Table::Sessions | Table::Leases) => Ok(None),
-        Some(Table::Counters) => {
+        Some(TableId::Sessions | TableId::Leases) => Ok(None),
+        Some(TableId::Counters) => {
             let counters = Counters::decode(&value).map_err(|error| damaged(error.to_string()))?;
             // Gateways use the cluster with the latest time, so it must increase even if this machine's clock is behind.
             let restored_at = now.max(Timestamp(counters.restored_at.0 + 1));

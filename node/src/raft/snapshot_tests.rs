@@ -1,7 +1,7 @@
 //! Tests of the snapshot file: its bytes, and the rejection of invalid files.
 
 use roadstead_state::rows::RowsMut;
-use roadstead_state::table::Table;
+use roadstead_state::table::TableId;
 use tempfile::TempDir;
 
 use super::*;
@@ -37,8 +37,8 @@ impl Fixture {
 
     fn put(&self, index: u64) {
         let change = |rows: &mut crate::store::rows::WriteRows<'_>| {
-            rows.put(Table::Groups, b"k", b"v").map_err(failed)?;
-            rows.put(Table::Tags, &index.to_be_bytes(), b"").map_err(failed)?;
+            rows.put(TableId::Groups, b"k", b"v").map_err(failed)?;
+            rows.put(TableId::Tags, &index.to_be_bytes(), b"").map_err(failed)?;
             Ok(((), applied_state(index)))
         };
         self.state.write(change).expect("it applies");

@@ -6,7 +6,7 @@ use std::thread;
 use proptest::prelude::*;
 use roadstead_rpc::pb::raft::v1 as pb;
 use roadstead_state::rows::{Rows, RowsMut};
-use roadstead_state::table::Table;
+use roadstead_state::table::TableId;
 use tempfile::TempDir;
 
 use super::*;
@@ -26,14 +26,14 @@ fn open(directory: &TempDir) -> (FullDisk, Arc<Disk>, StateFile) {
 fn write(state: &StateFile, index: u64, bytes: usize) -> io::Result<()> {
     let applied = Some(pb::LogId { term: 1, node: 1, index });
     let change = |rows: &mut WriteRows<'_>| {
-        rows.put(Table::Tags, &index.to_be_bytes(), &vec![7; bytes]).map_err(failed)?;
+        rows.put(TableId::Tags, &index.to_be_bytes(), &vec![7; bytes]).map_err(failed)?;
         Ok(((), AppliedState { applied, membership: None }))
     };
     state.write(change)
 }
 
 fn rows(state: &StateFile) -> usize {
-    state.read().expect("a view").rows().scan(Table::Tags, &[], None, usize::MAX).expect("rows").len()
+    state.read().expect("a view").rows().scan(TableId::Tags, &[], None, usize::MAX).expect("rows").len()
 }
 
 #[test]

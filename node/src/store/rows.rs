@@ -3,8 +3,8 @@
 use std::ops::Bound;
 
 use redb::{ReadableTable, StorageError, Table as WritableTable};
-use roadstead_state::rows::{Row, Rows, RowsError, RowsMut};
-use roadstead_state::table::Table;
+use roadstead_state::rows::{RawRow, Rows, RowsError, RowsMut};
+use roadstead_state::table::TableId;
 
 /// Length of the table id in front of each key.
 pub(crate) const TABLE_ID_BYTES: usize = 2;
@@ -15,7 +15,7 @@ pub(crate) fn is_unreadable(error: &RowsError) -> bool {
     matches!(cause, Some(StorageError::Io(_) | StorageError::PreviousIo | StorageError::DatabaseClosed))
 }
 
-fn full_key(table: Table, key: &[u8]) -> Vec<u8> {
+fn full_key(table: TableId, key: &[u8]) -> Vec<u8> {
     [&table.id().to_be_bytes()[..], key].concat()
 }
 
@@ -26,12 +26,18 @@ pub(crate) type ReadRows = TableRows<redb::ReadOnlyTable<&'static [u8], &'static
 pub(crate) type WriteRows<'txn> = TableRows<WritableTable<'txn, &'static [u8], &'static [u8]>>;
 
 impl<T: ReadableTable<&'static [u8], &'static [u8]>> Rows for TableRows<T> {
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
+    fn get(&self, table: TableId, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
         let value = self.0.get(full_key(table, key).as_slice()).map_err(RowsError::new)?;
         Ok(value.map(|value| value.value().to_vec()))
     }
 
-    fn scan(&self, table: Table, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<Vec<Row>, RowsError> {
+    fn scan(
+        &self,
+        table: TableId,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<Vec<RawRow>, RowsError> {
         let prefix = full_key(table, prefix);
         let after = after.map(|after| full_key(table, after));
         let start = match &after {
@@ -53,12 +59,12 @@ impl<T: ReadableTable<&'static [u8], &'static [u8]>> Rows for TableRows<T> {
 }
 
 impl RowsMut for WriteRows<'_> {
-    fn put(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), RowsError> {
+    fn put(&mut self, table: TableId, key: &[u8], value: &[u8]) -> Result<(), RowsError> {
         self.0.insert(full_key(table, key).as_slice(), value).map_err(RowsError::new)?;
         Ok(())
     }
 
-    fn delete(&mut self, table: Table, key: &[u8]) -> Result<(), RowsError> {
+    fn delete(&mut self, table: TableId, key: &[u8]) -> Result<(), RowsError> {
         self.0.remove(full_key(table, key).as_slice()).map_err(RowsError::new)?;
         Ok(())
     }

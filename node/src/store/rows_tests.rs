@@ -19,23 +19,23 @@ fn step() -> impl Strategy<Value = Step> {
     // Few tables and short keys, so that prefixes and neighbours collide often.
     let key = || prop::collection::vec(prop::sample::select(vec![0_u8, 1, 254, 255]), 0..4);
     prop_oneof![
-        3 => (0..Table::ALL.len(), key(), any::<u8>()).prop_map(|(table, key, value)| Step::Put(table, key, value)),
-        1 => (0..Table::ALL.len(), key()).prop_map(|(table, key)| Step::Delete(table, key)),
+        3 => (0..TableId::ALL.len(), key(), any::<u8>()).prop_map(|(table, key, value)| Step::Put(table, key, value)),
+        1 => (0..TableId::ALL.len(), key()).prop_map(|(table, key)| Step::Delete(table, key)),
     ]
 }
 
 fn run(rows: &mut dyn RowsMut, steps: &[Step]) {
     for step in steps {
         match step {
-            Step::Put(table, key, value) => rows.put(Table::ALL[*table], key, &[*value]),
-            Step::Delete(table, key) => rows.delete(Table::ALL[*table], key),
+            Step::Put(table, key, value) => rows.put(TableId::ALL[*table], key, &[*value]),
+            Step::Delete(table, key) => rows.delete(TableId::ALL[*table], key),
         }
         .expect("rows");
     }
 }
 
 fn compare(file: &dyn Rows, memory: &dyn Rows, prefix: &[u8], after: Option<&[u8]>, limit: usize) {
-    for table in Table::ALL {
+    for table in TableId::ALL {
         let scan = |rows: &dyn Rows| rows.scan(table, prefix, after, limit).expect("rows");
         assert_eq!(scan(file), scan(memory), "{table:?} {prefix:?} {after:?} {limit}");
         assert_eq!(file.get(table, prefix).expect("a row"), memory.get(table, prefix).expect("a row"));

@@ -1,7 +1,7 @@
 //! Tests of durability and of the replacement of the state file.
 
 use roadstead_state::rows::{Rows, RowsMut};
-use roadstead_state::table::Table;
+use roadstead_state::table::TableId;
 use tempfile::TempDir;
 
 use super::*;
@@ -19,7 +19,7 @@ fn open(directory: &TempDir) -> (Power, StateFile) {
 
 fn apply(state: &StateFile, index: u64) {
     let change = |rows: &mut WriteRows<'_>| {
-        rows.put(Table::Tags, &index.to_be_bytes(), b"x").map_err(failed)?;
+        rows.put(TableId::Tags, &index.to_be_bytes(), b"x").map_err(failed)?;
         Ok(((), applied_state(index)))
     };
     state.write(change).expect("it applies");
@@ -27,7 +27,7 @@ fn apply(state: &StateFile, index: u64) {
 
 fn rows(state: &StateFile) -> usize {
     let view = state.read().expect("a readable state");
-    view.rows().scan(Table::Tags, &[], None, usize::MAX).expect("rows").len()
+    view.rows().scan(TableId::Tags, &[], None, usize::MAX).expect("rows").len()
 }
 
 fn crash(power: &Power, state: StateFile) {
@@ -96,7 +96,7 @@ fn a_view_does_not_change() {
     apply(&state, 1);
     state.replace(|_| Ok(applied_state(9))).expect("it is replaced");
     apply(&state, 10);
-    assert_eq!(view.rows().scan(Table::Tags, &[], None, 10).expect("rows").len(), 1);
+    assert_eq!(view.rows().scan(TableId::Tags, &[], None, 10).expect("rows").len(), 1);
     assert_eq!(view.applied_state().expect("an applied state"), applied_state(0));
     assert_eq!((rows(&state), state.applied_index()), (1, Some(10)));
 }
@@ -110,7 +110,7 @@ fn a_replacement_is_durable_and_a_failed_one_changes_nothing() {
     state.replace(|_| Err(failed("a damaged snapshot"))).expect_err("it is not replaced");
     assert_eq!((rows(&state), state.applied_index()), (1, Some(0)));
     let fill = |rows: &mut WriteRows<'_>| {
-        (0..5_u8).try_for_each(|key| rows.put(Table::Tags, &[key], b"y").map_err(failed))?;
+        (0..5_u8).try_for_each(|key| rows.put(TableId::Tags, &[key], b"y").map_err(failed))?;
         Ok(applied_state(50))
     };
     state.replace(fill).expect("it is replaced");
@@ -125,7 +125,7 @@ fn a_failed_change_changes_nothing() {
     let directory = TempDir::new().expect("a temporary directory");
     let (_, state) = open(&directory);
     let change = |rows: &mut WriteRows<'_>| -> io::Result<((), AppliedState)> {
-        rows.put(Table::Tags, b"k", b"v").map_err(failed)?;
+        rows.put(TableId::Tags, b"k", b"v").map_err(failed)?;
         Err(failed("the command failed"))
     };
     state.write(change).expect_err("it fails");

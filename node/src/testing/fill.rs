@@ -29,7 +29,7 @@ use roadstead_proto::time::{DAY, Timestamp};
 use roadstead_proto::wire::Record;
 use roadstead_state::read;
 use roadstead_state::rows::{RowsError, RowsMut as _};
-use roadstead_state::table::{self, Table};
+use roadstead_state::table::{self, TableId};
 
 use crate::store::files::{damaged, failed};
 use crate::store::full_disk::Disk;
@@ -82,10 +82,10 @@ pub fn fill_passes(directory: &Path, digests: u64, checks: &[CheckName], now: Ti
 ///
 /// # Errors
 /// Returns an error if the state cannot be read.
-pub fn table_sizes(directory: &Path) -> io::Result<BTreeMap<Table, (u64, u64)>> {
+pub fn table_sizes(directory: &Path) -> io::Result<BTreeMap<TableId, (u64, u64)>> {
     let mut sizes = BTreeMap::new();
     StateFile::open(Disk::plain(), directory)?.read()?.for_each(|key, value| {
-        let table = key.first_chunk().and_then(|id| Table::from_id(u16::from_be_bytes(*id)));
+        let table = key.first_chunk().and_then(|id| TableId::from_id(u16::from_be_bytes(*id)));
         let (rows, bytes) = sizes.entry(table.ok_or_else(|| damaged("a row has an unknown table"))?).or_insert((0, 0));
         *rows += 1;
         *bytes += (key.len() + value.len()) as u64;
@@ -168,7 +168,7 @@ impl<'a> Images<'a> {
         let group = self.registry.group;
         let host = self.upstream.naming_for(group).host();
         let count = FactsCount { rows: self.images, ..FactsCount::default() };
-        rows.put(Table::DigestFacts, &table::id_key(group.0), &count.encode())?;
+        rows.put(TableId::DigestFacts, &table::id_key(group.0), &count.encode())?;
 
         for image in 0..self.images {
             let digest = self.digest(image * ENTRIES_PER_IMAGE);
@@ -200,7 +200,7 @@ impl<'a> Images<'a> {
                 passed,
                 ..DigestRecord::new(self.upstream.id, repository, now)
             };
-            rows.put(Table::DigestFacts, &table::facts_key(&key), &record.encode())?;
+            rows.put(TableId::DigestFacts, &table::facts_key(&key), &record.encode())?;
         }
         Ok(())
     }
@@ -215,7 +215,7 @@ impl<'a> Images<'a> {
         for entry in 0..self.entries() {
             let key = object(entry, self.entries());
             let location = BlobLocation { key, size: 1 << 20, stored_at: Timestamp(1) };
-            put(Table::Locations, table::location_key(&key.digest, &self.region), location.encode())?;
+            put(TableId::Locations, table::location_key(&key.digest, &self.region), location.encode())?;
         }
         for entry in 0..self.entries() {
             let access = ContentAccess {
@@ -227,7 +227,7 @@ impl<'a> Images<'a> {
                 upstream_epoch: self.upstream.epoch,
             };
             put(
-                Table::ContentAccess,
+                TableId::ContentAccess,
                 table::content_key(id, &self.repository_of(entry), &self.digest(entry)),
                 access.encode(),
             )?;
@@ -238,27 +238,31 @@ impl<'a> Images<'a> {
                 upstream_etag: Some("\"0123456789abcdef\"".to_owned()),
                 ..TagEntry::confirmed(None, self.digest(image * ENTRIES_PER_IMAGE), self.upstream.epoch, Timestamp(1))
             };
-            put(Table::Tags, table::tag_key(id, &key.repository, &key.tag), tag.encode())?;
+            put(TableId::Tags, table::tag_key(id, &key.repository, &key.tag), tag.encode())?;
         }
         for image in 0..self.images {
             let key = tag_of(self.registry, image);
             let served = EntryRef { upstream: id, repository: key.repository, reference: Reference::Tag(key.tag) };
             let route = Route { served, previous: None, not_here: Vec::new(), routing: self.registry.routing };
-            put(Table::Routes, table::route_key(&tag_of(self.registry, image)), route.encode())?;
+            put(TableId::Routes, table::route_key(&tag_of(self.registry, image)), route.encode())?;
         }
         for entry in (0..self.entries()).filter(|entry| Self::kind(*entry) == ContentKind::Blob) {
             let digest = self.digest(entry);
             let descriptor =
                 Descriptor { digest, size: 1 << 20, media_type: Self::media_type(entry), kind: ContentKind::Blob };
-            put(Table::Descriptors, table::content_key(id, &self.repository_of(entry), &digest), descriptor.encode())?;
+            put(
+                TableId::Descriptors,
+                table::content_key(id, &self.repository_of(entry), &digest),
+                descriptor.encode(),
+            )?;
         }
         for entry in 0..self.entries() {
             let usage = Usage { downloads: entry % 1000, downloaded_at: Timestamp(1) };
-            put(Table::Usage, table::entry_key(&self.entry(entry)), usage.encode())?;
+            put(TableId::Usage, table::entry_key(&self.entry(entry)), usage.encode())?;
         }
         for entry in 0..self.entries() {
             let key = table::digest_origin_key(&self.upstream.settings.url.base(), &self.digest(entry));
-            put(Table::DigestOrigins, key, LastUse { at: Timestamp(1) }.encode())?;
+            put(TableId::DigestOrigins, key, LastUse { at: Timestamp(1) }.encode())?;
         }
         let Upstream { epoch, group, .. } = *self.upstream;
         let queue = table::group_queue(&self.region, group, table::QueueKind::Regular);
@@ -269,19 +273,19 @@ impl<'a> Images<'a> {
             let object =
                 StoredObject { size: 1 << 20, kind, last_used, protected_position: None, group, is_unread: false };
             let indexed = Indexed { kind, descriptors: 0, other_group: None };
-            put(Table::Indexed, table::indexed_key(epoch, last_used, &self.entry(entry)), indexed.encode())?;
-            put(Table::References, table::reference_key(&digest, id, &self.repository_of(entry)), Vec::new())?;
-            put(Table::Objects, table::location_key(&digest, &self.region), object.encode())?;
-            put(Table::EvictionOrder, table::eviction_key(&queue, object.position(), kind, &digest), Vec::new())?;
+            put(TableId::Indexed, table::indexed_key(epoch, last_used, &self.entry(entry)), indexed.encode())?;
+            put(TableId::References, table::reference_key(&digest, id, &self.repository_of(entry)), Vec::new())?;
+            put(TableId::Objects, table::location_key(&digest, &self.region), object.encode())?;
+            put(TableId::EvictionOrder, table::eviction_key(&queue, object.position(), kind, &digest), Vec::new())?;
         }
         let entries = self.entries();
         let bytes = entries << 20;
         let counted = EntryCount { epoch, entries, descriptors: 0, other_groups: BTreeMap::new() };
-        put(Table::EntryCounts, table::id_key(id.0).into(), counted.encode())?;
+        put(TableId::EntryCounts, table::id_key(id.0).into(), counted.encode())?;
         let usage = StoreUsage { live_objects: entries, live_bytes: bytes, ..StoreUsage::default() };
-        put(Table::StoreUsage, table::region_key(&self.region), usage.encode())?;
+        put(TableId::StoreUsage, table::region_key(&self.region), usage.encode())?;
         put(
-            Table::GroupUsage,
+            TableId::GroupUsage,
             table::group_usage_key(&self.region, group),
             GroupUsage { bytes, unread_bytes: 0 }.encode(),
         )?;

@@ -7,21 +7,21 @@ use roadstead_proto::metadata::query::{DRY_RUN_IDS, DryRun};
 use roadstead_proto::metadata::row::Counters;
 
 use crate::rows::{MemoryRows, Rows, RowsError, RowsMut as _, store};
-use crate::table::{COUNTERS_KEY, Table};
+use crate::table::{COUNTERS_KEY, TableId};
 use crate::{apply, read};
 
 /// The tables that decide the outcome of a change that can have hazards.
-const COPIED: [Table; 10] = [
-    Table::Groups,
-    Table::Pins,
-    Table::Registries,
-    Table::Prefixes,
-    Table::Upstreams,
-    Table::Links,
-    Table::Tokens,
-    Table::IdentityProviders,
-    Table::ClaimRules,
-    Table::GitLab,
+const COPIED: [TableId; 10] = [
+    TableId::Groups,
+    TableId::Pins,
+    TableId::Registries,
+    TableId::Prefixes,
+    TableId::Upstreams,
+    TableId::Links,
+    TableId::Tokens,
+    TableId::IdentityProviders,
+    TableId::ClaimRules,
+    TableId::GitLab,
 ];
 
 /// The result depends only on the configuration and the proposals. A caller can therefore repeat a dry run with one
@@ -46,7 +46,7 @@ pub(crate) fn run(rows: &dyn Rows, proposals: &[Proposal]) -> Result<DryRun, Row
         configuration: changed_at,
         ..Counters::default()
     };
-    store(&mut copy, Table::Counters, COUNTERS_KEY, &counters)?;
+    store(&mut copy, TableId::Counters, COUNTERS_KEY, &counters)?;
 
     let mut outcome = Ok(Outcome::Done);
     for (revision, proposal) in (changed_at.0 + 1..).zip(proposals) {

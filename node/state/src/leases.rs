@@ -16,7 +16,7 @@ use roadstead_proto::records::statistics::LostGateway;
 use roadstead_proto::wire::Record;
 
 use crate::rows::{load, store};
-use crate::table::{self, Table, id_key};
+use crate::table::{self, TableId, id_key};
 use crate::{ApplyError, Context, read};
 
 pub(super) fn open_session(context: &mut Context<'_>, registration: &Registration) -> Result<Outcome, ApplyError> {
@@ -39,16 +39,16 @@ pub(super) fn open_session(context: &mut Context<'_>, registration: &Registratio
         version: version.clone(),
         opened_at: context.counters.now,
     };
-    store(context.rows, Table::Sessions, &id_key(id.0), &session)?;
+    store(context.rows, TableId::Sessions, &id_key(id.0), &session)?;
     Ok(Outcome::SessionOpened(id))
 }
 
 pub(super) fn expire_sessions(context: &mut Context<'_>, ids: &[SessionId]) -> Result<Outcome, ApplyError> {
     for id in ids {
-        if let Some(Session { gateway, region, .. }) = load(context.rows, Table::Sessions, &id_key(id.0))? {
+        if let Some(Session { gateway, region, .. }) = load(context.rows, TableId::Sessions, &id_key(id.0))? {
             let region = region.as_str().to_owned();
             let lost = LostGateway { gateway, region, at: context.counters.now.0, ..LostGateway::default() };
-            store(context.rows, Table::LostGateways, lost.gateway.as_bytes(), &lost)?;
+            store(context.rows, TableId::LostGateways, lost.gateway.as_bytes(), &lost)?;
         }
     }
     end_sessions(context, ids)
@@ -57,9 +57,9 @@ pub(super) fn expire_sessions(context: &mut Context<'_>, ids: &[SessionId]) -> R
 /// Notes that lost gateways are back, or gone for good. Their rows stay, because they explain gaps in the pull counts.
 pub(super) fn account_for_gateways(context: &mut Context<'_>, gateways: &[String]) -> Result<Outcome, ApplyError> {
     for gateway in gateways {
-        if let Some(lost) = load::<LostGateway>(context.rows, Table::LostGateways, gateway.as_bytes())? {
+        if let Some(lost) = load::<LostGateway>(context.rows, TableId::LostGateways, gateway.as_bytes())? {
             let lost = LostGateway { is_accounted_for: true, ..lost };
-            store(context.rows, Table::LostGateways, gateway.as_bytes(), &lost)?;
+            store(context.rows, TableId::LostGateways, gateway.as_bytes(), &lost)?;
         }
     }
     Ok(Outcome::Done)
@@ -71,15 +71,15 @@ pub(super) fn end_sessions(context: &mut Context<'_>, ids: &[SessionId]) -> Resu
     }
 
     // A full scan is cheap, because there is only one lease for each running download.
-    for (key, value) in context.rows.scan(Table::Leases, &[], None, usize::MAX)? {
+    for (key, value) in context.rows.scan(TableId::Leases, &[], None, usize::MAX)? {
         let lease = Lease::decode(&value)?;
         if ids.contains(&lease.session) {
-            context.rows.delete(Table::Leases, &key)?;
+            context.rows.delete(TableId::Leases, &key)?;
         }
     }
 
     for id in ids {
-        context.rows.delete(Table::Sessions, &id_key(id.0))?;
+        context.rows.delete(TableId::Sessions, &id_key(id.0))?;
     }
     Ok(Outcome::Done)
 }
@@ -90,7 +90,7 @@ pub(super) fn acquire(context: &mut Context<'_>, request: &AcquireRequest) -> Re
     if upstream.epoch != request.upstream_epoch {
         return Err(Refusal::EpochChanged.into());
     }
-    if !context.rows.contains(Table::Sessions, &id_key(request.session.0))? {
+    if !context.rows.contains(TableId::Sessions, &id_key(request.session.0))? {
         return Err(Refusal::NoSession.into());
     }
 
@@ -103,10 +103,10 @@ pub(super) fn acquire(context: &mut Context<'_>, request: &AcquireRequest) -> Re
     }
 
     let key = table::lease_key(&request.key);
-    if let Some(lease) = load::<Lease>(context.rows, Table::Leases, &key)?
+    if let Some(lease) = load::<Lease>(context.rows, TableId::Leases, &key)?
         && lease.session != request.session
     {
-        let holder: Option<Session> = load(context.rows, Table::Sessions, &id_key(lease.session.0))?;
+        let holder: Option<Session> = load(context.rows, TableId::Sessions, &id_key(lease.session.0))?;
         let address = holder.map(|session| session.address).unwrap_or_default();
         return Ok(Outcome::Acquired(Acquired::Held(Holder { session: lease.session, token: lease.token, address })));
     }
@@ -115,7 +115,7 @@ pub(super) fn acquire(context: &mut Context<'_>, request: &AcquireRequest) -> Re
     // and is retrying, so the lease is granted again with a new token.
     let token = FencingToken(context.revision.0);
     let lease = Lease { session: request.session, token };
-    store(context.rows, Table::Leases, &key, &lease)?;
+    store(context.rows, TableId::Leases, &key, &lease)?;
     Ok(Outcome::Acquired(Acquired::Granted(token)))
 }
 
@@ -128,7 +128,7 @@ pub(super) fn release(context: &mut Context<'_>, key: &LeaseKey, token: FencingT
 pub(super) fn end_lease(context: &mut Context<'_>, key: &LeaseKey, token: FencingToken) -> Result<bool, ApplyError> {
     let is_held = read::lease(context.rows, key)?.is_some_and(|lease| lease.token == token);
     if is_held {
-        context.rows.delete(Table::Leases, &table::lease_key(key))?;
+        context.rows.delete(TableId::Leases, &table::lease_key(key))?;
     }
     Ok(is_held)
 }

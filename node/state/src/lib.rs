@@ -41,7 +41,7 @@ use roadstead_proto::metadata::row::Counters;
 use roadstead_proto::metadata::security_change::SecurityChange;
 use roadstead_proto::time::CLOCK_TOLERANCE;
 use rows::{RowsError, RowsMut, load, store};
-use table::{Table, id_key};
+use table::{TableId, id_key};
 
 use crate::configuration::{
     cleanup_policies, first_start, groups, identity_providers, links, prefixes, registries, rules, signing_keys,
@@ -162,7 +162,7 @@ pub fn apply(rows: &mut dyn RowsMut, proposal: &Proposal, revision: Revision) ->
         }
     }
 
-    store(rows, Table::Counters, table::COUNTERS_KEY, &counters)?;
+    store(rows, TableId::Counters, table::COUNTERS_KEY, &counters)?;
     Ok(Applied { outcome, changes })
 }
 

@@ -5,7 +5,7 @@ use roadstead_proto::metadata::query::{Query, QueryResponse};
 
 use crate::records::{outboxes, stories};
 use crate::rows::{Rows, RowsError};
-use crate::table::{self, Table};
+use crate::table::{self, TableId};
 use crate::{dry_run, read, sign_outs};
 
 /// Runs a query. `rows` must be a consistent view of the metadata at the raft log index `revision`.
@@ -37,7 +37,7 @@ pub fn run(rows: &dyn Rows, query: &Query, revision: Revision) -> Result<QueryRe
         Query::FetchedFrom { upstream, repository } => {
             let prefix = table::repository_prefix(*upstream, repository);
             let has_any = |table| Ok::<_, RowsError>(!rows.scan(table, &prefix, None, 1)?.is_empty());
-            QueryResponse::FetchedFrom(has_any(Table::Tags)? || has_any(Table::ContentAccess)?)
+            QueryResponse::FetchedFrom(has_any(TableId::Tags)? || has_any(TableId::ContentAccess)?)
         }
         Query::IsSignedOut { owner, ends_at } => QueryResponse::IsSignedOut(sign_outs::contain(rows, owner, *ends_at)?),
         Query::Content(query) => QueryResponse::Content(read::content(rows, query, revision)?),

@@ -8,11 +8,11 @@ use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::wire::Record;
 
 use crate::rows::{Rows, RowsError, load_all};
-use crate::table::Table;
+use crate::table::TableId;
 
 /// A configuration object whose type decides its table and its key.
 pub(crate) trait Resource: Record {
-    const TABLE: Table;
+    const TABLE: TableId;
 
     fn id(&self) -> u64;
 }
@@ -25,7 +25,7 @@ pub(crate) fn load_resources<R: Resource>(rows: &dyn Rows) -> Result<Vec<R>, Row
 macro_rules! resources {
     ($($row:ident by $id:ident in $table:ident,)*) => {$(
         impl Resource for $row {
-            const TABLE: Table = Table::$table;
+            const TABLE: TableId = TableId::$table;
 
             fn id(&self) -> u64 {
                 self.$id.0

@@ -6,10 +6,10 @@ use std::ops::Bound;
 
 use roadstead_proto::wire::{DecodeError, Record};
 
-use crate::table::Table;
+use crate::table::TableId;
 
 /// A key and its value.
-pub type Row = (Vec<u8>, Vec<u8>);
+pub type RawRow = (Vec<u8>, Vec<u8>);
 
 /// The rows could not be read or written, or they are damaged.
 #[derive(Debug, thiserror::Error)]
@@ -24,7 +24,7 @@ impl RowsError {
 }
 
 /// A key does not have the form that its table requires.
-pub(super) struct InvalidKey(pub(super) Table);
+pub(super) struct InvalidKey(pub(super) TableId);
 
 impl From<InvalidKey> for RowsError {
     fn from(InvalidKey(table): InvalidKey) -> Self {
@@ -41,36 +41,43 @@ impl From<DecodeError> for RowsError {
 /// Read access to ordered rows.
 pub trait Rows {
     /// The value under `key`.
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError>;
+    fn get(&self, table: TableId, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError>;
 
     /// Whether there is a value under `key`.
-    fn contains(&self, table: Table, key: &[u8]) -> Result<bool, RowsError> {
+    fn contains(&self, table: TableId, key: &[u8]) -> Result<bool, RowsError> {
         Ok(self.get(table, key)?.is_some())
     }
 
     /// Returns at most `limit` rows, in key order. Their keys start with `prefix` and are greater than `after`.
-    fn scan(&self, table: Table, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<Vec<Row>, RowsError>;
+    fn scan(&self, table: TableId, prefix: &[u8], after: Option<&[u8]>, limit: usize)
+    -> Result<Vec<RawRow>, RowsError>;
 }
 
 /// Write access. Reads see earlier writes immediately.
 pub trait RowsMut: Rows {
     /// Sets the value under `key`.
-    fn put(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), RowsError>;
+    fn put(&mut self, table: TableId, key: &[u8], value: &[u8]) -> Result<(), RowsError>;
 
     /// Removes the value under `key`, if there is one.
-    fn delete(&mut self, table: Table, key: &[u8]) -> Result<(), RowsError>;
+    fn delete(&mut self, table: TableId, key: &[u8]) -> Result<(), RowsError>;
 }
 
 /// Rows in memory, for dry runs and tests.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct MemoryRows(BTreeMap<(Table, Vec<u8>), Vec<u8>>);
+pub struct MemoryRows(BTreeMap<(TableId, Vec<u8>), Vec<u8>>);
 
 impl Rows for MemoryRows {
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
+    fn get(&self, table: TableId, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
         Ok(self.0.get(&(table, key.to_vec())).cloned())
     }
 
-    fn scan(&self, table: Table, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<Vec<Row>, RowsError> {
+    fn scan(
+        &self,
+        table: TableId,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<Vec<RawRow>, RowsError> {
         let start = match after {
             Some(after) if after >= prefix => Bound::Excluded((table, after.to_vec())),
             _ => Bound::Included((table, prefix.to_vec())),
@@ -86,23 +93,23 @@ impl Rows for MemoryRows {
 }
 
 impl RowsMut for MemoryRows {
-    fn put(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), RowsError> {
+    fn put(&mut self, table: TableId, key: &[u8], value: &[u8]) -> Result<(), RowsError> {
         self.0.insert((table, key.to_vec()), value.to_vec());
         Ok(())
     }
 
-    fn delete(&mut self, table: Table, key: &[u8]) -> Result<(), RowsError> {
+    fn delete(&mut self, table: TableId, key: &[u8]) -> Result<(), RowsError> {
         self.0.remove(&(table, key.to_vec()));
         Ok(())
     }
 }
 
-pub(super) fn load<R: Record>(rows: &dyn Rows, table: Table, key: &[u8]) -> Result<Option<R>, RowsError> {
+pub(super) fn load<R: Record>(rows: &dyn Rows, table: TableId, key: &[u8]) -> Result<Option<R>, RowsError> {
     rows.get(table, key)?.map(|bytes| R::decode(&bytes)).transpose().map_err(RowsError::new)
 }
 
 /// Decodes every row under `prefix`. Only for tables that stay small; large ones are scanned in pages.
-pub(super) fn load_all<R: Record>(rows: &dyn Rows, table: Table, prefix: &[u8]) -> Result<Vec<R>, RowsError> {
+pub(super) fn load_all<R: Record>(rows: &dyn Rows, table: TableId, prefix: &[u8]) -> Result<Vec<R>, RowsError> {
     rows.scan(table, prefix, None, usize::MAX)?
         .iter()
         .map(|(_, value)| R::decode(value).map_err(RowsError::new))
@@ -113,11 +120,11 @@ pub(super) fn load_all<R: Record>(rows: &dyn Rows, table: Table, prefix: &[u8]) 
 /// and may be empty.
 pub(super) fn pages(
     rows: &dyn Rows,
-    table: Table,
+    table: TableId,
     prefix: &[u8],
     mut after: Option<Vec<u8>>,
     size: usize,
-) -> impl Iterator<Item = Result<Vec<Row>, RowsError>> {
+) -> impl Iterator<Item = Result<Vec<RawRow>, RowsError>> {
     let mut has_more = true;
     std::iter::from_fn(move || {
         if !has_more {
@@ -131,6 +138,6 @@ pub(super) fn pages(
     })
 }
 
-pub(super) fn store(rows: &mut dyn RowsMut, table: Table, key: &[u8], record: &impl Record) -> Result<(), RowsError> {
+pub(super) fn store(rows: &mut dyn RowsMut, table: TableId, key: &[u8], record: &impl Record) -> Result<(), RowsError> {
     rows.put(table, key, &record.encode())
 }

@@ -5,7 +5,7 @@ use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::time::Timestamp;
 
 use crate::rows::{Rows, RowsError};
-use crate::table::{Table, id_key};
+use crate::table::{TableId, id_key};
 use crate::{ApplyError, Context};
 
 /// The maximum number of signed-out web sessions that are stored for one token or person. Beyond it, the row of the
@@ -22,12 +22,12 @@ fn key(owner: &str, ends_at: Timestamp) -> Vec<u8> {
 }
 
 pub(super) fn add(context: &mut Context<'_>, owner: &str, ends_at: Timestamp) -> Result<Outcome, ApplyError> {
-    context.rows.put(Table::SignOuts, &key(owner, ends_at), &[])?;
+    context.rows.put(TableId::SignOuts, &key(owner, ends_at), &[])?;
 
-    let rows = context.rows.scan(Table::SignOuts, &prefix(owner), None, usize::MAX)?;
+    let rows = context.rows.scan(TableId::SignOuts, &prefix(owner), None, usize::MAX)?;
     if rows.len() > SIGN_OUTS_OF_AN_OWNER_MAX {
         let (first_to_expire, _) = &rows[0];
-        context.rows.delete(Table::SignOuts, first_to_expire)?;
+        context.rows.delete(TableId::SignOuts, first_to_expire)?;
     }
 
     Ok(Outcome::Done)
@@ -35,7 +35,7 @@ pub(super) fn add(context: &mut Context<'_>, owner: &str, ends_at: Timestamp) ->
 
 pub(super) fn contain(rows: &dyn Rows, owner: &str, ends_at: Timestamp) -> Result<bool, RowsError> {
     let session = key(owner, ends_at);
-    let rows = rows.scan(Table::SignOuts, &prefix(owner), None, usize::MAX)?;
+    let rows = rows.scan(TableId::SignOuts, &prefix(owner), None, usize::MAX)?;
     if rows.iter().any(|(key, _)| *key == session) {
         return Ok(true);
     }

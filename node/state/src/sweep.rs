@@ -31,7 +31,7 @@ use crate::cache::{last_used, removal};
 use crate::configuration::tokens;
 use crate::records::{facts, pullers, stories};
 use crate::rows::{InvalidKey, RowsError, load, store};
-use crate::table::{self, Table, id_key};
+use crate::table::{self, TableId, id_key};
 use crate::{ApplyError, Context, read};
 
 /// How long an expired token stays in the list of tokens, so that an operator can see why sign-ins with it are refused.
@@ -56,28 +56,28 @@ const UNCACHED_USE_KEPT: Duration = Duration::from_hours(24);
 
 /// The tables that the daily sweep examines, in order. `Routes`, `Usage` and `EntryUses` come after `Tags`, because
 /// their rows become obsolete when their tag is removed.
-const TABLES: [Table; 18] = [
-    Table::StatisticsByDay,
-    Table::StatisticsByHalfHour,
-    Table::StatisticsByWeek,
-    Table::Tokens,
-    Table::SignOuts,
-    Table::EntryCounts,
-    Table::Purges,
-    Table::Tags,
-    Table::Routes,
-    Table::Usage,
-    Table::EntryUses,
-    Table::DigestOrigins,
-    Table::Stories,
-    Table::MissingSignatures,
-    Table::Pullers,
-    Table::LostGateways,
-    Table::DigestFacts,
-    Table::AnnouncedEvents,
+const TABLES: [TableId; 18] = [
+    TableId::StatisticsByDay,
+    TableId::StatisticsByHalfHour,
+    TableId::StatisticsByWeek,
+    TableId::Tokens,
+    TableId::SignOuts,
+    TableId::EntryCounts,
+    TableId::Purges,
+    TableId::Tags,
+    TableId::Routes,
+    TableId::Usage,
+    TableId::EntryUses,
+    TableId::DigestOrigins,
+    TableId::Stories,
+    TableId::MissingSignatures,
+    TableId::Pullers,
+    TableId::LostGateways,
+    TableId::DigestFacts,
+    TableId::AnnouncedEvents,
 ];
 
-/// The key of the one row of `Table::Sweep`.
+/// The key of the one row of `TableId::Sweep`.
 const PROGRESS_KEY: &[u8] = &[];
 
 /// Examines the next batch of rows, and removes the obsolete ones. If the previous sweep is complete and began on
@@ -89,7 +89,7 @@ pub(super) fn step(context: &mut Context<'_>, confirmed: Timestamp) -> Result<Ou
     let confirmed = confirmed.min(context.counters.now);
     let today = Day::of(context.counters.now);
     let is_current = |progress: &SweepProgress| progress.day == today && progress.confirmed_day >= Day::of(confirmed);
-    let progress = match load::<SweepProgress>(context.rows, Table::Sweep, PROGRESS_KEY)? {
+    let progress = match load::<SweepProgress>(context.rows, TableId::Sweep, PROGRESS_KEY)? {
         Some(progress) if progress.table != 0 => progress,
         Some(progress) if is_current(&progress) => return remove_routes_of_deleted_registries(context),
         _ => SweepProgress { day: today, confirmed_day: Day::of(confirmed), table: TABLES[0].id().into(), after: None },
@@ -127,18 +127,18 @@ pub(super) fn step(context: &mut Context<'_>, confirmed: Timestamp) -> Result<Ou
 
     let table = tables.peek().map_or(0, |table| table.id().into());
     let progress = SweepProgress { table, after, ..progress };
-    store(context.rows, Table::Sweep, PROGRESS_KEY, &progress)?;
+    store(context.rows, TableId::Sweep, PROGRESS_KEY, &progress)?;
 
     Ok(Outcome::Swept { rows: removed, is_complete: table == 0 && is_current(&progress) })
 }
 
 /// How many days all rows of a table are kept at least, if its keys begin with a day.
-fn kept_days(table: Table) -> Option<u32> {
+fn kept_days(table: TableId) -> Option<u32> {
     match table {
-        Table::StatisticsByDay => Some(limits::IMAGE_DETAILS_KEPT_DAYS),
+        TableId::StatisticsByDay => Some(limits::IMAGE_DETAILS_KEPT_DAYS),
         // A week is kept until its last day has expired.
-        Table::StatisticsByWeek => Some(limits::STATISTICS_KEPT_DAYS + table::WEEK_DAYS - 1),
-        Table::StatisticsByHalfHour => Some(limits::HALF_HOURS_KEPT_DAYS),
+        TableId::StatisticsByWeek => Some(limits::STATISTICS_KEPT_DAYS + table::WEEK_DAYS - 1),
+        TableId::StatisticsByHalfHour => Some(limits::HALF_HOURS_KEPT_DAYS),
         _ => None,
     }
 }
@@ -151,7 +151,7 @@ fn kept_days(table: Table) -> Option<u32> {
 fn day_of_statistics(context: &Context<'_>, confirmed: Timestamp) -> Result<Day, RowsError> {
     let today = Day::of(context.counters.now);
     for day in [today.before(1), today.before(2)] {
-        if context.rows.scan(Table::StatisticsByDay, &id_key(day.0.into()), None, 1)?.is_empty() {
+        if context.rows.scan(TableId::StatisticsByDay, &id_key(day.0.into()), None, 1)?.is_empty() {
             return Ok(Day::of(confirmed));
         }
     }
@@ -165,13 +165,13 @@ fn day_of_statistics(context: &Context<'_>, confirmed: Timestamp) -> Result<Day,
 /// by repeatedly creating, using and deleting registries.
 fn remove_routes_of_deleted_registries(context: &mut Context<'_>) -> Result<Outcome, ApplyError> {
     let mut after = None;
-    while let Some((key, _)) = context.rows.scan(Table::Routes, &[], after.as_deref(), 1)?.pop() {
-        let registry = key.first_chunk::<8>().ok_or(InvalidKey(Table::Routes))?;
+    while let Some((key, _)) = context.rows.scan(TableId::Routes, &[], after.as_deref(), 1)?.pop() {
+        let registry = key.first_chunk::<8>().ok_or(InvalidKey(TableId::Routes))?;
 
-        if !context.rows.contains(Table::Registries, registry)? {
-            let routes = context.rows.scan(Table::Routes, registry, None, limits::REMOVAL_STEP)?;
+        if !context.rows.contains(TableId::Registries, registry)? {
+            let routes = context.rows.scan(TableId::Routes, registry, None, limits::REMOVAL_STEP)?;
             for (route_key, _) in &routes {
-                context.rows.delete(Table::Routes, route_key)?;
+                context.rows.delete(TableId::Routes, route_key)?;
             }
             return Ok(Outcome::Swept { rows: routes.len() as u64, is_complete: false });
         }
@@ -215,7 +215,7 @@ impl Sweep {
     fn remove_if_obsolete(
         &mut self,
         context: &mut Context<'_>,
-        table: Table,
+        table: TableId,
         key: &[u8],
         value: &[u8],
     ) -> Result<bool, ApplyError> {
@@ -224,12 +224,12 @@ impl Sweep {
         let parsed = |entry: Option<EntryRef>| entry.ok_or(InvalidKey(table));
 
         let is_obsolete = match table {
-            Table::StatisticsByDay => {
+            TableId::StatisticsByDay => {
                 table::is_key_of_series(key, Series::Images)
                     || self.is_of_day_older_than(key, limits::STATISTICS_KEPT_DAYS)
             }
-            Table::StatisticsByHalfHour | Table::StatisticsByWeek => true,
-            Table::Tokens => {
+            TableId::StatisticsByHalfHour | TableId::StatisticsByWeek => true,
+            TableId::Tokens => {
                 let token = Token::decode(value)?;
                 let is_long_past = |at| self.confirmed.since(at) > EXPIRED_TOKEN_KEPT;
                 let is_obsolete = token.expires_at.is_some_and(is_long_past)
@@ -239,9 +239,11 @@ impl Sweep {
                 }
                 is_obsolete
             }
-            Table::SignOuts => key.last_chunk().is_some_and(|ends_at| u64::from_be_bytes(*ends_at) < self.confirmed.0),
-            Table::EntryCounts => !context.rows.contains(Table::Upstreams, key)?,
-            Table::Purges => {
+            TableId::SignOuts => {
+                key.last_chunk().is_some_and(|ends_at| u64::from_be_bytes(*ends_at) < self.confirmed.0)
+            }
+            TableId::EntryCounts => !context.rows.contains(TableId::Upstreams, key)?,
+            TableId::Purges => {
                 let purge = Purge::decode(value)?;
                 let is_obsolete = is_older(purge.at, PURGE_KEPT);
                 if is_obsolete {
@@ -249,7 +251,7 @@ impl Sweep {
                 }
                 is_obsolete
             }
-            Table::Tags => {
+            TableId::Tags => {
                 let entry = parsed(table::entry_of_tag_key(key))?;
                 let is_obsolete = self.is_obsolete_tag(context, &entry, &TagEntry::decode(value)?)?;
                 if is_obsolete {
@@ -257,35 +259,35 @@ impl Sweep {
                 }
                 is_obsolete
             }
-            Table::MissingSignatures => {
+            TableId::MissingSignatures => {
                 let entry = parsed(table::entry_of_tag_key(key))?;
                 let subject = entry.reference.tag().and_then(Tag::subject).ok_or(InvalidKey(table))?;
                 !read::has_entry(context.rows, &EntryRef { reference: Reference::Digest(subject), ..entry })?
             }
-            Table::Routes => {
+            TableId::Routes => {
                 let registry = key.first_chunk::<8>().ok_or(InvalidKey(table))?;
-                !context.rows.contains(Table::Registries, registry)?
+                !context.rows.contains(TableId::Registries, registry)?
                     || !tags::leads_to_tag(context, &Route::decode(value)?)?
             }
-            Table::Usage | Table::EntryUses => {
+            TableId::Usage | TableId::EntryUses => {
                 let at = match table {
-                    Table::Usage => Usage::decode(value)?.downloaded_at,
+                    TableId::Usage => Usage::decode(value)?.downloaded_at,
                     _ => EntryUse::decode(value)?.at,
                 };
                 is_older(at, UNCACHED_USE_KEPT) && !is_cached_or_named(context, &parsed(table::entry_of_key(key))?)?
             }
-            Table::DigestOrigins => {
+            TableId::DigestOrigins => {
                 // The key consists of the registry's address, a zero byte and the digest. The row is obsolete if
-                // `Table::Locations` has no key that starts with this digest, which means that no region stores the
+                // `TableId::Locations` has no key that starts with this digest, which means that no region stores the
                 // content.
                 let digest = key.splitn(2, |byte| *byte == 0).nth(1).ok_or(InvalidKey(table))?;
-                context.rows.scan(Table::Locations, digest, None, 1)?.is_empty()
+                context.rows.scan(TableId::Locations, digest, None, 1)?.is_empty()
             }
-            Table::Pullers => pullers::expires(context, key, value, self.confirmed)?,
-            Table::AnnouncedEvents => LastUse::decode(value)?.at < self.confirmed,
-            Table::DigestFacts => return Ok(facts::remove_if_expired(context, key, value, self.confirmed)?),
-            Table::LostGateways => is_older(Timestamp(LostGateway::decode(value)?.at), limits::PULLERS_KEPT),
-            Table::Stories => {
+            TableId::Pullers => pullers::expires(context, key, value, self.confirmed)?,
+            TableId::AnnouncedEvents => LastUse::decode(value)?.at < self.confirmed,
+            TableId::DigestFacts => return Ok(facts::remove_if_expired(context, key, value, self.confirmed)?),
+            TableId::LostGateways => is_older(Timestamp(LostGateway::decode(value)?.at), limits::PULLERS_KEPT),
+            TableId::Stories => {
                 let has_expired = |story: &Story| self.confirmed.since(story.at).max(story.at.since(now)) > STORY_KEPT;
                 return Ok(stories::remove_if(context, key, value, has_expired)?);
             }
@@ -309,9 +311,9 @@ impl Sweep {
         for link in self.links.iter().filter(|link| link.upstream == entry.upstream) {
             let key = TagKey { registry: link.registry, repository: entry.repository.clone(), tag: tag.clone() };
             let key = table::route_key(&key);
-            if let Some(mut route) = load::<Route>(context.rows, Table::Routes, &key)? {
+            if let Some(mut route) = load::<Route>(context.rows, TableId::Routes, &key)? {
                 route.not_here.retain(|absence| absence.upstream != entry.upstream || purge.at < absence.asked_at);
-                store(context.rows, Table::Routes, &key, &route)?;
+                store(context.rows, TableId::Routes, &key, &route)?;
             }
         }
         Ok(())
@@ -329,7 +331,7 @@ impl Sweep {
         };
 
         let manifest = table::content_key(entry.upstream, &entry.repository, &tag.digest);
-        if !is_invalidated && context.rows.contains(Table::ContentAccess, &manifest)? {
+        if !is_invalidated && context.rows.contains(TableId::ContentAccess, &manifest)? {
             return Ok(false);
         }
 
@@ -355,5 +357,5 @@ fn is_cached_or_named(context: &Context<'_>, entry: &EntryRef) -> Result<bool, R
     }
 
     let Some(digest) = entry.reference.digest() else { return Ok(false) };
-    context.rows.contains(Table::Descriptors, &table::content_key(entry.upstream, &entry.repository, digest))
+    context.rows.contains(TableId::Descriptors, &table::content_key(entry.upstream, &entry.repository, digest))
 }

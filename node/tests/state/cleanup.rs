@@ -13,7 +13,7 @@ use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::time::Timestamp;
 use roadstead_state::rows::{Rows as _, RowsMut as _};
-use roadstead_state::table::{self, Table};
+use roadstead_state::table::{self, TableId};
 
 use crate::objects::{digests, eviction};
 use crate::rules::change_rules;
@@ -412,12 +412,12 @@ fn the_number_of_rows_for_one_image_is_limited() {
         (0..limits::LAST_USED_ROWS_PER_REPORT as u64 + 9).map(|n| n.to_be_bytes().to_vec()).collect();
     for content in &names {
         let key = table::content_key(upstream, &"a".parse().unwrap(), &Digest::sha256(content));
-        world.rows.put(Table::ContentAccess, &key, b"").unwrap();
+        world.rows.put(TableId::ContentAccess, &key, b"").unwrap();
     }
     let names: Vec<&[u8]> = names.iter().map(Vec::as_slice).collect();
     world.pull_manifest(&tag(upstream, "a", "1"), b"manifest", ContentKind::Manifest, &names);
     // The tag has a row too.
-    let rows = world.rows.scan(Table::EntryUses, &[], None, usize::MAX).unwrap();
+    let rows = world.rows.scan(TableId::EntryUses, &[], None, usize::MAX).unwrap();
     assert_eq!(rows.len(), limits::LAST_USED_ROWS_PER_REPORT + 1);
 }
 
@@ -441,5 +441,5 @@ fn the_quota_removes_unused_entries_in_bounded_steps_with_all_their_rows() {
     let steps = std::iter::successors(drop_after(None), |after| drop_after(Some(after.clone()))).count();
     assert!(steps >= 1, "the first step does not finish");
     let rows = |table| world.rows.scan(table, &[], None, usize::MAX).unwrap().len();
-    assert_eq!([Table::Children, Table::Tags, Table::ContentAccess, Table::Indexed].map(rows), [0, 0, 1, 1]);
+    assert_eq!([TableId::Children, TableId::Tags, TableId::ContentAccess, TableId::Indexed].map(rows), [0, 0, 1, 1]);
 }

@@ -15,7 +15,7 @@ use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record as _;
 use roadstead_state::read;
 use roadstead_state::rows::{Rows as _, RowsMut as _};
-use roadstead_state::table::{self, Table};
+use roadstead_state::table::{self, TableId};
 
 use crate::world::{StateFixture, anonymous_upstream, by_digest, tag};
 
@@ -108,7 +108,7 @@ fn the_quota_counts_the_descriptors_of_manifests() {
     let large = by_digest(UPSTREAM, "a", b"large");
     world.pull_manifest(&large, b"large", MANIFEST, &layers);
     assert_eq!((world.total(UPSTREAM), cost(&world)), (Some(1), 1 + 320 / limits::DESCRIPTORS_PER_ENTRY));
-    let uses = |world: &StateFixture| world.rows.scan(Table::EntryUses, &[], None, usize::MAX).unwrap().len();
+    let uses = |world: &StateFixture| world.rows.scan(TableId::EntryUses, &[], None, usize::MAX).unwrap().len();
     assert_eq!(uses(&world), 1, "content that is not cached has no last use");
 
     world.pull_manifest(&large, b"large", MANIFEST, &layers);
@@ -177,7 +177,7 @@ fn purged_entries_are_not_listed() {
     world.pull(&two, b"manifest", MANIFEST);
     assert_eq!((world.paths(UPSTREAM, None).len(), world.total(UPSTREAM)), (2, Some(2)));
     // One row per entry: the rows of the old epoch were removed.
-    let rows = world.rows.scan(Table::Indexed, &[], None, usize::MAX).unwrap();
+    let rows = world.rows.scan(TableId::Indexed, &[], None, usize::MAX).unwrap();
     assert_eq!(rows.len(), 2);
     world.propose(Command::DeleteUpstream(UPSTREAM)).unwrap();
     assert_eq!(world.page(UPSTREAM, None, 1, 20), EntryPage::default());
@@ -248,11 +248,11 @@ fn a_list_that_is_cut_is_marked() {
         let key = table::indexed_key(epoch, Timestamp(number), &entry);
         world
             .rows
-            .put(Table::Indexed, &key, &Indexed { kind: BLOB, descriptors: 0, other_group: None }.encode())
+            .put(TableId::Indexed, &key, &Indexed { kind: BLOB, descriptors: 0, other_group: None }.encode())
             .unwrap();
     }
     let counted = EntryCount { epoch, entries: count, descriptors: 0, other_groups: [].into() }.encode();
-    world.rows.put(Table::EntryCounts, &table::id_key(UPSTREAM.0), &counted).unwrap();
+    world.rows.put(TableId::EntryCounts, &table::id_key(UPSTREAM.0), &counted).unwrap();
     let page = |search, number| world.page(UPSTREAM, search, number, 100);
     let first = page(None, 1);
     assert_eq!((first.has_next, first.total, first.is_cut), (true, Some(count), false));
@@ -338,12 +338,12 @@ fn run_step(world: &mut StateFixture, step: Step) {
 fn entries_by_rows(world: &StateFixture, id: UpstreamId) -> Vec<(Timestamp, EntryRef)> {
     let epoch = world.upstream_row(id).epoch;
     let mut found = Vec::new();
-    for (key, value) in world.rows.scan(Table::Tags, &[], None, usize::MAX).unwrap() {
+    for (key, value) in world.rows.scan(TableId::Tags, &[], None, usize::MAX).unwrap() {
         let entry = table::entry_of_tag_key(&key).unwrap();
         let row = TagEntry::decode(&value).unwrap();
         found.extend((entry.upstream == id && row.upstream_epoch == epoch).then_some((row.created_at, entry)));
     }
-    for (key, value) in world.rows.scan(Table::ContentAccess, &[], None, usize::MAX).unwrap() {
+    for (key, value) in world.rows.scan(TableId::ContentAccess, &[], None, usize::MAX).unwrap() {
         let entry = table::entry_of_content_key(&key).unwrap();
         let row = ContentAccess::decode(&value).unwrap();
         found.extend((entry.upstream == id && row.upstream_epoch == epoch).then_some((row.created_at, entry)));
@@ -401,7 +401,7 @@ fn downloads_of_content_that_is_not_stored_leave_no_rows() {
         |entry: &EntryRef| Touch { entry: entry.clone(), group: GroupId(1), downloads: 1, downloaded_at: Timestamp(1) };
     let touches = vec![touch(&stored), touch(&served), touch(&by_digest(UPSTREAM, "a", b"layer"))];
     world.propose(Command::RecordUsage { region: RegionId::default_region(), touches }).unwrap();
-    assert_eq!(world.rows.scan(Table::Usage, &[], None, 10).unwrap().len(), 1);
+    assert_eq!(world.rows.scan(TableId::Usage, &[], None, 10).unwrap().len(), 1);
 }
 
 #[test]

@@ -19,7 +19,7 @@ use roadstead_proto::time::{DAY, Timestamp, millis};
 use roadstead_proto::wire::Record as _;
 use roadstead_state::read;
 use roadstead_state::rows::Rows as _;
-use roadstead_state::table::{self, Table};
+use roadstead_state::table::{self, TableId};
 
 use crate::world::{StateFixture, by_digest, tag};
 
@@ -146,7 +146,7 @@ fn an_evicted_index_covers_its_platform_for_as_long_as_that_is_in_use() {
 
     app.sweep_after(11 * DAY);
     assert!(!app.is_covered(b"platform"));
-    assert_eq!([Table::DigestFacts, Table::Checks].map(|table| app.world.rows_in(table)), [0, 0]);
+    assert_eq!([TableId::DigestFacts, TableId::Checks].map(|table| app.world.rows_in(table)), [0, 0]);
 }
 
 #[test]
@@ -238,7 +238,7 @@ fn a_confirmation_is_recorded_in_the_facts_of_the_digest() {
     app.world.propose(Command::ConfirmDigest { group: app.group, entry, digest }).unwrap();
 
     let key = FactsKey { group: app.group, name: app.name.clone(), digest };
-    let row = app.world.rows.get(Table::DigestFacts, &table::facts_key(&key)).unwrap().unwrap();
+    let row = app.world.rows.get(TableId::DigestFacts, &table::facts_key(&key)).unwrap().unwrap();
     assert_eq!(DigestRecord::decode(&row).unwrap().confirmed_at, app.world.now);
 }
 

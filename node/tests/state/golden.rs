@@ -43,7 +43,7 @@ use roadstead_proto::records::statistics::{LostGateway, PullerCount};
 use roadstead_proto::records::story::Story;
 use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record;
-use roadstead_state::table::{self, Table};
+use roadstead_state::table::{self, TableId};
 
 const EMPTY: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 
@@ -99,9 +99,9 @@ fn tag_entry() -> EntryRef {
 #[test]
 fn table_numbers() {
     let mut golden = Golden::new("tables");
-    for table in Table::ALL {
+    for table in TableId::ALL {
         golden.lines += &format!("{} {}\n", table.id(), table.name());
-        assert_eq!(Table::from_id(table.id()), Some(table));
+        assert_eq!(TableId::from_id(table.id()), Some(table));
     }
 }
 

@@ -10,7 +10,7 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::wire::Record;
 use roadstead_state::rows::Rows;
-use roadstead_state::table::{self, Table};
+use roadstead_state::table::{self, TableId};
 
 use crate::objects::{HOUR, digests, eviction};
 use crate::world::{MANY, StateFixture, by_digest};
@@ -38,7 +38,7 @@ impl StateFixture {
     /// The group that an object counts for.
     fn group_of(&self, content: &[u8]) -> GroupId {
         let row =
-            self.rows.get(Table::Objects, &table::location_key(&Digest::sha256(content), &self.region())).unwrap();
+            self.rows.get(TableId::Objects, &table::location_key(&Digest::sha256(content), &self.region())).unwrap();
         StoredObject::decode(&row.unwrap()).unwrap().group
     }
 
@@ -217,7 +217,7 @@ proptest! {
             world.pull_blob(upstreams[group], &vec![number as u8; size]);
             let taken = |world: &StateFixture| {
                 let bytes = |group: u64| {
-                    let row = world.rows.get(Table::GroupUsage, &table::group_usage_key(&world.region(), GroupId(group)));
+                    let row = world.rows.get(TableId::GroupUsage, &table::group_usage_key(&world.region(), GroupId(group)));
                     row.unwrap().map_or(0, |row| roadstead_proto::cache::object::GroupUsage::decode(&row).unwrap().bytes)
                 };
                 [1, 2, 3, 4].map(bytes)

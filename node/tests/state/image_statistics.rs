@@ -9,7 +9,7 @@ use roadstead_proto::records::statistics::{
 use roadstead_proto::wire::Record as _;
 use roadstead_state::read;
 use roadstead_state::rows::RowsMut as _;
-use roadstead_state::table::{self, Table};
+use roadstead_state::table::{self, TableId};
 
 use crate::statistics::ever;
 use crate::world::StateFixture;
@@ -68,7 +68,7 @@ impl StateFixture {
     pub(crate) fn crowd(&mut self) {
         let key = table::row_count_key(Day::of(self.now), Series::Images, None);
         let count = RowCount { rows: limits::IMAGE_ROWS_MAX - FREE_ROWS };
-        self.rows.put(Table::StatisticsByDay, &key, &count.encode()).unwrap();
+        self.rows.put(TableId::StatisticsByDay, &key, &count.encode()).unwrap();
     }
 
     fn usage(&self, query: &StatisticsQuery) -> StatisticsPage {
@@ -109,7 +109,7 @@ fn pulls_beyond_the_row_limit_of_a_group_are_added_to_one_row_per_registry() {
     world.report(one_pull_each(TWO, 0, 3));
     world.report(one_pull_each(ONE, 2, 4));
     assert_eq!(
-        world.rows_in(Table::StatisticsByDay) as u64,
+        world.rows_in(TableId::StatisticsByDay) as u64,
         GROUP_ROWS_MAX + 2 + 2,
         "with two overflow rows and two row counts"
     );
@@ -163,14 +163,14 @@ fn a_group_with_many_tags_leaves_rows_for_other_groups() {
         world.report(one_pull_each(registry, 0, GROUP_ROWS_MAX));
     }
     let overflow_rows_and_row_counts = 9 + 10;
-    assert!(world.rows_in(Table::StatisticsByDay) as u64 <= FREE_ROWS + overflow_rows_and_row_counts);
+    assert!(world.rows_in(TableId::StatisticsByDay) as u64 <= FREE_ROWS + overflow_rows_and_row_counts);
 }
 
 #[test]
 fn reports_for_missing_registries_are_ignored_and_future_days_are_limited() {
     let mut world = world();
     world.report(vec![pulled(TODAY, RegistryId(9), "a/b", "ci", 1)]);
-    assert_eq!(world.rows_in(Table::StatisticsByDay), 0);
+    assert_eq!(world.rows_in(TableId::StatisticsByDay), 0);
     world.report(vec![pulled(TODAY.after(9_999), ONE, "a/b", "ci", 1)]);
     assert_eq!(world.lines(&everything()), ["784 1 a/b ci 1"], "a day in the far future is recorded as today");
 }
@@ -344,7 +344,7 @@ fn older_days_keep_their_sums_by_image_and_by_account() {
     world.sweep_after_days(limits::IMAGE_DETAILS_KEPT_DAYS);
 
     assert_eq!([world.lines(&by_image), world.lines(&by_account)], before);
-    assert_eq!(world.rows_in(Table::StatisticsByDay), 2 + 2, "the last day, and its two row counts");
+    assert_eq!(world.rows_in(TableId::StatisticsByDay), 2 + 2, "the last day, and its two row counts");
     assert_eq!(
         world.lines(&everything()),
         [

@@ -12,7 +12,7 @@ use roadstead_proto::records::notices::{
 };
 use roadstead_proto::time::{DAY, Timestamp, millis};
 use roadstead_state::query;
-use roadstead_state::table::Table;
+use roadstead_state::table::TableId;
 
 use crate::world::StateFixture;
 
@@ -122,6 +122,6 @@ fn an_announced_event_is_forgotten_when_its_time_is_up() {
     chat.add([1], false);
     for (days, rows) in [(7, 1), (2, 0)] {
         chat.world.sweep_after_days(days);
-        assert_eq!(chat.world.rows_in(Table::AnnouncedEvents), rows);
+        assert_eq!(chat.world.rows_in(TableId::AnnouncedEvents), rows);
     }
 }

@@ -17,7 +17,7 @@ use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record;
 use roadstead_state::read;
 use roadstead_state::rows::Rows;
-use roadstead_state::table::{self, Table};
+use roadstead_state::table::{self, TableId};
 
 use crate::world::{StateFixture, anonymous_upstream, by_digest, tag};
 
@@ -42,7 +42,7 @@ impl StateFixture {
     }
 
     pub(crate) fn live(&self) -> BTreeSet<Digest> {
-        let rows = self.rows.scan(Table::Locations, &[], None, usize::MAX).unwrap();
+        let rows = self.rows.scan(TableId::Locations, &[], None, usize::MAX).unwrap();
         rows.iter().map(|(key, _)| table::parse_location_key(key).unwrap().0).collect()
     }
 
@@ -225,7 +225,7 @@ fn a_layer_of_more_than_a_thousand_repositories_is_evicted_with_all_its_entries_
     world.now.0 += HOUR;
     world.evict_fully(0, &[]);
     assert_eq!(world.live(), BTreeSet::new());
-    assert_eq!(world.rows.scan(Table::ContentAccess, &[], None, usize::MAX).unwrap(), []);
+    assert_eq!(world.rows.scan(TableId::ContentAccess, &[], None, usize::MAX).unwrap(), []);
 }
 
 #[test]
@@ -289,7 +289,7 @@ fn a_use_counts_in_its_region_although_another_region_uses_the_image_more_often(
     }
     for content in [&b"manifest"[..], b"layer"] {
         let key = table::location_key(&Digest::sha256(content), &world.region());
-        let row = world.rows.get(Table::Objects, &key).unwrap().unwrap();
+        let row = world.rows.get(TableId::Objects, &key).unwrap().unwrap();
         assert_eq!(StoredObject::decode(&row).unwrap().last_used, world.now);
     }
 }
@@ -489,7 +489,7 @@ fn the_hit_ratio_is_close_to_that_of_an_ideal_lru_cache() {
         let layer = layer(image);
         let live = |world: &StateFixture, content: &[u8]| {
             let key = table::location_key(&Digest::sha256(content), &RegionId::default_region());
-            world.rows.get(Table::Locations, &key).unwrap().is_some()
+            world.rows.get(TableId::Locations, &key).unwrap().is_some()
         };
         let is_hit = live(&world, &manifest[4..]) && live(&world, &layer);
         hits += u32::from(is_hit);
@@ -515,7 +515,7 @@ fn only_an_object_that_no_location_names_is_retired_on_request() {
     let (mut world, upstream) = with_one_upstream();
     world.pull(&by_digest(upstream, "a", b"layer"), b"layer", ContentKind::Blob);
     let region = RegionId::default_region();
-    let live = world.rows.scan(Table::Locations, &[], None, 1).unwrap().remove(0).1;
+    let live = world.rows.scan(TableId::Locations, &[], None, 1).unwrap().remove(0).1;
     let live = BlobLocation::decode(&live).unwrap();
     let unknown = ObjectKey { token: FencingToken(live.key.token.0 + 1), ..live.key };
     let before = world.storage();
@@ -615,7 +615,7 @@ fn run(world: &mut StateFixture, step: Step) {
         Step::Evict(bytes) => drop(world.evict(bytes, &[])),
         Step::Retire(content) => {
             let key = table::location_key(&Digest::sha256(&[content]), &region);
-            let Some(live) = world.rows.get(Table::Locations, &key).unwrap() else { return };
+            let Some(live) = world.rows.get(TableId::Locations, &key).unwrap() else { return };
             let live = BlobLocation::decode(&live).unwrap();
             let objects = vec![SizedObject { object: live.key, size: live.size }];
             drop(world.propose(Command::RetireObjects { region, objects }));
@@ -634,12 +634,12 @@ fn run(world: &mut StateFixture, step: Step) {
 fn check(world: &StateFixture) -> Result<(), TestCaseError> {
     let rows = |table| world.rows.scan(table, &[], None, usize::MAX).unwrap();
     let accesses: BTreeSet<_> =
-        rows(Table::ContentAccess).iter().map(|(key, _)| table::entry_of_content_key(key).unwrap()).collect();
+        rows(TableId::ContentAccess).iter().map(|(key, _)| table::entry_of_content_key(key).unwrap()).collect();
     let references: BTreeSet<_> =
-        rows(Table::References).iter().map(|(key, _)| table::entry_of_reference_key(key).unwrap()).collect();
+        rows(TableId::References).iter().map(|(key, _)| table::entry_of_reference_key(key).unwrap()).collect();
     prop_assert_eq!(&accesses, &references, "each content access has a reference");
     let configuration = world.configuration();
-    for (key, value) in rows(Table::ContentAccess) {
+    for (key, value) in rows(TableId::ContentAccess) {
         let entry = table::entry_of_content_key(&key).unwrap();
         let access = ContentAccess::decode(&value).unwrap();
         let upstream = configuration.upstreams.iter().find(|upstream| upstream.id == entry.upstream);
@@ -655,7 +655,7 @@ fn check(world: &StateFixture) -> Result<(), TestCaseError> {
     let mut order = BTreeSet::new();
     let mut usage = StoreUsage::default();
     let mut groups: BTreeMap<Vec<u8>, GroupUsage> = BTreeMap::new();
-    for (key, value) in rows(Table::Objects) {
+    for (key, value) in rows(TableId::Objects) {
         let (digest, region) = table::parse_location_key(&key).unwrap();
         let object = StoredObject::decode(&value).unwrap();
         let of_group = groups.entry(table::group_usage_key(&region, object.group)).or_default();
@@ -668,9 +668,9 @@ fn check(world: &StateFixture) -> Result<(), TestCaseError> {
         usage.live_bytes += object.size;
     }
     prop_assert_eq!(&objects.keys().copied().collect::<BTreeSet<_>>(), &world.live(), "each location has an object");
-    let order_rows = rows(Table::EvictionOrder).into_iter();
+    let order_rows = rows(TableId::EvictionOrder).into_iter();
     prop_assert_eq!(&order, &order_rows.map(|(key, _)| key).collect());
-    let group_rows = rows(Table::GroupUsage).into_iter();
+    let group_rows = rows(TableId::GroupUsage).into_iter();
     let group_rows = group_rows.map(|(key, value)| (key, GroupUsage::decode(&value).unwrap())).collect();
     prop_assert_eq!(&groups, &group_rows, "the space that a group takes is the sum of its objects");
     prop_assert!(world.live().is_subset(&referenced), "an object without references is retired");

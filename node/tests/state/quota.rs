@@ -14,7 +14,7 @@ use roadstead_proto::wire::Record as _;
 use roadstead_state::configuration::size_limit::{ConfigurationSize, configuration_size};
 use roadstead_state::conformance::largest_upstream;
 use roadstead_state::rows::RowsMut as _;
-use roadstead_state::table::{Table, id_key};
+use roadstead_state::table::{TableId, id_key};
 
 use crate::access::{add_key, claim_rule, put_gitlab, put_provider, put_rule};
 use crate::world::{MANY, StateFixture, anonymous_upstream, create_registry, create_upstream, upstream_with_account};
@@ -100,7 +100,7 @@ fn every_row_counts_in_a_table_of_thousands() {
     let row = world.configuration().groups[0].encode();
     let more = 2500;
     for number in 0..more {
-        world.rows.put(Table::Groups, &id_key(1000 + number), &row).unwrap();
+        world.rows.put(TableId::Groups, &id_key(1000 + number), &row).unwrap();
     }
     let each = (world.size(1).total - before) / more;
     assert!(each >= row.len() as u64, "{each} bytes for a row of {}", row.len());

@@ -18,8 +18,8 @@ use roadstead_proto::epoch::Revision;
 use roadstead_proto::metadata::command::Proposal;
 use roadstead_proto::wire::Record;
 use roadstead_state::apply;
-use roadstead_state::rows::{MemoryRows, Row, Rows, RowsError, RowsMut};
-use roadstead_state::table::Table;
+use roadstead_state::rows::{MemoryRows, RawRow, Rows, RowsError, RowsMut};
+use roadstead_state::table::TableId;
 
 const RECORDING: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/formats/commands.log.gz");
 const COMMAND_SCHEMA: &str = include_str!("../../../proto/schema/roadstead/meta/v1/command.proto");
@@ -106,7 +106,7 @@ impl Drop for Capture {
 #[derive(Default)]
 struct Replica {
     rows: MemoryRows,
-    overwritten: BTreeMap<(Table, Vec<u8>), Option<Vec<u8>>>,
+    overwritten: BTreeMap<(TableId, Vec<u8>), Option<Vec<u8>>>,
 }
 
 impl Replica {
@@ -124,7 +124,7 @@ impl Replica {
         Entry { is_refused: applied.outcome.is_err(), changes, ..entry.clone() }
     }
 
-    fn remember(&mut self, table: Table, key: &[u8]) -> Result<(), RowsError> {
+    fn remember(&mut self, table: TableId, key: &[u8]) -> Result<(), RowsError> {
         let before = self.rows.get(table, key)?;
         self.overwritten.entry((table, key.to_vec())).or_insert(before);
         Ok(())
@@ -132,22 +132,28 @@ impl Replica {
 }
 
 impl Rows for Replica {
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
+    fn get(&self, table: TableId, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
         self.rows.get(table, key)
     }
 
-    fn scan(&self, table: Table, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<Vec<Row>, RowsError> {
+    fn scan(
+        &self,
+        table: TableId,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<Vec<RawRow>, RowsError> {
         self.rows.scan(table, prefix, after, limit)
     }
 }
 
 impl RowsMut for Replica {
-    fn put(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), RowsError> {
+    fn put(&mut self, table: TableId, key: &[u8], value: &[u8]) -> Result<(), RowsError> {
         self.remember(table, key)?;
         self.rows.put(table, key, value)
     }
 
-    fn delete(&mut self, table: Table, key: &[u8]) -> Result<(), RowsError> {
+    fn delete(&mut self, table: TableId, key: &[u8]) -> Result<(), RowsError> {
         self.remember(table, key)?;
         self.rows.delete(table, key)
     }
@@ -203,7 +209,7 @@ fn describe_difference(test: &str, recorded: &Entry, replayed: &Entry) -> String
     for (table, key) in rows {
         let (before, now) = (recorded.describe_row(table, key), replayed.describe_row(table, key));
         if before != now {
-            let name = u16::try_from(table).ok().and_then(Table::from_id).map_or("unknown", Table::name);
+            let name = u16::try_from(table).ok().and_then(TableId::from_id).map_or("unknown", TableId::name);
             let key = key.escape_ascii();
             writeln!(text, "  Table `{name}`, key \"{key}\"\n    recorded: {before}\n    now:      {now}").unwrap();
         }
@@ -239,7 +245,7 @@ fn every_kind_of_command_is_recorded_with_an_effect() {
     let mut recorded = BTreeSet::new();
     for entry in read_recording().logs.iter().flat_map(|log| &log.entries) {
         // Every entry may change the counters, because they include the time.
-        if entry.changes.iter().any(|change| change.table != u32::from(Table::Counters.id())) {
+        if entry.changes.iter().any(|change| change.table != u32::from(TableId::Counters.id())) {
             recorded.insert(entry.command_name());
         }
     }
@@ -257,7 +263,7 @@ fn every_kind_of_command_is_recorded_with_an_effect() {
 fn a_difference_names_the_entry_and_the_row() {
     let mut log = read_recording().logs.remove(0);
     let entry = log.entries.last_mut().unwrap();
-    entry.changes.push(RowChange { table: Table::Pins.id().into(), key: b"other".to_vec(), value: None });
+    entry.changes.push(RowChange { table: TableId::Pins.id().into(), key: b"other".to_vec(), value: None });
     let revision = entry.revision;
 
     let difference = first_difference(&log).unwrap();

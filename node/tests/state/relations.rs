@@ -7,7 +7,7 @@ use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::records::facts::FactsQuery;
 use roadstead_state::read;
-use roadstead_state::table::Table;
+use roadstead_state::table::TableId;
 
 use crate::world::{StateFixture, by_digest, tag};
 
@@ -39,15 +39,15 @@ fn the_parents_of_a_manifest_are_removed_with_their_index_or_tag() {
     let image = tag(upstream, "app", "1");
     world.pull_index(&image, b"old index", &[b"platform"]);
     world.pull_index(&image, b"new index", &[b"platform"]);
-    assert_eq!(world.rows_in(Table::Parents), 4);
+    assert_eq!(world.rows_in(TableId::Parents), 4);
     assert_eq!(tagged_as(&world, upstream, b"platform").len(), 2);
 
     world.propose(Command::PurgeEntry(by_digest(upstream, "app", b"old index"))).unwrap();
     assert_eq!(tagged_as(&world, upstream, b"platform"), [Digest::sha256(b"new index")]);
     world.propose(Command::PurgeEntry(by_digest(upstream, "app", b"new index"))).unwrap();
-    assert_eq!(world.rows_in(Table::Parents), 2, "the history of the tag still has both indexes");
+    assert_eq!(world.rows_in(TableId::Parents), 2, "the history of the tag still has both indexes");
     world.propose(Command::PurgeEntry(image)).unwrap();
-    assert_eq!(world.rows_in(Table::Parents), 0);
+    assert_eq!(world.rows_in(TableId::Parents), 0);
 }
 
 #[test]
@@ -59,7 +59,7 @@ fn a_digest_that_leaves_the_history_of_a_tag_loses_that_parent() {
     }
     let row = read::tag_entry(&world.rows, upstream, &image.repository, &"1".parse().unwrap()).unwrap().unwrap();
     assert!(row.history.len() < 60);
-    assert_eq!(world.rows_in(Table::Parents), row.history.len());
+    assert_eq!(world.rows_in(TableId::Parents), row.history.len());
 }
 
 #[test]

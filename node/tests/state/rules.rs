@@ -7,7 +7,7 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::command::{Command, UpdateRegistry};
 use roadstead_proto::metadata::refusal::Refusal;
-use roadstead_state::table::Table;
+use roadstead_state::table::TableId;
 
 use crate::world::StateFixture;
 
@@ -37,13 +37,13 @@ fn a_pin_is_a_row_of_its_own_and_stays_until_it_is_named() {
     let (one, two, moved) = (pin("1", b"a"), pin("2", b"a"), pin("1", b"b"));
     world.propose(change_rules(FIRST, &[], &[&two, "warn **", &one], &[])).unwrap();
     assert_eq!(listed(&world, FIRST), ["warn **", &one, &two]);
-    assert_eq!(world.rows_in(Table::Pins), 2);
+    assert_eq!(world.rows_in(TableId::Pins), 2);
 
     world.propose(change_rules(FIRST, &["warn **"], &["deny **", &moved], &[&one])).unwrap();
     assert_eq!(listed(&world, FIRST), ["deny **", &moved, &two]);
     world.propose(change_rules(FIRST, &["deny **"], &[], &[&two])).unwrap();
     assert_eq!(listed(&world, FIRST), [moved]);
-    assert_eq!(world.rows_in(Table::Pins), 1);
+    assert_eq!(world.rows_in(TableId::Pins), 1);
 }
 
 #[test]
@@ -71,9 +71,9 @@ fn pins_are_deleted_with_their_group() {
         world.propose(change_rules(group, &[], &[&pinned], &[])).unwrap();
     }
     world.propose(Command::DeleteRegistry(registry)).unwrap();
-    assert_eq!(world.rows_in(Table::Pins), 2);
+    assert_eq!(world.rows_in(TableId::Pins), 2);
     world.propose(Command::DeleteGroup(SECOND)).unwrap();
-    assert_eq!((world.rows_in(Table::Pins), listed(&world, FIRST)), (1, vec![pinned]));
+    assert_eq!((world.rows_in(TableId::Pins), listed(&world, FIRST)), (1, vec![pinned]));
 }
 
 #[test]

@@ -7,7 +7,7 @@ use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::records::statistics::LostGateway;
 use roadstead_proto::wire::Record as _;
 use roadstead_state::rows::Rows as _;
-use roadstead_state::table::Table;
+use roadstead_state::table::TableId;
 
 use crate::world::{StateFixture, tag};
 
@@ -37,7 +37,7 @@ fn only_its_holder_releases_a_lease() {
     let (mut world, key, token) = downloading();
     for (token, leases) in [(FencingToken(token.0 - 1), 1), (token, 0)] {
         world.propose(Command::Release { key: key.clone(), token }).unwrap();
-        assert_eq!(world.rows_in(Table::Leases), leases);
+        assert_eq!(world.rows_in(TableId::Leases), leases);
     }
 }
 
@@ -47,7 +47,7 @@ fn a_gateway_that_ends_its_session_leaves_nothing_behind() {
     let session = world.session();
     world.propose(Command::EndSessions(vec![session])).unwrap();
 
-    assert_eq!([Table::Sessions, Table::Leases, Table::LostGateways].map(|table| world.rows_in(table)), [0; 3]);
+    assert_eq!([TableId::Sessions, TableId::Leases, TableId::LostGateways].map(|table| world.rows_in(table)), [0; 3]);
 }
 
 #[test]
@@ -59,7 +59,7 @@ fn a_gateway_whose_session_expires_is_missed_until_it_is_removed() {
         [(Command::ExpireSessions(vec![session]), false), (Command::RemoveGateways(vec!["gateway".to_owned()]), true)]
     {
         world.propose(command).unwrap();
-        let row = world.rows.get(Table::LostGateways, b"gateway").unwrap().unwrap();
+        let row = world.rows.get(TableId::LostGateways, b"gateway").unwrap().unwrap();
         assert_eq!(LostGateway::decode(&row).unwrap().is_accounted_for, is_accounted_for);
     }
 }

@@ -9,7 +9,7 @@ use roadstead_proto::records::statistics::{Counts, HalfHour, Resolution, Statist
 use roadstead_proto::time::Timestamp;
 use roadstead_state::read;
 use roadstead_state::rows::Rows as _;
-use roadstead_state::table::Table;
+use roadstead_state::table::TableId;
 
 use crate::world::StateFixture;
 
@@ -56,7 +56,7 @@ impl StateFixture {
         assert_eq!((applied.outcome, applied.changes), (Ok(Outcome::Done), vec![]), "gateways are not notified");
     }
 
-    pub(crate) fn rows_in(&self, table: Table) -> usize {
+    pub(crate) fn rows_in(&self, table: TableId) -> usize {
         self.rows.scan(table, &[], None, usize::MAX).unwrap().len()
     }
 
@@ -165,7 +165,7 @@ fn half_hours_are_kept_for_40_days_and_days_for_400() {
     world.sweep_after_days(40);
     assert_eq!(world.pull_sums(&ever(Totals, Resolution::Hour)), [1]);
     world.sweep_after_days(1);
-    assert_eq!(world.rows_in(Table::StatisticsByHalfHour), 0);
+    assert_eq!(world.rows_in(TableId::StatisticsByHalfHour), 0);
     world.sweep_after_days(359);
     assert_eq!(
         world.pull_sums(&StatisticsQuery::total(Totals, at(TODAY, 20), world.now)),
@@ -173,7 +173,7 @@ fn half_hours_are_kept_for_40_days_and_days_for_400() {
         "an old day counts as a whole"
     );
     world.sweep_after_days(1);
-    assert_eq!(world.rows_in(Table::StatisticsByDay), 0);
+    assert_eq!(world.rows_in(TableId::StatisticsByDay), 0);
 }
 
 #[test]

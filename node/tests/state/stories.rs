@@ -11,7 +11,7 @@ use roadstead_proto::records::story::{Cause, STORIES_BYTES_MAX, Story};
 use roadstead_proto::time::Timestamp;
 use roadstead_state::query;
 use roadstead_state::rows::Rows as _;
-use roadstead_state::table::Table;
+use roadstead_state::table::TableId;
 
 use crate::world::StateFixture;
 
@@ -59,7 +59,7 @@ fn a_flood_of_stories_pushes_out_only_older_ones_of_its_group_and_cause() {
         world.propose(Command::RecordStories(batch.to_vec())).unwrap();
     }
 
-    let rows = world.rows.scan(Table::Stories, &[], None, usize::MAX).unwrap();
+    let rows = world.rows.scan(TableId::Stories, &[], None, usize::MAX).unwrap();
     let bytes = rows.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum::<u64>();
     assert!((STORIES_BYTES_MAX - 5000..=STORIES_BYTES_MAX).contains(&bytes), "{bytes}");
     assert!(others.iter().all(|story| find(&world, &story.request_id).is_some()));

@@ -21,7 +21,7 @@ use roadstead_proto::records::story::Story;
 use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record as _;
 use roadstead_state::rows::RowsMut as _;
-use roadstead_state::table::{self, Table};
+use roadstead_state::table::{self, TableId};
 use roadstead_state::{query, read};
 
 use crate::image_statistics::pulled;
@@ -86,7 +86,7 @@ fn a_deleted_registry_leaves_no_row_of_its_images() {
     // The facts about a digest belong to its name, and outlive the registry.
     world.sweep_after_days(91);
 
-    let used: Vec<_> = Table::ALL.into_iter().filter(|table| world.rows_in(*table) > 0).map(Table::name).collect();
+    let used: Vec<_> = TableId::ALL.into_iter().filter(|table| world.rows_in(*table) > 0).map(TableId::name).collect();
     // A gateway deletes the retired objects.
     let others = ["counters", "groups", "sessions", "retired objects", "store usage", "sweep", "prefixes"];
     assert_eq!(used, others);
@@ -97,9 +97,9 @@ fn nothing_of_a_cached_image_is_removed_however_old_it_is() {
     let (mut world, registry, [higher, upstream]) = StateFixture::with_upstreams(["private", "hub"]);
     world.pull_through(registry, &[higher], upstream, "1");
     world.sweep_after_days(0);
-    let before = Table::ALL.map(|table| world.rows_in(table));
+    let before = TableId::ALL.map(|table| world.rows_in(table));
     world.sweep_after_days(1000);
-    assert_eq!(Table::ALL.map(|table| world.rows_in(table)), before);
+    assert_eq!(TableId::ALL.map(|table| world.rows_in(table)), before);
 }
 
 #[test]
@@ -112,7 +112,11 @@ fn a_tag_without_its_image_stays_longer_if_it_reserves_a_name() {
     world.propose(Command::PurgeUpstream(purged)).unwrap();
     for (days, tags) in [(89, 3), (2, 2), (308, 2), (2, 1), (1000, 1)] {
         world.sweep_after_days(days);
-        assert_eq!([Table::Tags, Table::Routes, Table::Usage].map(|table| world.rows_in(table)), [tags; 3], "{days}");
+        assert_eq!(
+            [TableId::Tags, TableId::Routes, TableId::Usage].map(|table| world.rows_in(table)),
+            [tags; 3],
+            "{days}"
+        );
     }
     assert_eq!(world.paths(private, None).len(), 1);
 }
@@ -126,7 +130,7 @@ fn a_purge_keeps_its_effects_without_its_row() {
     world.propose(Command::PurgeEntry(entry.clone())).unwrap();
     world.propose(Command::PurgeEntry(tag(higher, "app", "1"))).unwrap();
     world.sweep_after_days(8);
-    assert_eq!(world.rows_in(Table::Purges), 0);
+    assert_eq!(world.rows_in(TableId::Purges), 0);
     assert_eq!(read::route(&world.rows, &key).unwrap().unwrap().not_here, []);
 
     let upstream_epoch = world.upstream_row(upstream).epoch;
@@ -159,13 +163,13 @@ fn all_old_usage_statistics_are_removed_without_further_pulls() {
         world.sweep_after_days(1);
     }
     world.sweep_after_days(limits::IMAGE_DETAILS_KEPT_DAYS - 1);
-    assert_eq!(world.rows_in(Table::StatisticsByDay), 7 + 2, "the last day, and its two row counts");
+    assert_eq!(world.rows_in(TableId::StatisticsByDay), 7 + 2, "the last day, and its two row counts");
 
     world.sweep_after_days(limits::STATISTICS_KEPT_DAYS - limits::IMAGE_DETAILS_KEPT_DAYS);
-    assert_eq!(world.rows_in(Table::StatisticsByDay), 0);
-    assert!(world.rows_in(Table::StatisticsByWeek) > 0);
+    assert_eq!(world.rows_in(TableId::StatisticsByDay), 0);
+    assert!(world.rows_in(TableId::StatisticsByWeek) > 0);
     world.sweep_after_days(7);
-    assert_eq!(world.rows_in(Table::StatisticsByWeek), 0);
+    assert_eq!(world.rows_in(TableId::StatisticsByWeek), 0);
 }
 
 #[test]
@@ -182,9 +186,9 @@ fn sign_outs_take_few_rows_and_hold_until_their_sessions_expire() {
     };
     assert!(is_signed_out(session("ada", 2)) && (3..1000).all(|number| is_signed_out(session("eve", number))));
     assert!(!is_signed_out(session("ada", 1)) && !is_signed_out(session("eve", 1000)));
-    assert_eq!(world.rows_in(Table::SignOuts), 33);
+    assert_eq!(world.rows_in(TableId::SignOuts), 33);
     world.sweep_after_days(2);
-    assert_eq!(world.rows_in(Table::SignOuts), 0);
+    assert_eq!(world.rows_in(TableId::SignOuts), 0);
 }
 
 #[test]
@@ -193,7 +197,7 @@ fn a_story_is_removed_after_a_week() {
     world.propose(Command::RecordStories(vec![Story::sample("a", world.now)])).unwrap();
     for (days, rows) in [(7, 1), (1, 0)] {
         world.sweep_after_days(days);
-        assert_eq!([Table::Stories, Table::StorySpace].map(|table| world.rows_in(table)), [rows; 2]);
+        assert_eq!([TableId::Stories, TableId::StorySpace].map(|table| world.rows_in(table)), [rows; 2]);
     }
 }
 
@@ -217,7 +221,7 @@ fn a_token_is_removed_a_week_after_it_has_expired() {
 fn the_documentation_says_for_each_table_what_removes_its_rows() {
     let page =
         std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/developers/retention.md")).unwrap();
-    for table in Table::ALL {
+    for table in TableId::ALL {
         assert!(page.contains(&format!("`{}`", table.name())), "{}", table.name());
     }
 }
@@ -233,7 +237,7 @@ fn the_routes_of_a_deleted_registry_go_on_the_same_day() {
     world.sweep_after_days(0);
     world.propose(Command::DeleteRegistry(deleted)).unwrap();
     world.sweep_after_days(0);
-    assert_eq!(world.rows_in(Table::Routes), 1);
+    assert_eq!(world.rows_in(TableId::Routes), 1);
 }
 
 #[test]
@@ -253,8 +257,9 @@ fn a_clock_that_is_ahead_removes_no_token_no_reserved_tag_and_no_statistics() {
     world.now = confirmed.after(1000 * DAY);
     world.propose(pull(world.now)).unwrap();
     world.propose(Command::Sweep(confirmed)).unwrap();
-    let rows =
-        |world: &StateFixture| [Table::Tokens, Table::Tags, Table::StatisticsByDay].map(|table| world.rows_in(table));
+    let rows = |world: &StateFixture| {
+        [TableId::Tokens, TableId::Tags, TableId::StatisticsByDay].map(|table| world.rows_in(table))
+    };
     // Each day has one row of statistics, and two row counts.
     assert_eq!(rows(&world), [1, 1, 6]);
     world.sweep_after_days(0);
@@ -269,7 +274,7 @@ fn the_answer_that_an_image_has_no_signature_stays_as_long_as_the_image() {
     let signature = Tag::referrers(&Digest::sha256(b"manifest")).unwrap();
     let key = table::tag_key(upstream, &image.repository, &signature);
     let missing = TagEntry::missing(world.upstream_row(upstream).epoch);
-    world.rows.put(Table::MissingSignatures, &key, &missing.encode()).unwrap();
+    world.rows.put(TableId::MissingSignatures, &key, &missing.encode()).unwrap();
     let read = |world: &StateFixture| read::tag_entry(&world.rows, upstream, &image.repository, &signature).unwrap();
     world.sweep_after_days(500);
     assert_eq!(read(&world), Some(missing));

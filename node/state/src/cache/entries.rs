@@ -20,7 +20,7 @@ use crate::leases::end_lease;
 use crate::records::facts;
 use crate::rows::{load, store};
 use crate::stored::objects;
-use crate::table::{self, Table};
+use crate::table::{self, TableId};
 use crate::{ApplyError, Context, read};
 
 pub(crate) fn complete(context: &mut Context<'_>, completion: &Completion) -> Result<Outcome, ApplyError> {
@@ -98,7 +98,7 @@ fn is_outdated(
     entry: &EntryRef,
     began: Revision,
 ) -> Result<bool, ApplyError> {
-    let purge: Option<Purge> = load(context.rows, Table::Purges, &table::entry_key(entry))?;
+    let purge: Option<Purge> = load(context.rows, TableId::Purges, &table::entry_key(entry))?;
     let purged = purge.map(|purge| purge.epoch).unwrap_or_default().max(context.counters.last_swept_purge);
     // An epoch is the raft log index of an invalidation.
     Ok(upstream.epoch.max(purged).0 > began.0)
@@ -119,13 +119,13 @@ fn record_fetched(
     references::add(context, upstream.id, &entry.repository, &digest)?;
     // A prefetched blob is marked as not yet read by any client, so that it can be evicted early. If it already has a
     // usage row, a client has read it through another gateway before this download completed.
-    let is_unread = fetched.is_prefetched && !context.rows.contains(Table::Usage, &table::entry_key(entry))?;
+    let is_unread = fetched.is_prefetched && !context.rows.contains(TableId::Usage, &table::entry_key(entry))?;
     let location = objects::record(context, fetched, is_unread)?;
 
     let key = table::content_key(upstream.id, &entry.repository, &digest);
-    let before: Option<ContentAccess> = load(context.rows, Table::ContentAccess, &key)?;
+    let before: Option<ContentAccess> = load(context.rows, TableId::ContentAccess, &key)?;
     let access = fetched.access(before.as_ref(), upstream.epoch, now, context.revision);
-    store(context.rows, Table::ContentAccess, &key, &access)?;
+    store(context.rows, TableId::ContentAccess, &key, &access)?;
 
     let descriptors = u32::try_from(fetched.children.len()).unwrap_or(u32::MAX);
     let group = fetched.group;
@@ -138,19 +138,19 @@ fn record_fetched(
     )?;
 
     let origin = table::digest_origin_key(&upstream.settings.url.base(), &digest);
-    store(context.rows, Table::DigestOrigins, &origin, &LastUse { at: now })?;
+    store(context.rows, TableId::DigestOrigins, &origin, &LastUse { at: now })?;
 
     for child in &fetched.children {
         let key = table::content_key(upstream.id, &entry.repository, &child.digest);
-        store(context.rows, Table::Descriptors, &key, child)?;
+        store(context.rows, TableId::Descriptors, &key, child)?;
         if child.kind == ContentKind::Manifest {
-            context.rows.put(Table::Parents, &table::parent_key(&child.digest, entry), &[])?;
+            context.rows.put(TableId::Parents, &table::parent_key(&child.digest, entry), &[])?;
         }
     }
 
     if fetched.kind == ContentKind::Manifest {
         let children = Children(fetched.children.iter().map(|child| child.digest).collect());
-        store(context.rows, Table::Children, &key, &children)?;
+        store(context.rows, TableId::Children, &key, &children)?;
         last_used::record_fetched(context, &fetched.region, group, entry, digest)?;
         facts::record_seen(context, group, upstream, &entry.repository, digest)?;
         verdicts::manifest_seen(context, entry, digest)?;
@@ -175,7 +175,7 @@ pub(crate) fn record_access_by_head(
     let location = read::location(context.rows, digest, &confirmed.region)?.ok_or(Refusal::NotFetched)?;
     // The digest must have been downloaded from this registry, through any upstream with its address.
     let origin = table::digest_origin_key(&upstream.settings.url.base(), digest);
-    if !context.rows.contains(Table::DigestOrigins, &origin)? {
+    if !context.rows.contains(TableId::DigestOrigins, &origin)? {
         return Err(Refusal::NotFetched.into());
     }
 
@@ -188,8 +188,8 @@ pub(crate) fn record_access_by_head(
         upstream_epoch: upstream.epoch,
     };
     let key = table::content_key(*id, repository, digest);
-    let before: Option<ContentAccess> = load(context.rows, Table::ContentAccess, &key)?;
-    store(context.rows, Table::ContentAccess, &key, &access)?;
+    let before: Option<ContentAccess> = load(context.rows, TableId::ContentAccess, &key)?;
+    store(context.rows, TableId::ContentAccess, &key, &access)?;
 
     references::add(context, *id, repository, digest)?;
     last_used::add_group(context, &confirmed.entry, confirmed.group)?;
@@ -256,10 +256,10 @@ pub(crate) fn record_usage(
         }
 
         let key = table::entry_key(&touch.entry);
-        let mut usage: Usage = load(context.rows, Table::Usage, &key)?.unwrap_or_default();
+        let mut usage: Usage = load(context.rows, TableId::Usage, &key)?.unwrap_or_default();
         usage.downloads = usage.downloads.saturating_add(touch.downloads);
         usage.downloaded_at = usage.downloaded_at.max(touch.downloaded_at.min(context.counters.now));
-        store(context.rows, Table::Usage, &key, &usage)?;
+        store(context.rows, TableId::Usage, &key, &usage)?;
     }
     Ok(Outcome::Done)
 }

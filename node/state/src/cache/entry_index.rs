@@ -17,7 +17,7 @@ use roadstead_proto::metadata::row::{EntryCount, Indexed};
 use roadstead_proto::time::Timestamp;
 
 use crate::rows::{load, store};
-use crate::table::{self, Table, id_key};
+use crate::table::{self, TableId, id_key};
 use crate::{ApplyError, Context};
 
 /// The fields that determine where a cache entry is in the sorted list of its upstream's entries.
@@ -66,7 +66,7 @@ pub(super) fn entry_recorded(
         if before.epoch != now.epoch {
             // The upstream's cache was cleared since this entry was last recorded. It counts as a new entry, so its
             // download count starts at zero.
-            context.rows.delete(Table::Usage, &table::entry_key(entry))?;
+            context.rows.delete(TableId::Usage, &table::entry_key(entry))?;
         }
     }
 
@@ -94,7 +94,7 @@ fn add(
     position: IndexPosition,
 ) -> Result<(), ApplyError> {
     let key = position.key(entry);
-    let existing: Option<Indexed> = load(context.rows, Table::Indexed, &key)?;
+    let existing: Option<Indexed> = load(context.rows, TableId::Indexed, &key)?;
     if let Some(existing) = existing {
         // `descriptors` is the number of layers or child manifests that this entry references. The larger value is
         // kept, because storing the entry again without its references does not delete their rows.
@@ -105,7 +105,7 @@ fn add(
         return Ok(());
     }
 
-    store(context.rows, Table::Indexed, &key, &row)?;
+    store(context.rows, TableId::Indexed, &key, &row)?;
 
     let empty = EntryCount { epoch: position.epoch, entries: 0, descriptors: 0, other_groups: BTreeMap::new() };
     let mut count = load_count(context, entry.upstream, position.epoch)?.unwrap_or(empty);
@@ -113,24 +113,24 @@ fn add(
         change_count(&mut count, existing, u64::saturating_sub);
     }
     change_count(&mut count, row, u64::saturating_add);
-    Ok(store(context.rows, Table::EntryCounts, &id_key(entry.upstream.0), &count)?)
+    Ok(store(context.rows, TableId::EntryCounts, &id_key(entry.upstream.0), &count)?)
 }
 
 /// Updates the index after the row of an entry was removed.
 pub(super) fn remove(context: &mut Context<'_>, entry: &EntryRef, position: IndexPosition) -> Result<(), ApplyError> {
     let key = position.key(entry);
-    let Some(row) = load::<Indexed>(context.rows, Table::Indexed, &key)? else { return Ok(()) };
-    context.rows.delete(Table::Indexed, &key)?;
+    let Some(row) = load::<Indexed>(context.rows, TableId::Indexed, &key)? else { return Ok(()) };
+    context.rows.delete(TableId::Indexed, &key)?;
 
     // The count of entries restarts at zero when the upstream's cache is cleared. An entry from before that is not part
     // of the count, so nothing is subtracted for it.
     let Some(mut count) = load_count(context, entry.upstream, position.epoch)? else { return Ok(()) };
     change_count(&mut count, row, u64::saturating_sub);
-    Ok(store(context.rows, Table::EntryCounts, &id_key(entry.upstream.0), &count)?)
+    Ok(store(context.rows, TableId::EntryCounts, &id_key(entry.upstream.0), &count)?)
 }
 
 fn load_count(context: &Context<'_>, upstream: UpstreamId, epoch: Epoch) -> Result<Option<EntryCount>, ApplyError> {
-    let counted: Option<EntryCount> = load(context.rows, Table::EntryCounts, &id_key(upstream.0))?;
+    let counted: Option<EntryCount> = load(context.rows, TableId::EntryCounts, &id_key(upstream.0))?;
     Ok(counted.filter(|counted| counted.epoch == epoch))
 }
 

@@ -11,7 +11,7 @@ use roadstead_proto::metadata::row::Children;
 use roadstead_proto::wire::Record;
 
 use crate::rows::{InvalidKey, pages};
-use crate::table::{self, Table};
+use crate::table::{self, TableId};
 use crate::{ApplyError, Context, read};
 
 /// The most tags that are read from one repository to find out which content belongs to which image.
@@ -52,10 +52,10 @@ impl RepositoryImages {
         let mut images =
             Self { tags: Vec::new(), histories: Vec::new(), manifests: HashMap::new(), examined: 0, is_cut: false };
 
-        let rows = context.rows.scan(Table::Tags, &prefix, None, TAGS_MAX)?;
+        let rows = context.rows.scan(TableId::Tags, &prefix, None, TAGS_MAX)?;
         images.examined = rows.len();
         for (key, value) in &rows {
-            let entry = table::entry_of_tag_key(key).ok_or(InvalidKey(Table::Tags))?;
+            let entry = table::entry_of_tag_key(key).ok_or(InvalidKey(TableId::Tags))?;
             let row = TagEntry::decode(value)?;
             // Clearing an upstream's cache starts a new epoch, but leaves the old tag rows in place. Tags of earlier
             // epochs are skipped, because their content is gone.
@@ -73,10 +73,10 @@ impl RepositoryImages {
             return Ok(Self { is_cut: true, ..images });
         }
 
-        for page in pages(context.rows, Table::Children, &prefix, None, MANIFESTS_AT_ONCE) {
+        for page in pages(context.rows, TableId::Children, &prefix, None, MANIFESTS_AT_ONCE) {
             let rows = page?;
             for (key, value) in &rows {
-                let entry = table::entry_of_content_key(key).ok_or(InvalidKey(Table::Children))?;
+                let entry = table::entry_of_content_key(key).ok_or(InvalidKey(TableId::Children))?;
                 let Reference::Digest(digest) = entry.reference else { continue };
                 let Children(children) = Children::decode(value)?;
                 images.examined += 1 + children.len();

@@ -13,7 +13,7 @@ use roadstead_proto::metadata::outcome::Outcome;
 use super::entry_index::{self, IndexPosition};
 use super::removal;
 use crate::rows::{InvalidKey, load};
-use crate::table::{self, Table};
+use crate::table::{self, TableId};
 use crate::{ApplyError, Context, read};
 
 /// Removes the next batch of invalidated cache entries. No full scan is needed, because the index is ordered by
@@ -21,12 +21,12 @@ use crate::{ApplyError, Context, read};
 pub(crate) fn drop_next(context: &mut Context<'_>) -> Result<Outcome, ApplyError> {
     let mut after: Option<Vec<u8>> = None;
     loop {
-        let next = context.rows.scan(Table::Indexed, &[], after.as_deref(), 1)?;
+        let next = context.rows.scan(TableId::Indexed, &[], after.as_deref(), 1)?;
         let Some((key, _)) = next.first() else {
             return Ok(Outcome::InvalidatedDropped { entries: 0, is_complete: true });
         };
 
-        let (id, epoch) = table::indexed_group(key).ok_or(InvalidKey(Table::Indexed))?;
+        let (id, epoch) = table::indexed_group(key).ok_or(InvalidKey(TableId::Indexed))?;
         let upstream = read::upstream(context.rows, id)?;
         if upstream.as_ref().is_none_or(|upstream| upstream.epoch != epoch) {
             return drop_group(context, (id, epoch), upstream.is_some());
@@ -41,7 +41,7 @@ fn drop_group(
     exists: bool,
 ) -> Result<Outcome, ApplyError> {
     let rows =
-        context.rows.scan(Table::Indexed, &table::indexed_prefix(upstream, epoch), None, limits::REMOVAL_STEP)?;
+        context.rows.scan(TableId::Indexed, &table::indexed_prefix(upstream, epoch), None, limits::REMOVAL_STEP)?;
 
     let mut removed = 0;
     let mut examined = 0;
@@ -51,7 +51,7 @@ fn drop_group(
         }
 
         removed += 1;
-        let (entry, created_at) = table::parse_indexed_key(key).ok_or(InvalidKey(Table::Indexed))?;
+        let (entry, created_at) = table::parse_indexed_key(key).ok_or(InvalidKey(TableId::Indexed))?;
         let is_removed = match &entry.reference {
             // An invalidated tag keeps its row until the upstream is deleted. The row records that this upstream has
             // served the tag, which prevents an upstream with a lower priority from taking over the name.
@@ -59,7 +59,7 @@ fn drop_group(
             // A digest stays if it has been downloaded again since, which gives its row a later epoch.
             Reference::Digest(digest) => {
                 let key = table::content_key(upstream, &entry.repository, digest);
-                let access: Option<ContentAccess> = load(context.rows, Table::ContentAccess, &key)?;
+                let access: Option<ContentAccess> = load(context.rows, TableId::ContentAccess, &key)?;
                 access.is_some_and(|access| access.upstream_epoch == epoch)
             }
         };

@@ -26,7 +26,7 @@ use roadstead_proto::time::Timestamp;
 
 use crate::rows::{load, store};
 use crate::stored::objects;
-use crate::table::{self, Table};
+use crate::table::{self, TableId};
 use crate::{ApplyError, Context, read};
 
 /// When an image was used, in which region, and by which group (tenant).
@@ -64,7 +64,7 @@ pub(super) fn record_request(
                 record(context, entry, at, touch.group)?;
             }
             let key = table::tag_key(entry.upstream, &entry.repository, tag);
-            let Some(tag) = load::<TagEntry>(context.rows, Table::Tags, &key)? else { return Ok(()) };
+            let Some(tag) = load::<TagEntry>(context.rows, TableId::Tags, &key)? else { return Ok(()) };
             tag.digest
         }
     };
@@ -147,7 +147,7 @@ fn record_image(
         let Some(Children(mut named)) = children(context, &entry, &digest)? else { continue };
         for tag in Tag::signatures(&digest) {
             let row: Option<TagEntry> =
-                load(context.rows, Table::Tags, &table::tag_key(entry.upstream, &entry.repository, &tag))?;
+                load(context.rows, TableId::Tags, &table::tag_key(entry.upstream, &entry.repository, &tag))?;
             if let Some(row) = row.filter(|row| row.gone_since.is_none()) {
                 record(context, &EntryRef { reference: Reference::Tag(tag), ..entry.clone() }, at, group)?;
                 named.push(row.digest);
@@ -165,7 +165,7 @@ pub(super) fn children(
     digest: &Digest,
 ) -> Result<Option<Children>, ApplyError> {
     let key = table::content_key(entry.upstream, &entry.repository, digest);
-    Ok(load(context.rows, Table::Children, &key)?)
+    Ok(load(context.rows, TableId::Children, &key)?)
 }
 
 /// Whether the layer or child manifest `content` is also used apart from `manifest`, for example by another image. This
@@ -188,14 +188,14 @@ pub(crate) fn is_used_without(
 }
 
 fn row(context: &Context<'_>, entry: &EntryRef) -> Result<Option<EntryUse>, ApplyError> {
-    Ok(load(context.rows, Table::EntryUses, &table::entry_key(entry))?)
+    Ok(load(context.rows, TableId::EntryUses, &table::entry_key(entry))?)
 }
 
 fn record(context: &mut Context<'_>, entry: &EntryRef, at: Timestamp, group: GroupId) -> Result<(), ApplyError> {
     let mut row = row(context, entry)?.unwrap_or_default();
     row.at = row.at.max(at);
     row.groups.insert(group);
-    Ok(store(context.rows, Table::EntryUses, &table::entry_key(entry), &row)?)
+    Ok(store(context.rows, TableId::EntryUses, &table::entry_key(entry), &row)?)
 }
 
 /// The groups (tenants) whose clients have used a cache entry.
@@ -225,7 +225,7 @@ pub(super) fn remove_group(
 ) -> Result<Option<GroupId>, ApplyError> {
     let mut row = row(context, entry)?.unwrap_or_default();
     if row.groups.remove(&group) {
-        store(context.rows, Table::EntryUses, &table::entry_key(entry), &row)?;
+        store(context.rows, TableId::EntryUses, &table::entry_key(entry), &row)?;
     }
     Ok(row.groups.first().copied())
 }

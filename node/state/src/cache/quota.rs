@@ -14,7 +14,7 @@ use roadstead_proto::wire::Record;
 
 use super::{entry_index, last_used, removal};
 use crate::rows::InvalidKey;
-use crate::table::{self, Table};
+use crate::table::{self, TableId};
 use crate::{ApplyError, Context, read};
 
 /// Removes cache entries of `upstream` that have not been used since `unused_since`. Only entries that count towards
@@ -37,14 +37,14 @@ pub(crate) fn drop_unused(
     // it does when the upstream's cache was cleared since the previous call.
     let oldest = table::indexed_since(upstream.id, upstream.epoch, unused_since);
     let after = after.unwrap_or_default().max(oldest.as_slice());
-    let rows = context.rows.scan(Table::Indexed, &prefix, Some(after), limits::REMOVAL_STEP)?;
+    let rows = context.rows.scan(TableId::Indexed, &prefix, Some(after), limits::REMOVAL_STEP)?;
     let links = context.all()?;
 
     let mut last_removed = None;
     let mut next = None;
     let mut examined = 0;
     for (key, value) in rows {
-        let (entry, created_at) = table::parse_indexed_key(&key).ok_or(InvalidKey(Table::Indexed))?;
+        let (entry, created_at) = table::parse_indexed_key(&key).ok_or(InvalidKey(TableId::Indexed))?;
         let row = Indexed::decode(&value)?;
         examined += 1;
 

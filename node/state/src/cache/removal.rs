@@ -14,7 +14,7 @@ use super::images::{self, RepositoryImages};
 use super::retention::KeepingRules;
 use crate::cache::references;
 use crate::rows::{load, store};
-use crate::table::{self, Table};
+use crate::table::{self, TableId};
 use crate::{ApplyError, Context};
 
 /// Removes a cache entry and the rows that belong only to it. Returns the number of entries that were examined, which
@@ -24,19 +24,19 @@ pub(crate) fn remove(context: &mut Context<'_>, entry: &EntryRef, links: &[Link]
     let position = match &entry.reference {
         Reference::Tag(tag) => {
             let key = table::tag_key(entry.upstream, &entry.repository, tag);
-            let before: Option<TagEntry> = load(context.rows, Table::Tags, &key)?;
-            context.rows.delete(Table::Tags, &key)?;
+            let before: Option<TagEntry> = load(context.rows, TableId::Tags, &key)?;
+            context.rows.delete(TableId::Tags, &key)?;
             for seen in before.iter().flat_map(|before| before.history.iter()) {
-                context.rows.delete(Table::Parents, &table::parent_key(&seen.digest, entry))?;
+                context.rows.delete(TableId::Parents, &table::parent_key(&seen.digest, entry))?;
             }
             remove_routes(context, entry, tag, links)?;
             before.as_ref().map(IndexPosition::from)
         }
         Reference::Digest(digest) => {
             let key = table::content_key(entry.upstream, &entry.repository, digest);
-            let before: Option<ContentAccess> = load(context.rows, Table::ContentAccess, &key)?;
-            context.rows.delete(Table::ContentAccess, &key)?;
-            context.rows.delete(Table::Descriptors, &key)?;
+            let before: Option<ContentAccess> = load(context.rows, TableId::ContentAccess, &key)?;
+            context.rows.delete(TableId::ContentAccess, &key)?;
+            context.rows.delete(TableId::Descriptors, &key)?;
             examined += remove_children(context, entry, &key)?;
             references::remove(context, entry.upstream, &entry.repository, digest)?;
             before.as_ref().map(IndexPosition::from)
@@ -48,25 +48,25 @@ pub(crate) fn remove(context: &mut Context<'_>, entry: &EntryRef, links: &[Link]
     }
 
     let key = table::entry_key(entry);
-    context.rows.delete(Table::Usage, &key)?;
-    context.rows.delete(Table::EntryUses, &key)?;
+    context.rows.delete(TableId::Usage, &key)?;
+    context.rows.delete(TableId::EntryUses, &key)?;
     Ok(examined)
 }
 
 /// Removes a manifest's list of referenced digests. If a referenced digest was never cached, its descriptor and its
 /// record of use are removed too. Returns the length of the list.
 fn remove_children(context: &mut Context<'_>, manifest: &EntryRef, key: &[u8]) -> Result<usize, ApplyError> {
-    let Some(Children(children)) = load(context.rows, Table::Children, key)? else { return Ok(0) };
+    let Some(Children(children)) = load(context.rows, TableId::Children, key)? else { return Ok(0) };
     for child in &children {
-        context.rows.delete(Table::Parents, &table::parent_key(child, manifest))?;
+        context.rows.delete(TableId::Parents, &table::parent_key(child, manifest))?;
         let key = table::content_key(manifest.upstream, &manifest.repository, child);
-        if !context.rows.contains(Table::ContentAccess, &key)? {
-            context.rows.delete(Table::Descriptors, &key)?;
-            context.rows.delete(Table::EntryUses, &table::entry_key(&digest_entry(manifest, *child)))?;
+        if !context.rows.contains(TableId::ContentAccess, &key)? {
+            context.rows.delete(TableId::Descriptors, &key)?;
+            context.rows.delete(TableId::EntryUses, &table::entry_key(&digest_entry(manifest, *child)))?;
         }
     }
 
-    context.rows.delete(Table::Children, key)?;
+    context.rows.delete(TableId::Children, key)?;
     Ok(children.len())
 }
 
@@ -88,7 +88,7 @@ pub(crate) fn purge(context: &mut Context<'_>, entry: &EntryRef) -> Result<Outco
     remove(context, entry, &links)?;
 
     let record = Purge { epoch: Epoch::from(context.revision), at: context.counters.now };
-    store(context.rows, Table::Purges, &table::entry_key(entry), &record)?;
+    store(context.rows, TableId::Purges, &table::entry_key(entry), &record)?;
     context.changed(Changed::Purged(entry.clone()));
     Ok(Outcome::Done)
 }
@@ -99,7 +99,7 @@ pub(crate) fn purge(context: &mut Context<'_>, entry: &EntryRef) -> Result<Outco
 /// once.
 fn steered_digest(context: &Context<'_>, entry: &EntryRef, links: &[Link]) -> Result<Option<Digest>, ApplyError> {
     let EntryRef { upstream, repository, reference: Reference::Tag(tag) } = entry else { return Ok(None) };
-    let row: Option<TagEntry> = load(context.rows, Table::Tags, &table::tag_key(*upstream, repository, tag))?;
+    let row: Option<TagEntry> = load(context.rows, TableId::Tags, &table::tag_key(*upstream, repository, tag))?;
     let Some(row) = row.filter(|row| row.history.len() > 1) else { return Ok(None) };
 
     for rules in KeepingRules::load(context, links)?.of(*upstream, repository) {
@@ -117,9 +117,9 @@ fn remove_routes(context: &mut Context<'_>, entry: &EntryRef, tag: &Tag, links: 
     for link in links.iter().filter(|link| link.upstream == entry.upstream) {
         let tag_key = TagKey { registry: link.registry, repository: entry.repository.clone(), tag: tag.clone() };
         let key = table::route_key(&tag_key);
-        let route: Option<Route> = load(context.rows, Table::Routes, &key)?;
+        let route: Option<Route> = load(context.rows, TableId::Routes, &key)?;
         if route.is_some_and(|route| route.served == *entry) {
-            context.rows.delete(Table::Routes, &key)?;
+            context.rows.delete(TableId::Routes, &key)?;
         }
     }
     Ok(())

@@ -18,7 +18,7 @@ use super::last_used;
 use super::retention::KeepingRules;
 use crate::records::facts;
 use crate::rows::{load, store};
-use crate::table::{self, Table};
+use crate::table::{self, TableId};
 use crate::{ApplyError, Context, read};
 
 pub(super) fn record_tag(
@@ -30,7 +30,7 @@ pub(super) fn record_tag(
 ) -> Result<(), ApplyError> {
     let now = context.counters.now;
     let key = table::tag_key(upstream.id, &entry.repository, tag);
-    let before: Option<TagEntry> = load(context.rows, Table::Tags, &key)?;
+    let before: Option<TagEntry> = load(context.rows, TableId::Tags, &key)?;
     let position = before.as_ref().map(IndexPosition::from);
     let current = before.clone().filter(|tag| tag.upstream_epoch == upstream.epoch);
 
@@ -44,7 +44,7 @@ pub(super) fn record_tag(
             if let Some(tag_entry) = current {
                 mark_gone(context, entry, &key, tag_entry, *forbidden)?;
             } else if tag.subject().is_some() {
-                store(context.rows, Table::MissingSignatures, &key, &TagEntry::missing(upstream.epoch))?;
+                store(context.rows, TableId::MissingSignatures, &key, &TagEntry::missing(upstream.epoch))?;
             }
         }
         TagOutcome::Names { digest, upstream_etag, registry, not_here, routing, age, group } => {
@@ -61,15 +61,15 @@ pub(super) fn record_tag(
             let confirmed = TagEntry::confirmed(before.as_ref(), *digest, upstream.epoch, now);
             let history = within_limit(context, entry, tag, confirmed.history.confirmed(*digest, checked_at))?;
             let tag_entry = TagEntry { checked_at, history, upstream_etag: upstream_etag.clone(), ..confirmed };
-            store(context.rows, Table::Tags, &key, &tag_entry)?;
-            context.rows.delete(Table::MissingSignatures, &key)?;
+            store(context.rows, TableId::Tags, &key, &tag_entry)?;
+            context.rows.delete(TableId::MissingSignatures, &key)?;
 
             let earlier = before.iter().flat_map(|before| before.history.iter());
             for dropped in earlier.filter(|seen| tag_entry.history.iter().all(|kept| kept.digest != seen.digest)) {
-                context.rows.delete(Table::Parents, &table::parent_key(&dropped.digest, entry))?;
+                context.rows.delete(TableId::Parents, &table::parent_key(&dropped.digest, entry))?;
             }
             if moved {
-                context.rows.put(Table::Parents, &table::parent_key(digest, entry), &[])?;
+                context.rows.put(TableId::Parents, &table::parent_key(digest, entry), &[])?;
             }
 
             if moved || current.is_some_and(|tag| tag.gone_since.is_some()) {
@@ -111,7 +111,7 @@ fn mark_gone(
     if tag_entry.gone_since.replace(since) != Some(since) {
         context.changed(Changed::Tag(entry.clone(), Box::new(tag_entry.clone())));
     }
-    Ok(store(context.rows, Table::Tags, key, &tag_entry)?)
+    Ok(store(context.rows, TableId::Tags, key, &tag_entry)?)
 }
 
 /// Returns an absence for each upstream in `not_here`. Its count continues that of the stored route, unless the
@@ -123,7 +123,7 @@ fn count_absences(
     not_here: &[UpstreamId],
     asked_at: Timestamp,
 ) -> Result<Vec<Absence>, ApplyError> {
-    let route: Option<Route> = load(context.rows, Table::Routes, &table::route_key(key))?;
+    let route: Option<Route> = load(context.rows, TableId::Routes, &table::route_key(key))?;
     let earlier = match route {
         Some(route) if route.routing == routing => route.not_here,
         _ => Vec::new(),
@@ -167,10 +167,10 @@ pub(crate) fn confirm_digest(
 
     let Some(tag) = entry.reference.tag() else { return Ok(Outcome::Done) };
     let key = table::tag_key(entry.upstream, &entry.repository, tag);
-    let Some(mut row) = load::<TagEntry>(context.rows, Table::Tags, &key)? else { return Ok(Outcome::Done) };
+    let Some(mut row) = load::<TagEntry>(context.rows, TableId::Tags, &key)? else { return Ok(Outcome::Done) };
 
     row.history = row.history.confirmed(digest, context.counters.now);
-    store(context.rows, Table::Tags, &key, &row)?;
+    store(context.rows, TableId::Tags, &key, &row)?;
     context.changed(Changed::Tag(entry.clone(), Box::new(row)));
     Ok(Outcome::Done)
 }
@@ -180,12 +180,12 @@ pub(crate) fn record_route(context: &mut Context<'_>, key: &TagKey, route: &Rout
     let is_fetched = read::lease(context.rows, &LeaseKey::Manifest(route.served.clone()))?.is_some();
     if is_fetched || leads_to_tag(context, route)? {
         let row = table::route_key(key);
-        let previous = match load::<Route>(context.rows, Table::Routes, &row)? {
+        let previous = match load::<Route>(context.rows, TableId::Routes, &row)? {
             Some(old) if old.served == route.served => old.previous,
             Some(old) if may_be_held(context, key, &old.served)? => old.previous.or(Some(old.served)),
             old => old.map(|old| old.served),
         };
-        store(context.rows, Table::Routes, &row, &Route { previous, ..route.clone() })?;
+        store(context.rows, TableId::Routes, &row, &Route { previous, ..route.clone() })?;
     }
     Ok(Outcome::Done)
 }
@@ -214,11 +214,11 @@ pub(crate) fn leads_to_tag(context: &Context<'_>, route: &Route) -> Result<bool,
 /// stored result of asking a virtual registry's upstreams in order.
 fn record_absence(context: &mut Context<'_>, upstream: &Upstream, tag_key: TagKey) -> Result<(), ApplyError> {
     let key = table::route_key(&tag_key);
-    let Some(mut route) = load::<Route>(context.rows, Table::Routes, &key)? else { return Ok(()) };
+    let Some(mut route) = load::<Route>(context.rows, TableId::Routes, &key)? else { return Ok(()) };
     if let Some(absence) = route.not_here.iter_mut().find(|absence| absence.upstream == upstream.id) {
         absence.asked_at = context.counters.now;
         absence.times = absence.times.saturating_add(1);
-        store(context.rows, Table::Routes, &key, &route)?;
+        store(context.rows, TableId::Routes, &key, &route)?;
     }
     Ok(())
 }

@@ -9,7 +9,7 @@ use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::time::Timestamp;
 
 use super::size_limit;
-use crate::table::{Table, id_key};
+use crate::table::{TableId, id_key};
 use crate::{ApplyError, Context};
 
 fn policy(context: &Context<'_>, group: GroupId) -> Result<CleanupPolicy, ApplyError> {
@@ -32,7 +32,7 @@ pub(crate) fn create(
     settings: CleanupSettings,
 ) -> Result<Outcome, ApplyError> {
     context.group(group)?;
-    if context.rows.contains(Table::CleanupPolicies, &id_key(group.0))? {
+    if context.rows.contains(TableId::CleanupPolicies, &id_key(group.0))? {
         return Err(Refusal::HasCleanupPolicy(group).into());
     }
 

@@ -12,7 +12,7 @@ use roadstead_proto::metadata::refusal::Refusal;
 use super::size_limit;
 use crate::rows::load;
 use crate::rows::store;
-use crate::table::{self, Table, id_key};
+use crate::table::{self, TableId, id_key};
 use crate::{ApplyError, Context};
 
 /// The upper bound for automatically assigned group ids. A group can have a higher id only if a client has created it
@@ -38,7 +38,7 @@ pub(super) fn new(context: &mut Context<'_>, group: &GroupRef) -> Result<Group, 
         GroupRef::Id(id) => (*id, id.to_string()),
         GroupRef::Path(path) => {
             let mut free = GroupId(context.counters.last_group + 1);
-            while context.rows.contains(Table::Groups, &id_key(free.0))? {
+            while context.rows.contains(TableId::Groups, &id_key(free.0))? {
                 free.0 += 1;
             }
             context.counters.last_group = free.0;
@@ -72,7 +72,7 @@ pub(crate) fn change_teams(context: &mut Context<'_>, id: GroupId, teams: &[Team
     let before = context.group(id)?;
     let group = Group { teams: before.teams.with(teams), ..before.clone() };
     size_limit::check(context, Some(id), Some(&before), &group)?;
-    store(context.rows, Table::Groups, &id_key(id.0), &group)?;
+    store(context.rows, TableId::Groups, &id_key(id.0), &group)?;
     context.configuration_changed();
     Ok(Outcome::Done)
 }
@@ -81,10 +81,10 @@ pub(crate) fn delete(context: &mut Context<'_>, id: GroupId) -> Result<Outcome, 
     context.group(id)?;
     check_unused(context, id)?;
 
-    for table in [Table::Groups, Table::CleanupPolicies] {
+    for table in [TableId::Groups, TableId::CleanupPolicies] {
         context.rows.delete(table, &id_key(id.0))?;
     }
-    for table in [Table::Pins, Table::Outboxes, Table::CheckStates] {
+    for table in [TableId::Pins, TableId::Outboxes, TableId::CheckStates] {
         for (key, _) in context.rows.scan(table, &id_key(id.0), None, usize::MAX)? {
             context.rows.delete(table, &key)?;
         }
@@ -107,7 +107,7 @@ fn check_unused(context: &Context<'_>, id: GroupId) -> Result<(), ApplyError> {
     let upstreams: Vec<Upstream> = context.all()?;
     let tokens: Vec<Token> = context.all()?;
     let claim_rules: Vec<ClaimRule> = context.all()?;
-    let gitlab: Option<GitLabInstance> = load(context.rows, Table::GitLab, table::GITLAB_KEY)?;
+    let gitlab: Option<GitLabInstance> = load(context.rows, TableId::GitLab, table::GITLAB_KEY)?;
     let mut project_rules = gitlab.iter().flat_map(|gitlab| gitlab.rules.as_slice());
 
     let refusal = if groups.first().is_some_and(|first| first.id == id) {

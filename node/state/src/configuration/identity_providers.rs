@@ -11,7 +11,7 @@ use roadstead_proto::time::Timestamp;
 
 use super::size_limit;
 use crate::rows::{load, store};
-use crate::table::{self, Table};
+use crate::table::{self, TableId};
 use crate::{ApplyError, Context};
 
 fn provider(context: &Context<'_>, id: IdentityProviderId) -> Result<IdentityProvider, ApplyError> {
@@ -122,7 +122,7 @@ pub(crate) fn put_gitlab(context: &mut Context<'_>, url: &WebUrl, rules: &Projec
         context.group(rule.group)?;
     }
 
-    let before: Option<GitLabInstance> = load(context.rows, Table::GitLab, table::GITLAB_KEY)?;
+    let before: Option<GitLabInstance> = load(context.rows, TableId::GitLab, table::GITLAB_KEY)?;
     let admission =
         before.as_ref().filter(|before| before.url == *url).map_or(context.revision, |before| before.admission);
 
@@ -132,14 +132,14 @@ pub(crate) fn put_gitlab(context: &mut Context<'_>, url: &WebUrl, rules: &Projec
     let instance = GitLabInstance { url: url.clone(), rules: rules.clone(), admission, updated_at };
 
     size_limit::check(context, None, before.as_ref(), &instance)?;
-    store(context.rows, Table::GitLab, table::GITLAB_KEY, &instance)?;
+    store(context.rows, TableId::GitLab, table::GITLAB_KEY, &instance)?;
     context.configuration_changed();
     Ok(Outcome::Done)
 }
 
 pub(crate) fn delete_gitlab(context: &mut Context<'_>) -> Result<Outcome, ApplyError> {
-    if context.rows.contains(Table::GitLab, table::GITLAB_KEY)? {
-        context.rows.delete(Table::GitLab, table::GITLAB_KEY)?;
+    if context.rows.contains(TableId::GitLab, table::GITLAB_KEY)? {
+        context.rows.delete(TableId::GitLab, table::GITLAB_KEY)?;
         context.configuration_changed();
     }
     Ok(Outcome::Done)

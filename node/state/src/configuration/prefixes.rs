@@ -8,7 +8,7 @@ use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
 
 use crate::rows::{load, load_all, store};
-use crate::table::{Table, id_key};
+use crate::table::{TableId, id_key};
 use crate::{ApplyError, Context};
 
 /// The maximum number of former path prefixes that stay reserved for one group (tenant). When a virtual registry gives
@@ -28,12 +28,12 @@ fn is_in_use(context: &Context<'_>, claim: &PrefixClaim) -> Result<bool, ApplyEr
 /// or else one derived from the registry's name. Fails if a chosen prefix is taken, and returns `None` if a derived one
 /// is taken.
 pub(super) fn choose(context: &Context<'_>, group: &Group, registry: &Registry) -> Result<Option<Prefix>, ApplyError> {
-    let first_group = context.rows.scan(Table::Groups, &[], None, 1)?.pop();
+    let first_group = context.rows.scan(TableId::Groups, &[], None, 1)?.pop();
     let is_first = first_group.is_none_or(|(key, _)| key == id_key(group.id.0));
     let wanted = registry.chosen_prefix.clone().or_else(|| Prefix::of_name(&group.path, is_first, &registry.name));
     let Some(wanted) = wanted else { return Ok(None) };
 
-    let refusal = match load::<PrefixClaim>(context.rows, Table::Prefixes, key(&wanted))? {
+    let refusal = match load::<PrefixClaim>(context.rows, TableId::Prefixes, key(&wanted))? {
         Some(claim) if claim.registry != registry.id && is_in_use(context, &claim)? => {
             Refusal::PrefixInUse(claim.registry)
         }
@@ -48,10 +48,10 @@ pub(super) fn choose(context: &Context<'_>, group: &Group, registry: &Registry) 
 pub(super) fn claim(context: &mut Context<'_>, group: &Group, registry: &Registry) -> Result<(), ApplyError> {
     let Some(prefix) = registry.prefix.clone() else { return Ok(()) };
     let claim = PrefixClaim { prefix, group_path: group.path.clone(), registry: registry.id, since: context.revision };
-    store(context.rows, Table::Prefixes, key(&claim.prefix), &claim)?;
+    store(context.rows, TableId::Prefixes, key(&claim.prefix), &claim)?;
 
     let mut former = Vec::new();
-    for claim in load_all::<PrefixClaim>(context.rows, Table::Prefixes, &[])? {
+    for claim in load_all::<PrefixClaim>(context.rows, TableId::Prefixes, &[])? {
         if claim.group_path == group.path && !is_in_use(context, &claim)? {
             former.push(claim);
         }
@@ -59,17 +59,17 @@ pub(super) fn claim(context: &mut Context<'_>, group: &Group, registry: &Registr
 
     former.sort_by_key(|claim| claim.since);
     for claim in former.iter().rev().skip(FORMER_MAX) {
-        context.rows.delete(Table::Prefixes, key(&claim.prefix))?;
+        context.rows.delete(TableId::Prefixes, key(&claim.prefix))?;
     }
     Ok(())
 }
 
 pub(crate) fn release(context: &mut Context<'_>, prefix: &Prefix) -> Result<Outcome, ApplyError> {
-    if let Some(claim) = load::<PrefixClaim>(context.rows, Table::Prefixes, key(prefix))? {
+    if let Some(claim) = load::<PrefixClaim>(context.rows, TableId::Prefixes, key(prefix))? {
         if is_in_use(context, &claim)? {
             return Err(Refusal::PrefixInUse(claim.registry).into());
         }
-        context.rows.delete(Table::Prefixes, key(prefix))?;
+        context.rows.delete(TableId::Prefixes, key(prefix))?;
         context.configuration_changed();
     }
     Ok(Outcome::Done)

@@ -13,24 +13,24 @@ use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::wire::{Record, group_of_row};
 
 use crate::rows::{Rows, RowsError, pages};
-use crate::table::Table;
+use crate::table::TableId;
 use crate::{ApplyError, Context};
 
 /// The tables that make up the configuration.
-const TABLES: [Table; 13] = [
-    Table::Groups,
-    Table::Pins,
-    Table::Verdicts,
-    Table::Registries,
-    Table::Prefixes,
-    Table::Upstreams,
-    Table::Links,
-    Table::Tokens,
-    Table::SigningKeys,
-    Table::CleanupPolicies,
-    Table::IdentityProviders,
-    Table::ClaimRules,
-    Table::GitLab,
+const TABLES: [TableId; 13] = [
+    TableId::Groups,
+    TableId::Pins,
+    TableId::Verdicts,
+    TableId::Registries,
+    TableId::Prefixes,
+    TableId::Upstreams,
+    TableId::Links,
+    TableId::Tokens,
+    TableId::SigningKeys,
+    TableId::CleanupPolicies,
+    TableId::IdentityProviders,
+    TableId::ClaimRules,
+    TableId::GitLab,
 ];
 
 /// The bytes that each row adds to the protobuf message with the whole configuration: one for the field number, and at
@@ -75,11 +75,11 @@ impl ConfigurationSizes {
                     sizes.total += length;
 
                     let group = match table {
-                        Table::Groups | Table::Pins => {
+                        TableId::Groups | TableId::Pins => {
                             key.first_chunk::<8>().map(|id| GroupId(u64::from_be_bytes(*id)))
                         }
-                        Table::Registries | Table::Upstreams => Some(group_of_row(row)?),
-                        Table::Verdicts => Verdict::decode(row)?.group,
+                        TableId::Registries | TableId::Upstreams => Some(group_of_row(row)?),
+                        TableId::Verdicts => Verdict::decode(row)?.group,
                         _ => None,
                     };
                     if let Some(group) = group {

@@ -7,7 +7,7 @@ use roadstead_proto::records::notices::Outbox;
 
 use super::size_limit;
 use crate::rows::{load, store};
-use crate::table::{self, Table};
+use crate::table::{self, TableId};
 use crate::{ApplyError, Context};
 
 pub(crate) fn change(
@@ -25,12 +25,12 @@ pub(crate) fn change(
 
     let key = table::outbox_key(id.0, name);
     if let Some(webhook) = webhook {
-        let outbox = load(context.rows, Table::Outboxes, &key)?;
+        let outbox = load(context.rows, TableId::Outboxes, &key)?;
         let new = Outbox { webhook: name.to_owned(), created_at: webhook.created_at.0, ..Outbox::default() };
         // A corrected address is tried at once.
-        store(context.rows, Table::Outboxes, &key, &Outbox { retry_at: 0, attempts: 0, ..outbox.unwrap_or(new) })?;
+        store(context.rows, TableId::Outboxes, &key, &Outbox { retry_at: 0, attempts: 0, ..outbox.unwrap_or(new) })?;
     } else {
-        context.rows.delete(Table::Outboxes, &key)?;
+        context.rows.delete(TableId::Outboxes, &key)?;
     }
     context.store_change(&group)?;
     Ok(Outcome::Done)

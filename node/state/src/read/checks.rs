@@ -12,7 +12,7 @@ use roadstead_proto::wire::Record as _;
 
 use crate::records::checks::state;
 use crate::rows::{InvalidKey, Rows, RowsError, load, load_all, pages};
-use crate::table::{self, Lane, QueuedRun, Table, id_key};
+use crate::table::{self, Lane, QueuedRun, TableId, id_key};
 
 /// The number of rows that are read at once, and the number of digests that one search for a finding examines.
 const BATCH: usize = 500;
@@ -20,7 +20,7 @@ const BATCH: usize = 500;
 pub(crate) fn of_digests(rows: &dyn Rows, query: &ChecksQuery) -> Result<ChecksPage, RowsError> {
     let mut runs = Vec::new();
     for digest in query.digests.iter().filter_map(|digest| digest.parse().ok()) {
-        runs.extend(load_all(rows, Table::Checks, &table::checks_prefix(query.group, &digest))?);
+        runs.extend(load_all(rows, TableId::Checks, &table::checks_prefix(query.group, &digest))?);
     }
     Ok(ChecksPage { runs })
 }
@@ -30,10 +30,10 @@ pub(crate) fn list(rows: &dyn Rows, query: &CheckListQuery) -> Result<ChecksPage
     let mut skipped = 0;
     let batch_size = query.skip.saturating_add(query.limit).clamp(1, BATCH as u64) as usize;
 
-    for batch in pages(rows, Table::CheckList, &id_key(query.group), None, batch_size) {
+    for batch in pages(rows, TableId::CheckList, &id_key(query.group), None, batch_size) {
         for (key, _) in batch? {
-            let key = table::check_of_list_key(&key).ok_or(InvalidKey(Table::CheckList))?;
-            let run = || load::<CheckRun>(rows, Table::Checks, key);
+            let key = table::check_of_list_key(&key).ok_or(InvalidKey(TableId::CheckList))?;
+            let run = || load::<CheckRun>(rows, TableId::Checks, key);
             if !query.worker.is_empty() && !run()?.is_some_and(|run| run.passing_workers().contains(&query.worker)) {
                 continue;
             }
@@ -64,9 +64,9 @@ pub(crate) fn due_by_time(
     let mut due = Vec::new();
 
     // Usually few are due, so the batches are small.
-    for batch in pages(rows, Table::CheckQueue, &prefix, None, limit.clamp(1, 20)) {
+    for batch in pages(rows, TableId::CheckQueue, &prefix, None, limit.clamp(1, 20)) {
         for (key, value) in batch? {
-            let queued = lane.parse(&key[prefix.len()..]).ok_or(InvalidKey(Table::CheckQueue))?;
+            let queued = lane.parse(&key[prefix.len()..]).ok_or(InvalidKey(TableId::CheckQueue))?;
             if queued.due_at > now.0 {
                 return Ok(due);
             }
@@ -80,10 +80,10 @@ pub(crate) fn due_by_time(
     Ok(due)
 }
 
-/// Parses a value of `Table::CheckQueue`.
+/// Parses a value of `TableId::CheckQueue`.
 pub(crate) fn queued_priority(value: &[u8]) -> Result<CheckPriority, RowsError> {
     let priority = value.first().and_then(|number| CheckPriority::try_from(i32::from(*number)).ok());
-    Ok(priority.ok_or(InvalidKey(Table::CheckQueue))?)
+    Ok(priority.ok_or(InvalidKey(TableId::CheckQueue))?)
 }
 
 pub(crate) fn queue(rows: &dyn Rows, query: &CheckQueueQuery) -> Result<CheckQueue, RowsError> {
@@ -97,8 +97,8 @@ pub(crate) fn queue(rows: &dyn Rows, query: &CheckQueueQuery) -> Result<CheckQue
     for lane in [Lane::Awaited, Lane::Background] {
         let prefix = lane.prefix(*group, check);
         let mut counted = BTreeSet::new();
-        for (key, value) in rows.scan(Table::CheckQueue, &prefix, None, limit)? {
-            let queued = lane.parse(&key[prefix.len()..]).ok_or(InvalidKey(Table::CheckQueue))?;
+        for (key, value) in rows.scan(TableId::CheckQueue, &prefix, None, limit)? {
+            let queued = lane.parse(&key[prefix.len()..]).ok_or(InvalidKey(TableId::CheckQueue))?;
             if counted.insert(queued.key.clone()) {
                 runs.push((queued, queued_priority(&value)?));
             }
@@ -114,7 +114,7 @@ pub(crate) fn queue(rows: &dyn Rows, query: &CheckQueueQuery) -> Result<CheckQue
 
 pub(crate) fn with_finding(rows: &dyn Rows, query: &FindingQuery) -> Result<FindingPage, RowsError> {
     let of_group = query.group.map(|group| id_key(group).to_vec()).unwrap_or_default();
-    let mut batch = rows.scan(Table::DigestFacts, &of_group, query.after.as_deref(), BATCH)?;
+    let mut batch = rows.scan(TableId::DigestFacts, &of_group, query.after.as_deref(), BATCH)?;
 
     let mut page = FindingPage::default();
     for (key, value) in &batch {
@@ -127,13 +127,13 @@ pub(crate) fn with_finding(rows: &dyn Rows, query: &FindingQuery) -> Result<Find
         let mut has_current_scan = false;
         let mut is_truncated = false;
         let prefix = table::named_checks_prefix(key.group.0, &key.digest, &key.name);
-        for (run_key, value) in rows.scan(Table::Findings, &prefix, None, usize::MAX)? {
+        for (run_key, value) in rows.scan(TableId::Findings, &prefix, None, usize::MAX)? {
             let findings = Findings::decode(&value)?;
             if findings.contains(&query.id) {
                 page.digests.push(key.digest.to_string());
             }
 
-            let scan = load::<CheckRun>(rows, Table::Checks, &run_key)?.and_then(|run| run.scan);
+            let scan = load::<CheckRun>(rows, TableId::Checks, &run_key)?.and_then(|run| run.scan);
             has_current_scan |= scan.is_some_and(|scan| query.now < scan.expires_at);
             is_truncated |= findings.is_truncated;
         }

@@ -13,16 +13,16 @@ use roadstead_proto::wire::Record;
 
 use super::single::{self, upstream};
 use crate::rows::{InvalidKey, Rows, RowsError, load, pages};
-use crate::table::{self, Table, id_key};
+use crate::table::{self, TableId, id_key};
 
 /// Most rows that one scan returns.
 const CHUNK_MAX: usize = 1000;
 
 /// Number of entries of each upstream.
 pub fn entry_counts(rows: &dyn Rows) -> Result<EntryCounts, RowsError> {
-    let rows = rows.scan(Table::EntryCounts, &[], None, usize::MAX)?;
+    let rows = rows.scan(TableId::EntryCounts, &[], None, usize::MAX)?;
     let parse = |(key, value): &(Vec<u8>, Vec<u8>)| {
-        let id = key.as_slice().try_into().map_err(|_| InvalidKey(Table::EntryCounts))?;
+        let id = key.as_slice().try_into().map_err(|_| InvalidKey(TableId::EntryCounts))?;
         Ok((UpstreamId(u64::from_be_bytes(id)), EntryCount::decode(value)?))
     };
     rows.iter().map(parse).collect::<Result<_, _>>().map(EntryCounts)
@@ -49,7 +49,7 @@ pub fn entries(rows: &dyn Rows, query: &EntryQuery) -> Result<EntryPage, RowsErr
     let total = if filter.selects() || query.repository.is_some() {
         matches.is_all.then_some(matches.count)
     } else {
-        let count: Option<EntryCount> = load(rows, Table::EntryCounts, &id_key(upstream.id.0))?;
+        let count: Option<EntryCount> = load(rows, TableId::EntryCounts, &id_key(upstream.id.0))?;
         Some(count.filter(|count| count.epoch == upstream.epoch).map_or(0, |count| count.entries))
     };
 
@@ -81,10 +81,10 @@ impl EntryFilter {
     /// Decodes a row into a cache entry. Returns `None` if the entry does not match this filter.
     fn entry(&self, upstream: &Upstream, key: &[u8], value: &[u8]) -> Result<Option<EntryRef>, RowsError> {
         let (entry, kind) = if !self.reserved {
-            let (entry, _) = table::parse_indexed_key(key).ok_or(InvalidKey(Table::Indexed))?;
+            let (entry, _) = table::parse_indexed_key(key).ok_or(InvalidKey(TableId::Indexed))?;
             (entry, Indexed::decode(value)?.kind)
         } else if TagEntry::decode(value)?.upstream_epoch != upstream.epoch {
-            (table::entry_of_tag_key(key).ok_or(InvalidKey(Table::Tags))?, ContentKind::Manifest)
+            (table::entry_of_tag_key(key).ok_or(InvalidKey(TableId::Tags))?, ContentKind::Manifest)
         } else {
             return Ok(None);
         };
@@ -126,9 +126,9 @@ impl EntryMatches {
 
 fn find_entries(rows: &dyn Rows, upstream: &Upstream, filter: &EntryFilter) -> Result<EntryMatches, RowsError> {
     let (table, prefix) = if filter.reserved {
-        (Table::Tags, id_key(upstream.id.0).into())
+        (TableId::Tags, id_key(upstream.id.0).into())
     } else {
-        (Table::Indexed, table::indexed_prefix(upstream.id, upstream.epoch))
+        (TableId::Indexed, table::indexed_prefix(upstream.id, upstream.epoch))
     };
 
     let mut matches = EntryMatches::default();
@@ -174,7 +174,7 @@ fn find_in_repository(
     filter: &EntryFilter,
 ) -> Result<EntryMatches, RowsError> {
     let prefix = table::repository_prefix(upstream.id, repository);
-    let tables: &[Table] = if filter.reserved { &[Table::Tags] } else { &[Table::Tags, Table::ContentAccess] };
+    let tables: &[TableId] = if filter.reserved { &[TableId::Tags] } else { &[TableId::Tags, TableId::ContentAccess] };
 
     let mut found = Vec::new();
     let mut scanned = 0;
@@ -186,7 +186,7 @@ fn find_in_repository(
             let chunk = chunk?;
             scanned += chunk.len();
             for (key, value) in &chunk {
-                let (entry, kind, epoch, created_at) = if table == Table::Tags {
+                let (entry, kind, epoch, created_at) = if table == TableId::Tags {
                     let tag = TagEntry::decode(value)?;
                     (table::entry_of_tag_key(key), ContentKind::Manifest, tag.upstream_epoch, tag.created_at)
                 } else {
@@ -241,7 +241,7 @@ fn load_cached_entry(rows: &dyn Rows, upstream: &Upstream, entry: EntryRef) -> R
         }
         Reference::Tag(tag) => {
             let tag_entry: Option<TagEntry> =
-                load(rows, Table::Tags, &table::tag_key(entry.upstream, &entry.repository, tag))?;
+                load(rows, TableId::Tags, &table::tag_key(entry.upstream, &entry.repository, tag))?;
             let Some(tag) = tag_entry else { return Ok(None) };
             let access = single::content_access(rows, upstream, &entry.repository, &tag.digest)?;
             Ok(Some(CachedEntry {

@@ -22,7 +22,7 @@ use super::related_manifests::{RelatedManifests, parents};
 use super::takeovers::TakeoverFinder;
 use crate::records::facts::NamedRepository;
 use crate::rows::{InvalidKey, Rows, RowsError, load};
-use crate::table::{self, Table, id_key};
+use crate::table::{self, TableId, id_key};
 
 /// The most tags that are read for one digest, and the most that [`newest_tags`] returns.
 const TAGS_MAX: usize = 100;
@@ -36,11 +36,11 @@ const SCANNED_TAGS_MAX: usize = 5000;
 const IN_USE_PAGE: usize = 1000;
 
 pub(crate) fn record(rows: &dyn Rows, key: &FactsKey) -> Result<Option<DigestRecord>, RowsError> {
-    load(rows, Table::DigestFacts, &table::facts_key(key))
+    load(rows, TableId::DigestFacts, &table::facts_key(key))
 }
 
 pub fn count(rows: &dyn Rows, group: GroupId) -> Result<FactsCount, RowsError> {
-    Ok(load(rows, Table::DigestFacts, &id_key(group.0))?.unwrap_or_default())
+    Ok(load(rows, TableId::DigestFacts, &id_key(group.0))?.unwrap_or_default())
 }
 
 /// When a manifest was cached in a repository, if it still is.
@@ -51,7 +51,7 @@ pub(crate) fn cached_at(
     digest: &Digest,
 ) -> Result<Option<Timestamp>, RowsError> {
     let key = table::content_key(upstream, repository, digest);
-    Ok(load::<ContentAccess>(rows, Table::ContentAccess, &key)?.map(|access| access.created_at))
+    Ok(load::<ContentAccess>(rows, TableId::ContentAccess, &key)?.map(|access| access.created_at))
 }
 
 fn manifest_entry(upstream: UpstreamId, repository: &RepositoryName, digest: Digest) -> EntryRef {
@@ -134,7 +134,7 @@ fn add_cache_entries(
     let mut sightings = Vec::from_iter(cached_at(rows, upstream, repository, &digest)?);
 
     for tag in &tags_of(rows, upstream, repository, digest)? {
-        let entry: Option<TagEntry> = load(rows, Table::Tags, &table::tag_key(upstream, repository, tag))?;
+        let entry: Option<TagEntry> = load(rows, TableId::Tags, &table::tag_key(upstream, repository, tag))?;
         let Some(seen) = entry.iter().flat_map(|entry| entry.history.iter()).find(|seen| seen.digest == digest) else {
             continue;
         };
@@ -184,7 +184,7 @@ pub fn in_use(rows: &dyn Rows, query: &InUseQuery) -> Result<InUsePage, RowsErro
         Some(name) => table::facts_prefix(query.group, name),
         None => id_key(query.group.0).to_vec(),
     };
-    let mut batch = rows.scan(Table::DigestFacts, &prefix, query.after.as_deref(), IN_USE_PAGE)?;
+    let mut batch = rows.scan(TableId::DigestFacts, &prefix, query.after.as_deref(), IN_USE_PAGE)?;
 
     let finder = TakeoverFinder::new(rows, query.group)?;
     let mut images = Vec::new();
@@ -221,9 +221,9 @@ pub fn newest_tags(
 ) -> Result<Vec<TagView>, RowsError> {
     let mut tags = Vec::new();
     for (key, value) in
-        rows.scan(Table::Tags, &table::repository_prefix(upstream, repository), None, SCANNED_TAGS_MAX)?
+        rows.scan(TableId::Tags, &table::repository_prefix(upstream, repository), None, SCANNED_TAGS_MAX)?
     {
-        let entry = table::entry_of_tag_key(&key).ok_or(InvalidKey(Table::Tags))?;
+        let entry = table::entry_of_tag_key(&key).ok_or(InvalidKey(TableId::Tags))?;
         if entry.reference.tag().is_some_and(|tag| tag.subject().is_none()) {
             tags.push(TagView { entry, history: TagEntry::decode(&value)?.history });
         }

@@ -22,7 +22,7 @@ pub use statistics::statistics;
 
 use crate::resource_tables::load_resources;
 use crate::rows::{InvalidKey, Rows, RowsError, load, load_all};
-use crate::table::{self, Table, id_key};
+use crate::table::{self, TableId, id_key};
 use roadstead_proto::cache::entry::{EntryRef, Route, TagEntry, TagKey};
 use roadstead_proto::cache::lease::{LeaseKey, SessionId};
 use roadstead_proto::configuration::Configuration;
@@ -39,7 +39,7 @@ use roadstead_proto::wire::Record;
 pub(crate) fn groups(rows: &dyn Rows) -> Result<Vec<Group>, RowsError> {
     let mut groups: Vec<Group> = load_resources(rows)?;
     for group in &mut groups {
-        let pins: Vec<Rule> = load_all(rows, Table::Pins, &table::id_key(group.id.0))?;
+        let pins: Vec<Rule> = load_all(rows, TableId::Pins, &table::id_key(group.id.0))?;
         if !pins.is_empty() {
             group.rules = GroupRules::new([group.rules.to_vec(), pins].concat()).map_err(RowsError::new)?;
         }
@@ -58,7 +58,7 @@ pub fn configuration(rows: &dyn Rows, revision: Revision) -> Result<Configuratio
         last_revocation: counters.last_revocation,
         groups: groups(rows)?,
         registries: load_resources(rows)?,
-        prefixes: load_all(rows, Table::Prefixes, &[])?,
+        prefixes: load_all(rows, TableId::Prefixes, &[])?,
         upstreams: load_resources(rows)?,
         links,
         tokens: load_resources(rows)?,
@@ -66,13 +66,13 @@ pub fn configuration(rows: &dyn Rows, revision: Revision) -> Result<Configuratio
         cleanup_policies: load_resources(rows)?,
         identity_providers: load_resources(rows)?,
         claim_rules: load_resources(rows)?,
-        gitlab: load(rows, Table::GitLab, table::GITLAB_KEY)?,
-        verdicts: load_all(rows, Table::Verdicts, &[])?,
+        gitlab: load(rows, TableId::GitLab, table::GITLAB_KEY)?,
+        verdicts: load_all(rows, TableId::Verdicts, &[])?,
     })
 }
 
 pub fn route(rows: &dyn Rows, key: &TagKey) -> Result<Option<Route>, RowsError> {
-    let Some(mut route) = load::<Route>(rows, Table::Routes, &table::route_key(key))? else {
+    let Some(mut route) = load::<Route>(rows, TableId::Routes, &table::route_key(key))? else {
         return Ok(None);
     };
 
@@ -81,7 +81,7 @@ pub fn route(rows: &dyn Rows, key: &TagKey) -> Result<Option<Route>, RowsError> 
         let entry = EntryRef { upstream: absence.upstream, repository: key.repository.clone(), reference };
         // `absence` records that an upstream did not have the tag when it was asked. The record is dropped if the tag
         // has since been purged from that upstream's cache, so that the upstream is asked again.
-        let purge: Option<Purge> = load(rows, Table::Purges, &table::entry_key(&entry))?;
+        let purge: Option<Purge> = load(rows, TableId::Purges, &table::entry_key(&entry))?;
         if purge.is_none_or(|purge| purge.at < absence.asked_at) {
             route.not_here.push(absence);
         }
@@ -98,8 +98,8 @@ pub fn tag_entry(
     tag: &Tag,
 ) -> Result<Option<TagEntry>, RowsError> {
     let key = table::tag_key(id, repository, tag);
-    match load(rows, Table::Tags, &key)? {
-        None if tag.subject().is_some() => load(rows, Table::MissingSignatures, &key),
+    match load(rows, TableId::Tags, &key)? {
+        None if tag.subject().is_some() => load(rows, TableId::MissingSignatures, &key),
         entry => Ok(entry),
     }
 }
@@ -119,7 +119,7 @@ pub fn content(rows: &dyn Rows, query: &ContentQuery, revision: Revision) -> Res
         upstreams.push(UpstreamContent {
             upstream: *id,
             access,
-            descriptor: load(rows, Table::Descriptors, &key)?,
+            descriptor: load(rows, TableId::Descriptors, &key)?,
             reusable_from,
         });
     }
@@ -134,7 +134,7 @@ pub fn tokens(rows: &dyn Rows, group: Option<GroupId>) -> Result<Vec<TokenView>,
     let mut tokens: Vec<Token> = load_resources(rows)?;
     tokens.retain(|token| group.is_none_or(|group| token.group == group));
     let view = |token: Token| {
-        let last_use: Option<LastUse> = load(rows, Table::TokenUses, &id_key(token.id.0))?;
+        let last_use: Option<LastUse> = load(rows, TableId::TokenUses, &id_key(token.id.0))?;
         Ok(TokenView { token, last_used_at: last_use.map(|last_use| last_use.at) })
     };
     tokens.into_iter().map(view).collect()
@@ -143,8 +143,8 @@ pub fn tokens(rows: &dyn Rows, group: Option<GroupId>) -> Result<Vec<TokenView>,
 /// The gateways that are registered in the cluster (their open sessions), ordered by session id.
 pub fn sessions(rows: &dyn Rows) -> Result<Vec<(SessionId, Session)>, RowsError> {
     let mut sessions = Vec::new();
-    for (key, value) in &rows.scan(Table::Sessions, &[], None, usize::MAX)? {
-        let id = table::session_of_key(key).ok_or(InvalidKey(Table::Sessions))?;
+    for (key, value) in &rows.scan(TableId::Sessions, &[], None, usize::MAX)? {
+        let id = table::session_of_key(key).ok_or(InvalidKey(TableId::Sessions))?;
         sessions.push((id, Session::decode(value)?));
     }
     Ok(sessions)
@@ -152,5 +152,5 @@ pub fn sessions(rows: &dyn Rows) -> Result<Vec<(SessionId, Session)>, RowsError>
 
 /// The lease that a gateway currently holds on the download `key`, if any.
 pub fn lease(rows: &dyn Rows, key: &LeaseKey) -> Result<Option<Lease>, RowsError> {
-    load(rows, Table::Leases, &table::lease_key(key))
+    load(rows, TableId::Leases, &table::lease_key(key))
 }

@@ -15,13 +15,13 @@ use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record;
 
 use super::single;
-use crate::rows::{InvalidKey, Row, Rows, RowsError, load};
-use crate::table::{self, Table};
+use crate::rows::{InvalidKey, RawRow, Rows, RowsError, load};
+use crate::table::{self, TableId};
 
 /// The maximum number of objects awaiting deletion that one response lists. A response is longer only if one raft
 /// command has marked more objects than this, because those objects cannot be split across pages.
 const RETIRED_PER_RESPONSE: usize = 8000;
-/// The most rows of `Table::Locations` that are examined for one page of the list of stored objects.
+/// The most rows of `TableId::Locations` that are examined for one page of the list of stored objects.
 const OBJECTS_PER_PAGE: usize = 500;
 /// The most repositories that a response lists for one stored object. A base layer may be in thousands.
 const REFERENCES_MAX: usize = 1000;
@@ -35,8 +35,8 @@ pub fn storage(rows: &dyn Rows, query: &StorageQuery) -> Result<StorageView, Row
     // the same revision must fit on one page. The loop doubles the limit until the scan includes a second revision or
     // reaches the end.
     let found = loop {
-        let found = rows.scan(Table::RetiredObjects, &table::region_key(region), Some(&after), limit)?;
-        let revision = |row: Option<&Row>| table::parse_retired_key(&row?.0).map(|(revision, _)| revision);
+        let found = rows.scan(TableId::RetiredObjects, &table::region_key(region), Some(&after), limit)?;
+        let revision = |row: Option<&RawRow>| table::parse_retired_key(&row?.0).map(|(revision, _)| revision);
         if found.len() < limit || revision(found.first()) != revision(found.last()) {
             break found;
         }
@@ -46,7 +46,7 @@ pub fn storage(rows: &dyn Rows, query: &StorageQuery) -> Result<StorageView, Row
 
     let mut retired = Vec::with_capacity(found.len());
     for (key, value) in found {
-        let (revision, object) = table::parse_retired_key(&key).ok_or(InvalidKey(Table::RetiredObjects))?;
+        let (revision, object) = table::parse_retired_key(&key).ok_or(InvalidKey(TableId::RetiredObjects))?;
         let RetiredObject { size, retired_at } = RetiredObject::decode(&value)?;
         let is_live = single::is_live(rows, &object, region)?;
         retired.push(Retired { revision, object, size, retired_at, is_live });
@@ -58,7 +58,7 @@ pub fn storage(rows: &dyn Rows, query: &StorageQuery) -> Result<StorageView, Row
         retired.retain(|retired| retired.revision < last);
     }
 
-    let usage = load(rows, Table::StoreUsage, &table::region_key(region))?.unwrap_or_default();
+    let usage = load(rows, TableId::StoreUsage, &table::region_key(region))?.unwrap_or_default();
     Ok(StorageView { usage, retired })
 }
 
@@ -72,8 +72,8 @@ pub fn objects(rows: &dyn Rows, query: &ObjectsQuery) -> Result<ObjectsPage, Row
 fn all_objects(rows: &dyn Rows, query: &ObjectsQuery) -> Result<ObjectsPage, RowsError> {
     // The table has one row for each digest and region. The scan starts after the last row of the digest `query.after`.
     let after = query.after.as_ref().map(table::locations_end);
-    let found = rows.scan(Table::Locations, &[], after.as_deref(), OBJECTS_PER_PAGE)?;
-    let parse = |(key, _): &Row| table::parse_location_key(key).ok_or(InvalidKey(Table::Locations));
+    let found = rows.scan(TableId::Locations, &[], after.as_deref(), OBJECTS_PER_PAGE)?;
+    let parse = |(key, _): &RawRow| table::parse_location_key(key).ok_or(InvalidKey(TableId::Locations));
     let positions = found.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
 
     // Each digest has one row per region. If the page is full, it may lack some rows of its last digest, so that digest
@@ -87,7 +87,7 @@ fn all_objects(rows: &dyn Rows, query: &ObjectsQuery) -> Result<ObjectsPage, Row
         if region != query.region || is_for_next_page {
             continue;
         }
-        let Some(stored) = load(rows, Table::Objects, key)? else { continue };
+        let Some(stored) = load(rows, TableId::Objects, key)? else { continue };
         let location = BlobLocation::decode(value)?;
 
         let mut references = Vec::new();
@@ -111,15 +111,15 @@ fn objects_of_repository(
 ) -> Result<ObjectsPage, RowsError> {
     // Each upstream contributes a full page, so the first page of the merged digests has no gaps.
     let mut entries = BTreeMap::<Digest, Vec<EntryRef>>::new();
-    for (key, _) in rows.scan(Table::Upstreams, &[], None, usize::MAX)? {
-        let id = key.as_slice().try_into().map_err(|_| InvalidKey(Table::Upstreams))?;
+    for (key, _) in rows.scan(TableId::Upstreams, &[], None, usize::MAX)? {
+        let id = key.as_slice().try_into().map_err(|_| InvalidKey(TableId::Upstreams))?;
         let upstream = UpstreamId(u64::from_be_bytes(id));
         let prefix = table::repository_prefix(upstream, repository);
         let after = query.after.as_ref().map(|digest| table::content_key(upstream, repository, digest));
 
-        for (key, _) in rows.scan(Table::ContentAccess, &prefix, after.as_deref(), OBJECTS_PER_PAGE)? {
-            let entry = table::entry_of_content_key(&key).ok_or(InvalidKey(Table::ContentAccess))?;
-            let digest = *entry.reference.digest().ok_or(InvalidKey(Table::ContentAccess))?;
+        for (key, _) in rows.scan(TableId::ContentAccess, &prefix, after.as_deref(), OBJECTS_PER_PAGE)? {
+            let entry = table::entry_of_content_key(&key).ok_or(InvalidKey(TableId::ContentAccess))?;
+            let digest = *entry.reference.digest().ok_or(InvalidKey(TableId::ContentAccess))?;
             entries.entry(digest).or_default().push(entry);
         }
     }
@@ -128,8 +128,8 @@ fn objects_of_repository(
     let mut objects = Vec::new();
     for (digest, own) in entries.into_iter().take(OBJECTS_PER_PAGE) {
         let key = table::location_key(&digest, &query.region);
-        let Some(stored) = load(rows, Table::Objects, &key)? else { continue };
-        let Some(location) = load::<BlobLocation>(rows, Table::Locations, &key)? else { continue };
+        let Some(stored) = load(rows, TableId::Objects, &key)? else { continue };
+        let Some(location) = load::<BlobLocation>(rows, TableId::Locations, &key)? else { continue };
 
         let mut others = single::references(rows, &digest, REFERENCES_MAX)?;
         others.retain(|entry| entry.repository != *repository);
@@ -148,7 +148,7 @@ fn objects_of_repository(
 /// When a repository last used a digest. If no use is recorded, the time when the digest was cached for the repository.
 fn last_use(rows: &dyn Rows, entry: &EntryRef) -> Result<Timestamp, RowsError> {
     let key = table::entry_key(entry);
-    let needed = load::<EntryUse>(rows, Table::EntryUses, &key)?.map(|needed| needed.at).filter(|at| at.0 > 0);
+    let needed = load::<EntryUse>(rows, TableId::EntryUses, &key)?.map(|needed| needed.at).filter(|at| at.0 > 0);
     let downloaded = single::usage(rows, entry)?.map(|usage| usage.downloaded_at);
     if let Some(used) = needed.max(downloaded) {
         return Ok(used);
@@ -156,7 +156,7 @@ fn last_use(rows: &dyn Rows, entry: &EntryRef) -> Result<Timestamp, RowsError> {
 
     let Reference::Digest(digest) = &entry.reference else { return Ok(Timestamp::default()) };
     let key = table::content_key(entry.upstream, &entry.repository, digest);
-    Ok(load::<ContentAccess>(rows, Table::ContentAccess, &key)?.map(|access| access.created_at).unwrap_or_default())
+    Ok(load::<ContentAccess>(rows, TableId::ContentAccess, &key)?.map(|access| access.created_at).unwrap_or_default())
 }
 
 /// Returns the unknown keys in `objects`. A key is known if the metadata records it as the region's current copy of its

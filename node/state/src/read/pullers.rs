@@ -24,7 +24,7 @@ use super::single::{counters, upstream};
 use crate::records::pullers::count;
 use crate::resource_tables::load_resources;
 use crate::rows::{InvalidKey, Rows, RowsError, load, load_all};
-use crate::table::{self, Table, id_key};
+use crate::table::{self, TableId, id_key};
 
 /// The most rows that a query returns. It reads at most ten times as many.
 const FOUND_MAX: usize = 50_000;
@@ -41,7 +41,7 @@ pub(crate) fn search(rows: &dyn Rows, query: &PullersQuery) -> Result<PullersPag
 
     let mut page = PullersPage {
         dropped_at: count(rows, query.group())?.dropped_at,
-        lost_gateways: load_all(rows, Table::LostGateways, &[])?,
+        lost_gateways: load_all(rows, TableId::LostGateways, &[])?,
         restored_at: counters(rows)?.restored_at.0,
         ..PullersPage::default()
     };
@@ -67,7 +67,7 @@ pub(crate) fn search(rows: &dyn Rows, query: &PullersQuery) -> Result<PullersPag
     }
 
     let mut recalls = HashMap::<_, Vec<_>>::new();
-    for verdict in load_all::<Verdict>(rows, Table::Verdicts, &[])? {
+    for verdict in load_all::<Verdict>(rows, TableId::Verdicts, &[])? {
         if verdict.kind == VerdictKind::Recalled {
             recalls.entry(verdict.digest).or_default().push(verdict);
         }
@@ -117,9 +117,9 @@ fn digests_with_prefix(rows: &dyn Rows, only_group: Option<u64>, digits: &str) -
             for algorithm in [Algorithm::Sha256, Algorithm::Sha512] {
                 let prefix = table::puller_hash_prefix(group.id.0, &repository, algorithm, &start);
                 let mut after: Option<Vec<u8>> = None;
-                while let Some((key, _)) = rows.scan(Table::Pullers, &prefix, after.as_deref(), 1)?.pop() {
+                while let Some((key, _)) = rows.scan(TableId::Pullers, &prefix, after.as_deref(), 1)?.pop() {
                     let digest = table::puller_of_key(&key).and_then(|row| row.digest.parse::<Digest>().ok());
-                    let digest = digest.ok_or(InvalidKey(Table::Pullers))?;
+                    let digest = digest.ok_or(InvalidKey(TableId::Pullers))?;
                     after =
                         Some([table::puller_prefix(group.id.0, &repository, Some(&digest)), vec![u8::MAX]].concat());
                     found.insert(digest);
@@ -135,11 +135,11 @@ fn digests_with_prefix(rows: &dyn Rows, only_group: Option<u64>, digits: &str) -
 /// Lists one page of the accounts that have pulled digests of a repository.
 pub(crate) fn clients(rows: &dyn Rows, query: &ClientsQuery) -> Result<ClientsPage, RowsError> {
     let prefix = table::puller_prefix(query.group, &query.repository, None);
-    let mut batch = rows.scan(Table::Pullers, &prefix, query.after.as_deref(), CLIENTS_PAGE)?;
+    let mut batch = rows.scan(TableId::Pullers, &prefix, query.after.as_deref(), CLIENTS_PAGE)?;
 
     let mut distinct = BTreeSet::new();
     for (key, value) in &batch {
-        let row = table::puller_of_key(key).ok_or(InvalidKey(Table::Pullers))?;
+        let row = table::puller_of_key(key).ok_or(InvalidKey(TableId::Pullers))?;
         if row.is_refusal() || Counts::decode(value)?.last_pulled_at < query.from {
             continue;
         }
@@ -172,7 +172,7 @@ fn recalled_images(
     for same in found.chunk_by(|left, right| (&left.digest, left.upstream) == (&right.digest, right.upstream)) {
         let (Ok(repository), Ok(digest)) = (same[0].repository.parse(), same[0].digest.parse()) else { continue };
         let id = UpstreamId(same[0].upstream());
-        let children: Option<Children> = load(rows, Table::Children, &table::content_key(id, &repository, &digest))?;
+        let children: Option<Children> = load(rows, TableId::Children, &table::content_key(id, &repository, &digest))?;
 
         let digests = children.into_iter().flat_map(|Children(children)| children).chain([digest]);
         let candidates: Vec<_> = digests.filter_map(|digest| recalls.get(&digest)).flatten().collect();
@@ -204,9 +204,9 @@ fn read_repository(
     let mut found = Vec::new();
     for digest in lookups {
         let prefix = table::puller_prefix(group.id.0, repository, digest);
-        for (key, value) in rows.scan(Table::Pullers, &prefix, None, *room)? {
+        for (key, value) in rows.scan(TableId::Pullers, &prefix, None, *room)? {
             *room -= 1;
-            let row = table::puller_of_key(&key).ok_or(InvalidKey(Table::Pullers))?;
+            let row = table::puller_of_key(&key).ok_or(InvalidKey(TableId::Pullers))?;
             if digests.is_empty() || row.digest.parse().is_ok_and(|digest| digests.contains(&digest)) {
                 found.push(StatisticsRow { counts: Some(Counts::decode(&value)?), ..row });
             }
@@ -219,8 +219,8 @@ fn read_repository(
 fn repositories(rows: &dyn Rows, group: &Group) -> Result<Vec<String>, RowsError> {
     let mut repositories = Vec::new();
     let mut after = None;
-    while let Some((key, _)) = rows.scan(Table::Pullers, &id_key(group.id.0), after.as_deref(), 1)?.pop() {
-        let repository = table::puller_of_key(&key).ok_or(InvalidKey(Table::Pullers))?.repository;
+    while let Some((key, _)) = rows.scan(TableId::Pullers, &id_key(group.id.0), after.as_deref(), 1)?.pop() {
+        let repository = table::puller_of_key(&key).ok_or(InvalidKey(TableId::Pullers))?.repository;
         after = Some([table::puller_prefix(group.id.0, &repository, None), vec![u8::MAX]].concat());
         repositories.push(repository);
     }

@@ -14,7 +14,7 @@ use roadstead_proto::metadata::row::Children;
 use super::{references, upstream};
 use crate::resource_tables::load_resources;
 use crate::rows::{InvalidKey, Rows, RowsError, load, load_all};
-use crate::table::{self, Table};
+use crate::table::{self, TableId};
 
 /// The most repositories of a manifest, and the most tags or indexes in each, that are read.
 const RELATED_MAX: usize = 200;
@@ -40,8 +40,8 @@ pub(super) fn parents(
     limit: usize,
 ) -> Result<Vec<Reference>, RowsError> {
     let key = table::content_key(place.upstream, &place.repository, digest);
-    let found = rows.scan(Table::Parents, &[&key[..], &[kind]].concat(), None, limit)?;
-    found.iter().map(|(row, _)| Ok(table::parent_of_key(row, key.len()).ok_or(InvalidKey(Table::Parents))?)).collect()
+    let found = rows.scan(TableId::Parents, &[&key[..], &[kind]].concat(), None, limit)?;
+    found.iter().map(|(row, _)| Ok(table::parent_of_key(row, key.len()).ok_or(InvalidKey(TableId::Parents))?)).collect()
 }
 
 impl<'a> RelatedManifests<'a> {
@@ -96,7 +96,7 @@ impl<'a> RelatedManifests<'a> {
         let mut tags = Vec::new();
         for tag in names.iter().filter_map(Reference::tag) {
             let row: Option<TagEntry> =
-                load(self.rows, Table::Tags, &table::tag_key(place.upstream, &place.repository, tag))?;
+                load(self.rows, TableId::Tags, &table::tag_key(place.upstream, &place.repository, tag))?;
             let entry = EntryRef { reference: Reference::Tag(tag.clone()), ..place.clone() };
             tags.extend(row.map(|row| TagView { entry, history: row.history }));
         }
@@ -106,13 +106,13 @@ impl<'a> RelatedManifests<'a> {
     /// The manifests that an index names in the repository of `place`.
     pub(crate) fn platforms(rows: &dyn Rows, place: &EntryRef, index: &Digest) -> Result<Vec<Digest>, RowsError> {
         let children: Option<Children> =
-            load(rows, Table::Children, &table::content_key(place.upstream, &place.repository, index))?;
+            load(rows, TableId::Children, &table::content_key(place.upstream, &place.repository, index))?;
         let parent = EntryRef { reference: Reference::Digest(*index), ..place.clone() };
 
         let mut platforms = Vec::new();
         for child in children.into_iter().flat_map(|Children(children)| children) {
             // The manifests come before the blobs.
-            if !rows.contains(Table::Parents, &table::parent_key(&child, &parent))? {
+            if !rows.contains(TableId::Parents, &table::parent_key(&child, &parent))? {
                 break;
             }
             platforms.push(child);
@@ -149,7 +149,7 @@ fn reachable(
 
 pub fn images(rows: &dyn Rows, group: Option<GroupId>, digests: &[Digest]) -> Result<ImagesView, RowsError> {
     let related = RelatedManifests::new(rows, group)?;
-    let mut view = ImagesView { lost_gateways: load_all(rows, Table::LostGateways, &[])?, ..ImagesView::default() };
+    let mut view = ImagesView { lost_gateways: load_all(rows, TableId::LostGateways, &[])?, ..ImagesView::default() };
     for digest in digests {
         let places = related.places(digest)?;
         if places.is_empty() {
@@ -159,7 +159,7 @@ pub fn images(rows: &dyn Rows, group: Option<GroupId>, digests: &[Digest]) -> Re
         let mut kinds = Vec::new();
         for place in places {
             let key = table::content_key(place.upstream, &place.repository, digest);
-            kinds.extend(load::<ContentAccess>(rows, Table::ContentAccess, &key)?.map(|access| access.kind));
+            kinds.extend(load::<ContentAccess>(rows, TableId::ContentAccess, &key)?.map(|access| access.kind));
 
             view.platforms.extend(RelatedManifests::nested_platforms(rows, &place, digest)?);
             view.tags.extend(related.tags(&place, digest)?);

@@ -7,7 +7,7 @@ use roadstead_proto::image::name::RepositoryName;
 
 use super::content_access;
 use crate::rows::{InvalidKey, Rows, RowsError};
-use crate::table::{self, Table};
+use crate::table::{self, TableId};
 
 /// Limits the search for an earlier download that allows a stored blob to be reused. At most this many upstreams are
 /// examined, and this many repositories of each. If the search finds nothing, the blob is downloaded again.
@@ -33,9 +33,9 @@ pub(super) fn reusable_from(
             break;
         }
 
-        let next = rows.scan(Table::References, &prefix, after.as_deref(), 1)?;
+        let next = rows.scan(TableId::References, &prefix, after.as_deref(), 1)?;
         let Some((key, _)) = next.first() else { break };
-        let entry = table::entry_of_reference_key(key).ok_or(InvalidKey(Table::References))?;
+        let entry = table::entry_of_reference_key(key).ok_or(InvalidKey(TableId::References))?;
         if entry.upstream != upstream.id
             && let Some(other) = super::upstream(rows, entry.upstream)?
         {
@@ -60,8 +60,8 @@ fn repositories_at(
     let policy = upstream.settings.policy();
     let prefix = table::upstream_references_prefix(digest, other.id);
     let mut repositories = Vec::new();
-    for (key, _) in rows.scan(Table::References, &prefix, None, EXAMINED_MAX)? {
-        let entry = table::entry_of_reference_key(&key).ok_or(InvalidKey(Table::References))?;
+    for (key, _) in rows.scan(TableId::References, &prefix, None, EXAMINED_MAX)? {
+        let entry = table::entry_of_reference_key(&key).ok_or(InvalidKey(TableId::References))?;
         if !policy.allows(&entry.repository, None) {
             continue;
         }

@@ -17,8 +17,8 @@ use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record as _;
 
 use crate::records::statistics::{Partition, unpack};
-use crate::rows::{InvalidKey, Row, Rows, RowsError, load};
-use crate::table::{Labels, Table, id_key};
+use crate::rows::{InvalidKey, RawRow, Rows, RowsError, load};
+use crate::table::{Labels, TableId, id_key};
 
 /// No name contains this byte, so a key that ends with it follows all keys with the same beginning.
 const AFTER_ALL_NAMES: u8 = u8::MAX;
@@ -68,7 +68,7 @@ pub fn statistics(rows: &dyn Rows, query: &StatisticsQuery) -> Result<Statistics
 /// The bytes that restrict a scan of statistics to the queried group (tenant) or virtual registry. They consist of the
 /// group's id, followed by the registry's id if the query has one. They are empty if the group is unknown.
 fn owner_prefix(rows: &dyn Rows, query: &StatisticsQuery) -> Result<Vec<u8>, RowsError> {
-    let registry: Option<Registry> = load(rows, Table::Registries, &id_key(query.registry()))?;
+    let registry: Option<Registry> = load(rows, TableId::Registries, &id_key(query.registry()))?;
     let group = query.group.or(registry.map(|registry| registry.group.0));
     Ok([group, query.registry].into_iter().map_while(|id| id).flat_map(id_key).collect())
 }
@@ -82,7 +82,7 @@ struct Source {
 /// The rows within one range of labels, from all sources of a query.
 struct Slice {
     /// The rows of each source.
-    rows: Vec<Vec<Row>>,
+    rows: Vec<Vec<RawRow>>,
     /// The encoded labels after which the next slice begins. `None` in the last slice.
     end: Option<Vec<u8>>,
 }
@@ -97,7 +97,7 @@ struct Scanner<'a> {
 
 impl Scanner<'_> {
     /// Returns at most `limit` rows whose encoded labels follow `after`, in key order. Catch-all rows are included.
-    fn scan(&self, partition: Partition, after: &[u8], limit: usize) -> Result<Vec<Row>, RowsError> {
+    fn scan(&self, partition: Partition, after: &[u8], limit: usize) -> Result<Vec<RawRow>, RowsError> {
         let (table, prefix) = (partition.table, partition.prefix());
         let of_owner = [&prefix[..], &self.owner].concat();
         let mut after = [&prefix, after].concat();
@@ -255,7 +255,7 @@ impl<'a> Sums<'a> {
         }
     }
 
-    fn add_source(&mut self, source: &Source, stored: &[Row]) -> Result<(), RowsError> {
+    fn add_source(&mut self, source: &Source, stored: &[RawRow]) -> Result<(), RowsError> {
         let Partition { table, first_day, .. } = source.partition;
         let prefix_length = source.partition.prefix().len();
         self.scanned += stored.len();
@@ -272,8 +272,8 @@ impl<'a> Sums<'a> {
         }
 
         match table {
-            Table::StatisticsByHalfHour => self.add_half_hours(first_day, &labelled),
-            Table::StatisticsByWeek => self.add_week(source, &labelled),
+            TableId::StatisticsByHalfHour => self.add_half_hours(first_day, &labelled),
+            TableId::StatisticsByWeek => self.add_week(source, &labelled),
             _ => self.add_day(first_day, &labelled),
         }
     }

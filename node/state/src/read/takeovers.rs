@@ -9,7 +9,7 @@ use roadstead_proto::records::facts::Takeover;
 
 use crate::resource_tables::load_resources;
 use crate::rows::{Rows, RowsError, load};
-use crate::table::{self, Table, id_key};
+use crate::table::{self, TableId, id_key};
 
 pub(super) struct TakeoverFinder<'a> {
     rows: &'a dyn Rows,
@@ -21,7 +21,7 @@ pub(super) struct TakeoverFinder<'a> {
 impl<'a> TakeoverFinder<'a> {
     pub(super) fn new(rows: &'a dyn Rows, group: GroupId) -> Result<Self, RowsError> {
         let mut finder = Self { rows, group, registries: Vec::new() };
-        let stored: Option<Group> = load(rows, Table::Groups, &id_key(group.0))?;
+        let stored: Option<Group> = load(rows, TableId::Groups, &id_key(group.0))?;
         if !stored.is_some_and(|group| group.rules.has_cooldown()) {
             return Ok(finder);
         }
@@ -65,7 +65,7 @@ impl<'a> TakeoverFinder<'a> {
         let mut successors = Vec::new();
         for repository in [entry.repository.clone()].into_iter().chain(short) {
             let key = table::route_key(&TagKey { registry, repository, tag: tag.clone() });
-            let route: Option<Route> = load(self.rows, Table::Routes, &key)?;
+            let route: Option<Route> = load(self.rows, TableId::Routes, &key)?;
             let route = route.filter(|route| route.previous.as_ref() == Some(entry) && route.served != *entry);
             successors.extend(route.map(|route| route.served));
         }

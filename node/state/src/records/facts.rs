@@ -19,7 +19,7 @@ use roadstead_proto::wire::Record as _;
 use super::checks;
 use crate::read::facts::{count, covering_indexes, record};
 use crate::rows::{InvalidKey, RowsError, store};
-use crate::table::{self, Table, id_key};
+use crate::table::{self, TableId, id_key};
 use crate::{ApplyError, Context, read};
 
 /// A use is recorded at most this often, so that a popular image does not cause a write with every report.
@@ -74,15 +74,15 @@ pub(crate) fn update(
         row.repository = place.repository.clone();
     }
     change(&mut row);
-    store(context.rows, Table::DigestFacts, &table::facts_key(&key), &row)?;
+    store(context.rows, TableId::DigestFacts, &table::facts_key(&key), &row)?;
     Ok(true)
 }
 
 fn store_count(context: &mut Context<'_>, group: GroupId, count: FactsCount) -> Result<(), RowsError> {
     if count.rows == 0 {
-        return context.rows.delete(Table::DigestFacts, &id_key(group.0));
+        return context.rows.delete(TableId::DigestFacts, &id_key(group.0));
     }
-    store(context.rows, Table::DigestFacts, &id_key(group.0), &count)
+    store(context.rows, TableId::DigestFacts, &id_key(group.0), &count)
 }
 
 /// Records that an upstream has just delivered or confirmed a manifest for a group.
@@ -146,11 +146,11 @@ pub(crate) fn replace_passes(
     check: &str,
     passes: Vec<Pass>,
 ) -> Result<(), RowsError> {
-    let mut row = record(context.rows, &key)?.ok_or(InvalidKey(Table::DigestFacts))?;
+    let mut row = record(context.rows, &key)?.ok_or(InvalidKey(TableId::DigestFacts))?;
     row.passed.retain(|pass| pass.check.as_str() != check);
     row.passed.extend(passes);
 
-    store(context.rows, Table::DigestFacts, &table::facts_key(&key), &row)?;
+    store(context.rows, TableId::DigestFacts, &table::facts_key(&key), &row)?;
     announce(context, key, row.passed);
     Ok(())
 }
@@ -163,7 +163,7 @@ fn announce(context: &mut Context<'_>, key: FactsKey, passed: Vec<Pass>) {
 
 /// Removes a row with the runs of its checks.
 fn remove(context: &mut Context<'_>, key: FactsKey, row: &DigestRecord) -> Result<(), RowsError> {
-    context.rows.delete(Table::DigestFacts, &table::facts_key(&key))?;
+    context.rows.delete(TableId::DigestFacts, &table::facts_key(&key))?;
     checks::remove_runs(context, &key)?;
 
     let count = count(context.rows, key.group)?;
@@ -198,7 +198,7 @@ pub(crate) fn remove_if_expired(
     let is_needed = row.is_in_use(now)
         || now.since(row.first_seen_at) <= IN_USE
         || !read::references(context.rows, &key.digest, 1)?.is_empty();
-    if is_needed && context.rows.contains(Table::Groups, &id_key(key.group.0))? {
+    if is_needed && context.rows.contains(TableId::Groups, &id_key(key.group.0))? {
         return Ok(false);
     }
 
@@ -220,7 +220,7 @@ pub(crate) fn limit(
         return Ok(Outcome::UnusedDropped { next: None });
     }
 
-    let mut batch = context.rows.scan(Table::DigestFacts, &id_key(group.0), after, limits::REMOVAL_STEP)?;
+    let mut batch = context.rows.scan(TableId::DigestFacts, &id_key(group.0), after, limits::REMOVAL_STEP)?;
     for (key, value) in &batch {
         let Some(key) = table::parse_facts_key(key) else { continue };
         let row = DigestRecord::decode(value)?;

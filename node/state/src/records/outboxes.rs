@@ -17,7 +17,7 @@ use roadstead_proto::records::notices::{
 use roadstead_proto::time::Timestamp;
 
 use crate::rows::{Rows, RowsError, load, load_all, store};
-use crate::table::{self, Table, id_key};
+use crate::table::{self, TableId, id_key};
 use crate::{ApplyError, Context};
 
 /// How long the first notice of a message waits for others.
@@ -47,24 +47,24 @@ impl LoadedOutboxes {
         let outbox = match self.by_webhook.entry(key.webhook.clone()) {
             Entry::Occupied(loaded) => loaded.into_mut(),
             Entry::Vacant(slot) => {
-                slot.insert(load(rows, Table::Outboxes, &table::outbox_key(self.group, &key.webhook))?)
+                slot.insert(load(rows, TableId::Outboxes, &table::outbox_key(self.group, &key.webhook))?)
             }
         };
         let Some(outbox) = outbox else { return Ok(None) };
 
         let is_announced =
-            rows.contains(Table::AnnouncedEvents, &table::announced_key(self.group, outbox, key.event))?;
+            rows.contains(TableId::AnnouncedEvents, &table::announced_key(self.group, outbox, key.event))?;
         Ok((!is_announced && outbox.has_room(key.is_urgent)).then_some(outbox))
     }
 }
 
 pub(crate) fn search(rows: &dyn Rows, query: &OutboxesQuery) -> Result<Outboxes, RowsError> {
     if !query.webhook.is_empty() {
-        let outbox = load(rows, Table::Outboxes, &table::outbox_key(query.group, &query.webhook))?;
+        let outbox = load(rows, TableId::Outboxes, &table::outbox_key(query.group, &query.webhook))?;
         return Ok(Outboxes { outboxes: Vec::from_iter(outbox) });
     }
 
-    let mut outboxes: Vec<Outbox> = load_all(rows, Table::Outboxes, &id_key(query.group))?;
+    let mut outboxes: Vec<Outbox> = load_all(rows, TableId::Outboxes, &id_key(query.group))?;
     for message in outboxes.iter_mut().flat_map(|outbox| &mut outbox.messages) {
         message.notices.fill(String::new());
     }
@@ -95,11 +95,11 @@ pub(crate) fn add(
         append(outbox, notice.json.clone(), key.is_urgent, now);
 
         let expiry = LastUse { at: now.after(Duration::from_millis(notice.remembered_ms)) };
-        store(context.rows, Table::AnnouncedEvents, &table::announced_key(*group, outbox, key.event), &expiry)?;
+        store(context.rows, TableId::AnnouncedEvents, &table::announced_key(*group, outbox, key.event), &expiry)?;
     }
 
     for outbox in outboxes.by_webhook.values().flatten() {
-        store(context.rows, Table::Outboxes, &table::outbox_key(*group, &outbox.webhook), outbox)?;
+        store(context.rows, TableId::Outboxes, &table::outbox_key(*group, &outbox.webhook), outbox)?;
     }
     Ok(Outcome::Done)
 }
@@ -129,7 +129,7 @@ fn append(outbox: &mut Outbox, notice: String, is_urgent: bool, now: Timestamp) 
 pub(crate) fn record_delivery(context: &mut Context<'_>, step: &DeliveryStep) -> Result<Outcome, ApplyError> {
     let now = context.counters.now;
     let key = table::outbox_key(step.group, &step.webhook);
-    let mut outbox: Outbox = load(context.rows, Table::Outboxes, &key)?.ok_or(Refusal::Changed)?;
+    let mut outbox: Outbox = load(context.rows, TableId::Outboxes, &key)?.ok_or(Refusal::Changed)?;
 
     let is_unchanged = |message: &OutboxMessage| {
         (message.number, message.notices.len(), message.attempts)
@@ -156,7 +156,7 @@ pub(crate) fn record_delivery(context: &mut Context<'_>, step: &DeliveryStep) ->
         }
     }
 
-    store(context.rows, Table::Outboxes, &key, &outbox)?;
+    store(context.rows, TableId::Outboxes, &key, &outbox)?;
     Ok(Outcome::Done)
 }
 

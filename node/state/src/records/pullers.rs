@@ -13,18 +13,18 @@ use roadstead_proto::wire::Record as _;
 
 use super::facts::{self, NamedRepository};
 use crate::rows::{Rows, RowsError, load, store};
-use crate::table::{self, Table};
+use crate::table::{self, TableId};
 use crate::{Context, read};
 
 pub(crate) fn count(rows: &dyn Rows, group: u64) -> Result<PullerCount, RowsError> {
-    Ok(load(rows, Table::Pullers, &table::puller_count_key(group))?.unwrap_or_default())
+    Ok(load(rows, TableId::Pullers, &table::puller_count_key(group))?.unwrap_or_default())
 }
 
 fn change_count(context: &mut Context<'_>, group: u64, change: impl Fn(&mut PullerCount)) -> Result<(), RowsError> {
     for group in [0, group] {
         let mut count = count(context.rows, group)?;
         change(&mut count);
-        store(context.rows, Table::Pullers, &table::puller_count_key(group), &count)?;
+        store(context.rows, TableId::Pullers, &table::puller_count_key(group), &count)?;
     }
     Ok(())
 }
@@ -43,7 +43,7 @@ pub(super) fn record(
     let Ok(digest) = row.digest.parse() else { return dropped(context) };
 
     let key = table::puller_key(group, &digest, row);
-    let known: Option<Counts> = load(context.rows, Table::Pullers, &key)?;
+    let known: Option<Counts> = load(context.rows, TableId::Pullers, &key)?;
 
     // This table may lose rows. What is in use must not depend on it.
     if !row.is_refusal()
@@ -67,7 +67,7 @@ pub(super) fn record(
     let mut counts = known.unwrap_or_default();
     counts.add(row.counts());
     counts.last_pulled_at = counts.last_pulled_at.min(now);
-    store(context.rows, Table::Pullers, &key, &counts)
+    store(context.rows, TableId::Pullers, &key, &counts)
 }
 
 /// Returns the full name of the image, unless its upstream has been deleted.

@@ -1,10 +1,10 @@
 //! Stores the usage counts that gateways report.
 //!
 //! Each statistics table has one row for each day and set of labels, such as repository and tag. In
-//! `Table::StatisticsByHalfHour`, that row contains all 48 half hours of the day, so that a query reads fewer rows.
+//! `TableId::StatisticsByHalfHour`, that row contains all 48 half hours of the day, so that a query reads fewer rows.
 //!
 //! The daily rows of images tell which account has pulled which image. There are many of them, so they are kept only
-//! briefly. The same counts are therefore rolled up into `Table::StatisticsByWeek` twice: by image without the account,
+//! briefly. The same counts are therefore rolled up into `TableId::StatisticsByWeek` twice: by image without the account,
 //! and by account without the image. Doing that at once, and not when the daily rows expire, lets most reports read the
 //! small sums for recent days too.
 //!
@@ -24,7 +24,7 @@ use roadstead_proto::records::statistics::{
 use roadstead_proto::time::Timestamp;
 
 use crate::rows::{Rows, RowsError, load, store};
-use crate::table::{self, Labels, Table, id_key};
+use crate::table::{self, Labels, TableId, id_key};
 use crate::{ApplyError, Context};
 
 /// Adds the counts that a gateway has reported to the statistics. Ignores counts of deleted virtual registries, and
@@ -33,7 +33,7 @@ pub(crate) fn record(context: &mut Context<'_>, rows: &[StatisticsRow]) -> Resul
     let now = context.counters.now;
     let mut with_new_clients = BTreeSet::new();
     for row in rows {
-        let registry: Option<Registry> = load(context.rows, Table::Registries, &id_key(row.registry()))?;
+        let registry: Option<Registry> = load(context.rows, TableId::Registries, &id_key(row.registry()))?;
         let (Some(registry), Ok(series)) = (registry, Series::try_from(row.series)) else { continue };
         if series == Series::Digests {
             super::pullers::record(context, registry.group.0, row, &mut with_new_clients)?;
@@ -82,7 +82,7 @@ pub(crate) fn record(context: &mut Context<'_>, rows: &[StatisticsRow]) -> Resul
 /// The rows of one series for one day or week. They are adjacent in their table, and share a limit.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Partition {
-    pub(crate) table: Table,
+    pub(crate) table: TableId,
     pub(crate) first_day: Day,
     series: Series,
 }
@@ -90,17 +90,17 @@ pub(crate) struct Partition {
 impl Partition {
     /// A series that is stored both by day and by half hour is counted in the table of days.
     pub(crate) fn of_day(day: Day, series: Series) -> Self {
-        let table = if series.has_days() { Table::StatisticsByDay } else { Table::StatisticsByHalfHour };
+        let table = if series.has_days() { TableId::StatisticsByDay } else { TableId::StatisticsByHalfHour };
         Self { table, first_day: day, series }
     }
 
     pub(crate) fn of_half_hours(day: Day, series: Series) -> Self {
-        Self { table: Table::StatisticsByHalfHour, first_day: day, series }
+        Self { table: TableId::StatisticsByHalfHour, first_day: day, series }
     }
 
     /// The sums by image, without accounts, of the week that includes `day`.
     pub(crate) fn images_of_week(day: Day) -> Self {
-        Self { table: Table::StatisticsByWeek, first_day: table::week_start(day), series: Series::Images }
+        Self { table: TableId::StatisticsByWeek, first_day: table::week_start(day), series: Series::Images }
     }
 
     /// The sums by account and upstream, without images, of the week that includes `day`.
@@ -114,7 +114,7 @@ impl Partition {
 
     /// The most rows that all groups together may add.
     pub(crate) fn rows_max(self) -> u64 {
-        if self.series == Series::Images || self.table == Table::StatisticsByWeek {
+        if self.series == Series::Images || self.table == TableId::StatisticsByWeek {
             return limits::IMAGE_ROWS_MAX;
         }
         limits::SERIES_ROWS_MAX
@@ -146,10 +146,10 @@ fn count_pulls(
     let Counts { lookups, client_downloads, .. } = reported;
     let images = Partition::of_day(at.day(), Series::Images);
     let repository_key = key_within_limit(context, images, Labels { tag: "", ..labels })?;
-    let mut sum: Counts = load(context.rows, Table::StatisticsByDay, &repository_key)?.unwrap_or_default();
+    let mut sum: Counts = load(context.rows, TableId::StatisticsByDay, &repository_key)?.unwrap_or_default();
     let known_pulls = sum.distinct_pulls();
     sum.add(Counts { lookups, client_downloads, ..Counts::default() });
-    store(context.rows, Table::StatisticsByDay, &repository_key, &sum)?;
+    store(context.rows, TableId::StatisticsByDay, &repository_key, &sum)?;
 
     let pulls = sum.distinct_pulls() - known_pulls;
     let hits = reported.hits.min(pulls);
@@ -214,16 +214,16 @@ fn roll_up(context: &mut Context<'_>, day: Day, labels: Labels<'_>, counts: Coun
 }
 
 fn add_to_day(context: &mut Context<'_>, key: &[u8], counts: Counts) -> Result<(), RowsError> {
-    let mut sum: Counts = load(context.rows, Table::StatisticsByDay, key)?.unwrap_or_default();
+    let mut sum: Counts = load(context.rows, TableId::StatisticsByDay, key)?.unwrap_or_default();
     sum.add(counts);
-    store(context.rows, Table::StatisticsByDay, key, &sum)
+    store(context.rows, TableId::StatisticsByDay, key, &sum)
 }
 
 fn add_to_half_hour(context: &mut Context<'_>, key: &[u8], at: HalfHour, counts: Counts) -> Result<(), RowsError> {
-    let packed = load(context.rows, Table::StatisticsByHalfHour, key)?.unwrap_or_default();
+    let packed = load(context.rows, TableId::StatisticsByHalfHour, key)?.unwrap_or_default();
     let mut half_hours: BTreeMap<u8, Counts> = unpack(&packed)?.into_iter().collect();
     half_hours.entry(at.index()).or_default().add(counts);
-    store(context.rows, Table::StatisticsByHalfHour, key, &HalfHourCounts::pack(half_hours))
+    store(context.rows, TableId::StatisticsByHalfHour, key, &HalfHourCounts::pack(half_hours))
 }
 
 pub(crate) fn unpack(packed: &HalfHourCounts) -> Result<Vec<(u8, Counts)>, RowsError> {

@@ -16,14 +16,14 @@ use roadstead_proto::time::{CLOCK_TOLERANCE, Timestamp};
 use roadstead_proto::wire::Record;
 
 use crate::rows::{InvalidKey, Rows, RowsError, load, pages, store};
-use crate::table::{Table, id_key};
+use crate::table::{TableId, id_key};
 use crate::{ApplyError, Context};
 
 /// How many records of failed or slow requests (stories) a search reads into memory at a time.
 const SEARCHED_AT_ONCE: usize = 1000;
 
 /// The key prefix that groups similar records of failed or slow requests (stories). It consists of the tenant's id, the
-/// cause, whether the client had a token, and whether the request failed. `Table::StorySpace` stores the total size of
+/// cause, whether the client had a token, and whether the request failed. `TableId::StorySpace` stores the total size of
 /// these records under the same key.
 fn series_key(story: &Story) -> Vec<u8> {
     let group = id_key(story.group.map_or(0, |group| group.0));
@@ -45,7 +45,7 @@ fn size(key: &[u8], value: &[u8]) -> u64 {
 pub(crate) fn record(context: &mut Context<'_>, stories: &[Story]) -> Result<Outcome, ApplyError> {
     let now = context.counters.now;
     let mut spaces = BTreeMap::new();
-    for (series, space) in context.rows.scan(Table::StorySpace, &[], None, usize::MAX)? {
+    for (series, space) in context.rows.scan(TableId::StorySpace, &[], None, usize::MAX)? {
         spaces.insert(series, StorySpace::decode(&space)?.bytes);
     }
 
@@ -55,13 +55,13 @@ pub(crate) fn record(context: &mut Context<'_>, stories: &[Story]) -> Result<Out
         let at = if story.at.since(now) > CLOCK_TOLERANCE { now } else { story.at };
         let story = Story { at, ..story.clone() };
         let key = story_key(&story);
-        if !context.rows.contains(Table::Stories, &key)? {
+        if !context.rows.contains(TableId::Stories, &key)? {
             let value = story.encode();
-            context.rows.put(Table::Stories, &key, &value)?;
+            context.rows.put(TableId::Stories, &key, &value)?;
             let series = series_key(&story);
             let bytes = spaces.entry(series.clone()).or_default();
             *bytes += size(&key, &value);
-            store(context.rows, Table::StorySpace, &series, &StorySpace { bytes: *bytes })?;
+            store(context.rows, TableId::StorySpace, &series, &StorySpace { bytes: *bytes })?;
         }
     }
 
@@ -75,8 +75,8 @@ fn make_room(context: &mut Context<'_>, mut spaces: BTreeMap<Vec<u8>, u64>) -> R
     while spaces.values().sum::<u64>() > STORIES_BYTES_MAX
         && let Some((series, bytes)) = spaces.iter_mut().max_by_key(|(_, bytes)| **bytes)
     {
-        let oldest = context.rows.scan(Table::Stories, series, None, 1)?.pop();
-        let (key, value) = oldest.ok_or(InvalidKey(Table::StorySpace))?;
+        let oldest = context.rows.scan(TableId::Stories, series, None, 1)?.pop();
+        let (key, value) = oldest.ok_or(InvalidKey(TableId::StorySpace))?;
         *bytes = remove(context, series, &key, &value)?;
     }
     Ok(())
@@ -102,12 +102,12 @@ pub(crate) fn remove_if(
 /// Removes the record of a failed or slow request (a story). Returns the total size of the remaining records with the
 /// key prefix `series`.
 fn remove(context: &mut Context<'_>, series: &[u8], key: &[u8], value: &[u8]) -> Result<u64, RowsError> {
-    context.rows.delete(Table::Stories, key)?;
-    let space: StorySpace = load(context.rows, Table::StorySpace, series)?.unwrap_or_default();
+    context.rows.delete(TableId::Stories, key)?;
+    let space: StorySpace = load(context.rows, TableId::StorySpace, series)?.unwrap_or_default();
     let bytes = space.bytes.saturating_sub(size(key, value));
     match bytes {
-        0 => context.rows.delete(Table::StorySpace, series)?,
-        _ => store(context.rows, Table::StorySpace, series, &StorySpace { bytes })?,
+        0 => context.rows.delete(TableId::StorySpace, series)?,
+        _ => store(context.rows, TableId::StorySpace, series, &StorySpace { bytes })?,
     }
     Ok(bytes)
 }
@@ -117,7 +117,7 @@ pub(crate) fn search(rows: &dyn Rows, query: &StoryQuery) -> Result<FoundStories
     let words = query.terms.words().iter().map(|word| Finder::new(word).into_owned()).collect();
     let mut search = StorySearch { query, words, found: FoundStories::default() };
 
-    for (series, _) in rows.scan(Table::StorySpace, &prefix, None, usize::MAX)? {
+    for (series, _) in rows.scan(TableId::StorySpace, &prefix, None, usize::MAX)? {
         let has_failed = series.last() == Some(&u8::from(true));
         if has_failed || query.last_failures_since.is_none() {
             search.read_series(rows, &series)?;
@@ -137,10 +137,10 @@ struct StorySearch<'a> {
 impl StorySearch<'_> {
     fn read_series(&mut self, rows: &dyn Rows, series: &[u8]) -> Result<(), RowsError> {
         let after = self.query.last_failures_since.map(|since| [series, &id_key(since.0)].concat());
-        for page in pages(rows, Table::Stories, series, after, SEARCHED_AT_ONCE) {
+        for page in pages(rows, TableId::Stories, series, after, SEARCHED_AT_ONCE) {
             let mut stories = Vec::new();
             for (key, value) in &page? {
-                let at = key[series.len()..].first_chunk().ok_or(InvalidKey(Table::Stories))?;
+                let at = key[series.len()..].first_chunk().ok_or(InvalidKey(TableId::Stories))?;
                 if self.may_need(series, Timestamp(u64::from_be_bytes(*at)), value) {
                     stories.push(Story::decode(value)?);
                 }

@@ -13,7 +13,7 @@
 //! A group can also set an age limit, which evicts its unused objects even if there is enough space. The age limit
 //! spares protected images, and objects that another group has used and would keep for longer.
 //!
-//! Invariants: Each object in use has one row in [`Table::EvictionOrder`]. [`Table::GroupUsage`] holds the total size
+//! Invariants: Each object in use has one row in [`TableId::EvictionOrder`]. [`TableId::GroupUsage`] holds the total size
 //! of each group's objects.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -27,7 +27,7 @@ use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record;
 
 use crate::rows::{InvalidKey, load, store};
-use crate::table::{self, QueueKind, Table};
+use crate::table::{self, QueueKind, TableId};
 use crate::{ApplyError, Context};
 
 /// For how long after its last use an object is safe from eviction, provided that its group (tenant) stays within its
@@ -56,10 +56,10 @@ pub(crate) fn replace(
     };
 
     if let Some(key) = before.map(place) {
-        context.rows.delete(Table::EvictionOrder, &key)?;
+        context.rows.delete(TableId::EvictionOrder, &key)?;
     }
     if let Some(key) = after.map(place) {
-        context.rows.put(Table::EvictionOrder, &key, &[])?;
+        context.rows.put(TableId::EvictionOrder, &key, &[])?;
     }
 
     if before.map(part) == after.map(part) {
@@ -89,20 +89,20 @@ fn change_usage(
 
     let key = table::group_usage_key(region, object.group);
     match usage.bytes {
-        0 => context.rows.delete(Table::GroupUsage, &key)?,
-        _ => store(context.rows, Table::GroupUsage, &key, &usage)?,
+        0 => context.rows.delete(TableId::GroupUsage, &key)?,
+        _ => store(context.rows, TableId::GroupUsage, &key, &usage)?,
     }
     Ok(())
 }
 
 pub(crate) fn usage(context: &Context<'_>, region: &RegionId, group: GroupId) -> Result<GroupUsage, ApplyError> {
-    Ok(load(context.rows, Table::GroupUsage, &table::group_usage_key(region, group))?.unwrap_or_default())
+    Ok(load(context.rows, TableId::GroupUsage, &table::group_usage_key(region, group))?.unwrap_or_default())
 }
 
 fn all_usage(context: &Context<'_>, region: &RegionId) -> Result<Vec<(GroupId, GroupUsage)>, ApplyError> {
-    let rows = context.rows.scan(Table::GroupUsage, &table::region_key(region), None, usize::MAX)?;
+    let rows = context.rows.scan(TableId::GroupUsage, &table::region_key(region), None, usize::MAX)?;
     let parse = |(key, value): &(Vec<u8>, Vec<u8>)| {
-        let group = table::group_of_usage_key(key).ok_or(InvalidKey(Table::GroupUsage))?;
+        let group = table::group_of_usage_key(key).ok_or(InvalidKey(TableId::GroupUsage))?;
         Ok((group, GroupUsage::decode(value)?))
     };
     rows.iter().map(parse).collect()
@@ -131,7 +131,7 @@ pub(crate) fn protected(context: &Context<'_>, region: &RegionId, limit: usize) 
     for (group, _) in all_usage(context, region)? {
         let prefix = table::group_queue(region, group, QueueKind::Regular);
         let after = table::eviction_position(&prefix, EvictionPosition::FIRST_PROTECTED);
-        for (key, _) in context.rows.scan(Table::EvictionOrder, &prefix, Some(&after), limit - found.len())? {
+        for (key, _) in context.rows.scan(TableId::EvictionOrder, &prefix, Some(&after), limit - found.len())? {
             let (_, digest) = parse_queue_key(&key[prefix.len()..])?;
             found.push(digest);
         }
@@ -141,7 +141,7 @@ pub(crate) fn protected(context: &Context<'_>, region: &RegionId, limit: usize) 
 }
 
 fn parse_queue_key(key: &[u8]) -> Result<(EvictionPosition, Digest), InvalidKey> {
-    table::parse_eviction_key(key).ok_or(InvalidKey(Table::EvictionOrder))
+    table::parse_eviction_key(key).ok_or(InvalidKey(TableId::EvictionOrder))
 }
 
 /// A cursor over one eviction queue, least recently used object first. Each group (tenant) has two queues: one for
@@ -149,7 +149,7 @@ fn parse_queue_key(key: &[u8]) -> Result<(EvictionPosition, Digest), InvalidKey>
 struct Queue {
     group: GroupId,
     prefix: Vec<u8>,
-    /// The keys that were read ahead from `Table::EvictionOrder` and not consumed yet, without `prefix`.
+    /// The keys that were read ahead from `TableId::EvictionOrder` and not consumed yet, without `prefix`.
     keys: VecDeque<Vec<u8>>,
     /// The last key that was read.
     after: Option<Vec<u8>>,
@@ -165,7 +165,7 @@ impl Queue {
     fn first(&mut self, context: &Context<'_>) -> Result<Option<&Vec<u8>>, ApplyError> {
         if self.keys.is_empty() && !self.is_read {
             let limit = if self.after.is_none() { 1 } else { PAGE };
-            let rows = context.rows.scan(Table::EvictionOrder, &self.prefix, self.after.as_deref(), limit)?;
+            let rows = context.rows.scan(TableId::EvictionOrder, &self.prefix, self.after.as_deref(), limit)?;
             self.is_read = rows.len() < limit;
             self.keys.extend(rows.iter().map(|(key, _)| key[self.prefix.len()..].to_vec()));
             if let Some((last_key, _)) = rows.into_iter().next_back() {
@@ -250,7 +250,7 @@ impl EvictionOrder {
         let mut all = Vec::new();
         for (owner, _) in all_usage(context, region)? {
             // A deleted group has no age limit any more, so every other group's cleanup examines its objects too.
-            if owner == group || !context.rows.contains(Table::Groups, &table::id_key(owner.0))? {
+            if owner == group || !context.rows.contains(TableId::Groups, &table::id_key(owner.0))? {
                 all.extend([QueueKind::Unread, QueueKind::Regular].map(|kind| Queue::new(region, owner, kind)));
             }
         }
@@ -332,7 +332,7 @@ fn take_oldest_evictable(
 
         // The key was read ahead, and its row has been deleted since. Either the object was evicted together with its
         // manifest, or it was moved to the queue of another group.
-        if !context.rows.contains(Table::EvictionOrder, &[&*queue.prefix, &*key].concat())? {
+        if !context.rows.contains(TableId::EvictionOrder, &[&*queue.prefix, &*key].concat())? {
             queue.keys.pop_front();
             continue;
         }

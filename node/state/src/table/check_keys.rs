@@ -20,7 +20,7 @@ pub enum Lane {
     Repeat,
 }
 
-/// A parsed row of `Table::CheckQueue`.
+/// A parsed row of `TableId::CheckQueue`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QueuedRun {
     /// Zero in a lane that is ordered by due time.
@@ -44,7 +44,7 @@ impl Lane {
         matches!(self, Self::Awaited | Self::Background)
     }
 
-    /// The common prefix of the lane's keys in `Table::CheckQueue`.
+    /// The common prefix of the lane's keys in `TableId::CheckQueue`.
     pub fn prefix(self, group: u64, check: &str) -> Vec<u8> {
         let number = match self {
             Self::Awaited => b'a',
@@ -82,12 +82,12 @@ pub fn check_key(group: u64, digest: &Digest, name: &str, check: &str) -> Vec<u8
     Key(named_checks_prefix(group, digest, name)).text(check).0
 }
 
-/// Key of `Table::CheckStates`.
+/// Key of `TableId::CheckStates`.
 pub fn check_state_key(group: u64, check: &str) -> Vec<u8> {
     Key::default().id(group).text(check).0
 }
 
-/// The keys of a run in `Table::CheckQueue`.
+/// The keys of a run in `TableId::CheckQueue`.
 pub fn queue_keys(run: &CheckRun, check_key: &[u8]) -> Vec<Vec<u8>> {
     let lane = Lane::of(run);
     let prefix = lane.prefix(run.group, &run.check);
@@ -120,7 +120,7 @@ pub fn after_repository(priority_prefix: &[u8], name: &str) -> Vec<u8> {
     [priority_prefix, name.as_bytes(), &[1]].concat()
 }
 
-/// Key of `Table::CheckList`. The runs that need attention come first.
+/// Key of `TableId::CheckList`. The runs that need attention come first.
 pub fn check_list_key(run: &CheckRun, check_key: &[u8]) -> Vec<u8> {
     let is_admitted = run.has_passed() || run.acceptance.is_some();
     let rank = match (is_admitted, run.failures > 0) {
@@ -137,12 +137,12 @@ pub fn check_of_list_key(key: &[u8]) -> Option<&[u8]> {
     key.get(3 * size_of::<u64>()..)
 }
 
-/// Key of `Table::Outboxes`.
+/// Key of `TableId::Outboxes`.
 pub fn outbox_key(group: u64, webhook: &str) -> Vec<u8> {
     Key::default().id(group).text(webhook).0
 }
 
-/// Key of `Table::AnnouncedEvents`. It includes the webhook's creation time, so that a new webhook of the same name
+/// Key of `TableId::AnnouncedEvents`. It includes the webhook's creation time, so that a new webhook of the same name
 /// starts afresh.
 pub fn announced_key(group: u64, outbox: &Outbox, event: u64) -> Vec<u8> {
     Key(outbox_key(group, &outbox.webhook)).id(outbox.created_at).id(event).0

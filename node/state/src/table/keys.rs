@@ -16,10 +16,10 @@ use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_proto::records::facts::FactsKey;
 use roadstead_proto::time::Timestamp;
 
-/// The key of the one row of `Table::Counters`.
+/// The key of the one row of `TableId::Counters`.
 pub const COUNTERS_KEY: &[u8] = &[];
 
-/// The key of the one row of `Table::GitLab`.
+/// The key of the one row of `TableId::GitLab`.
 pub const GITLAB_KEY: &[u8] = &[];
 
 /// The key of a row that is identified by its id.
@@ -71,36 +71,36 @@ impl Key {
     }
 }
 
-/// Key of `Table::Locations` and `Table::Objects`.
+/// Key of `TableId::Locations` and `TableId::Objects`.
 pub fn location_key(digest: &Digest, region: &RegionId) -> Vec<u8> {
     Key::default().digest(digest).text(region.as_str()).0
 }
 
-/// The common prefix of all keys of a digest in `Table::Locations` and in `Table::References`.
+/// The common prefix of all keys of a digest in `TableId::Locations` and in `TableId::References`.
 pub fn digest_prefix(digest: &Digest) -> Vec<u8> {
     Key::default().digest(digest).0
 }
 
-/// A key that sorts after all `Table::Locations` keys of a digest, because no region name contains the byte 255.
+/// A key that sorts after all `TableId::Locations` keys of a digest, because no region name contains the byte 255.
 pub fn locations_end(digest: &Digest) -> Vec<u8> {
     let mut key = digest_prefix(digest);
     key.push(u8::MAX);
     key
 }
 
-/// The digest and region in a `Table::Locations` key.
+/// The digest and region in a `TableId::Locations` key.
 pub fn parse_location_key(key: &[u8]) -> Option<(Digest, RegionId)> {
     let mut parts = Parts(key);
     let location = (parts.digest()?, parts.text()?);
     parts.finish(location)
 }
 
-/// Common prefix of the `Table::References` keys of a digest and an upstream.
+/// Common prefix of the `TableId::References` keys of a digest and an upstream.
 pub fn upstream_references_prefix(digest: &Digest, upstream: UpstreamId) -> Vec<u8> {
     Key::default().digest(digest).id(upstream.0).0
 }
 
-/// Key of `Table::References`.
+/// Key of `TableId::References`.
 pub fn reference_key(digest: &Digest, upstream: UpstreamId, repository: &RepositoryName) -> Vec<u8> {
     Key::default().digest(digest).id(upstream.0).text(repository.as_str()).0
 }
@@ -113,13 +113,13 @@ pub fn entry_of_reference_key(key: &[u8]) -> Option<EntryRef> {
     parts.finish(entry)
 }
 
-/// The key of a region in `Table::StoreUsage`. It is also the prefix of the region's keys in `Table::EvictionOrder`,
-/// `Table::GroupUsage` and `Table::RetiredObjects`.
+/// The key of a region in `TableId::StoreUsage`. It is also the prefix of the region's keys in `TableId::EvictionOrder`,
+/// `TableId::GroupUsage` and `TableId::RetiredObjects`.
 pub fn region_key(region: &RegionId) -> Vec<u8> {
     Key::default().text(region.as_str()).0
 }
 
-/// Key of `Table::GroupUsage`.
+/// Key of `TableId::GroupUsage`.
 pub fn group_usage_key(region: &RegionId, group: GroupId) -> Vec<u8> {
     Key(region_key(region)).id(group.0).0
 }
@@ -147,14 +147,14 @@ impl QueueKind {
     }
 }
 
-/// The common prefix of the `Table::EvictionOrder` keys in one of the two eviction queues of a group (tenant).
+/// The common prefix of the `TableId::EvictionOrder` keys in one of the two eviction queues of a group (tenant).
 pub fn group_queue(region: &RegionId, group: GroupId, kind: QueueKind) -> Vec<u8> {
     let mut key = group_usage_key(region, group);
     key.push(kind as u8);
     key
 }
 
-/// Key of `Table::EvictionOrder`. `queue` is a [`group_queue`]. Of objects that were last used at the same time, manifests come before blobs.
+/// Key of `TableId::EvictionOrder`. `queue` is a [`group_queue`]. Of objects that were last used at the same time, manifests come before blobs.
 pub fn eviction_key(queue: &[u8], position: EvictionPosition, kind: ContentKind, digest: &Digest) -> Vec<u8> {
     let mut key = Key(eviction_position(queue, position));
     key.0.push(match kind {
@@ -180,13 +180,13 @@ pub fn parse_eviction_key(key: &[u8]) -> Option<(EvictionPosition, Digest)> {
     parts.finish((position, digest))
 }
 
-/// The start key for a scan of `Table::RetiredObjects`. The scan finds the region's objects that were marked for
+/// The start key for a scan of `TableId::RetiredObjects`. The scan finds the region's objects that were marked for
 /// deletion after the raft log index `revision`.
 pub fn retired_after(region: &RegionId, revision: Revision) -> Vec<u8> {
     Key(region_key(region)).id(revision.0.saturating_add(1)).0
 }
 
-/// The key of an object that awaits deletion, in `Table::RetiredObjects`. `revision` is the raft log index at which it
+/// The key of an object that awaits deletion, in `TableId::RetiredObjects`. `revision` is the raft log index at which it
 /// was marked.
 pub fn retired_key(region: &RegionId, revision: Revision, object: &ObjectKey) -> Vec<u8> {
     Key(region_key(region)).id(revision.0).digest(&object.digest).id(object.token.0).0
@@ -201,27 +201,27 @@ pub fn parse_retired_key(key: &[u8]) -> Option<(Revision, ObjectKey)> {
     parts.finish((revision, object))
 }
 
-/// Key of `Table::ContentAccess`, `Table::Descriptors` and `Table::Children`.
+/// Key of `TableId::ContentAccess`, `TableId::Descriptors` and `TableId::Children`.
 pub fn content_key(upstream: UpstreamId, repository: &RepositoryName, digest: &Digest) -> Vec<u8> {
     Key::default().id(upstream.0).text(repository.as_str()).digest(digest).0
 }
 
-/// Key of `Table::Tags` and `Table::MissingSignatures`.
+/// Key of `TableId::Tags` and `TableId::MissingSignatures`.
 pub fn tag_key(upstream: UpstreamId, repository: &RepositoryName, tag: &Tag) -> Vec<u8> {
     Key::default().id(upstream.0).text(repository.as_str()).text(tag.as_str()).0
 }
 
-/// The common prefix of all `Table::Tags` and `Table::ContentAccess` keys of a repository at an upstream.
+/// The common prefix of all `TableId::Tags` and `TableId::ContentAccess` keys of a repository at an upstream.
 pub fn repository_prefix(upstream: UpstreamId, repository: &RepositoryName) -> Vec<u8> {
     Key::default().id(upstream.0).text(repository.as_str()).0
 }
 
-/// Key of `Table::Pins`.
+/// Key of `TableId::Pins`.
 pub fn pin_key(group: GroupId, pin: &Rule) -> Vec<u8> {
     Key::default().id(group.0).text(pin.image.as_str()).text(pin.tag.as_ref().map_or("", TagPattern::as_str)).0
 }
 
-/// Key of `Table::Verdicts`. It begins with the [`digest_prefix`].
+/// Key of `TableId::Verdicts`. It begins with the [`digest_prefix`].
 pub fn verdict_key(verdict: &Verdict) -> Vec<u8> {
     let group = verdict.group.map_or(0, |group| group.0);
     let name = verdict.name.as_deref().unwrap_or_default();
@@ -233,12 +233,12 @@ pub fn verdict_key(verdict: &Verdict) -> Vec<u8> {
     key.0
 }
 
-/// The common prefix of the `Table::DigestFacts` keys of a full name.
+/// The common prefix of the `TableId::DigestFacts` keys of a full name.
 pub fn facts_prefix(group: GroupId, name: &str) -> Vec<u8> {
     Key::default().id(group.0).text(name).0
 }
 
-/// Key of `Table::DigestFacts`.
+/// Key of `TableId::DigestFacts`.
 pub fn facts_key(key: &FactsKey) -> Vec<u8> {
     Key(facts_prefix(key.group, &key.name)).digest(&key.digest).0
 }
@@ -254,7 +254,7 @@ pub fn parse_facts_key(key: &[u8]) -> Option<FactsKey> {
     parts.finish(key)
 }
 
-/// Key of `Table::Parents`: the tag or index `parent` leads to `manifest`.
+/// Key of `TableId::Parents`: the tag or index `parent` leads to `manifest`.
 pub fn parent_key(manifest: &Digest, parent: &EntryRef) -> Vec<u8> {
     Key(content_key(parent.upstream, &parent.repository, manifest)).reference(&parent.reference).0
 }
@@ -264,28 +264,28 @@ pub fn parent_of_key(key: &[u8], prefix: usize) -> Option<Reference> {
     Parts(key.get(prefix..)?).reference()
 }
 
-/// Key of `Table::Routes`.
+/// Key of `TableId::Routes`.
 pub fn route_key(key: &TagKey) -> Vec<u8> {
     Key::default().id(key.registry.0).text(key.repository.as_str()).text(key.tag.as_str()).0
 }
 
-/// Key of `Table::Usage`, `Table::EntryUses` and `Table::Purges`.
+/// Key of `TableId::Usage`, `TableId::EntryUses` and `TableId::Purges`.
 pub fn entry_key(entry: &EntryRef) -> Vec<u8> {
     Key::default().id(entry.upstream.0).text(entry.repository.as_str()).reference(&entry.reference).0
 }
 
-/// The common prefix of all `Table::Indexed` keys of an upstream in one generation (epoch) of its cache.
+/// The common prefix of all `TableId::Indexed` keys of an upstream in one generation (epoch) of its cache.
 pub fn indexed_prefix(upstream: UpstreamId, epoch: Epoch) -> Vec<u8> {
     Key::default().id(upstream.0).id(epoch.0).0
 }
 
-/// The key at which a scan of `Table::Indexed` starts, to list an upstream's cache entries created at `at` or earlier.
+/// The key at which a scan of `TableId::Indexed` starts, to list an upstream's cache entries created at `at` or earlier.
 /// The time is inverted, because the table is sorted newest first.
 pub fn indexed_since(upstream: UpstreamId, epoch: Epoch, at: Timestamp) -> Vec<u8> {
     Key(indexed_prefix(upstream, epoch)).id(u64::MAX - at.0).0
 }
 
-/// Key of `Table::Indexed`: the newest entries come first.
+/// Key of `TableId::Indexed`: the newest entries come first.
 pub fn indexed_key(epoch: Epoch, created_at: Timestamp, entry: &EntryRef) -> Vec<u8> {
     let EntryRef { upstream, repository, reference } = entry;
     Key(indexed_since(*upstream, epoch, created_at)).text(repository.as_str()).reference(reference).0
@@ -347,7 +347,7 @@ pub fn indexed_group(key: &[u8]) -> Option<(UpstreamId, Epoch)> {
     Some((UpstreamId(parts.id()?), Epoch(parts.id()?)))
 }
 
-/// A key that sorts after all `Table::Indexed` keys of an upstream in one generation (epoch) of its cache.
+/// A key that sorts after all `TableId::Indexed` keys of an upstream in one generation (epoch) of its cache.
 pub fn indexed_end(upstream: UpstreamId, epoch: Epoch) -> Vec<u8> {
     indexed_prefix(upstream, Epoch(epoch.0.saturating_add(1)))
 }
@@ -374,17 +374,17 @@ pub fn entry_of_content_key(key: &[u8]) -> Option<EntryRef> {
     Parts(key).entry(|parts| parts.digest().map(Reference::Digest))
 }
 
-/// Key of `Table::DigestOrigins`.
+/// Key of `TableId::DigestOrigins`.
 pub fn digest_origin_key(base: &RegistryBaseUrl, digest: &Digest) -> Vec<u8> {
     Key::default().text(base.as_str()).digest(digest).0
 }
 
-/// Parses the id of a gateway's session from a `Table::Sessions` key.
+/// Parses the id of a gateway's session from a `TableId::Sessions` key.
 pub fn session_of_key(key: &[u8]) -> Option<SessionId> {
     key.try_into().ok().map(|bytes| SessionId(u64::from_be_bytes(bytes)))
 }
 
-/// Key of `Table::Leases`.
+/// Key of `TableId::Leases`.
 pub fn lease_key(key: &LeaseKey) -> Vec<u8> {
     match key {
         LeaseKey::Blob { region, source, digest } => {

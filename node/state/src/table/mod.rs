@@ -74,17 +74,17 @@ pub use check_keys::*;
 pub use keys::*;
 pub use statistics_keys::*;
 
-/// Defines [`Table`]. A row is `variant = id "name",`.
+/// Defines [`TableId`]. A row is `variant = id "name",`.
 macro_rules! tables {
     ($($table:ident = $id:literal $name:literal,)*) => {
         /// A table. Its number is stored on disk: never reuse one.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[repr(u16)]
-        pub enum Table {
+        pub enum TableId {
             $($table = $id,)*
         }
 
-        impl Table {
+        impl TableId {
             /// Every table, ordered by id.
             pub const ALL: [Self; [$($id),*].len()] = [$(Self::$table),*];
 
@@ -156,7 +156,7 @@ tables! {
     StatisticsByWeek = 56 "statistics by week",
 }
 
-impl Table {
+impl TableId {
     /// The number that is stored on disk.
     pub fn id(self) -> u16 {
         self as u16

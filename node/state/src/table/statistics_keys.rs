@@ -1,4 +1,4 @@
-//! Builds and parses the keys of the tables of statistics and of `Table::Pullers`.
+//! Builds and parses the keys of the tables of statistics and of `TableId::Pullers`.
 
 use roadstead_proto::day::Day;
 use roadstead_proto::image::digest::{Algorithm, Digest};
@@ -10,10 +10,10 @@ use super::keys::{Key, Parts, id_key};
 /// the key. Ordinary keys have a `Series` number there, which is never 255.
 const ROW_COUNT: u8 = u8::MAX;
 
-/// The number of days in a row of `Table::StatisticsByWeek`.
+/// The number of days in a row of `TableId::StatisticsByWeek`.
 pub const WEEK_DAYS: u32 = 7;
 
-/// The day with which the keys of `Table::StatisticsByWeek` begin for the week of `day`. Weeks are counted from
+/// The day with which the keys of `TableId::StatisticsByWeek` begin for the week of `day`. Weeks are counted from
 /// 1970-01-01.
 pub fn week_start(day: Day) -> Day {
     day.before(day.0 % WEEK_DAYS)
@@ -92,7 +92,7 @@ impl<'a> Labels<'a> {
     }
 }
 
-/// The common prefix of a group's rows for a repository in `Table::Pullers`, or of those for one of its digests.
+/// The common prefix of a group's rows for a repository in `TableId::Pullers`, or of those for one of its digests.
 pub fn puller_prefix(group: u64, repository: &str, digest: Option<&Digest>) -> Vec<u8> {
     let mut key = Key::default().id(group).text(repository);
     if let Some(digest) = digest {
@@ -127,7 +127,7 @@ pub fn puller_of_key(key: &[u8]) -> Option<StatisticsRow> {
     })
 }
 
-/// The key of the number of a group's rows in `Table::Pullers`. The group 0 stands for all.
+/// The key of the number of a group's rows in `TableId::Pullers`. The group 0 stands for all.
 pub fn puller_count_key(group: u64) -> Vec<u8> {
     Key::default().id(0).id(group).0
 }

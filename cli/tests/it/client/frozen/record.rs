@@ -18,7 +18,7 @@ use roadstead_proto::metadata::fleet::Registration;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::{Leases as _, MetaStore as _};
 use roadstead_proto::time::DAY;
-use roadstead_state::table::Table;
+use roadstead_state::table::TableId;
 use roadstead_synthetic::content::Content;
 use roadstead_synthetic::image::{Blob, Image};
 use roadstead_synthetic::index::{Bundle, Index};
@@ -178,7 +178,7 @@ async fn record_the_fixture_of_this_release() {
     add_passing_rows(&world).await;
 
     let sizes = table_sizes(&world.data("node")).unwrap();
-    let empty: Vec<_> = Table::ALL.into_iter().filter(|table| !sizes.contains_key(table)).collect();
+    let empty: Vec<_> = TableId::ALL.into_iter().filter(|table| !sizes.contains_key(table)).collect();
     assert_eq!(empty, [], "the fixture needs a row in each table");
     let mut tar = Command::new("tar");
     tar.args(["--owner=0", "--group=0", "--numeric-owner", "-czf"]).arg(archive);

@@ -24,7 +24,7 @@ use roadstead_proto::time::Timestamp;
 use super::{Entry, queue, state, store_state};
 use crate::configuration::verdicts;
 use crate::rows::{Rows, RowsError, load_all};
-use crate::table::{self, Table};
+use crate::table::{self, TableId};
 use crate::{Context, read};
 
 /// The most periods that are remembered for one check. Those that ended first are dropped.
@@ -46,7 +46,7 @@ pub(crate) fn rules_changed(
         let rules: Vec<_> = after.iter().filter(|rule| rule.check.as_ref() == Some(check)).collect();
 
         if rules.is_empty() {
-            context.rows.delete(Table::CheckStates, &table::check_state_key(group.0, check.as_str()))?;
+            context.rows.delete(TableId::CheckStates, &table::check_state_key(group.0, check.as_str()))?;
         } else {
             let periods = periods_after(&known.periods, &rules, now);
             store_state(context, group.0, check.as_str(), &CheckState { periods, ..known })?;
@@ -96,7 +96,7 @@ fn periods_after(known: &[RequiredPeriod], rules: &[&Rule], now: Timestamp) -> V
 /// Reviews the failed scans of a digest that a client has pulled for the first time, which may make it a baseline.
 pub(crate) fn first_served(context: &mut Context<'_>, key: &FactsKey) -> Result<(), RowsError> {
     let prefix = table::named_checks_prefix(key.group.0, &key.digest, &key.name);
-    for entry in load_all(context.rows, Table::Checks, &prefix)?.into_iter().filter_map(Entry::from_run) {
+    for entry in load_all(context.rows, TableId::Checks, &prefix)?.into_iter().filter_map(Entry::from_run) {
         if entry.run.blocking.is_some() {
             review(context, &entry)?;
         }

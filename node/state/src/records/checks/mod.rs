@@ -17,7 +17,7 @@ use roadstead_proto::wire::Record as _;
 use super::facts;
 use crate::Context;
 use crate::rows::{Rows, RowsError, RowsMut, load, store};
-use crate::table::{self, Table};
+use crate::table::{self, TableId};
 
 /// A run with its key.
 struct Entry {
@@ -33,7 +33,7 @@ impl Entry {
     }
 
     fn load(rows: &dyn Rows, key: &[u8]) -> Result<Option<Self>, RowsError> {
-        Ok(load(rows, Table::Checks, key)?.and_then(Self::from_run))
+        Ok(load(rows, TableId::Checks, key)?.and_then(Self::from_run))
     }
 
     /// Stores a change, and updates all that follows from the run: its places in the queue and in the list, and the
@@ -62,7 +62,7 @@ impl Entry {
     }
 
     fn findings(&self, rows: &dyn Rows) -> Result<Option<Findings>, RowsError> {
-        load(rows, Table::Findings, &self.key)
+        load(rows, TableId::Findings, &self.key)
     }
 }
 
@@ -72,34 +72,34 @@ impl Entry {
 /// If the rows cannot be written.
 pub fn store_run(rows: &mut dyn RowsMut, run: &CheckRun, key: &[u8]) -> Result<(), RowsError> {
     for queue_key in table::queue_keys(run, key) {
-        rows.put(Table::CheckQueue, &queue_key, &[run.priority() as u8])?;
+        rows.put(TableId::CheckQueue, &queue_key, &[run.priority() as u8])?;
     }
-    rows.put(Table::CheckList, &table::check_list_key(run, key), &[])?;
-    store(rows, Table::Checks, key, run)
+    rows.put(TableId::CheckList, &table::check_list_key(run, key), &[])?;
+    store(rows, TableId::Checks, key, run)
 }
 
 fn remove_from_indexes(rows: &mut dyn RowsMut, run: &CheckRun, key: &[u8]) -> Result<(), RowsError> {
     for queue_key in table::queue_keys(run, key) {
-        rows.delete(Table::CheckQueue, &queue_key)?;
+        rows.delete(TableId::CheckQueue, &queue_key)?;
     }
-    rows.delete(Table::CheckList, &table::check_list_key(run, key))
+    rows.delete(TableId::CheckList, &table::check_list_key(run, key))
 }
 
 pub(crate) fn state(rows: &dyn Rows, group: u64, check: &str) -> Result<CheckState, RowsError> {
-    Ok(load(rows, Table::CheckStates, &table::check_state_key(group, check))?.unwrap_or_default())
+    Ok(load(rows, TableId::CheckStates, &table::check_state_key(group, check))?.unwrap_or_default())
 }
 
 fn store_state(context: &mut Context<'_>, group: u64, check: &str, state: &CheckState) -> Result<(), RowsError> {
-    store(context.rows, Table::CheckStates, &table::check_state_key(group, check), state)
+    store(context.rows, TableId::CheckStates, &table::check_state_key(group, check), state)
 }
 
 /// Removes the runs of a digest whose facts are removed.
 pub(super) fn remove_runs(context: &mut Context<'_>, key: &FactsKey) -> Result<(), RowsError> {
     let prefix = table::named_checks_prefix(key.group.0, &key.digest, &key.name);
-    for (key, value) in context.rows.scan(Table::Checks, &prefix, None, usize::MAX)? {
+    for (key, value) in context.rows.scan(TableId::Checks, &prefix, None, usize::MAX)? {
         remove_from_indexes(context.rows, &CheckRun::decode(&value)?, &key)?;
-        context.rows.delete(Table::Findings, &key)?;
-        context.rows.delete(Table::Checks, &key)?;
+        context.rows.delete(TableId::Findings, &key)?;
+        context.rows.delete(TableId::Checks, &key)?;
     }
     Ok(())
 }

@@ -26,8 +26,8 @@ use super::{Entry, baseline, state, store_state};
 use crate::configuration::verdicts;
 use crate::read::checks::{due_by_time, queued_priority};
 use crate::records::facts::{self, NamedRepository};
-use crate::rows::{InvalidKey, Row, Rows, RowsError};
-use crate::table::{self, Lane, QueuedRun, Table};
+use crate::rows::{InvalidKey, RawRow, Rows, RowsError};
+use crate::table::{self, Lane, QueuedRun, TableId};
 use crate::{ApplyError, Context, read};
 
 /// A digest that is not in use is checked for this long after a gateway last asked for it.
@@ -54,7 +54,7 @@ const ASSURED_RUNS: usize = 10;
 pub(crate) fn add(context: &mut Context<'_>, wanted: &[CheckRun]) -> Result<Outcome, ApplyError> {
     let Some(first) = wanted.first() else { return Ok(Outcome::Done) };
     let group = GroupId(first.group);
-    if !context.rows.contains(Table::Groups, &table::id_key(group.0))? {
+    if !context.rows.contains(TableId::Groups, &table::id_key(group.0))? {
         return Err(Refusal::NoGroup(group).into());
     }
 
@@ -92,7 +92,7 @@ fn make_room(context: &mut Context<'_>, request: &Entry) -> Result<(), RowsError
 
     let prefix = lane.prefix(request.run.group, &request.run.check);
     let runs_of = |rows: &dyn Rows, client| {
-        rows.scan(Table::CheckQueue, &table::client_prefix(&prefix, client), None, 10 * ASSURED_RUNS)
+        rows.scan(TableId::CheckQueue, &table::client_prefix(&prefix, client), None, 10 * ASSURED_RUNS)
     };
     if runs_of(context.rows, request.run.waiting_clients()[0])?.len() >= ASSURED_RUNS {
         return Ok(());
@@ -100,7 +100,9 @@ fn make_room(context: &mut Context<'_>, request: &Entry) -> Result<(), RowsError
 
     let mut after = None;
     for _ in 0..CLIENTS_MAX {
-        let Some((first, _)) = context.rows.scan(Table::CheckQueue, &prefix, after.as_deref(), 1)?.pop() else { break };
+        let Some((first, _)) = context.rows.scan(TableId::CheckQueue, &prefix, after.as_deref(), 1)?.pop() else {
+            break;
+        };
         let client = parse(lane, &prefix, &first)?.client;
         after = Some(table::after_client(&prefix, client));
 
@@ -295,7 +297,7 @@ fn take_turn(rows: &dyn Rows, lane: Lane, prefix: &[u8], turns: &mut Turns) -> R
     turns.client = client;
     turns.streak = turns.streak.saturating_add(1);
     turns.repositories.retain(|turn| turn.client != client);
-    if rows.scan(Table::CheckQueue, &table::client_prefix(prefix, client), None, 2)?.len() > 1 {
+    if rows.scan(TableId::CheckQueue, &table::client_prefix(prefix, client), None, 2)?.len() > 1 {
         turns.repositories.insert(0, RepositoryTurn { client, name: entry.run.name.clone() });
         turns.repositories.truncate(CLIENTS_MAX);
     }
@@ -303,19 +305,19 @@ fn take_turn(rows: &dyn Rows, lane: Lane, prefix: &[u8], turns: &mut Turns) -> R
 }
 
 /// The first row under `prefix` that follows `after`, or else the very first.
-fn next_row(rows: &dyn Rows, prefix: &[u8], after: &[u8]) -> Result<Option<Row>, RowsError> {
-    match rows.scan(Table::CheckQueue, prefix, Some(after), 1)?.pop() {
+fn next_row(rows: &dyn Rows, prefix: &[u8], after: &[u8]) -> Result<Option<RawRow>, RowsError> {
+    match rows.scan(TableId::CheckQueue, prefix, Some(after), 1)?.pop() {
         Some(row) => Ok(Some(row)),
-        None => Ok(rows.scan(Table::CheckQueue, prefix, None, 1)?.pop()),
+        None => Ok(rows.scan(TableId::CheckQueue, prefix, None, 1)?.pop()),
     }
 }
 
 fn parse(lane: Lane, prefix: &[u8], key: &[u8]) -> Result<QueuedRun, RowsError> {
-    Ok(lane.parse(&key[prefix.len()..]).ok_or(InvalidKey(Table::CheckQueue))?)
+    Ok(lane.parse(&key[prefix.len()..]).ok_or(InvalidKey(TableId::CheckQueue))?)
 }
 
 fn load_queued(rows: &dyn Rows, queued: &QueuedRun) -> Result<Entry, RowsError> {
-    Ok(Entry::load(rows, &queued.key)?.ok_or(InvalidKey(Table::CheckQueue))?)
+    Ok(Entry::load(rows, &queued.key)?.ok_or(InvalidKey(TableId::CheckQueue))?)
 }
 
 /// Whether a rule still covers the digest, and the image is in use or a gateway has recently asked for the check.

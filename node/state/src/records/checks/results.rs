@@ -16,7 +16,7 @@ use roadstead_proto::wire::Record as _;
 use super::queue::{PROMPT_RETRIES, URGENT_RETRY};
 use super::{Entry, baseline, state, store_state};
 use crate::rows::{RowsError, store};
-use crate::table::{self, Table, id_key};
+use crate::table::{self, TableId, id_key};
 use crate::{ApplyError, Context};
 
 /// The pause after a first failure without findings. It doubles with each further one, up to the regular interval.
@@ -119,7 +119,7 @@ fn store_findings(
         scan.added = Some(added);
         scan.added_at = now.0;
     }
-    store(context.rows, Table::Findings, &entry.key, findings)?;
+    store(context.rows, TableId::Findings, &entry.key, findings)?;
     Ok(scan)
 }
 
@@ -154,7 +154,7 @@ pub(crate) fn void(context: &mut Context<'_>, void: &VoidResults) -> Result<Outc
     context.group(GroupId(void.group))?;
     let now = context.counters.now.0;
     let mut batch =
-        context.rows.scan(Table::Checks, &id_key(void.group), void.after.as_deref(), limits::REMOVAL_STEP)?;
+        context.rows.scan(TableId::Checks, &id_key(void.group), void.after.as_deref(), limits::REMOVAL_STEP)?;
 
     let mut voided = ResultsVoided::default();
     for (_, value) in &batch {
@@ -169,7 +169,7 @@ pub(crate) fn void(context: &mut Context<'_>, void: &VoidResults) -> Result<Outc
 
         let has_lost_pass = remaining.passes() != entry.run.passes();
         if remaining.scan.is_none() {
-            context.rows.delete(Table::Findings, &entry.key)?;
+            context.rows.delete(TableId::Findings, &entry.key)?;
         }
         entry.change(context, |run| {
             *run = CheckRun {
