@@ -6,7 +6,7 @@ use std::ops::Bound;
 
 use roadstead_proto::wire::{DecodeError, Record};
 
-use crate::table::TableId;
+use crate::table::schema::TableId;
 
 /// A key and its value.
 pub type RawRow = (Vec<u8>, Vec<u8>);
@@ -118,10 +118,10 @@ pub(super) fn load_all<R: Record>(rows: &dyn Rows, table: TableId, prefix: &[u8]
 
 /// Scans the rows under `prefix` whose key is greater than `after`, in pages of `size` rows. The last page is shorter,
 /// and may be empty.
-pub(super) fn pages(
+pub(super) fn raw_pages(
     rows: &dyn Rows,
     table: TableId,
-    prefix: &[u8],
+    prefix: Vec<u8>,
     mut after: Option<Vec<u8>>,
     size: usize,
 ) -> impl Iterator<Item = Result<Vec<RawRow>, RowsError>> {
@@ -131,7 +131,7 @@ pub(super) fn pages(
             return None;
         }
 
-        let page = rows.scan(table, prefix, after.as_deref(), size);
+        let page = rows.scan(table, &prefix, after.as_deref(), size);
         after = page.as_ref().ok().and_then(|page| page.get(size - 1)).map(|(key, _)| key.clone());
         has_more = after.is_some();
         Some(page)
@@ -140,4 +140,14 @@ pub(super) fn pages(
 
 pub(super) fn store(rows: &mut dyn RowsMut, table: TableId, key: &[u8], record: &impl Record) -> Result<(), RowsError> {
     rows.put(table, key, &record.encode())
+}
+
+pub(super) fn pages(
+    rows: &dyn Rows,
+    table: TableId,
+    prefix: &[u8],
+    after: Option<Vec<u8>>,
+    size: usize,
+) -> impl Iterator<Item = Result<Vec<RawRow>, RowsError>> {
+    raw_pages(rows, table, prefix.to_vec(), after, size)
 }

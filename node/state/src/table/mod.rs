@@ -66,104 +66,25 @@
 //!
 //! The modules below build and parse the keys. Each table needs a rule that removes its rows: `docs/developers/retention.md` lists them.
 
+mod access;
+mod cache_keys;
 mod check_keys;
+mod configuration_keys;
+mod encoding;
 mod keys;
+mod parts;
+pub(crate) mod schema;
 mod statistics_keys;
+mod story_keys;
 
+pub use access::Row;
+pub use cache_keys::*;
 pub use check_keys::*;
+pub use configuration_keys::*;
+pub use encoding::{AsKey, Empty, Key, PrefixOf, Value, ValueError};
 pub use keys::*;
+pub use keys::{QueueKind, eviction_key, parent_key};
+pub use parts::Unterminated;
+pub use schema::*;
 pub use statistics_keys::*;
-
-/// Defines [`TableId`]. A row is `variant = id "name",`.
-macro_rules! tables {
-    ($($table:ident = $id:literal $name:literal,)*) => {
-        /// A table. Its number is stored on disk: never reuse one.
-        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        #[repr(u16)]
-        pub enum TableId {
-            $($table = $id,)*
-        }
-
-        impl TableId {
-            /// Every table, ordered by id.
-            pub const ALL: [Self; [$($id),*].len()] = [$(Self::$table),*];
-
-            /// The name, for tools and logs.
-            pub fn name(self) -> &'static str {
-                match self {
-                    $(Self::$table => $name,)*
-                }
-            }
-        }
-    };
-}
-
-tables! {
-    Counters = 1 "counters",
-    Groups = 2 "groups",
-    Registries = 3 "registries",
-    Upstreams = 4 "upstreams",
-    Links = 5 "links",
-    Tokens = 6 "tokens",
-    SigningKeys = 7 "signing keys",
-    TokenUses = 8 "token uses",
-    CleanupPolicies = 9 "cleanup policies",
-    Locations = 10 "locations",
-    ContentAccess = 11 "content access",
-    Tags = 12 "tags",
-    Routes = 13 "routes",
-    Descriptors = 14 "descriptors",
-    Usage = 15 "usage",
-    Purges = 16 "purges",
-    DigestOrigins = 17 "digest origins",
-    Indexed = 18 "indexed",
-    EntryCounts = 19 "entry counts",
-    Sessions = 20 "sessions",
-    Leases = 21 "leases",
-    IdentityProviders = 22 "identity providers",
-    ClaimRules = 23 "claim rules",
-    GitLab = 24 "gitlab",
-    Children = 25 "children",
-    EntryUses = 26 "entry uses",
-    References = 28 "references",
-    Objects = 29 "objects",
-    RetiredObjects = 30 "retired objects",
-    StoreUsage = 31 "store usage",
-    EvictionOrder = 32 "eviction order",
-    GroupUsage = 33 "group usage",
-    AdminTokens = 34 "admin tokens",
-    Sweep = 35 "sweep",
-    SignOuts = 36 "sign-outs",
-    Stories = 37 "stories",
-    StorySpace = 38 "story space",
-    StatisticsByDay = 39 "statistics by day",
-    StatisticsByHalfHour = 40 "statistics by half hour",
-    MissingSignatures = 41 "missing signatures",
-    Prefixes = 42 "prefixes",
-    Pins = 43 "pins",
-    Parents = 44 "parents",
-    Verdicts = 45 "verdicts",
-    Pullers = 46 "pullers",
-    LostGateways = 47 "lost gateways",
-    Checks = 48 "checks",
-    CheckQueue = 49 "check queue",
-    Findings = 50 "findings",
-    Outboxes = 51 "outboxes",
-    DigestFacts = 52 "digest facts",
-    CheckList = 53 "check list",
-    CheckStates = 54 "check states",
-    AnnouncedEvents = 55 "announced events",
-    StatisticsByWeek = 56 "statistics by week",
-}
-
-impl TableId {
-    /// The number that is stored on disk.
-    pub fn id(self) -> u16 {
-        self as u16
-    }
-
-    /// The table with this number, if this version knows it.
-    pub fn from_id(id: u16) -> Option<Self> {
-        Self::ALL.into_iter().find(|table| table.id() == id)
-    }
-}
+pub use story_keys::*;

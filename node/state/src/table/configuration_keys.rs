@@ -1,0 +1,100 @@
+//! The keys of the configuration that are not IDs, and the key of a sign-out.
+
+use roadstead_proto::configuration::prefix::Prefix;
+use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::configuration::rule::{Rule, TagPattern};
+use roadstead_proto::configuration::token::TokenHash;
+use roadstead_proto::configuration::verdict::Verdict;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::time::Timestamp;
+
+use super::encoding::{AsKey, Key, stored_as, struct_key};
+use super::parts::Unterminated;
+
+stored_as!(TokenHash: [u8; 32], |hash| hash.0, |bytes| Some(Self(bytes)));
+stored_as!(Prefix: Unterminated, |prefix| Unterminated(prefix.as_str()), |text| text.0.parse().ok());
+
+/// The tag that a group has pinned, as its rule spells it.
+#[derive(Debug, Clone)]
+pub struct PinKey {
+    group: GroupId,
+    image: String,
+    tag: String,
+}
+
+struct_key!(PinKey { group: GroupId, image: String, tag: String });
+
+impl PinKey {
+    /// The key under which `pin` is stored.
+    pub fn of(group: GroupId, pin: &Rule) -> Self {
+        let tag = pin.tag.as_ref().map_or("", TagPattern::as_str);
+        Self { group, image: pin.image.as_str().to_owned(), tag: tag.to_owned() }
+    }
+}
+
+/// The fields of a [`Verdict`] that say what it applies to.
+#[derive(Debug, Clone)]
+pub struct VerdictKey {
+    digest: Digest,
+    group: Option<GroupId>,
+    /// The full name. Empty if the verdict applies under every name.
+    name: String,
+    /// The recalled digest that has caused this verdict, and the group that the verdict is limited to.
+    cause: Option<(Digest, Option<GroupId>)>,
+}
+
+impl VerdictKey {
+    /// The key under which `verdict` is stored.
+    pub fn of(verdict: &Verdict) -> Self {
+        Self {
+            digest: verdict.digest,
+            group: verdict.group,
+            name: verdict.name.as_deref().unwrap_or_default().to_owned(),
+            cause: verdict.cause.map(|cause| (cause, verdict.only_in)),
+        }
+    }
+}
+
+impl Key for VerdictKey {
+    type Parts = (Digest, Option<GroupId>, String);
+
+    fn read(bytes: &mut &[u8]) -> Option<Self> {
+        let (digest, group, name) = Self::Parts::read(bytes)?;
+        let cause = if bytes.is_empty() { None } else { Some(Key::read(bytes)?) };
+        Some(Self { digest, group, name, cause })
+    }
+}
+
+impl AsKey<Self> for VerdictKey {
+    fn write(&self, bytes: &mut Vec<u8>) {
+        (self.digest, self.group, &self.name).write(bytes);
+        if let Some(cause) = &self.cause {
+            cause.write(bytes);
+        }
+    }
+}
+
+/// A session of the web interface.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SignOutKey {
+    /// The token or person that had signed in.
+    pub owner: String,
+    pub ends_at: Timestamp,
+}
+
+impl Key for SignOutKey {
+    type Parts = (String, Timestamp);
+
+    /// Reads from the end, because the owner is not validated and so may contain a zero byte.
+    fn read(bytes: &mut &[u8]) -> Option<Self> {
+        let (owner, ends_at) = std::mem::take(bytes).split_last_chunk()?;
+        let owner = str::from_utf8(owner.strip_suffix(&[0])?).ok()?;
+        Some(Self { owner: owner.to_owned(), ends_at: Timestamp(u64::from_be_bytes(*ends_at)) })
+    }
+}
+
+impl AsKey<Self> for SignOutKey {
+    fn write(&self, bytes: &mut Vec<u8>) {
+        (&self.owner, self.ends_at).write(bytes);
+    }
+}

@@ -1,0 +1,263 @@
+//! Declares every table of the metadata.
+
+use std::marker::PhantomData;
+
+use roadstead_proto::cache::entry::{
+    BlobLocation, ContentAccess, Descriptor, EntryRef, ObjectKey, Route, TagEntry, TagKey, Usage,
+};
+use roadstead_proto::cache::lease::{LeaseKey, SessionId};
+use roadstead_proto::cache::object::{GroupUsage, RetiredObject, StoreUsage, StoredObject};
+use roadstead_proto::configuration::cleanup_policy::CleanupPolicy;
+use roadstead_proto::configuration::identity_provider::{ClaimRule, GitLabInstance, IdentityProvider};
+use roadstead_proto::configuration::prefix::Prefix;
+use roadstead_proto::configuration::registry::{
+    ClaimRuleId, Group, GroupId, IdentityProviderId, Link, LinkId, PrefixClaim, RegionId, Registry, RegistryId,
+    SigningKeyId, TokenId, UpstreamId,
+};
+use roadstead_proto::configuration::rule::Rule;
+use roadstead_proto::configuration::token::{SigningKey, Token, TokenHash};
+use roadstead_proto::configuration::upstream::{RegistryBaseUrl, Upstream};
+use roadstead_proto::configuration::verdict::Verdict;
+use roadstead_proto::epoch::Revision;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::name::{RepositoryName, Tag};
+use roadstead_proto::metadata::row::{
+    Children, Counters, EntryCount, EntryUse, Indexed, LastUse, Lease, Purge, Session, SweepProgress,
+};
+use roadstead_proto::records::story::{Story, StorySpace};
+
+use super::cache_keys::{EvictionKey, IndexKey, ParentKey};
+use super::configuration_keys::{PinKey, SignOutKey, VerdictKey};
+use super::encoding::Empty;
+use super::story_keys::{StoryKey, StorySeries};
+
+/// A table whose rows have keys of type `K` and values of type `V`.
+pub struct Table<K, V> {
+    id: TableId,
+    types: PhantomData<fn(K) -> V>,
+}
+
+impl<K, V> Table<K, V> {
+    const fn new(id: TableId) -> Self {
+        Self { id, types: PhantomData }
+    }
+
+    /// The table without its types.
+    pub const fn id(self) -> TableId {
+        self.id
+    }
+}
+
+impl<K, V> Clone for Table<K, V> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<K, V> Copy for Table<K, V> {}
+
+/// Defines a constant and a [`TableId`] for each `CONSTANT: Table<Key, Value> = (stored number, variant, name);`.
+macro_rules! tables {
+    ($($(#[$doc:meta])+ $constant:ident: $table:ty = ($id:literal, $variant:ident, $name:literal);)*) => {
+        $($(#[$doc])+ pub const $constant: $table = Table::new(TableId::$variant);)*
+
+        /// Identifies a table for code that handles rows as bytes, such as storage, snapshots and tools.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        #[repr(u16)]
+        pub enum TableId {
+            $($variant = $id,)*
+        }
+
+        impl TableId {
+            /// Every table, ordered by id.
+            pub const ALL: [Self; [$($id),*].len()] = [$(Self::$variant),*];
+
+            /// The name, for tools and logs.
+            pub fn name(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $name,)*
+                }
+            }
+        }
+    };
+}
+
+// The numbers are stored on disk, so never reuse one.
+tables! {
+    /// The state machine's clock and the last IDs that it has assigned. Every command writes this row.
+    COUNTERS: Table<(), Counters> = (1, Counters, "counters");
+
+    /// The groups (tenants), with all their rules except the [`PINS`].
+    GROUPS: Table<GroupId, Group> = (2, Groups, "groups");
+
+    /// The virtual registries.
+    REGISTRIES: Table<RegistryId, Registry> = (3, Registries, "registries");
+
+    /// The upstreams, with their sealed credentials.
+    UPSTREAMS: Table<UpstreamId, Upstream> = (4, Upstreams, "upstreams");
+
+    /// Which upstreams each virtual registry asks, and in which order.
+    LINKS: Table<LinkId, Link> = (5, Links, "links");
+
+    /// The access tokens, with the hashes of their secrets.
+    TOKENS: Table<TokenId, Token> = (6, Tokens, "tokens");
+
+    /// The keys that sign Roadstead's own JWTs.
+    SIGNING_KEYS: Table<SigningKeyId, SigningKey> = (7, SigningKeys, "signing keys");
+
+    /// When each token was last used.
+    TOKEN_USES: Table<TokenId, LastUse> = (8, TokenUses, "token uses");
+
+    /// The cleanup policy of each group, and the result of its last run.
+    CLEANUP_POLICIES: Table<GroupId, CleanupPolicy> = (9, CleanupPolicies, "cleanup policies");
+
+    /// The current copy of a digest in a region's store.
+    LOCATIONS: Table<(Digest, RegionId), BlobLocation> = (10, Locations, "locations");
+
+    /// The digests that an upstream has delivered for a repository, or confirmed in response to a HEAD request.
+    CONTENT_ACCESS: Table<(UpstreamId, RepositoryName, Digest), ContentAccess> = (11, ContentAccess, "content access");
+
+    /// The cached tags, with their histories.
+    TAGS: Table<(UpstreamId, RepositoryName, Tag), TagEntry> = (12, Tags, "tags");
+
+    /// Which upstream serves a tag in a virtual registry.
+    ROUTES: Table<TagKey, Route> = (13, Routes, "routes");
+
+    /// What the cached manifests of a repository say about each digest that they name.
+    DESCRIPTORS: Table<(UpstreamId, RepositoryName, Digest), Descriptor> = (14, Descriptors, "descriptors");
+
+    /// How often and when each cache entry was downloaded.
+    USAGE: Table<EntryRef, Usage> = (15, Usage, "usage");
+
+    /// The cache entries that were recently deleted on request.
+    PURGES: Table<EntryRef, Purge> = (16, Purges, "purges");
+
+    /// When a digest was last downloaded from a registry, through any upstream with that address.
+    DIGEST_ORIGINS: Table<(RegistryBaseUrl, Digest), LastUse> = (17, DigestOrigins, "digest origins");
+
+    /// The cache entries of each upstream, newest first.
+    INDEXED: Table<IndexKey, Indexed> = (18, Indexed, "indexed");
+
+    /// The totals of an upstream's current rows in [`INDEXED`].
+    ENTRY_COUNTS: Table<UpstreamId, EntryCount> = (19, EntryCounts, "entry counts");
+
+    /// The gateways that are connected to the cluster.
+    SESSIONS: Table<SessionId, Session> = (20, Sessions, "sessions");
+
+    /// The running downloads, and the session that holds each.
+    LEASES: Table<LeaseKey, Lease> = (21, Leases, "leases");
+
+    /// The issuers whose ID tokens are accepted.
+    IDENTITY_PROVIDERS: Table<IdentityProviderId, IdentityProvider> = (22, IdentityProviders, "identity providers");
+
+    /// The rules that map the claims of an ID token to a group and role.
+    CLAIM_RULES: Table<ClaimRuleId, ClaimRule> = (23, ClaimRules, "claim rules");
+
+    /// The GitLab instance whose job tokens are accepted.
+    GITLAB: Table<(), GitLabInstance> = (24, GitLab, "gitlab");
+
+    /// The digests that each cached manifest names.
+    CHILDREN: Table<(UpstreamId, RepositoryName, Digest), Children> = (25, Children, "children");
+
+    /// When a cache entry was last used indirectly, and which groups have used it.
+    ENTRY_USES: Table<EntryRef, EntryUse> = (26, EntryUses, "entry uses");
+
+    /// An index of [`CONTENT_ACCESS`] by digest.
+    REFERENCES: Table<(Digest, UpstreamId, RepositoryName), Empty> = (28, References, "references");
+
+    /// The size, last use and group of each copy in [`LOCATIONS`].
+    OBJECTS: Table<(Digest, RegionId), StoredObject> = (29, Objects, "objects");
+
+    /// The objects that await deletion, by the raft log index at which they were marked.
+    RETIRED_OBJECTS: Table<(RegionId, Revision, ObjectKey), RetiredObject> = (30, RetiredObjects, "retired objects");
+
+    /// The totals of a region's [`OBJECTS`] and [`RETIRED_OBJECTS`].
+    STORE_USAGE: Table<RegionId, StoreUsage> = (31, StoreUsage, "store usage");
+
+    /// An index of [`OBJECTS`] by group and last use.
+    EVICTION_ORDER: Table<EvictionKey, Empty> = (32, EvictionOrder, "eviction order");
+
+    /// The total size of each group's [`OBJECTS`].
+    GROUP_USAGE: Table<(RegionId, GroupId), GroupUsage> = (33, GroupUsage, "group usage");
+
+    /// Every token that is or was the admin token.
+    ADMIN_TOKENS: Table<TokenHash, Empty> = (34, AdminTokens, "admin tokens");
+
+    /// The progress of the daily sweep.
+    SWEEP: Table<(), SweepProgress> = (35, Sweep, "sweep");
+
+    /// The sessions of the web interface that were signed out.
+    SIGN_OUTS: Table<SignOutKey, Empty> = (36, SignOuts, "sign-outs");
+
+    /// The records of failed or slow requests.
+    STORIES: Table<StoryKey, Story> = (37, Stories, "stories");
+
+    /// The total size of each series of [`STORIES`].
+    STORY_SPACE: Table<StorySeries, StorySpace> = (38, StorySpace, "story space");
+
+    /// Still accessed as bytes.
+    STATISTICS_BY_DAY: Table<(), Empty> = (39, StatisticsByDay, "statistics by day");
+
+    /// Still accessed as bytes.
+    STATISTICS_BY_HALF_HOUR: Table<(), Empty> = (40, StatisticsByHalfHour, "statistics by half hour");
+
+    /// The signature tags that an upstream is known not to have.
+    MISSING_SIGNATURES: Table<(UpstreamId, RepositoryName, Tag), TagEntry> = (41, MissingSignatures, "missing signatures");
+
+    /// The current and former path prefixes of virtual registries.
+    PREFIXES: Table<Prefix, PrefixClaim> = (42, Prefixes, "prefixes");
+
+    /// The rules that pin a tag to a digest.
+    PINS: Table<PinKey, Rule> = (43, Pins, "pins");
+
+    /// The tags and indexes that lead to each manifest.
+    PARENTS: Table<ParentKey, Empty> = (44, Parents, "parents");
+
+    /// The digests that were recalled, released or accepted.
+    VERDICTS: Table<VerdictKey, Verdict> = (45, Verdicts, "verdicts");
+
+    /// Still accessed as bytes.
+    PULLERS: Table<(), Empty> = (46, Pullers, "pullers");
+
+    /// Still accessed as bytes.
+    LOST_GATEWAYS: Table<(), Empty> = (47, LostGateways, "lost gateways");
+
+    /// Still accessed as bytes.
+    CHECKS: Table<(), Empty> = (48, Checks, "checks");
+
+    /// Still accessed as bytes.
+    CHECK_QUEUE: Table<(), Empty> = (49, CheckQueue, "check queue");
+
+    /// Still accessed as bytes.
+    FINDINGS: Table<(), Empty> = (50, Findings, "findings");
+
+    /// Still accessed as bytes.
+    OUTBOXES: Table<(), Empty> = (51, Outboxes, "outboxes");
+
+    /// Still accessed as bytes.
+    DIGEST_FACTS: Table<(), Empty> = (52, DigestFacts, "digest facts");
+
+    /// Still accessed as bytes.
+    CHECK_LIST: Table<(), Empty> = (53, CheckList, "check list");
+
+    /// Still accessed as bytes.
+    CHECK_STATES: Table<(), Empty> = (54, CheckStates, "check states");
+
+    /// Still accessed as bytes.
+    ANNOUNCED_EVENTS: Table<(), Empty> = (55, AnnouncedEvents, "announced events");
+
+    /// Still accessed as bytes.
+    STATISTICS_BY_WEEK: Table<(), Empty> = (56, StatisticsByWeek, "statistics by week");
+}
+
+impl TableId {
+    /// The number that is stored on disk.
+    pub fn id(self) -> u16 {
+        self as u16
+    }
+
+    /// The table with this number, if this version knows it.
+    pub fn from_id(id: u16) -> Option<Self> {
+        Self::ALL.into_iter().find(|table| table.id() == id)
+    }
+}
