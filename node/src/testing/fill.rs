@@ -28,8 +28,12 @@ use roadstead_proto::records::facts::{DigestRecord, FactsCount, FactsKey};
 use roadstead_proto::time::{DAY, Timestamp};
 use roadstead_proto::wire::Record;
 use roadstead_state::read;
-use roadstead_state::rows::{RowsError, RowsMut as _};
-use roadstead_state::table::{self, TableId};
+use roadstead_state::rows::{RowsError, RowsMut};
+use roadstead_state::table::{
+    self, AsKey, CONTENT_ACCESS, DESCRIPTORS, DIGEST_ORIGINS, ENTRY_COUNTS, EVICTION_ORDER, Empty, GROUP_USAGE,
+    INDEXED, IndexKey, Key, LOCATIONS, OBJECTS, REFERENCES, ROUTES, STORE_USAGE, TAGS, Table, TableId, USAGE, Value,
+    eviction_key,
+};
 
 use crate::store::files::{damaged, failed};
 use crate::store::full_disk::Disk;
@@ -206,16 +210,12 @@ impl<'a> Images<'a> {
     }
 
     fn write(&self, rows: &mut WriteRows<'_>) -> Result<u64, RowsError> {
-        let mut count = 0;
-        let mut put = |table, key: Vec<u8>, value: Vec<u8>| {
-            count += 1;
-            rows.put(table, &key, &value)
-        };
+        let mut rows = CountedRows { rows, count: 0 };
         let id = self.upstream.id;
         for entry in 0..self.entries() {
             let key = object(entry, self.entries());
             let location = BlobLocation { key, size: 1 << 20, stored_at: Timestamp(1) };
-            put(TableId::Locations, table::location_key(&key.digest, &self.region), location.encode())?;
+            rows.put(LOCATIONS, (&key.digest, &self.region), &location)?;
         }
         for entry in 0..self.entries() {
             let access = ContentAccess {
@@ -226,11 +226,7 @@ impl<'a> Images<'a> {
                 create_revision: Revision(1),
                 upstream_epoch: self.upstream.epoch,
             };
-            put(
-                TableId::ContentAccess,
-                table::content_key(id, &self.repository_of(entry), &self.digest(entry)),
-                access.encode(),
-            )?;
+            rows.put(CONTENT_ACCESS, (id, &self.repository_of(entry), &self.digest(entry)), &access)?;
         }
         for image in 0..self.images {
             let key = tag_of(self.registry, image);
@@ -238,34 +234,29 @@ impl<'a> Images<'a> {
                 upstream_etag: Some("\"0123456789abcdef\"".to_owned()),
                 ..TagEntry::confirmed(None, self.digest(image * ENTRIES_PER_IMAGE), self.upstream.epoch, Timestamp(1))
             };
-            put(TableId::Tags, table::tag_key(id, &key.repository, &key.tag), tag.encode())?;
+            rows.put(TAGS, (id, &key.repository, &key.tag), &tag)?;
         }
         for image in 0..self.images {
             let key = tag_of(self.registry, image);
             let served = EntryRef { upstream: id, repository: key.repository, reference: Reference::Tag(key.tag) };
             let route = Route { served, previous: None, not_here: Vec::new(), routing: self.registry.routing };
-            put(TableId::Routes, table::route_key(&tag_of(self.registry, image)), route.encode())?;
+            rows.put(ROUTES, tag_of(self.registry, image), &route)?;
         }
         for entry in (0..self.entries()).filter(|entry| Self::kind(*entry) == ContentKind::Blob) {
             let digest = self.digest(entry);
             let descriptor =
                 Descriptor { digest, size: 1 << 20, media_type: Self::media_type(entry), kind: ContentKind::Blob };
-            put(
-                TableId::Descriptors,
-                table::content_key(id, &self.repository_of(entry), &digest),
-                descriptor.encode(),
-            )?;
+            rows.put(DESCRIPTORS, (id, &self.repository_of(entry), &digest), &descriptor)?;
         }
         for entry in 0..self.entries() {
             let usage = Usage { downloads: entry % 1000, downloaded_at: Timestamp(1) };
-            put(TableId::Usage, table::entry_key(&self.entry(entry)), usage.encode())?;
+            rows.put(USAGE, self.entry(entry), &usage)?;
         }
         for entry in 0..self.entries() {
-            let key = table::digest_origin_key(&self.upstream.settings.url.base(), &self.digest(entry));
-            put(TableId::DigestOrigins, key, LastUse { at: Timestamp(1) }.encode())?;
+            let key = (&self.upstream.settings.url.base(), &self.digest(entry));
+            rows.put(DIGEST_ORIGINS, key, &LastUse { at: Timestamp(1) })?;
         }
         let Upstream { epoch, group, .. } = *self.upstream;
-        let queue = table::group_queue(&self.region, group, table::QueueKind::Regular);
         for entry in 0..self.entries() {
             let digest = self.digest(entry);
             let kind = Self::kind(entry);
@@ -273,22 +264,31 @@ impl<'a> Images<'a> {
             let object =
                 StoredObject { size: 1 << 20, kind, last_used, protected_position: None, group, is_unread: false };
             let indexed = Indexed { kind, descriptors: 0, other_group: None };
-            put(TableId::Indexed, table::indexed_key(epoch, last_used, &self.entry(entry)), indexed.encode())?;
-            put(TableId::References, table::reference_key(&digest, id, &self.repository_of(entry)), Vec::new())?;
-            put(TableId::Objects, table::location_key(&digest, &self.region), object.encode())?;
-            put(TableId::EvictionOrder, table::eviction_key(&queue, object.position(), kind, &digest), Vec::new())?;
+            rows.put(INDEXED, IndexKey { epoch, created_at: last_used, entry: self.entry(entry) }, &indexed)?;
+            rows.put(REFERENCES, (&digest, id, &self.repository_of(entry)), &Empty)?;
+            rows.put(OBJECTS, (&digest, &self.region), &object)?;
+            rows.put(EVICTION_ORDER, eviction_key(&self.region, &digest, &object), &Empty)?;
         }
         let entries = self.entries();
         let bytes = entries << 20;
         let counted = EntryCount { epoch, entries, descriptors: 0, other_groups: BTreeMap::new() };
-        put(TableId::EntryCounts, table::id_key(id.0).into(), counted.encode())?;
+        rows.put(ENTRY_COUNTS, id, &counted)?;
         let usage = StoreUsage { live_objects: entries, live_bytes: bytes, ..StoreUsage::default() };
-        put(TableId::StoreUsage, table::region_key(&self.region), usage.encode())?;
-        put(
-            TableId::GroupUsage,
-            table::group_usage_key(&self.region, group),
-            GroupUsage { bytes, unread_bytes: 0 }.encode(),
-        )?;
-        Ok(count)
+        rows.put(STORE_USAGE, &self.region, &usage)?;
+        rows.put(GROUP_USAGE, (&self.region, group), &GroupUsage { bytes, unread_bytes: 0 })?;
+        Ok(rows.count)
+    }
+}
+
+/// Writes rows and counts them.
+struct CountedRows<'a> {
+    rows: &'a mut dyn RowsMut,
+    count: u64,
+}
+
+impl CountedRows<'_> {
+    fn put<K: Key, V: Value>(&mut self, table: Table<K, V>, key: impl AsKey<K>, value: &V) -> Result<(), RowsError> {
+        self.count += 1;
+        table.put(self.rows, key, value)
     }
 }

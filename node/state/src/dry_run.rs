@@ -6,8 +6,8 @@ use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::query::{DRY_RUN_IDS, DryRun};
 use roadstead_proto::metadata::row::Counters;
 
-use crate::rows::{MemoryRows, Rows, RowsError, RowsMut as _, store};
-use crate::table::{COUNTERS_KEY, TableId};
+use crate::rows::{MemoryRows, Rows, RowsError, RowsMut as _};
+use crate::table::{COUNTERS, TableId};
 use crate::{apply, read};
 
 /// The tables that decide the outcome of a change that can have hazards.
@@ -46,7 +46,7 @@ pub(crate) fn run(rows: &dyn Rows, proposals: &[Proposal]) -> Result<DryRun, Row
         configuration: changed_at,
         ..Counters::default()
     };
-    store(&mut copy, TableId::Counters, COUNTERS_KEY, &counters)?;
+    COUNTERS.put(&mut copy, (), &counters)?;
 
     let mut outcome = Ok(Outcome::Done);
     for (revision, proposal) in (changed_at.0 + 1..).zip(proposals) {

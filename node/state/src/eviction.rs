@@ -22,7 +22,7 @@ use crate::cache::{entries, last_used, removal};
 use crate::configuration::{cleanup_policies, links};
 use crate::stored::eviction_order::{EvictionGoal, EvictionOrder};
 use crate::stored::objects;
-use crate::table::{TableId, id_key};
+use crate::table::GROUPS;
 use crate::{ApplyError, Context, read};
 
 /// The most cache entries and stored objects that one raft command of an eviction examines or removes. The limit lets
@@ -133,7 +133,7 @@ fn other_user(
             continue;
         }
 
-        let exists = context.rows.contains(TableId::Groups, &id_key(group.0))?;
+        let exists = GROUPS.contains(context.rows, group)?;
         if exists && order.would_keep(context, group, object)? {
             return Ok(Some(group));
         }

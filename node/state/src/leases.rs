@@ -13,10 +13,9 @@ use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::metadata::row::{Lease, Session};
 use roadstead_proto::records::statistics::LostGateway;
-use roadstead_proto::wire::Record;
 
 use crate::rows::{load, store};
-use crate::table::{self, TableId, id_key};
+use crate::table::{LEASES, SESSIONS, TableId};
 use crate::{ApplyError, Context, read};
 
 pub(super) fn open_session(context: &mut Context<'_>, registration: &Registration) -> Result<Outcome, ApplyError> {
@@ -39,13 +38,13 @@ pub(super) fn open_session(context: &mut Context<'_>, registration: &Registratio
         version: version.clone(),
         opened_at: context.counters.now,
     };
-    store(context.rows, TableId::Sessions, &id_key(id.0), &session)?;
+    SESSIONS.put(context.rows, id, &session)?;
     Ok(Outcome::SessionOpened(id))
 }
 
 pub(super) fn expire_sessions(context: &mut Context<'_>, ids: &[SessionId]) -> Result<Outcome, ApplyError> {
     for id in ids {
-        if let Some(Session { gateway, region, .. }) = load(context.rows, TableId::Sessions, &id_key(id.0))? {
+        if let Some(Session { gateway, region, .. }) = SESSIONS.get(context.rows, id)? {
             let region = region.as_str().to_owned();
             let lost = LostGateway { gateway, region, at: context.counters.now.0, ..LostGateway::default() };
             store(context.rows, TableId::LostGateways, lost.gateway.as_bytes(), &lost)?;
@@ -71,15 +70,15 @@ pub(super) fn end_sessions(context: &mut Context<'_>, ids: &[SessionId]) -> Resu
     }
 
     // A full scan is cheap, because there is only one lease for each running download.
-    for (key, value) in context.rows.scan(TableId::Leases, &[], None, usize::MAX)? {
-        let lease = Lease::decode(&value)?;
+    for row in LEASES.scan(context.rows, (), None, usize::MAX)? {
+        let lease = row.value()?;
         if ids.contains(&lease.session) {
-            context.rows.delete(TableId::Leases, &key)?;
+            LEASES.delete(context.rows, &row)?;
         }
     }
 
     for id in ids {
-        context.rows.delete(TableId::Sessions, &id_key(id.0))?;
+        SESSIONS.delete(context.rows, id)?;
     }
     Ok(Outcome::Done)
 }
@@ -90,7 +89,7 @@ pub(super) fn acquire(context: &mut Context<'_>, request: &AcquireRequest) -> Re
     if upstream.epoch != request.upstream_epoch {
         return Err(Refusal::EpochChanged.into());
     }
-    if !context.rows.contains(TableId::Sessions, &id_key(request.session.0))? {
+    if !SESSIONS.contains(context.rows, request.session)? {
         return Err(Refusal::NoSession.into());
     }
 
@@ -102,11 +101,11 @@ pub(super) fn acquire(context: &mut Context<'_>, request: &AcquireRequest) -> Re
         return Ok(Outcome::Acquired(Acquired::Stored { location, access }));
     }
 
-    let key = table::lease_key(&request.key);
-    if let Some(lease) = load::<Lease>(context.rows, TableId::Leases, &key)?
+    let key = &request.key;
+    if let Some(lease) = LEASES.get(context.rows, key)?
         && lease.session != request.session
     {
-        let holder: Option<Session> = load(context.rows, TableId::Sessions, &id_key(lease.session.0))?;
+        let holder = SESSIONS.get(context.rows, lease.session)?;
         let address = holder.map(|session| session.address).unwrap_or_default();
         return Ok(Outcome::Acquired(Acquired::Held(Holder { session: lease.session, token: lease.token, address })));
     }
@@ -115,7 +114,7 @@ pub(super) fn acquire(context: &mut Context<'_>, request: &AcquireRequest) -> Re
     // and is retrying, so the lease is granted again with a new token.
     let token = FencingToken(context.revision.0);
     let lease = Lease { session: request.session, token };
-    store(context.rows, TableId::Leases, &key, &lease)?;
+    LEASES.put(context.rows, key, &lease)?;
     Ok(Outcome::Acquired(Acquired::Granted(token)))
 }
 
@@ -128,7 +127,7 @@ pub(super) fn release(context: &mut Context<'_>, key: &LeaseKey, token: FencingT
 pub(super) fn end_lease(context: &mut Context<'_>, key: &LeaseKey, token: FencingToken) -> Result<bool, ApplyError> {
     let is_held = read::lease(context.rows, key)?.is_some_and(|lease| lease.token == token);
     if is_held {
-        context.rows.delete(TableId::Leases, &table::lease_key(key))?;
+        LEASES.delete(context.rows, key)?;
     }
     Ok(is_held)
 }

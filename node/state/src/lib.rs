@@ -40,8 +40,8 @@ use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::metadata::row::Counters;
 use roadstead_proto::metadata::security_change::SecurityChange;
 use roadstead_proto::time::CLOCK_TOLERANCE;
-use rows::{RowsError, RowsMut, load, store};
-use table::{TableId, id_key};
+use rows::{RowsError, RowsMut};
+use table::COUNTERS;
 
 use crate::configuration::{
     cleanup_policies, first_start, groups, identity_providers, links, prefixes, registries, rules, signing_keys,
@@ -79,16 +79,16 @@ impl Context<'_> {
         load_resources(self.rows)
     }
 
-    fn find<R: Resource>(&self, id: u64) -> Result<Option<R>, RowsError> {
-        load(self.rows, R::TABLE, &id_key(id))
+    fn find<R: Resource>(&self, id: R::Id) -> Result<Option<R>, RowsError> {
+        R::TABLE.get(self.rows, id)
     }
 
-    fn delete<R: Resource>(&mut self, id: u64) -> Result<(), RowsError> {
-        self.rows.delete(R::TABLE, &id_key(id))
+    fn delete<R: Resource>(&mut self, id: R::Id) -> Result<(), RowsError> {
+        R::TABLE.delete(self.rows, id)
     }
 
     fn store<R: Resource>(&mut self, row: &R) -> Result<(), ApplyError> {
-        Ok(store(self.rows, R::TABLE, &id_key(row.id()), row)?)
+        Ok(R::TABLE.put(self.rows, row.id(), row)?)
     }
 
     /// Stores a row, and tells gateways to reload the configuration.
@@ -99,7 +99,7 @@ impl Context<'_> {
     }
 
     fn registry(&self, id: RegistryId) -> Result<Registry, ApplyError> {
-        Ok(self.find(id.0)?.ok_or(Refusal::NoRegistry(id))?)
+        Ok(self.find(id)?.ok_or(Refusal::NoRegistry(id))?)
     }
 
     fn upstream(&self, id: UpstreamId) -> Result<Upstream, ApplyError> {
@@ -108,7 +108,7 @@ impl Context<'_> {
 
     /// The row of a group, without its pins. Refuses the command if the group does not exist.
     fn group(&self, id: GroupId) -> Result<Group, ApplyError> {
-        Ok(self.find(id.0)?.ok_or(Refusal::NoGroup(id))?)
+        Ok(self.find(id)?.ok_or(Refusal::NoGroup(id))?)
     }
 }
 
@@ -162,7 +162,7 @@ pub fn apply(rows: &mut dyn RowsMut, proposal: &Proposal, revision: Revision) ->
         }
     }
 
-    store(rows, TableId::Counters, table::COUNTERS_KEY, &counters)?;
+    COUNTERS.put(rows, (), &counters)?;
     Ok(Applied { outcome, changes })
 }
 

@@ -5,7 +5,7 @@ use roadstead_proto::metadata::query::{Query, QueryResponse};
 
 use crate::records::{outboxes, stories};
 use crate::rows::{Rows, RowsError};
-use crate::table::{self, TableId};
+use crate::table::{CONTENT_ACCESS, TAGS};
 use crate::{dry_run, read, sign_outs};
 
 /// Runs a query. `rows` must be a consistent view of the metadata at the raft log index `revision`.
@@ -35,9 +35,9 @@ pub fn run(rows: &dyn Rows, query: &Query, revision: Revision) -> Result<QueryRe
         Query::NewNotices(keys) => QueryResponse::NewNotices(outboxes::new_notices(rows, keys)?),
         Query::Clients(query) => QueryResponse::Clients(read::pullers::clients(rows, query)?),
         Query::FetchedFrom { upstream, repository } => {
-            let prefix = table::repository_prefix(*upstream, repository);
-            let has_any = |table| Ok::<_, RowsError>(!rows.scan(table, &prefix, None, 1)?.is_empty());
-            QueryResponse::FetchedFrom(has_any(TableId::Tags)? || has_any(TableId::ContentAccess)?)
+            let prefix = (upstream, repository);
+            let has_tag = TAGS.first(rows, prefix, None)?.is_some();
+            QueryResponse::FetchedFrom(has_tag || CONTENT_ACCESS.first(rows, prefix, None)?.is_some())
         }
         Query::IsSignedOut { owner, ends_at } => QueryResponse::IsSignedOut(sign_outs::contain(rows, owner, *ends_at)?),
         Query::Content(query) => QueryResponse::Content(read::content(rows, query, revision)?),

@@ -2,46 +2,56 @@
 
 use roadstead_proto::configuration::cleanup_policy::CleanupPolicy;
 use roadstead_proto::configuration::identity_provider::{ClaimRule, IdentityProvider};
-use roadstead_proto::configuration::registry::{Group, Link, Registry};
+use roadstead_proto::configuration::registry::{
+    ClaimRuleId, Group, GroupId, IdentityProviderId, Link, LinkId, Registry, RegistryId, SigningKeyId, TokenId,
+    UpstreamId,
+};
 use roadstead_proto::configuration::token::{SigningKey, Token};
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::wire::Record;
 
-use crate::rows::{Rows, RowsError, load_all};
-use crate::table::TableId;
+use crate::rows::{Rows, RowsError};
+use crate::table::{
+    CLAIM_RULES, CLEANUP_POLICIES, GROUPS, IDENTITY_PROVIDERS, Key, LINKS, REGISTRIES, SIGNING_KEYS, TOKENS, Table,
+    UPSTREAMS,
+};
 
 /// A configuration object whose type decides its table and its key.
 pub(crate) trait Resource: Record {
-    const TABLE: TableId;
+    type Id: Key;
 
-    fn id(&self) -> u64;
+    const TABLE: Table<Self::Id, Self>;
+
+    fn id(&self) -> Self::Id;
 }
 
 /// All rows of one type, ordered by ID.
 pub(crate) fn load_resources<R: Resource>(rows: &dyn Rows) -> Result<Vec<R>, RowsError> {
-    load_all(rows, R::TABLE, &[])
+    R::TABLE.values(rows, ())
 }
 
 macro_rules! resources {
-    ($($row:ident by $id:ident in $table:ident,)*) => {$(
+    ($($row:ident by $id:ident: $key:ident in $table:ident,)*) => {$(
         impl Resource for $row {
-            const TABLE: TableId = TableId::$table;
+            type Id = $key;
 
-            fn id(&self) -> u64 {
-                self.$id.0
+            const TABLE: Table<$key, Self> = $table;
+
+            fn id(&self) -> $key {
+                self.$id
             }
         }
     )*};
 }
 
 resources! {
-    Group by id in Groups,
-    Registry by id in Registries,
-    Upstream by id in Upstreams,
-    Link by id in Links,
-    Token by id in Tokens,
-    SigningKey by id in SigningKeys,
-    IdentityProvider by id in IdentityProviders,
-    ClaimRule by id in ClaimRules,
-    CleanupPolicy by group in CleanupPolicies,
+    Group by id: GroupId in GROUPS,
+    Registry by id: RegistryId in REGISTRIES,
+    Upstream by id: UpstreamId in UPSTREAMS,
+    Link by id: LinkId in LINKS,
+    Token by id: TokenId in TOKENS,
+    SigningKey by id: SigningKeyId in SIGNING_KEYS,
+    IdentityProvider by id: IdentityProviderId in IDENTITY_PROVIDERS,
+    ClaimRule by id: ClaimRuleId in CLAIM_RULES,
+    CleanupPolicy by group: GroupId in CLEANUP_POLICIES,
 }

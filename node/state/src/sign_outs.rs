@@ -5,7 +5,7 @@ use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::time::Timestamp;
 
 use crate::rows::{Rows, RowsError};
-use crate::table::{TableId, id_key};
+use crate::table::{Empty, SIGN_OUTS, SignOutKey};
 use crate::{ApplyError, Context};
 
 /// The maximum number of signed-out web sessions that are stored for one token or person. Beyond it, the row of the
@@ -13,33 +13,25 @@ use crate::{ApplyError, Context};
 /// expires before all listed ones counts as signed out.
 const SIGN_OUTS_OF_AN_OWNER_MAX: usize = 32;
 
-fn prefix(owner: &str) -> Vec<u8> {
-    [owner.as_bytes(), &[0]].concat()
-}
-
-fn key(owner: &str, ends_at: Timestamp) -> Vec<u8> {
-    [&prefix(owner)[..], &id_key(ends_at.0)].concat()
-}
-
 pub(super) fn add(context: &mut Context<'_>, owner: &str, ends_at: Timestamp) -> Result<Outcome, ApplyError> {
-    context.rows.put(TableId::SignOuts, &key(owner, ends_at), &[])?;
+    SIGN_OUTS.put(context.rows, SignOutKey { owner: owner.to_owned(), ends_at }, &Empty)?;
 
-    let rows = context.rows.scan(TableId::SignOuts, &prefix(owner), None, usize::MAX)?;
+    let rows = SIGN_OUTS.scan(context.rows, (owner,), None, usize::MAX)?;
     if rows.len() > SIGN_OUTS_OF_AN_OWNER_MAX {
-        let (first_to_expire, _) = &rows[0];
-        context.rows.delete(TableId::SignOuts, first_to_expire)?;
+        let first_to_expire = &rows[0];
+        SIGN_OUTS.delete(context.rows, first_to_expire)?;
     }
 
     Ok(Outcome::Done)
 }
 
 pub(super) fn contain(rows: &dyn Rows, owner: &str, ends_at: Timestamp) -> Result<bool, RowsError> {
-    let session = key(owner, ends_at);
-    let rows = rows.scan(TableId::SignOuts, &prefix(owner), None, usize::MAX)?;
-    if rows.iter().any(|(key, _)| *key == session) {
+    let session = SIGN_OUTS.key_bytes(SignOutKey { owner: owner.to_owned(), ends_at });
+    let rows = SIGN_OUTS.scan(rows, (owner,), None, usize::MAX)?;
+    if rows.iter().any(|row| row.key_bytes() == session) {
         return Ok(true);
     }
 
     let is_full = rows.len() == SIGN_OUTS_OF_AN_OWNER_MAX;
-    Ok(is_full && rows.first().is_some_and(|(first_to_expire, _)| session < *first_to_expire))
+    Ok(is_full && rows.first().is_some_and(|first_to_expire| session.as_slice() < first_to_expire.key_bytes()))
 }

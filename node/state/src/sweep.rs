@@ -11,15 +11,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use roadstead_proto::cache::entry::{EntryRef, Route, TagEntry, TagKey, Usage};
+use roadstead_proto::cache::entry::{EntryRef, TagEntry, TagKey};
 use roadstead_proto::configuration::registry::{Link, UpstreamId};
-use roadstead_proto::configuration::token::Token;
 use roadstead_proto::day::Day;
 use roadstead_proto::epoch::Epoch;
-use roadstead_proto::image::name::{Reference, Tag};
+use roadstead_proto::image::name::Reference;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::outcome::Outcome;
-use roadstead_proto::metadata::row::{EntryUse, LastUse, Purge, SweepProgress};
+use roadstead_proto::metadata::row::{LastUse, Purge, SweepProgress};
 use roadstead_proto::records::facts::IN_USE;
 use roadstead_proto::records::statistics::{LostGateway, Series};
 use roadstead_proto::records::story::{STORY_KEPT, Story};
@@ -30,8 +29,11 @@ use crate::cache::tags;
 use crate::cache::{last_used, removal};
 use crate::configuration::tokens;
 use crate::records::{facts, pullers, stories};
-use crate::rows::{InvalidKey, RowsError, load, store};
-use crate::table::{self, TableId, id_key};
+use crate::rows::{InvalidKey, RawRow, RowsError};
+use crate::table::{
+    self, CONTENT_ACCESS, DESCRIPTORS, DIGEST_ORIGINS, ENTRY_COUNTS, ENTRY_USES, LOCATIONS, MISSING_SIGNATURES, PURGES,
+    REGISTRIES, ROUTES, SIGN_OUTS, STORIES, SWEEP, TAGS, TOKENS, TableId, UPSTREAMS, USAGE, id_key,
+};
 use crate::{ApplyError, Context, read};
 
 /// How long an expired token stays in the list of tokens, so that an operator can see why sign-ins with it are refused.
@@ -77,9 +79,6 @@ const TABLES: [TableId; 18] = [
     TableId::AnnouncedEvents,
 ];
 
-/// The key of the one row of `TableId::Sweep`.
-const PROGRESS_KEY: &[u8] = &[];
-
 /// Examines the next batch of rows, and removes the obsolete ones. If the previous sweep is complete and began on
 /// another day, this starts a new sweep.
 ///
@@ -89,7 +88,7 @@ pub(super) fn step(context: &mut Context<'_>, confirmed: Timestamp) -> Result<Ou
     let confirmed = confirmed.min(context.counters.now);
     let today = Day::of(context.counters.now);
     let is_current = |progress: &SweepProgress| progress.day == today && progress.confirmed_day >= Day::of(confirmed);
-    let progress = match load::<SweepProgress>(context.rows, TableId::Sweep, PROGRESS_KEY)? {
+    let progress = match SWEEP.get(context.rows, ())? {
         Some(progress) if progress.table != 0 => progress,
         Some(progress) if is_current(&progress) => return remove_routes_of_deleted_registries(context),
         _ => SweepProgress { day: today, confirmed_day: Day::of(confirmed), table: TABLES[0].id().into(), after: None },
@@ -112,22 +111,22 @@ pub(super) fn step(context: &mut Context<'_>, confirmed: Timestamp) -> Result<Ou
             rows.retain(|(key, _)| sweep.is_of_day_older_than(key, kept));
         }
 
-        for (key, value) in &rows {
-            removed += u64::from(sweep.remove_if_obsolete(context, table, key, value)?);
-        }
-
         left -= rows.len();
         if left == 0 {
-            after = rows.pop().map(|(key, _)| key);
+            after = rows.last().map(|(key, _)| key.clone());
         } else {
             after = None;
             tables.next();
+        }
+
+        for raw in rows {
+            removed += u64::from(sweep.remove_if_obsolete(context, table, raw)?);
         }
     }
 
     let table = tables.peek().map_or(0, |table| table.id().into());
     let progress = SweepProgress { table, after, ..progress };
-    store(context.rows, TableId::Sweep, PROGRESS_KEY, &progress)?;
+    SWEEP.put(context.rows, (), &progress)?;
 
     Ok(Outcome::Swept { rows: removed, is_complete: table == 0 && is_current(&progress) })
 }
@@ -165,19 +164,18 @@ fn day_of_statistics(context: &Context<'_>, confirmed: Timestamp) -> Result<Day,
 /// by repeatedly creating, using and deleting registries.
 fn remove_routes_of_deleted_registries(context: &mut Context<'_>) -> Result<Outcome, ApplyError> {
     let mut after = None;
-    while let Some((key, _)) = context.rows.scan(TableId::Routes, &[], after.as_deref(), 1)?.pop() {
-        let registry = key.first_chunk::<8>().ok_or(InvalidKey(TableId::Routes))?;
+    while let Some(first) = ROUTES.first(context.rows, (), after.as_deref())? {
+        let registry = first.key()?.registry;
 
-        if !context.rows.contains(TableId::Registries, registry)? {
-            let routes = context.rows.scan(TableId::Routes, registry, None, limits::REMOVAL_STEP)?;
-            for (route_key, _) in &routes {
-                context.rows.delete(TableId::Routes, route_key)?;
+        if !REGISTRIES.contains(context.rows, registry)? {
+            let routes = ROUTES.scan(context.rows, (registry,), None, limits::REMOVAL_STEP)?;
+            for route in &routes {
+                ROUTES.delete(context.rows, route)?;
             }
             return Ok(Outcome::Swept { rows: routes.len() as u64, is_complete: false });
         }
 
-        // Skips the remaining routes of this registry: no repository name contains the byte 255.
-        after = Some([&registry[..], &[u8::MAX]].concat());
+        after = Some(ROUTES.end_of((registry,)));
     }
 
     Ok(Outcome::Swept { rows: 0, is_complete: true })
@@ -216,12 +214,11 @@ impl Sweep {
         &mut self,
         context: &mut Context<'_>,
         table: TableId,
-        key: &[u8],
-        value: &[u8],
+        raw: RawRow,
     ) -> Result<bool, ApplyError> {
         let now = context.counters.now;
         let is_older = |at: Timestamp, kept: Duration| now.since(at) > kept;
-        let parsed = |entry: Option<EntryRef>| entry.ok_or(InvalidKey(table));
+        let (key, value) = &raw.clone();
 
         let is_obsolete = match table {
             TableId::StatisticsByDay => {
@@ -230,7 +227,7 @@ impl Sweep {
             }
             TableId::StatisticsByHalfHour | TableId::StatisticsByWeek => true,
             TableId::Tokens => {
-                let token = Token::decode(value)?;
+                let token = TOKENS.row(raw).value()?;
                 let is_long_past = |at| self.confirmed.since(at) > EXPIRED_TOKEN_KEPT;
                 let is_obsolete = token.expires_at.is_some_and(is_long_past)
                     && token.previous_secrets().iter().all(|secret| is_long_past(secret.expires_at));
@@ -239,49 +236,48 @@ impl Sweep {
                 }
                 is_obsolete
             }
-            TableId::SignOuts => {
-                key.last_chunk().is_some_and(|ends_at| u64::from_be_bytes(*ends_at) < self.confirmed.0)
-            }
-            TableId::EntryCounts => !context.rows.contains(TableId::Upstreams, key)?,
+            TableId::SignOuts => SIGN_OUTS.row(raw).key()?.ends_at < self.confirmed,
+            TableId::EntryCounts => !UPSTREAMS.contains(context.rows, ENTRY_COUNTS.row(raw).key()?)?,
             TableId::Purges => {
-                let purge = Purge::decode(value)?;
+                let row = PURGES.row(raw);
+                let purge = row.value()?;
                 let is_obsolete = is_older(purge.at, PURGE_KEPT);
                 if is_obsolete {
-                    self.apply_purge(context, &parsed(table::entry_of_key(key))?, purge)?;
+                    self.apply_purge(context, &row.key()?, purge)?;
                 }
                 is_obsolete
             }
             TableId::Tags => {
-                let entry = parsed(table::entry_of_tag_key(key))?;
-                let is_obsolete = self.is_obsolete_tag(context, &entry, &TagEntry::decode(value)?)?;
+                let row = TAGS.row(raw);
+                let (upstream, repository, tag) = row.key()?;
+                let entry = EntryRef { upstream, repository, reference: Reference::Tag(tag) };
+                let is_obsolete = self.is_obsolete_tag(context, &entry, &row.value()?)?;
                 if is_obsolete {
                     removal::remove(context, &entry, &self.links)?;
                 }
                 is_obsolete
             }
             TableId::MissingSignatures => {
-                let entry = parsed(table::entry_of_tag_key(key))?;
-                let subject = entry.reference.tag().and_then(Tag::subject).ok_or(InvalidKey(table))?;
-                !read::has_entry(context.rows, &EntryRef { reference: Reference::Digest(subject), ..entry })?
+                let (upstream, repository, tag) = MISSING_SIGNATURES.row(raw).key()?;
+                let subject = tag.subject().ok_or(InvalidKey(table))?;
+                !CONTENT_ACCESS.contains(context.rows, (upstream, repository, subject))?
             }
             TableId::Routes => {
-                let registry = key.first_chunk::<8>().ok_or(InvalidKey(table))?;
-                !context.rows.contains(TableId::Registries, registry)?
-                    || !tags::leads_to_tag(context, &Route::decode(value)?)?
+                let row = ROUTES.row(raw);
+                !REGISTRIES.contains(context.rows, row.key()?.registry)? || !tags::leads_to_tag(context, &row.value()?)?
             }
-            TableId::Usage | TableId::EntryUses => {
-                let at = match table {
-                    TableId::Usage => Usage::decode(value)?.downloaded_at,
-                    _ => EntryUse::decode(value)?.at,
-                };
-                is_older(at, UNCACHED_USE_KEPT) && !is_cached_or_named(context, &parsed(table::entry_of_key(key))?)?
+            TableId::Usage => {
+                let row = USAGE.row(raw);
+                is_older(row.value()?.downloaded_at, UNCACHED_USE_KEPT) && !is_cached_or_named(context, &row.key()?)?
+            }
+            TableId::EntryUses => {
+                let row = ENTRY_USES.row(raw);
+                is_older(row.value()?.at, UNCACHED_USE_KEPT) && !is_cached_or_named(context, &row.key()?)?
             }
             TableId::DigestOrigins => {
-                // The key consists of the registry's address, a zero byte and the digest. The row is obsolete if
-                // `TableId::Locations` has no key that starts with this digest, which means that no region stores the
-                // content.
-                let digest = key.splitn(2, |byte| *byte == 0).nth(1).ok_or(InvalidKey(table))?;
-                context.rows.scan(TableId::Locations, digest, None, 1)?.is_empty()
+                // The row is obsolete if no region stores the content.
+                let (_, digest) = DIGEST_ORIGINS.row(raw).key()?;
+                LOCATIONS.first(context.rows, (digest,), None)?.is_none()
             }
             TableId::Pullers => pullers::expires(context, key, value, self.confirmed)?,
             TableId::AnnouncedEvents => LastUse::decode(value)?.at < self.confirmed,
@@ -289,7 +285,7 @@ impl Sweep {
             TableId::LostGateways => is_older(Timestamp(LostGateway::decode(value)?.at), limits::PULLERS_KEPT),
             TableId::Stories => {
                 let has_expired = |story: &Story| self.confirmed.since(story.at).max(story.at.since(now)) > STORY_KEPT;
-                return Ok(stories::remove_if(context, key, value, has_expired)?);
+                return Ok(stories::remove_if(context, &STORIES.row(raw), has_expired)?);
             }
             _ => false,
         };
@@ -310,10 +306,9 @@ impl Sweep {
         let Some(tag) = entry.reference.tag() else { return Ok(()) };
         for link in self.links.iter().filter(|link| link.upstream == entry.upstream) {
             let key = TagKey { registry: link.registry, repository: entry.repository.clone(), tag: tag.clone() };
-            let key = table::route_key(&key);
-            if let Some(mut route) = load::<Route>(context.rows, TableId::Routes, &key)? {
+            if let Some(mut route) = ROUTES.get(context.rows, &key)? {
                 route.not_here.retain(|absence| absence.upstream != entry.upstream || purge.at < absence.asked_at);
-                store(context.rows, TableId::Routes, &key, &route)?;
+                ROUTES.put(context.rows, &key, &route)?;
             }
         }
         Ok(())
@@ -330,8 +325,8 @@ impl Sweep {
             (false, _) => EMPTY_TAG_KEPT,
         };
 
-        let manifest = table::content_key(entry.upstream, &entry.repository, &tag.digest);
-        if !is_invalidated && context.rows.contains(TableId::ContentAccess, &manifest)? {
+        let manifest = (entry.upstream, &entry.repository, &tag.digest);
+        if !is_invalidated && CONTENT_ACCESS.contains(context.rows, manifest)? {
             return Ok(false);
         }
 
@@ -357,5 +352,5 @@ fn is_cached_or_named(context: &Context<'_>, entry: &EntryRef) -> Result<bool, R
     }
 
     let Some(digest) = entry.reference.digest() else { return Ok(false) };
-    context.rows.contains(TableId::Descriptors, &table::content_key(entry.upstream, &entry.repository, digest))
+    DESCRIPTORS.contains(context.rows, (entry.upstream, &entry.repository, digest))
 }

@@ -13,7 +13,7 @@ use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::time::Timestamp;
 use roadstead_state::rows::{Rows as _, RowsMut as _};
-use roadstead_state::table::{self, TableId};
+use roadstead_state::table::{CONTENT_ACCESS, TableId};
 
 use crate::objects::{digests, eviction};
 use crate::rules::change_rules;
@@ -411,7 +411,7 @@ fn the_number_of_rows_for_one_image_is_limited() {
     let names: Vec<Vec<u8>> =
         (0..limits::LAST_USED_ROWS_PER_REPORT as u64 + 9).map(|n| n.to_be_bytes().to_vec()).collect();
     for content in &names {
-        let key = table::content_key(upstream, &"a".parse().unwrap(), &Digest::sha256(content));
+        let key = CONTENT_ACCESS.key_bytes((upstream, tag(upstream, "a", "1").repository, Digest::sha256(content)));
         world.rows.put(TableId::ContentAccess, &key, b"").unwrap();
     }
     let names: Vec<&[u8]> = names.iter().map(Vec::as_slice).collect();

@@ -3,19 +3,19 @@
 use std::time::Duration;
 
 use proptest::prelude::*;
-use roadstead_proto::cache::entry::{CachedEntry, ContentAccess, ContentKind, EntryRef, TagEntry, Touch, Usage};
+use roadstead_proto::cache::entry::{CachedEntry, ContentKind, EntryRef, Touch, Usage};
 use roadstead_proto::cache::lease::AccessByHead;
 use roadstead_proto::configuration::registry::{GroupId, RegionId, UpstreamId};
 use roadstead_proto::image::media_type::MediaType;
+use roadstead_proto::image::name::Reference;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::query::{EntryPage, EntryQuery};
 use roadstead_proto::metadata::row::{EntryCount, Indexed};
 use roadstead_proto::time::Timestamp;
-use roadstead_proto::wire::Record as _;
 use roadstead_state::read;
-use roadstead_state::rows::{Rows as _, RowsMut as _};
-use roadstead_state::table::{self, TableId};
+use roadstead_state::rows::Rows as _;
+use roadstead_state::table::{CONTENT_ACCESS, ENTRY_COUNTS, INDEXED, IndexKey, TAGS, TableId};
 
 use crate::world::{StateFixture, anonymous_upstream, by_digest, tag};
 
@@ -245,14 +245,11 @@ fn a_list_that_is_cut_is_marked() {
     let count = limits::ENTRIES_SCAN_MAX as u64 + 2_000;
     for number in 0..count {
         let entry = by_digest(UPSTREAM, "a", &number.to_be_bytes());
-        let key = table::indexed_key(epoch, Timestamp(number), &entry);
-        world
-            .rows
-            .put(TableId::Indexed, &key, &Indexed { kind: BLOB, descriptors: 0, other_group: None }.encode())
-            .unwrap();
+        let key = IndexKey { epoch, created_at: Timestamp(number), entry };
+        INDEXED.put(&mut world.rows, key, &Indexed { kind: BLOB, descriptors: 0, other_group: None }).unwrap();
     }
-    let counted = EntryCount { epoch, entries: count, descriptors: 0, other_groups: [].into() }.encode();
-    world.rows.put(TableId::EntryCounts, &table::id_key(UPSTREAM.0), &counted).unwrap();
+    let counted = EntryCount { epoch, entries: count, descriptors: 0, other_groups: [].into() };
+    ENTRY_COUNTS.put(&mut world.rows, UPSTREAM, &counted).unwrap();
     let page = |search, number| world.page(UPSTREAM, search, number, 100);
     let first = page(None, 1);
     assert_eq!((first.has_next, first.total, first.is_cut), (true, Some(count), false));
@@ -338,14 +335,16 @@ fn run_step(world: &mut StateFixture, step: Step) {
 fn entries_by_rows(world: &StateFixture, id: UpstreamId) -> Vec<(Timestamp, EntryRef)> {
     let epoch = world.upstream_row(id).epoch;
     let mut found = Vec::new();
-    for (key, value) in world.rows.scan(TableId::Tags, &[], None, usize::MAX).unwrap() {
-        let entry = table::entry_of_tag_key(&key).unwrap();
-        let row = TagEntry::decode(&value).unwrap();
+    for row in TAGS.scan(&world.rows, (), None, usize::MAX).unwrap() {
+        let (upstream, repository, tag) = row.key().unwrap();
+        let entry = EntryRef { upstream, repository, reference: Reference::Tag(tag) };
+        let row = row.value().unwrap();
         found.extend((entry.upstream == id && row.upstream_epoch == epoch).then_some((row.created_at, entry)));
     }
-    for (key, value) in world.rows.scan(TableId::ContentAccess, &[], None, usize::MAX).unwrap() {
-        let entry = table::entry_of_content_key(&key).unwrap();
-        let row = ContentAccess::decode(&value).unwrap();
+    for row in CONTENT_ACCESS.scan(&world.rows, (), None, usize::MAX).unwrap() {
+        let (upstream, repository, digest) = row.key().unwrap();
+        let entry = EntryRef { upstream, repository, reference: Reference::Digest(digest) };
+        let row = row.value().unwrap();
         found.extend((entry.upstream == id && row.upstream_epoch == epoch).then_some((row.created_at, entry)));
     }
     found

@@ -31,7 +31,7 @@ use roadstead_proto::epoch::{Epoch, FencingToken, Revision};
 use roadstead_proto::image::digest::{Algorithm, Digest, encode_hex};
 use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::media_type::MediaType;
-use roadstead_proto::image::name::Reference;
+use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_proto::image::tag_history::SeenDigest;
 use roadstead_proto::metadata::command::{
     Command, CreateRegistry, CreateToken, Proposal, UpdateCleanupPolicy, UpdateRegistry,
@@ -43,7 +43,12 @@ use roadstead_proto::records::statistics::{LostGateway, PullerCount};
 use roadstead_proto::records::story::Story;
 use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record;
-use roadstead_state::table::{self, TableId};
+use roadstead_state::table::{
+    self, ADMIN_TOKENS, CONTENT_ACCESS, COUNTERS, DIGEST_ORIGINS, EVICTION_ORDER, GROUP_USAGE, INDEXED, IndexKey, Key,
+    LEASES, LOCATIONS, PARENTS, PINS, PREFIXES, PinKey, REFERENCES, RETIRED_OBJECTS, ROUTES, SIGN_OUTS, STORE_USAGE,
+    STORIES, SignOutKey, StorySeries, TAGS, Table, TableId, USAGE, Unterminated, VERDICTS, Value, VerdictKey,
+    eviction_key, parent_key,
+};
 
 const EMPTY: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 
@@ -157,32 +162,64 @@ fn statistics() {
     golden.add(&Proposal { at: Timestamp(0), command: Command::RecordStatistics(vec![row]) });
 }
 
+/// Asserts that `key` is stored as the hexadecimal `expected`, and is the same after decoding.
+#[track_caller]
+fn assert_key<K: Key, V: Value>(table: Table<K, V>, key: K, expected: &str) {
+    let stored = table.key_bytes(key);
+    assert_eq!(hex(&stored), expected);
+
+    let decoded = table.row((stored, Vec::new())).key().unwrap();
+    assert_eq!(hex(&table.key_bytes(decoded)), expected);
+}
+
+#[test]
+fn keys_with_optional_or_unterminated_parts() {
+    let (zero, two) = ("0000000000000000", "0000000000000002");
+    assert_key(COUNTERS, (), "");
+    assert_key(PREFIXES, "ab".parse().unwrap(), "6162");
+    assert_key(ADMIN_TOKENS, TokenHash([0xcc; 32]), &"cc".repeat(32));
+    assert_key(SIGN_OUTS, SignOutKey { owner: "a\0b".to_owned(), ends_at: Timestamp(2) }, &format!("61006200{two}"));
+
+    let recall = Verdict::new(VerdictKind::Recalled, digest());
+    assert_key(VERDICTS, VerdictKey::of(&recall), &format!("01<sha256>{zero}00"));
+    let caused = Verdict { cause: Some(digest()), only_in: Some(GroupId(2)), ..recall };
+    assert_key(VERDICTS, VerdictKey::of(&caused), &format!("01<sha256>{zero}0001<sha256>{two}"));
+
+    let series = StorySeries { group: None, cause: "a".to_owned(), has_token: true, has_failed: false };
+    let story = (series, Timestamp(2), "b".to_owned(), Unterminated("c".to_owned()));
+    assert_key(STORIES, story, &format!("{zero}61000100{two}620063"));
+}
+
 #[test]
 fn keys() {
     let entry = tag_entry();
     let repository = &entry.repository;
-    let tag = "1.0".parse().unwrap();
+    let tag: Tag = "1.0".parse().unwrap();
     let name = "6c6962726172792f7800"; // "library/x", 0
     let two = "0000000000000002";
-    assert_eq!(hex(&table::location_key(&digest(), &RegionId::default_region())), "01<sha256>64656661756c7400");
-    assert_eq!(hex(&table::content_key(UpstreamId(2), repository, &digest())), format!("{two}{name}01<sha256>"));
-    assert_eq!(hex(&table::tag_key(UpstreamId(2), repository, &tag)), format!("{two}{name}312e3000"));
+    assert_eq!(hex(&LOCATIONS.key_bytes((&digest(), &RegionId::default_region()))), "01<sha256>64656661756c7400");
+    assert_eq!(
+        hex(&CONTENT_ACCESS.key_bytes((UpstreamId(2), repository, &digest()))),
+        format!("{two}{name}01<sha256>")
+    );
+    assert_eq!(hex(&TAGS.key_bytes((UpstreamId(2), repository, &tag))), format!("{two}{name}312e3000"));
     let key = TagKey { registry: RegistryId(2), repository: repository.clone(), tag };
-    assert_eq!(hex(&table::route_key(&key)), format!("{two}{name}312e3000"));
-    assert_eq!(hex(&table::entry_key(&entry)), format!("{two}{name}74312e3000"));
-    assert_eq!(hex(&table::parent_key(&digest(), &entry)), format!("{two}{name}01<sha256>74312e3000"));
-    assert_eq!(hex(&table::pin_key(GroupId(2), &pin().parse().unwrap())), format!("{two}612e622f63006400"));
+    assert_eq!(hex(&ROUTES.key_bytes(&key)), format!("{two}{name}312e3000"));
+    assert_eq!(hex(&USAGE.key_bytes(&entry)), format!("{two}{name}74312e3000"));
+    assert_eq!(hex(&PARENTS.key_bytes(parent_key(&digest(), &entry))), format!("{two}{name}01<sha256>74312e3000"));
+    assert_eq!(hex(&PINS.key_bytes(PinKey::of(GroupId(2), &pin().parse().unwrap()))), format!("{two}612e622f63006400"));
     let newest_first = format!("{two}0000000000000005fffffffffffffffc{name}74312e3000");
-    assert_eq!(hex(&table::indexed_key(Epoch(5), Timestamp(3), &entry)), newest_first);
-    assert_eq!(hex(&table::indexed_prefix(UpstreamId(2), Epoch(5))), newest_first[..32]);
-    assert_eq!(hex(&table::lease_key(&LeaseKey::Manifest(entry))), format!("6d{two}{name}74312e3000"));
+    let indexed = IndexKey { epoch: Epoch(5), created_at: Timestamp(3), entry: entry.clone() };
+    assert_eq!(hex(&INDEXED.key_bytes(indexed)), newest_first);
+    assert_eq!(hex(&INDEXED.start_of((UpstreamId(2), Epoch(5)))), newest_first[..32]);
+    assert_eq!(hex(&LEASES.key_bytes(LeaseKey::Manifest(entry))), format!("6d{two}{name}74312e3000"));
     let mut source = UpstreamSettings::new("u", "https://a.b".parse().unwrap()).source();
     source.credential = CredentialId([0xcc; 16]);
     let origin = "68747470733a2f2f612e623a34343300"; // "https://a.b:443", 0
-    assert_eq!(hex(&table::digest_origin_key(&source.base, &digest())), format!("{origin}01<sha256>"));
+    assert_eq!(hex(&DIGEST_ORIGINS.key_bytes((&source.base, &digest()))), format!("{origin}01<sha256>"));
     let blob = LeaseKey::Blob { region: RegionId::default_region(), source, digest: digest() };
     let credential = "cc".repeat(16);
-    assert_eq!(hex(&table::lease_key(&blob)), format!("6664656661756c7400{origin}{credential}01<sha256>"));
+    assert_eq!(hex(&LEASES.key_bytes(&blob)), format!("6664656661756c7400{origin}{credential}01<sha256>"));
 }
 
 #[test]
@@ -281,21 +318,25 @@ fn keys_of_objects() {
     let digest = digest();
     let region = RegionId::default_region();
     let object = ObjectKey { digest, token: FencingToken(3) };
-    let repository = "a".parse().unwrap();
+    let repository: RepositoryName = "a".parse().unwrap();
     let region_text = "64656661756c7400";
-    let reference = table::reference_key(&digest, UpstreamId(2), &repository);
+    let reference = REFERENCES.key_bytes((&digest, UpstreamId(2), &repository));
     assert_eq!(hex(&reference), "01<sha256>00000000000000026100");
     let group = "0000000000000007";
-    for (queue, prefix) in [
-        (table::region_key(&region), region_text.to_owned()),
-        (table::group_queue(&region, GroupId(7), table::QueueKind::Unread), format!("{region_text}{group}00")),
-        (table::group_queue(&region, GroupId(7), table::QueueKind::Regular), format!("{region_text}{group}01")),
+    assert_eq!(hex(&STORE_USAGE.key_bytes(&region)), region_text);
+    for (is_unread, queue, kind, rank) in [
+        (true, "00", ContentKind::Blob, "01"),
+        (false, "01", ContentKind::Blob, "01"),
+        (false, "01", ContentKind::Manifest, "00"),
     ] {
-        let eviction = table::eviction_key(&queue, EvictionPosition(4), ContentKind::Blob, &digest);
-        assert_eq!(hex(&eviction), format!("{prefix}00000000000000040101<sha256>"));
+        let protected_position = Some(EvictionPosition(4));
+        let stored =
+            StoredObject { size: 1, kind, last_used: Timestamp(1), protected_position, group: GroupId(7), is_unread };
+        let eviction = EVICTION_ORDER.key_bytes(eviction_key(&region, &digest, &stored));
+        assert_eq!(hex(&eviction), format!("{region_text}{group}{queue}0000000000000004{rank}01<sha256>"));
     }
-    assert_eq!(hex(&table::group_usage_key(&region, GroupId(7))), format!("{region_text}{group}"));
-    let retired = table::retired_key(&region, Revision(5), &object);
+    assert_eq!(hex(&GROUP_USAGE.key_bytes((&region, GroupId(7)))), format!("{region_text}{group}"));
+    let retired = RETIRED_OBJECTS.key_bytes((&region, Revision(5), &object));
     assert_eq!(hex(&retired), format!("{region_text}000000000000000501<sha256>0000000000000003"));
 }
 

@@ -4,13 +4,11 @@ use std::collections::BTreeSet;
 
 use proptest::prelude::*;
 use roadstead_proto::cache::entry::ContentKind;
-use roadstead_proto::cache::object::{EvictObjects, StoredObject};
+use roadstead_proto::cache::object::EvictObjects;
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::metadata::command::Command;
-use roadstead_proto::wire::Record;
-use roadstead_state::rows::Rows;
-use roadstead_state::table::{self, TableId};
+use roadstead_state::table::{GROUP_USAGE, OBJECTS};
 
 use crate::objects::{HOUR, digests, eviction};
 use crate::world::{MANY, StateFixture, by_digest};
@@ -37,9 +35,8 @@ impl StateFixture {
 
     /// The group that an object counts for.
     fn group_of(&self, content: &[u8]) -> GroupId {
-        let row =
-            self.rows.get(TableId::Objects, &table::location_key(&Digest::sha256(content), &self.region())).unwrap();
-        StoredObject::decode(&row.unwrap()).unwrap().group
+        let row = OBJECTS.get(&self.rows, (&Digest::sha256(content), &self.region())).unwrap();
+        row.unwrap().group
     }
 
     fn live_bytes(&self) -> u64 {
@@ -217,8 +214,8 @@ proptest! {
             world.pull_blob(upstreams[group], &vec![number as u8; size]);
             let taken = |world: &StateFixture| {
                 let bytes = |group: u64| {
-                    let row = world.rows.get(TableId::GroupUsage, &table::group_usage_key(&world.region(), GroupId(group)));
-                    row.unwrap().map_or(0, |row| roadstead_proto::cache::object::GroupUsage::decode(&row).unwrap().bytes)
+                    let row = GROUP_USAGE.get(&world.rows, (&world.region(), GroupId(group)));
+                    row.unwrap().map_or(0, |row| row.bytes)
                 };
                 [1, 2, 3, 4].map(bytes)
             };

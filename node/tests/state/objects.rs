@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
-use roadstead_proto::cache::entry::{BlobLocation, ContentAccess, ContentKind, EntryRef, ObjectKey, Touch};
+use roadstead_proto::cache::entry::{BlobLocation, ContentKind, EntryRef, ObjectKey, Touch};
 use roadstead_proto::cache::object::{
-    EvictObjects, Evicted, EvictionPosition, GroupUsage, ObjectsQuery, Retired, SizedObject, StorageQuery, StorageView,
-    StoreUsage, StoredObject,
+    EvictObjects, Evicted, GroupUsage, ObjectsQuery, Retired, SizedObject, StorageQuery, StorageView, StoreUsage,
+    StoredObject,
 };
 use roadstead_proto::configuration::registry::{RegionId, UpstreamId};
 use roadstead_proto::epoch::{FencingToken, Revision};
@@ -17,7 +17,10 @@ use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record;
 use roadstead_state::read;
 use roadstead_state::rows::Rows;
-use roadstead_state::table::{self, TableId};
+use roadstead_state::table::{
+    CONTENT_ACCESS, EVICTION_ORDER, GROUP_USAGE, Key, LOCATIONS, OBJECTS, REFERENCES, Table, TableId, Value,
+    eviction_key,
+};
 
 use crate::world::{StateFixture, anonymous_upstream, by_digest, tag};
 
@@ -42,8 +45,8 @@ impl StateFixture {
     }
 
     pub(crate) fn live(&self) -> BTreeSet<Digest> {
-        let rows = self.rows.scan(TableId::Locations, &[], None, usize::MAX).unwrap();
-        rows.iter().map(|(key, _)| table::parse_location_key(key).unwrap().0).collect()
+        let rows = LOCATIONS.scan(&self.rows, (), None, usize::MAX).unwrap();
+        rows.iter().map(|row| row.key().unwrap().0).collect()
     }
 
     /// Evicts with other protected images than before.
@@ -288,9 +291,9 @@ fn a_use_counts_in_its_region_although_another_region_uses_the_image_more_often(
         }
     }
     for content in [&b"manifest"[..], b"layer"] {
-        let key = table::location_key(&Digest::sha256(content), &world.region());
-        let row = world.rows.get(TableId::Objects, &key).unwrap().unwrap();
-        assert_eq!(StoredObject::decode(&row).unwrap().last_used, world.now);
+        let key = (&Digest::sha256(content), &world.region());
+        let row = OBJECTS.get(&world.rows, key).unwrap().unwrap();
+        assert_eq!(row.last_used, world.now);
     }
 }
 
@@ -488,8 +491,8 @@ fn the_hit_ratio_is_close_to_that_of_an_ideal_lru_cache() {
         let manifest = image.to_be_bytes();
         let layer = layer(image);
         let live = |world: &StateFixture, content: &[u8]| {
-            let key = table::location_key(&Digest::sha256(content), &RegionId::default_region());
-            world.rows.get(TableId::Locations, &key).unwrap().is_some()
+            let key = (&Digest::sha256(content), &RegionId::default_region());
+            LOCATIONS.get(&world.rows, key).unwrap().is_some()
         };
         let is_hit = live(&world, &manifest[4..]) && live(&world, &layer);
         hits += u32::from(is_hit);
@@ -614,9 +617,8 @@ fn run(world: &mut StateFixture, step: Step) {
         Step::Prefetching(is_prefetching) => world.is_prefetching = is_prefetching,
         Step::Evict(bytes) => drop(world.evict(bytes, &[])),
         Step::Retire(content) => {
-            let key = table::location_key(&Digest::sha256(&[content]), &region);
-            let Some(live) = world.rows.get(TableId::Locations, &key).unwrap() else { return };
-            let live = BlobLocation::decode(&live).unwrap();
+            let key = (&Digest::sha256(&[content]), &region);
+            let Some(live) = LOCATIONS.get(&world.rows, key).unwrap() else { return };
             let objects = vec![SizedObject { object: live.key, size: live.size }];
             drop(world.propose(Command::RetireObjects { region, objects }));
         }
@@ -630,19 +632,21 @@ fn run(world: &mut StateFixture, step: Step) {
     }
 }
 
+/// All keys and values of a table.
+fn all_rows<K: Key, V: Value>(world: &StateFixture, table: Table<K, V>) -> impl Iterator<Item = (K, V)> {
+    let rows = table.scan(&world.rows, (), None, usize::MAX).unwrap();
+    rows.into_iter().map(|row| (row.key().unwrap(), row.value().unwrap()))
+}
+
 /// Checks the invariants that `stored/objects.rs` states, by comparing all rows.
 fn check(world: &StateFixture) -> Result<(), TestCaseError> {
-    let rows = |table| world.rows.scan(table, &[], None, usize::MAX).unwrap();
-    let accesses: BTreeSet<_> =
-        rows(TableId::ContentAccess).iter().map(|(key, _)| table::entry_of_content_key(key).unwrap()).collect();
+    let accesses: BTreeSet<_> = all_rows(world, CONTENT_ACCESS).map(|(key, _)| key).collect();
     let references: BTreeSet<_> =
-        rows(TableId::References).iter().map(|(key, _)| table::entry_of_reference_key(key).unwrap()).collect();
+        all_rows(world, REFERENCES).map(|((digest, upstream, repository), _)| (upstream, repository, digest)).collect();
     prop_assert_eq!(&accesses, &references, "each content access has a reference");
     let configuration = world.configuration();
-    for (key, value) in rows(TableId::ContentAccess) {
-        let entry = table::entry_of_content_key(&key).unwrap();
-        let access = ContentAccess::decode(&value).unwrap();
-        let upstream = configuration.upstreams.iter().find(|upstream| upstream.id == entry.upstream);
+    for (entry @ (id, ..), access) in all_rows(world, CONTENT_ACCESS) {
+        let upstream = configuration.upstreams.iter().find(|upstream| upstream.id == id);
         prop_assert_eq!(
             upstream.map(|upstream| upstream.epoch),
             Some(access.upstream_epoch),
@@ -650,28 +654,25 @@ fn check(world: &StateFixture) -> Result<(), TestCaseError> {
             entry
         );
     }
-    let referenced: BTreeSet<_> = accesses.iter().filter_map(|entry| entry.reference.digest().copied()).collect();
+    let referenced: BTreeSet<_> = accesses.iter().map(|(.., digest)| *digest).collect();
     let mut objects = BTreeMap::new();
     let mut order = BTreeSet::new();
     let mut usage = StoreUsage::default();
-    let mut groups: BTreeMap<Vec<u8>, GroupUsage> = BTreeMap::new();
-    for (key, value) in rows(TableId::Objects) {
-        let (digest, region) = table::parse_location_key(&key).unwrap();
-        let object = StoredObject::decode(&value).unwrap();
-        let of_group = groups.entry(table::group_usage_key(&region, object.group)).or_default();
+    let mut groups: BTreeMap<_, GroupUsage> = BTreeMap::new();
+    for ((digest, region), object) in all_rows(world, OBJECTS) {
+        let of_group = groups.entry((region.clone(), object.group)).or_default();
         of_group.bytes += object.size;
         of_group.unread_bytes += if object.is_unread { object.size } else { 0 };
-        let queue = table::group_queue(&region, object.group, table::QueueKind::of(&object));
-        order.insert(table::eviction_key(&queue, EvictionPosition::used_at(object.last_used), object.kind, &digest));
+        let unprotected = StoredObject { protected_position: None, ..object };
+        order.insert(EVICTION_ORDER.key_bytes(eviction_key(&region, &digest, &unprotected)));
         objects.insert(digest, object);
         usage.live_objects += 1;
         usage.live_bytes += object.size;
     }
     prop_assert_eq!(&objects.keys().copied().collect::<BTreeSet<_>>(), &world.live(), "each location has an object");
-    let order_rows = rows(TableId::EvictionOrder).into_iter();
-    prop_assert_eq!(&order, &order_rows.map(|(key, _)| key).collect());
-    let group_rows = rows(TableId::GroupUsage).into_iter();
-    let group_rows = group_rows.map(|(key, value)| (key, GroupUsage::decode(&value).unwrap())).collect();
+    let order_rows = all_rows(world, EVICTION_ORDER);
+    prop_assert_eq!(&order, &order_rows.map(|(key, _)| EVICTION_ORDER.key_bytes(key)).collect());
+    let group_rows = all_rows(world, GROUP_USAGE).collect();
     prop_assert_eq!(&groups, &group_rows, "the space that a group takes is the sum of its objects");
     prop_assert!(world.live().is_subset(&referenced), "an object without references is retired");
     let retired = world.storage().retired;

@@ -13,8 +13,7 @@ use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::wire::Record as _;
 use roadstead_state::configuration::size_limit::{ConfigurationSize, configuration_size};
 use roadstead_state::conformance::largest_upstream;
-use roadstead_state::rows::RowsMut as _;
-use roadstead_state::table::{TableId, id_key};
+use roadstead_state::table::GROUPS;
 
 use crate::access::{add_key, claim_rule, put_gitlab, put_provider, put_rule};
 use crate::world::{MANY, StateFixture, anonymous_upstream, create_registry, create_upstream, upstream_with_account};
@@ -97,10 +96,11 @@ fn the_computed_size_is_slightly_above_the_message_size() {
 fn every_row_counts_in_a_table_of_thousands() {
     let (mut world, ..) = two_groups();
     let before = world.size(1).total;
-    let row = world.configuration().groups[0].encode();
+    let group = world.configuration().groups.remove(0);
+    let row = group.encode();
     let more = 2500;
     for number in 0..more {
-        world.rows.put(TableId::Groups, &id_key(1000 + number), &row).unwrap();
+        GROUPS.put(&mut world.rows, GroupId(1000 + number), &group).unwrap();
     }
     let each = (world.size(1).total - before) / more;
     assert!(each >= row.len() as u64, "{each} bytes for a row of {}", row.len());

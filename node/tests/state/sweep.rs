@@ -19,9 +19,7 @@ use roadstead_proto::metadata::query::{Query, QueryResponse};
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::records::story::Story;
 use roadstead_proto::time::Timestamp;
-use roadstead_proto::wire::Record as _;
-use roadstead_state::rows::RowsMut as _;
-use roadstead_state::table::{self, TableId};
+use roadstead_state::table::{MISSING_SIGNATURES, TableId};
 use roadstead_state::{query, read};
 
 use crate::image_statistics::pulled;
@@ -272,9 +270,9 @@ fn the_answer_that_an_image_has_no_signature_stays_as_long_as_the_image() {
     let image = tag(upstream, "app", "1");
     world.pull_manifest(&image, b"manifest", ContentKind::Manifest, &[]);
     let signature = Tag::referrers(&Digest::sha256(b"manifest")).unwrap();
-    let key = table::tag_key(upstream, &image.repository, &signature);
+    let key = (upstream, &image.repository, &signature);
     let missing = TagEntry::missing(world.upstream_row(upstream).epoch);
-    world.rows.put(TableId::MissingSignatures, &key, &missing.encode()).unwrap();
+    MISSING_SIGNATURES.put(&mut world.rows, key, &missing).unwrap();
     let read = |world: &StateFixture| read::tag_entry(&world.rows, upstream, &image.repository, &signature).unwrap();
     world.sweep_after_days(500);
     assert_eq!(read(&world), Some(missing));

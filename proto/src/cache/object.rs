@@ -37,7 +37,7 @@ impl StoreUsage {
     }
 }
 
-/// A row of `Table::Objects`: a stored blob or manifest that is not marked for deletion, and its position in the
+/// A row of `table::OBJECTS`: a stored blob or manifest that is not marked for deletion, and its position in the
 /// eviction order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StoredObject {
@@ -89,7 +89,7 @@ impl EvictionPosition {
     }
 }
 
-/// A row of `Table::RetiredObjects`: a stored object that awaits deletion.
+/// A row of `table::RETIRED_OBJECTS`: a stored object that awaits deletion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RetiredObject {
     /// The size of the object in bytes.

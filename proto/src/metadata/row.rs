@@ -13,7 +13,7 @@ use crate::image::digest::Digest;
 use crate::limits;
 use crate::time::Timestamp;
 
-/// The state machine's clock and the last ids that it has assigned. This is the only row of `Table::Counters`.
+/// The state machine's clock and the last ids that it has assigned. This is the only row of `table::COUNTERS`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Counters {
     /// The state machine's current time: that of the last command. Rows that a command writes get this time.
@@ -29,7 +29,7 @@ pub struct Counters {
     pub last_claim_rule: u64,
     /// The raft revision at which the configuration last changed.
     pub configuration: Revision,
-    /// The revision of the newest row that has expired from `Table::Purges`.
+    /// The revision of the newest row that has expired from `table::PURGES`.
     ///
     /// Each row there keeps a running download from restoring a deleted cache entry. An expired row cannot do that any
     /// more. So every download that began before this revision is discarded, whichever entry it is for.
@@ -42,7 +42,7 @@ pub struct Counters {
     pub last_revocation: Revision,
 }
 
-/// A row of `Table::Purges`: a cache entry was deleted on request. The row prevents a download that was already running
+/// A row of `table::PURGES`: a cache entry was deleted on request. The row prevents a download that was already running
 /// from bringing the entry back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Purge {
@@ -52,11 +52,11 @@ pub struct Purge {
     pub at: Timestamp,
 }
 
-/// A row of `Table::Children`: all digests that one manifest names.
+/// A row of `table::CHILDREN`: all digests that one manifest names.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Children(pub Vec<Digest>);
 
-/// A row of `Table::EntryUses`: when a cache entry was last used indirectly. For example, a pull of a manifest counts
+/// A row of `table::ENTRY_USES`: when a cache entry was last used indirectly. For example, a pull of a manifest counts
 /// as a use of its layers, even if the client does not download them.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct EntryUse {
@@ -68,7 +68,7 @@ pub struct EntryUse {
     pub groups: BTreeSet<GroupId>,
 }
 
-/// A row of `Table::Indexed`, the index by which an upstream's cache entries are listed in order of creation.
+/// A row of `table::INDEXED`, the index by which an upstream's cache entries are listed in order of creation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Indexed {
     /// Manifest or blob. The row's key does not show which of the two a digest is.
@@ -87,7 +87,7 @@ impl Indexed {
     }
 }
 
-/// A row of `Table::EntryCounts`.
+/// A row of `table::ENTRY_COUNTS`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EntryCount {
     /// The upstream's `epoch` when the entries were counted. The epoch changes whenever the upstream's whole cache is
@@ -111,7 +111,7 @@ impl EntryCount {
     }
 }
 
-/// The one row of `Table::Sweep`: the progress of the daily removal of obsolete rows.
+/// The one row of `table::SWEEP`: the progress of the daily removal of obsolete rows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SweepProgress {
     /// The day on which this scan for obsolete rows began.
@@ -125,14 +125,14 @@ pub struct SweepProgress {
     pub after: Option<Vec<u8>>,
 }
 
-/// A row that holds only a time. In `Table::TokenUses`, it is when a token was last used. In `Table::DigestOrigins`, it
+/// A row that holds only a time. In `table::TOKEN_USES`, it is when a token was last used. In `table::DIGEST_ORIGINS`, it
 /// is when a digest was last downloaded from a registry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LastUse {
     pub at: Timestamp,
 }
 
-/// A row of `Table::Sessions`: a gateway that is connected to the cluster.
+/// A row of `table::SESSIONS`: a gateway that is connected to the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Session {
     pub gateway: String,
@@ -153,7 +153,7 @@ impl Session {
     }
 }
 
-/// A row of `Table::Leases`: which gateway has the exclusive right to download a blob or manifest.
+/// A row of `table::LEASES`: which gateway has the exclusive right to download a blob or manifest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Lease {
     pub session: SessionId,

@@ -1,6 +1,6 @@
 //! Records completed downloads and the use of cache entries (tags, manifests and blobs) in the metadata.
 
-use roadstead_proto::cache::entry::{BlobLocation, ContentAccess, ContentKind, EntryRef, Touch, Usage};
+use roadstead_proto::cache::entry::{BlobLocation, ContentAccess, ContentKind, EntryRef, Touch};
 use roadstead_proto::cache::lease::{AccessByHead, Completion, FetchedContent, LeaseKey};
 use roadstead_proto::configuration::registry::RegionId;
 use roadstead_proto::configuration::upstream::Upstream;
@@ -10,7 +10,7 @@ use roadstead_proto::image::name::Reference;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::outcome::{CompletionResult, Outcome};
 use roadstead_proto::metadata::refusal::Refusal;
-use roadstead_proto::metadata::row::{Children, Indexed, LastUse, Purge};
+use roadstead_proto::metadata::row::{Children, Indexed, LastUse};
 
 use super::entry_index::{self, IndexPosition};
 use super::{last_used, tags};
@@ -18,9 +18,8 @@ use crate::cache::references;
 use crate::configuration::verdicts;
 use crate::leases::end_lease;
 use crate::records::facts;
-use crate::rows::{load, store};
 use crate::stored::objects;
-use crate::table::{self, TableId};
+use crate::table::{CHILDREN, CONTENT_ACCESS, DESCRIPTORS, DIGEST_ORIGINS, Empty, PARENTS, PURGES, USAGE, parent_key};
 use crate::{ApplyError, Context, read};
 
 pub(crate) fn complete(context: &mut Context<'_>, completion: &Completion) -> Result<Outcome, ApplyError> {
@@ -98,7 +97,7 @@ fn is_outdated(
     entry: &EntryRef,
     began: Revision,
 ) -> Result<bool, ApplyError> {
-    let purge: Option<Purge> = load(context.rows, TableId::Purges, &table::entry_key(entry))?;
+    let purge = PURGES.get(context.rows, entry)?;
     let purged = purge.map(|purge| purge.epoch).unwrap_or_default().max(context.counters.last_swept_purge);
     // An epoch is the raft log index of an invalidation.
     Ok(upstream.epoch.max(purged).0 > began.0)
@@ -119,13 +118,13 @@ fn record_fetched(
     references::add(context, upstream.id, &entry.repository, &digest)?;
     // A prefetched blob is marked as not yet read by any client, so that it can be evicted early. If it already has a
     // usage row, a client has read it through another gateway before this download completed.
-    let is_unread = fetched.is_prefetched && !context.rows.contains(TableId::Usage, &table::entry_key(entry))?;
+    let is_unread = fetched.is_prefetched && !USAGE.contains(context.rows, entry)?;
     let location = objects::record(context, fetched, is_unread)?;
 
-    let key = table::content_key(upstream.id, &entry.repository, &digest);
-    let before: Option<ContentAccess> = load(context.rows, TableId::ContentAccess, &key)?;
+    let key = (upstream.id, &entry.repository, &digest);
+    let before = CONTENT_ACCESS.get(context.rows, key)?;
     let access = fetched.access(before.as_ref(), upstream.epoch, now, context.revision);
-    store(context.rows, TableId::ContentAccess, &key, &access)?;
+    CONTENT_ACCESS.put(context.rows, key, &access)?;
 
     let descriptors = u32::try_from(fetched.children.len()).unwrap_or(u32::MAX);
     let group = fetched.group;
@@ -137,20 +136,20 @@ fn record_fetched(
         IndexPosition::from(&access),
     )?;
 
-    let origin = table::digest_origin_key(&upstream.settings.url.base(), &digest);
-    store(context.rows, TableId::DigestOrigins, &origin, &LastUse { at: now })?;
+    let origin = (&upstream.settings.url.base(), &digest);
+    DIGEST_ORIGINS.put(context.rows, origin, &LastUse { at: now })?;
 
     for child in &fetched.children {
-        let key = table::content_key(upstream.id, &entry.repository, &child.digest);
-        store(context.rows, TableId::Descriptors, &key, child)?;
+        let key = (upstream.id, &entry.repository, &child.digest);
+        DESCRIPTORS.put(context.rows, key, child)?;
         if child.kind == ContentKind::Manifest {
-            context.rows.put(TableId::Parents, &table::parent_key(&child.digest, entry), &[])?;
+            PARENTS.put(context.rows, parent_key(&child.digest, entry), &Empty)?;
         }
     }
 
     if fetched.kind == ContentKind::Manifest {
         let children = Children(fetched.children.iter().map(|child| child.digest).collect());
-        store(context.rows, TableId::Children, &key, &children)?;
+        CHILDREN.put(context.rows, key, &children)?;
         last_used::record_fetched(context, &fetched.region, group, entry, digest)?;
         facts::record_seen(context, group, upstream, &entry.repository, digest)?;
         verdicts::manifest_seen(context, entry, digest)?;
@@ -174,8 +173,8 @@ pub(crate) fn record_access_by_head(
     let digest = reference.digest().ok_or(Refusal::NotFetched)?;
     let location = read::location(context.rows, digest, &confirmed.region)?.ok_or(Refusal::NotFetched)?;
     // The digest must have been downloaded from this registry, through any upstream with its address.
-    let origin = table::digest_origin_key(&upstream.settings.url.base(), digest);
-    if !context.rows.contains(TableId::DigestOrigins, &origin)? {
+    let origin = (&upstream.settings.url.base(), digest);
+    if !DIGEST_ORIGINS.contains(context.rows, origin)? {
         return Err(Refusal::NotFetched.into());
     }
 
@@ -187,9 +186,9 @@ pub(crate) fn record_access_by_head(
         create_revision: context.revision,
         upstream_epoch: upstream.epoch,
     };
-    let key = table::content_key(*id, repository, digest);
-    let before: Option<ContentAccess> = load(context.rows, TableId::ContentAccess, &key)?;
-    store(context.rows, TableId::ContentAccess, &key, &access)?;
+    let key = (*id, repository, digest);
+    let before = CONTENT_ACCESS.get(context.rows, key)?;
+    CONTENT_ACCESS.put(context.rows, key, &access)?;
 
     references::add(context, *id, repository, digest)?;
     last_used::add_group(context, &confirmed.entry, confirmed.group)?;
@@ -255,11 +254,10 @@ pub(crate) fn record_usage(
             continue;
         }
 
-        let key = table::entry_key(&touch.entry);
-        let mut usage: Usage = load(context.rows, TableId::Usage, &key)?.unwrap_or_default();
+        let mut usage = USAGE.get(context.rows, &touch.entry)?.unwrap_or_default();
         usage.downloads = usage.downloads.saturating_add(touch.downloads);
         usage.downloaded_at = usage.downloaded_at.max(touch.downloaded_at.min(context.counters.now));
-        store(context.rows, TableId::Usage, &key, &usage)?;
+        USAGE.put(context.rows, &touch.entry, &usage)?;
     }
     Ok(Outcome::Done)
 }

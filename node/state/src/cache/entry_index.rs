@@ -16,8 +16,7 @@ use roadstead_proto::epoch::Epoch;
 use roadstead_proto::metadata::row::{EntryCount, Indexed};
 use roadstead_proto::time::Timestamp;
 
-use crate::rows::{load, store};
-use crate::table::{self, TableId, id_key};
+use crate::table::{ENTRY_COUNTS, INDEXED, IndexKey, USAGE};
 use crate::{ApplyError, Context};
 
 /// The fields that determine where a cache entry is in the sorted list of its upstream's entries.
@@ -40,8 +39,8 @@ impl From<&TagEntry> for IndexPosition {
 }
 
 impl IndexPosition {
-    fn key(self, entry: &EntryRef) -> Vec<u8> {
-        table::indexed_key(self.epoch, self.created_at, entry)
+    fn key(self, entry: &EntryRef) -> IndexKey {
+        IndexKey { epoch: self.epoch, created_at: self.created_at, entry: entry.clone() }
     }
 }
 
@@ -66,7 +65,7 @@ pub(super) fn entry_recorded(
         if before.epoch != now.epoch {
             // The upstream's cache was cleared since this entry was last recorded. It counts as a new entry, so its
             // download count starts at zero.
-            context.rows.delete(TableId::Usage, &table::entry_key(entry))?;
+            USAGE.delete(context.rows, entry)?;
         }
     }
 
@@ -94,7 +93,7 @@ fn add(
     position: IndexPosition,
 ) -> Result<(), ApplyError> {
     let key = position.key(entry);
-    let existing: Option<Indexed> = load(context.rows, TableId::Indexed, &key)?;
+    let existing = INDEXED.get(context.rows, &key)?;
     if let Some(existing) = existing {
         // `descriptors` is the number of layers or child manifests that this entry references. The larger value is
         // kept, because storing the entry again without its references does not delete their rows.
@@ -105,7 +104,7 @@ fn add(
         return Ok(());
     }
 
-    store(context.rows, TableId::Indexed, &key, &row)?;
+    INDEXED.put(context.rows, &key, &row)?;
 
     let empty = EntryCount { epoch: position.epoch, entries: 0, descriptors: 0, other_groups: BTreeMap::new() };
     let mut count = load_count(context, entry.upstream, position.epoch)?.unwrap_or(empty);
@@ -113,24 +112,24 @@ fn add(
         change_count(&mut count, existing, u64::saturating_sub);
     }
     change_count(&mut count, row, u64::saturating_add);
-    Ok(store(context.rows, TableId::EntryCounts, &id_key(entry.upstream.0), &count)?)
+    Ok(ENTRY_COUNTS.put(context.rows, entry.upstream, &count)?)
 }
 
 /// Updates the index after the row of an entry was removed.
 pub(super) fn remove(context: &mut Context<'_>, entry: &EntryRef, position: IndexPosition) -> Result<(), ApplyError> {
     let key = position.key(entry);
-    let Some(row) = load::<Indexed>(context.rows, TableId::Indexed, &key)? else { return Ok(()) };
-    context.rows.delete(TableId::Indexed, &key)?;
+    let Some(row) = INDEXED.get(context.rows, &key)? else { return Ok(()) };
+    INDEXED.delete(context.rows, &key)?;
 
     // The count of entries restarts at zero when the upstream's cache is cleared. An entry from before that is not part
     // of the count, so nothing is subtracted for it.
     let Some(mut count) = load_count(context, entry.upstream, position.epoch)? else { return Ok(()) };
     change_count(&mut count, row, u64::saturating_sub);
-    Ok(store(context.rows, TableId::EntryCounts, &id_key(entry.upstream.0), &count)?)
+    Ok(ENTRY_COUNTS.put(context.rows, entry.upstream, &count)?)
 }
 
 fn load_count(context: &Context<'_>, upstream: UpstreamId, epoch: Epoch) -> Result<Option<EntryCount>, ApplyError> {
-    let counted: Option<EntryCount> = load(context.rows, TableId::EntryCounts, &id_key(upstream.0))?;
+    let counted = ENTRY_COUNTS.get(context.rows, upstream)?;
     Ok(counted.filter(|counted| counted.epoch == epoch))
 }
 

@@ -2,16 +2,13 @@
 
 use std::collections::{HashMap, HashSet};
 
-use roadstead_proto::cache::entry::TagEntry;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_proto::image::tag_history::TagHistory;
 use roadstead_proto::metadata::row::Children;
-use roadstead_proto::wire::Record;
 
-use crate::rows::{InvalidKey, pages};
-use crate::table::{self, TableId};
+use crate::table::{CHILDREN, TAGS};
 use crate::{ApplyError, Context, read};
 
 /// The most tags that are read from one repository to find out which content belongs to which image.
@@ -47,25 +44,23 @@ impl RepositoryImages {
         repository: &RepositoryName,
         content_max: usize,
     ) -> Result<Self, ApplyError> {
-        let prefix = table::repository_prefix(upstream, repository);
+        let prefix = (upstream, repository);
         let epoch = read::upstream(context.rows, upstream)?.map(|upstream| upstream.epoch);
         let mut images =
             Self { tags: Vec::new(), histories: Vec::new(), manifests: HashMap::new(), examined: 0, is_cut: false };
 
-        let rows = context.rows.scan(TableId::Tags, &prefix, None, TAGS_MAX)?;
+        let rows = TAGS.scan(context.rows, prefix, None, TAGS_MAX)?;
         images.examined = rows.len();
-        for (key, value) in &rows {
-            let entry = table::entry_of_tag_key(key).ok_or(InvalidKey(TableId::Tags))?;
-            let row = TagEntry::decode(value)?;
+        for row in &rows {
+            let (_, _, tag) = row.key()?;
+            let entry = row.value()?;
             // Clearing an upstream's cache starts a new epoch, but leaves the old tag rows in place. Tags of earlier
             // epochs are skipped, because their content is gone.
-            if let Reference::Tag(tag) = entry.reference
-                && Some(row.upstream_epoch) == epoch
-            {
-                if row.history.len() > 1 {
-                    images.histories.push((tag.clone(), row.history));
+            if Some(entry.upstream_epoch) == epoch {
+                if entry.history.len() > 1 {
+                    images.histories.push((tag.clone(), entry.history));
                 }
-                images.tags.push((tag, row.digest));
+                images.tags.push((tag, entry.digest));
             }
         }
 
@@ -73,12 +68,11 @@ impl RepositoryImages {
             return Ok(Self { is_cut: true, ..images });
         }
 
-        for page in pages(context.rows, TableId::Children, &prefix, None, MANIFESTS_AT_ONCE) {
+        for page in CHILDREN.pages(context.rows, prefix, None, MANIFESTS_AT_ONCE) {
             let rows = page?;
-            for (key, value) in &rows {
-                let entry = table::entry_of_content_key(key).ok_or(InvalidKey(TableId::Children))?;
-                let Reference::Digest(digest) = entry.reference else { continue };
-                let Children(children) = Children::decode(value)?;
+            for row in &rows {
+                let (_, _, digest) = row.key()?;
+                let Children(children) = row.value()?;
                 images.examined += 1 + children.len();
                 images.manifests.insert(digest, children);
             }

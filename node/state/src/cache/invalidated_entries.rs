@@ -3,7 +3,6 @@
 //!
 //! Invalidated entries are invisible at once. Their rows, and with them the references to stored objects, are removed in steps.
 
-use roadstead_proto::cache::entry::ContentAccess;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::epoch::Epoch;
 use roadstead_proto::image::name::Reference;
@@ -12,8 +11,7 @@ use roadstead_proto::metadata::outcome::Outcome;
 
 use super::entry_index::{self, IndexPosition};
 use super::removal;
-use crate::rows::{InvalidKey, load};
-use crate::table::{self, TableId};
+use crate::table::{CONTENT_ACCESS, INDEXED, IndexKey};
 use crate::{ApplyError, Context, read};
 
 /// Removes the next batch of invalidated cache entries. No full scan is needed, because the index is ordered by
@@ -21,17 +19,17 @@ use crate::{ApplyError, Context, read};
 pub(crate) fn drop_next(context: &mut Context<'_>) -> Result<Outcome, ApplyError> {
     let mut after: Option<Vec<u8>> = None;
     loop {
-        let next = context.rows.scan(TableId::Indexed, &[], after.as_deref(), 1)?;
-        let Some((key, _)) = next.first() else {
+        let Some(row) = INDEXED.first(context.rows, (), after.as_deref())? else {
             return Ok(Outcome::InvalidatedDropped { entries: 0, is_complete: true });
         };
 
-        let (id, epoch) = table::indexed_group(key).ok_or(InvalidKey(TableId::Indexed))?;
+        let IndexKey { epoch, entry, .. } = row.key()?;
+        let id = entry.upstream;
         let upstream = read::upstream(context.rows, id)?;
         if upstream.as_ref().is_none_or(|upstream| upstream.epoch != epoch) {
             return drop_group(context, (id, epoch), upstream.is_some());
         }
-        after = Some(table::indexed_end(id, epoch));
+        after = Some(INDEXED.start_of((id, Epoch(epoch.0.saturating_add(1)))));
     }
 }
 
@@ -40,26 +38,25 @@ fn drop_group(
     (upstream, epoch): (UpstreamId, Epoch),
     exists: bool,
 ) -> Result<Outcome, ApplyError> {
-    let rows =
-        context.rows.scan(TableId::Indexed, &table::indexed_prefix(upstream, epoch), None, limits::REMOVAL_STEP)?;
+    let rows = INDEXED.scan(context.rows, (upstream, epoch), None, limits::REMOVAL_STEP)?;
 
     let mut removed = 0;
     let mut examined = 0;
-    for (key, _) in &rows {
+    for row in &rows {
         if examined >= limits::REMOVAL_STEP {
             break;
         }
 
         removed += 1;
-        let (entry, created_at) = table::parse_indexed_key(key).ok_or(InvalidKey(TableId::Indexed))?;
+        let IndexKey { entry, created_at, .. } = row.key()?;
         let is_removed = match &entry.reference {
             // An invalidated tag keeps its row until the upstream is deleted. The row records that this upstream has
             // served the tag, which prevents an upstream with a lower priority from taking over the name.
             Reference::Tag(_) => !exists,
             // A digest stays if it has been downloaded again since, which gives its row a later epoch.
             Reference::Digest(digest) => {
-                let key = table::content_key(upstream, &entry.repository, digest);
-                let access: Option<ContentAccess> = load(context.rows, TableId::ContentAccess, &key)?;
+                let key = (upstream, &entry.repository, digest);
+                let access = CONTENT_ACCESS.get(context.rows, key)?;
                 access.is_some_and(|access| access.upstream_epoch == epoch)
             }
         };

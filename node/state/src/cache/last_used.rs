@@ -16,7 +16,7 @@
 
 use std::collections::BTreeSet;
 
-use roadstead_proto::cache::entry::{EntryRef, TagEntry, Touch};
+use roadstead_proto::cache::entry::{EntryRef, Touch};
 use roadstead_proto::configuration::registry::{GroupId, RegionId};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, Tag};
@@ -24,9 +24,8 @@ use roadstead_proto::limits;
 use roadstead_proto::metadata::row::{Children, EntryUse};
 use roadstead_proto::time::Timestamp;
 
-use crate::rows::{load, store};
 use crate::stored::objects;
-use crate::table::{self, TableId};
+use crate::table::{CHILDREN, ENTRY_USES, TAGS};
 use crate::{ApplyError, Context, read};
 
 /// When an image was used, in which region, and by which group (tenant).
@@ -63,8 +62,8 @@ pub(super) fn record_request(
             if touch.downloads == 0 {
                 record(context, entry, at, touch.group)?;
             }
-            let key = table::tag_key(entry.upstream, &entry.repository, tag);
-            let Some(tag) = load::<TagEntry>(context.rows, TableId::Tags, &key)? else { return Ok(()) };
+            let key = (entry.upstream, &entry.repository, tag);
+            let Some(tag) = TAGS.get(context.rows, key)? else { return Ok(()) };
             tag.digest
         }
     };
@@ -146,8 +145,7 @@ fn record_image(
 
         let Some(Children(mut named)) = children(context, &entry, &digest)? else { continue };
         for tag in Tag::signatures(&digest) {
-            let row: Option<TagEntry> =
-                load(context.rows, TableId::Tags, &table::tag_key(entry.upstream, &entry.repository, &tag))?;
+            let row = TAGS.get(context.rows, (entry.upstream, &entry.repository, &tag))?;
             if let Some(row) = row.filter(|row| row.gone_since.is_none()) {
                 record(context, &EntryRef { reference: Reference::Tag(tag), ..entry.clone() }, at, group)?;
                 named.push(row.digest);
@@ -164,8 +162,8 @@ pub(super) fn children(
     entry: &EntryRef,
     digest: &Digest,
 ) -> Result<Option<Children>, ApplyError> {
-    let key = table::content_key(entry.upstream, &entry.repository, digest);
-    Ok(load(context.rows, TableId::Children, &key)?)
+    let key = (entry.upstream, &entry.repository, digest);
+    Ok(CHILDREN.get(context.rows, key)?)
 }
 
 /// Whether the layer or child manifest `content` is also used apart from `manifest`, for example by another image. This
@@ -188,14 +186,14 @@ pub(crate) fn is_used_without(
 }
 
 fn row(context: &Context<'_>, entry: &EntryRef) -> Result<Option<EntryUse>, ApplyError> {
-    Ok(load(context.rows, TableId::EntryUses, &table::entry_key(entry))?)
+    Ok(ENTRY_USES.get(context.rows, entry)?)
 }
 
 fn record(context: &mut Context<'_>, entry: &EntryRef, at: Timestamp, group: GroupId) -> Result<(), ApplyError> {
     let mut row = row(context, entry)?.unwrap_or_default();
     row.at = row.at.max(at);
     row.groups.insert(group);
-    Ok(store(context.rows, TableId::EntryUses, &table::entry_key(entry), &row)?)
+    Ok(ENTRY_USES.put(context.rows, entry, &row)?)
 }
 
 /// The groups (tenants) whose clients have used a cache entry.
@@ -225,7 +223,7 @@ pub(super) fn remove_group(
 ) -> Result<Option<GroupId>, ApplyError> {
     let mut row = row(context, entry)?.unwrap_or_default();
     if row.groups.remove(&group) {
-        store(context.rows, TableId::EntryUses, &table::entry_key(entry), &row)?;
+        ENTRY_USES.put(context.rows, entry, &row)?;
     }
     Ok(row.groups.first().copied())
 }

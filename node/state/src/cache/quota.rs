@@ -3,6 +3,8 @@
 //! The quota bounds the size of the metadata. Unlike eviction from the object store, it also removes tags and protected
 //! images.
 
+use std::cmp::Reverse;
+
 use roadstead_proto::cache::entry::EntryRef;
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::configuration::upstream::Upstream;
@@ -10,11 +12,9 @@ use roadstead_proto::limits;
 use roadstead_proto::metadata::outcome::{Changed, Outcome};
 use roadstead_proto::metadata::row::Indexed;
 use roadstead_proto::time::Timestamp;
-use roadstead_proto::wire::Record;
 
 use super::{entry_index, last_used, removal};
-use crate::rows::InvalidKey;
-use crate::table::{self, TableId};
+use crate::table::{INDEXED, IndexKey};
 use crate::{ApplyError, Context, read};
 
 /// Removes cache entries of `upstream` that have not been used since `unused_since`. Only entries that count towards
@@ -31,33 +31,33 @@ pub(crate) fn drop_unused(
         return Ok(Outcome::UnusedDropped { next: None });
     };
 
-    let prefix = table::indexed_prefix(upstream.id, upstream.epoch);
+    let prefix = (upstream.id, upstream.epoch);
     // The index is sorted newest first, so the scan starts at the first entry created before `unused_since`. Newer
     // entries cannot have been unused for long enough. The cursor `after` is ignored if it lies before that point, as
     // it does when the upstream's cache was cleared since the previous call.
-    let oldest = table::indexed_since(upstream.id, upstream.epoch, unused_since);
+    let oldest = INDEXED.start_of((upstream.id, upstream.epoch, Reverse(unused_since)));
     let after = after.unwrap_or_default().max(oldest.as_slice());
-    let rows = context.rows.scan(TableId::Indexed, &prefix, Some(after), limits::REMOVAL_STEP)?;
+    let rows = INDEXED.scan(context.rows, prefix, Some(after), limits::REMOVAL_STEP)?;
     let links = context.all()?;
 
     let mut last_removed = None;
     let mut next = None;
     let mut examined = 0;
-    for (key, value) in rows {
-        let (entry, created_at) = table::parse_indexed_key(&key).ok_or(InvalidKey(TableId::Indexed))?;
-        let row = Indexed::decode(&value)?;
+    for row in rows {
+        let IndexKey { entry, created_at, .. } = row.key()?;
+        let indexed = row.value()?;
         examined += 1;
 
-        let is_in_quota = row.other_group.unwrap_or(upstream.group) == group;
+        let is_in_quota = indexed.other_group.unwrap_or(upstream.group) == group;
         let is_unused = is_in_quota && last_used::at(context, &entry, created_at)? < unused_since;
-        if is_unused && !pass_to_other_group(context, group, &upstream, &entry, created_at, row)? {
+        if is_unused && !pass_to_other_group(context, group, &upstream, &entry, created_at, indexed)? {
             // Removing a manifest may examine thousands of entries that it references. Their number is added to
             // `examined`, which limits the size of this batch.
             examined += removal::remove(context, &entry, &links)?;
             last_removed = Some(entry);
         }
         if examined >= limits::REMOVAL_STEP {
-            next = Some(key);
+            next = Some(row.into_cursor());
             break;
         }
     }

@@ -7,7 +7,7 @@ use roadstead_proto::image::name::RepositoryName;
 
 use crate::cache::last_used;
 use crate::stored::objects;
-use crate::table::{self, TableId};
+use crate::table::{DIGEST_ORIGINS, Empty, REFERENCES};
 use crate::{ApplyError, Context, read};
 
 /// Limits the search for another group (tenant) that uses a stored object: at most this many repositories are examined.
@@ -21,7 +21,7 @@ pub(crate) fn add(
     repository: &RepositoryName,
     digest: &Digest,
 ) -> Result<(), ApplyError> {
-    Ok(context.rows.put(TableId::References, &table::reference_key(digest, upstream, repository), &[])?)
+    Ok(REFERENCES.put(context.rows, (digest, upstream, repository), &Empty)?)
 }
 
 /// Records that a repository no longer refers to a digest. If that was the last reference, the stored objects of the
@@ -32,7 +32,7 @@ pub(crate) fn remove(
     repository: &RepositoryName,
     digest: &Digest,
 ) -> Result<(), ApplyError> {
-    context.rows.delete(TableId::References, &table::reference_key(digest, upstream, repository))?;
+    REFERENCES.delete(context.rows, (digest, upstream, repository))?;
 
     let other = read::references(context.rows, digest, 1)?.pop();
     for (region, live) in read::locations(context.rows, digest)? {
@@ -46,8 +46,8 @@ pub(crate) fn remove(
     if read::locations(context.rows, digest)?.is_empty()
         && let Some(upstream) = read::upstream(context.rows, upstream)?
     {
-        let key = table::digest_origin_key(&upstream.settings.url.base(), digest);
-        context.rows.delete(TableId::DigestOrigins, &key)?;
+        let key = (&upstream.settings.url.base(), digest);
+        DIGEST_ORIGINS.delete(context.rows, key)?;
     }
     Ok(())
 }

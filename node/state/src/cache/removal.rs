@@ -1,6 +1,6 @@
 //! Removes cache entries (tags, manifests and blobs) from the metadata, with the rows that belong to them.
 
-use roadstead_proto::cache::entry::{ContentAccess, EntryRef, Route, TagEntry, TagKey};
+use roadstead_proto::cache::entry::{EntryRef, TagKey};
 use roadstead_proto::configuration::registry::Link;
 use roadstead_proto::epoch::Epoch;
 use roadstead_proto::image::digest::Digest;
@@ -13,8 +13,9 @@ use super::entry_index::{self, IndexPosition};
 use super::images::{self, RepositoryImages};
 use super::retention::KeepingRules;
 use crate::cache::references;
-use crate::rows::{load, store};
-use crate::table::{self, TableId};
+use crate::table::{
+    CHILDREN, CONTENT_ACCESS, DESCRIPTORS, ENTRY_USES, PARENTS, PURGES, ROUTES, TAGS, USAGE, parent_key,
+};
 use crate::{ApplyError, Context};
 
 /// Removes a cache entry and the rows that belong only to it. Returns the number of entries that were examined, which
@@ -23,21 +24,21 @@ pub(crate) fn remove(context: &mut Context<'_>, entry: &EntryRef, links: &[Link]
     let mut examined = 1;
     let position = match &entry.reference {
         Reference::Tag(tag) => {
-            let key = table::tag_key(entry.upstream, &entry.repository, tag);
-            let before: Option<TagEntry> = load(context.rows, TableId::Tags, &key)?;
-            context.rows.delete(TableId::Tags, &key)?;
+            let key = (entry.upstream, &entry.repository, tag);
+            let before = TAGS.get(context.rows, key)?;
+            TAGS.delete(context.rows, key)?;
             for seen in before.iter().flat_map(|before| before.history.iter()) {
-                context.rows.delete(TableId::Parents, &table::parent_key(&seen.digest, entry))?;
+                PARENTS.delete(context.rows, parent_key(&seen.digest, entry))?;
             }
             remove_routes(context, entry, tag, links)?;
             before.as_ref().map(IndexPosition::from)
         }
         Reference::Digest(digest) => {
-            let key = table::content_key(entry.upstream, &entry.repository, digest);
-            let before: Option<ContentAccess> = load(context.rows, TableId::ContentAccess, &key)?;
-            context.rows.delete(TableId::ContentAccess, &key)?;
-            context.rows.delete(TableId::Descriptors, &key)?;
-            examined += remove_children(context, entry, &key)?;
+            let key = (entry.upstream, &entry.repository, digest);
+            let before = CONTENT_ACCESS.get(context.rows, key)?;
+            CONTENT_ACCESS.delete(context.rows, key)?;
+            DESCRIPTORS.delete(context.rows, key)?;
+            examined += remove_children(context, entry, digest)?;
             references::remove(context, entry.upstream, &entry.repository, digest)?;
             before.as_ref().map(IndexPosition::from)
         }
@@ -47,26 +48,26 @@ pub(crate) fn remove(context: &mut Context<'_>, entry: &EntryRef, links: &[Link]
         entry_index::remove(context, entry, position)?;
     }
 
-    let key = table::entry_key(entry);
-    context.rows.delete(TableId::Usage, &key)?;
-    context.rows.delete(TableId::EntryUses, &key)?;
+    USAGE.delete(context.rows, entry)?;
+    ENTRY_USES.delete(context.rows, entry)?;
     Ok(examined)
 }
 
 /// Removes a manifest's list of referenced digests. If a referenced digest was never cached, its descriptor and its
 /// record of use are removed too. Returns the length of the list.
-fn remove_children(context: &mut Context<'_>, manifest: &EntryRef, key: &[u8]) -> Result<usize, ApplyError> {
-    let Some(Children(children)) = load(context.rows, TableId::Children, key)? else { return Ok(0) };
+fn remove_children(context: &mut Context<'_>, manifest: &EntryRef, digest: &Digest) -> Result<usize, ApplyError> {
+    let key = (manifest.upstream, &manifest.repository, digest);
+    let Some(Children(children)) = CHILDREN.get(context.rows, key)? else { return Ok(0) };
     for child in &children {
-        context.rows.delete(TableId::Parents, &table::parent_key(child, manifest))?;
-        let key = table::content_key(manifest.upstream, &manifest.repository, child);
-        if !context.rows.contains(TableId::ContentAccess, &key)? {
-            context.rows.delete(TableId::Descriptors, &key)?;
-            context.rows.delete(TableId::EntryUses, &table::entry_key(&digest_entry(manifest, *child)))?;
+        PARENTS.delete(context.rows, parent_key(child, manifest))?;
+        let key = (manifest.upstream, &manifest.repository, child);
+        if !CONTENT_ACCESS.contains(context.rows, key)? {
+            DESCRIPTORS.delete(context.rows, key)?;
+            ENTRY_USES.delete(context.rows, digest_entry(manifest, *child))?;
         }
     }
 
-    context.rows.delete(TableId::Children, key)?;
+    CHILDREN.delete(context.rows, key)?;
     Ok(children.len())
 }
 
@@ -88,7 +89,7 @@ pub(crate) fn purge(context: &mut Context<'_>, entry: &EntryRef) -> Result<Outco
     remove(context, entry, &links)?;
 
     let record = Purge { epoch: Epoch::from(context.revision), at: context.counters.now };
-    store(context.rows, TableId::Purges, &table::entry_key(entry), &record)?;
+    PURGES.put(context.rows, entry, &record)?;
     context.changed(Changed::Purged(entry.clone()));
     Ok(Outcome::Done)
 }
@@ -99,7 +100,7 @@ pub(crate) fn purge(context: &mut Context<'_>, entry: &EntryRef) -> Result<Outco
 /// once.
 fn steered_digest(context: &Context<'_>, entry: &EntryRef, links: &[Link]) -> Result<Option<Digest>, ApplyError> {
     let EntryRef { upstream, repository, reference: Reference::Tag(tag) } = entry else { return Ok(None) };
-    let row: Option<TagEntry> = load(context.rows, TableId::Tags, &table::tag_key(*upstream, repository, tag))?;
+    let row = TAGS.get(context.rows, (*upstream, repository, tag))?;
     let Some(row) = row.filter(|row| row.history.len() > 1) else { return Ok(None) };
 
     for rules in KeepingRules::load(context, links)?.of(*upstream, repository) {
@@ -115,11 +116,10 @@ fn steered_digest(context: &Context<'_>, entry: &EntryRef, links: &[Link]) -> Re
 /// with a lower priority may then deliver the tag.
 fn remove_routes(context: &mut Context<'_>, entry: &EntryRef, tag: &Tag, links: &[Link]) -> Result<(), ApplyError> {
     for link in links.iter().filter(|link| link.upstream == entry.upstream) {
-        let tag_key = TagKey { registry: link.registry, repository: entry.repository.clone(), tag: tag.clone() };
-        let key = table::route_key(&tag_key);
-        let route: Option<Route> = load(context.rows, TableId::Routes, &key)?;
+        let key = TagKey { registry: link.registry, repository: entry.repository.clone(), tag: tag.clone() };
+        let route = ROUTES.get(context.rows, &key)?;
         if route.is_some_and(|route| route.served == *entry) {
-            context.rows.delete(TableId::Routes, &key)?;
+            ROUTES.delete(context.rows, &key)?;
         }
     }
     Ok(())

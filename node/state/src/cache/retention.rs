@@ -13,8 +13,8 @@ use roadstead_proto::policy::{ClientRules, ImageRules};
 use roadstead_proto::records::facts::IN_USE;
 
 use crate::records::facts::NamedRepository;
-use crate::rows::{Rows, RowsError, load_all};
-use crate::table::TableId;
+use crate::rows::{Rows, RowsError};
+use crate::table::VERDICTS;
 use crate::{ApplyError, Context, read};
 
 /// For each upstream, the rules of the groups that use it, and the upstream's host for each of them.
@@ -32,7 +32,7 @@ pub(crate) struct RepositoryRules {
 impl KeepingRules {
     pub(crate) fn load(context: &Context<'_>, links: &[Link]) -> Result<Self, ApplyError> {
         let mut groups = read::groups(context.rows)?;
-        let verdicts_of = Verdicts::by_group(load_all(context.rows, TableId::Verdicts, &[])?);
+        let verdicts_of = Verdicts::by_group(VERDICTS.values(context.rows, ())?);
         groups.retain(|group| !group.rules.is_empty() || !verdicts_of(group.id).is_empty());
         if groups.is_empty() {
             return Ok(Self(BTreeMap::new()));

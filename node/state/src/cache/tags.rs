@@ -17,8 +17,7 @@ use super::entry_index::{self, IndexPosition};
 use super::last_used;
 use super::retention::KeepingRules;
 use crate::records::facts;
-use crate::rows::{load, store};
-use crate::table::{self, TableId};
+use crate::table::{Empty, MISSING_SIGNATURES, PARENTS, ROUTES, TAGS, parent_key};
 use crate::{ApplyError, Context, read};
 
 pub(super) fn record_tag(
@@ -29,8 +28,8 @@ pub(super) fn record_tag(
     verdict: &TagOutcome,
 ) -> Result<(), ApplyError> {
     let now = context.counters.now;
-    let key = table::tag_key(upstream.id, &entry.repository, tag);
-    let before: Option<TagEntry> = load(context.rows, TableId::Tags, &key)?;
+    let key = (upstream.id, &entry.repository, tag);
+    let before = TAGS.get(context.rows, key)?;
     let position = before.as_ref().map(IndexPosition::from);
     let current = before.clone().filter(|tag| tag.upstream_epoch == upstream.epoch);
 
@@ -38,13 +37,13 @@ pub(super) fn record_tag(
         TagOutcome::NotHere { forbidden, registry } => {
             if let Some(registry) = *registry {
                 let tag_key = TagKey { registry, repository: entry.repository.clone(), tag: tag.clone() };
-                record_absence(context, upstream, tag_key)?;
+                record_absence(context, upstream, &tag_key)?;
             }
 
             if let Some(tag_entry) = current {
-                mark_gone(context, entry, &key, tag_entry, *forbidden)?;
+                mark_gone(context, entry, tag, tag_entry, *forbidden)?;
             } else if tag.subject().is_some() {
-                store(context.rows, TableId::MissingSignatures, &key, &TagEntry::missing(upstream.epoch))?;
+                MISSING_SIGNATURES.put(context.rows, key, &TagEntry::missing(upstream.epoch))?;
             }
         }
         TagOutcome::Names { digest, upstream_etag, registry, not_here, routing, age, group } => {
@@ -61,15 +60,15 @@ pub(super) fn record_tag(
             let confirmed = TagEntry::confirmed(before.as_ref(), *digest, upstream.epoch, now);
             let history = within_limit(context, entry, tag, confirmed.history.confirmed(*digest, checked_at))?;
             let tag_entry = TagEntry { checked_at, history, upstream_etag: upstream_etag.clone(), ..confirmed };
-            store(context.rows, TableId::Tags, &key, &tag_entry)?;
-            context.rows.delete(TableId::MissingSignatures, &key)?;
+            TAGS.put(context.rows, key, &tag_entry)?;
+            MISSING_SIGNATURES.delete(context.rows, key)?;
 
             let earlier = before.iter().flat_map(|before| before.history.iter());
             for dropped in earlier.filter(|seen| tag_entry.history.iter().all(|kept| kept.digest != seen.digest)) {
-                context.rows.delete(TableId::Parents, &table::parent_key(&dropped.digest, entry))?;
+                PARENTS.delete(context.rows, parent_key(&dropped.digest, entry))?;
             }
             if moved {
-                context.rows.put(TableId::Parents, &table::parent_key(digest, entry), &[])?;
+                PARENTS.put(context.rows, parent_key(digest, entry), &Empty)?;
             }
 
             if moved || current.is_some_and(|tag| tag.gone_since.is_some()) {
@@ -100,7 +99,7 @@ pub(super) fn record_tag(
 fn mark_gone(
     context: &mut Context<'_>,
     entry: &EntryRef,
-    key: &[u8],
+    tag: &Tag,
     mut tag_entry: TagEntry,
     is_forbidden: bool,
 ) -> Result<(), ApplyError> {
@@ -111,7 +110,7 @@ fn mark_gone(
     if tag_entry.gone_since.replace(since) != Some(since) {
         context.changed(Changed::Tag(entry.clone(), Box::new(tag_entry.clone())));
     }
-    Ok(store(context.rows, TableId::Tags, key, &tag_entry)?)
+    Ok(TAGS.put(context.rows, (entry.upstream, &entry.repository, tag), &tag_entry)?)
 }
 
 /// Returns an absence for each upstream in `not_here`. Its count continues that of the stored route, unless the
@@ -123,7 +122,7 @@ fn count_absences(
     not_here: &[UpstreamId],
     asked_at: Timestamp,
 ) -> Result<Vec<Absence>, ApplyError> {
-    let route: Option<Route> = load(context.rows, TableId::Routes, &table::route_key(key))?;
+    let route = ROUTES.get(context.rows, key)?;
     let earlier = match route {
         Some(route) if route.routing == routing => route.not_here,
         _ => Vec::new(),
@@ -166,11 +165,11 @@ pub(crate) fn confirm_digest(
     facts::record_seen(context, group, &upstream, &entry.repository, digest)?;
 
     let Some(tag) = entry.reference.tag() else { return Ok(Outcome::Done) };
-    let key = table::tag_key(entry.upstream, &entry.repository, tag);
-    let Some(mut row) = load::<TagEntry>(context.rows, TableId::Tags, &key)? else { return Ok(Outcome::Done) };
+    let key = (entry.upstream, &entry.repository, tag);
+    let Some(mut row) = TAGS.get(context.rows, key)? else { return Ok(Outcome::Done) };
 
     row.history = row.history.confirmed(digest, context.counters.now);
-    store(context.rows, TableId::Tags, &key, &row)?;
+    TAGS.put(context.rows, key, &row)?;
     context.changed(Changed::Tag(entry.clone(), Box::new(row)));
     Ok(Outcome::Done)
 }
@@ -179,13 +178,12 @@ pub(crate) fn confirm_digest(
 pub(crate) fn record_route(context: &mut Context<'_>, key: &TagKey, route: &Route) -> Result<Outcome, ApplyError> {
     let is_fetched = read::lease(context.rows, &LeaseKey::Manifest(route.served.clone()))?.is_some();
     if is_fetched || leads_to_tag(context, route)? {
-        let row = table::route_key(key);
-        let previous = match load::<Route>(context.rows, TableId::Routes, &row)? {
+        let previous = match ROUTES.get(context.rows, key)? {
             Some(old) if old.served == route.served => old.previous,
             Some(old) if may_be_held(context, key, &old.served)? => old.previous.or(Some(old.served)),
             old => old.map(|old| old.served),
         };
-        store(context.rows, TableId::Routes, &row, &Route { previous, ..route.clone() })?;
+        ROUTES.put(context.rows, key, &Route { previous, ..route.clone() })?;
     }
     Ok(Outcome::Done)
 }
@@ -212,13 +210,12 @@ pub(crate) fn leads_to_tag(context: &Context<'_>, route: &Route) -> Result<bool,
 
 /// Records that `upstream` was asked for a tag again and still does not have it. This updates the tag's `Route`, the
 /// stored result of asking a virtual registry's upstreams in order.
-fn record_absence(context: &mut Context<'_>, upstream: &Upstream, tag_key: TagKey) -> Result<(), ApplyError> {
-    let key = table::route_key(&tag_key);
-    let Some(mut route) = load::<Route>(context.rows, TableId::Routes, &key)? else { return Ok(()) };
+fn record_absence(context: &mut Context<'_>, upstream: &Upstream, key: &TagKey) -> Result<(), ApplyError> {
+    let Some(mut route) = ROUTES.get(context.rows, key)? else { return Ok(()) };
     if let Some(absence) = route.not_here.iter_mut().find(|absence| absence.upstream == upstream.id) {
         absence.asked_at = context.counters.now;
         absence.times = absence.times.saturating_add(1);
-        store(context.rows, TableId::Routes, &key, &route)?;
+        ROUTES.put(context.rows, key, &route)?;
     }
     Ok(())
 }

@@ -9,11 +9,11 @@ use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::time::Timestamp;
 
 use super::size_limit;
-use crate::table::{TableId, id_key};
+use crate::table::CLEANUP_POLICIES;
 use crate::{ApplyError, Context};
 
 fn policy(context: &Context<'_>, group: GroupId) -> Result<CleanupPolicy, ApplyError> {
-    Ok(context.find(group.0)?.ok_or(Refusal::NoCleanupPolicy(group))?)
+    Ok(context.find(group)?.ok_or(Refusal::NoCleanupPolicy(group))?)
 }
 
 fn store_policy(context: &mut Context<'_>, policy: &CleanupPolicy) -> Result<Outcome, ApplyError> {
@@ -32,7 +32,7 @@ pub(crate) fn create(
     settings: CleanupSettings,
 ) -> Result<Outcome, ApplyError> {
     context.group(group)?;
-    if context.rows.contains(TableId::CleanupPolicies, &id_key(group.0))? {
+    if CLEANUP_POLICIES.contains(context.rows, group)? {
         return Err(Refusal::HasCleanupPolicy(group).into());
     }
 
@@ -74,7 +74,7 @@ pub(crate) fn update(context: &mut Context<'_>, update: &UpdateCleanupPolicy) ->
 
 pub(crate) fn delete(context: &mut Context<'_>, group: GroupId) -> Result<Outcome, ApplyError> {
     policy(context, group)?;
-    context.delete::<CleanupPolicy>(group.0)?;
+    context.delete::<CleanupPolicy>(group)?;
     context.configuration_changed();
     Ok(Outcome::Done)
 }

@@ -1,6 +1,6 @@
 //! Creates and deletes groups, the tenants that own virtual registries, upstreams and tokens.
 
-use roadstead_proto::configuration::identity_provider::{ClaimRule, GitLabInstance};
+use roadstead_proto::configuration::identity_provider::ClaimRule;
 use roadstead_proto::configuration::registry::{Group, GroupId, GroupPath, GroupRef, Registry};
 use roadstead_proto::configuration::rule::GroupRules;
 use roadstead_proto::configuration::team::{Team, Teams};
@@ -10,9 +10,7 @@ use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
 
 use super::size_limit;
-use crate::rows::load;
-use crate::rows::store;
-use crate::table::{self, TableId, id_key};
+use crate::table::{CLEANUP_POLICIES, GITLAB, GROUPS, PINS, TableId, id_key};
 use crate::{ApplyError, Context};
 
 /// The upper bound for automatically assigned group ids. A group can have a higher id only if a client has created it
@@ -21,7 +19,7 @@ const COUNTED_ID_MAX: u64 = u32::MAX as u64;
 
 pub(super) fn find(context: &Context<'_>, group: &GroupRef) -> Result<Option<GroupId>, ApplyError> {
     Ok(match group {
-        GroupRef::Id(id) => context.find::<Group>(id.0)?.map(|group| group.id),
+        GroupRef::Id(id) => context.find::<Group>(*id)?.map(|group| group.id),
         GroupRef::Path(path) => {
             let groups: Vec<Group> = context.all()?;
             groups.into_iter().find(|group| group.path == path.as_str()).map(|group| group.id)
@@ -38,7 +36,7 @@ pub(super) fn new(context: &mut Context<'_>, group: &GroupRef) -> Result<Group, 
         GroupRef::Id(id) => (*id, id.to_string()),
         GroupRef::Path(path) => {
             let mut free = GroupId(context.counters.last_group + 1);
-            while context.rows.contains(TableId::Groups, &id_key(free.0))? {
+            while GROUPS.contains(context.rows, free)? {
                 free.0 += 1;
             }
             context.counters.last_group = free.0;
@@ -72,7 +70,7 @@ pub(crate) fn change_teams(context: &mut Context<'_>, id: GroupId, teams: &[Team
     let before = context.group(id)?;
     let group = Group { teams: before.teams.with(teams), ..before.clone() };
     size_limit::check(context, Some(id), Some(&before), &group)?;
-    store(context.rows, TableId::Groups, &id_key(id.0), &group)?;
+    GROUPS.put(context.rows, id, &group)?;
     context.configuration_changed();
     Ok(Outcome::Done)
 }
@@ -81,10 +79,10 @@ pub(crate) fn delete(context: &mut Context<'_>, id: GroupId) -> Result<Outcome, 
     context.group(id)?;
     check_unused(context, id)?;
 
-    for table in [TableId::Groups, TableId::CleanupPolicies] {
-        context.rows.delete(table, &id_key(id.0))?;
-    }
-    for table in [TableId::Pins, TableId::Outboxes, TableId::CheckStates] {
+    GROUPS.delete(context.rows, id)?;
+    CLEANUP_POLICIES.delete(context.rows, id)?;
+    PINS.delete_all(context.rows, (id,))?;
+    for table in [TableId::Outboxes, TableId::CheckStates] {
         for (key, _) in context.rows.scan(table, &id_key(id.0), None, usize::MAX)? {
             context.rows.delete(table, &key)?;
         }
@@ -107,7 +105,7 @@ fn check_unused(context: &Context<'_>, id: GroupId) -> Result<(), ApplyError> {
     let upstreams: Vec<Upstream> = context.all()?;
     let tokens: Vec<Token> = context.all()?;
     let claim_rules: Vec<ClaimRule> = context.all()?;
-    let gitlab: Option<GitLabInstance> = load(context.rows, TableId::GitLab, table::GITLAB_KEY)?;
+    let gitlab = GITLAB.get(context.rows, ())?;
     let mut project_rules = gitlab.iter().flat_map(|gitlab| gitlab.rules.as_slice());
 
     let refusal = if groups.first().is_some_and(|first| first.id == id) {

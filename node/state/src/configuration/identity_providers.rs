@@ -10,12 +10,11 @@ use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::time::Timestamp;
 
 use super::size_limit;
-use crate::rows::{load, store};
-use crate::table::{self, TableId};
+use crate::table::GITLAB;
 use crate::{ApplyError, Context};
 
 fn provider(context: &Context<'_>, id: IdentityProviderId) -> Result<IdentityProvider, ApplyError> {
-    Ok(context.find(id.0)?.ok_or(Refusal::NoIdentityProvider(id))?)
+    Ok(context.find(id)?.ok_or(Refusal::NoIdentityProvider(id))?)
 }
 
 pub(crate) fn put_provider(
@@ -62,16 +61,16 @@ pub(crate) fn delete_provider(context: &mut Context<'_>, id: IdentityProviderId)
     provider(context, id)?;
     for rule in context.all::<ClaimRule>()? {
         if rule.settings.provider == id {
-            context.delete::<ClaimRule>(rule.id.0)?;
+            context.delete::<ClaimRule>(rule.id)?;
         }
     }
-    context.delete::<IdentityProvider>(id.0)?;
+    context.delete::<IdentityProvider>(id)?;
     context.configuration_changed();
     Ok(Outcome::Done)
 }
 
 fn rule(context: &Context<'_>, id: ClaimRuleId) -> Result<ClaimRule, ApplyError> {
-    Ok(context.find(id.0)?.ok_or(Refusal::NoClaimRule(id))?)
+    Ok(context.find(id)?.ok_or(Refusal::NoClaimRule(id))?)
 }
 
 pub(crate) fn put_rule(
@@ -112,7 +111,7 @@ pub(crate) fn put_rule(
 
 pub(crate) fn delete_rule(context: &mut Context<'_>, id: ClaimRuleId) -> Result<Outcome, ApplyError> {
     rule(context, id)?;
-    context.delete::<ClaimRule>(id.0)?;
+    context.delete::<ClaimRule>(id)?;
     context.configuration_changed();
     Ok(Outcome::Done)
 }
@@ -122,7 +121,7 @@ pub(crate) fn put_gitlab(context: &mut Context<'_>, url: &WebUrl, rules: &Projec
         context.group(rule.group)?;
     }
 
-    let before: Option<GitLabInstance> = load(context.rows, TableId::GitLab, table::GITLAB_KEY)?;
+    let before = GITLAB.get(context.rows, ())?;
     let admission =
         before.as_ref().filter(|before| before.url == *url).map_or(context.revision, |before| before.admission);
 
@@ -132,14 +131,14 @@ pub(crate) fn put_gitlab(context: &mut Context<'_>, url: &WebUrl, rules: &Projec
     let instance = GitLabInstance { url: url.clone(), rules: rules.clone(), admission, updated_at };
 
     size_limit::check(context, None, before.as_ref(), &instance)?;
-    store(context.rows, TableId::GitLab, table::GITLAB_KEY, &instance)?;
+    GITLAB.put(context.rows, (), &instance)?;
     context.configuration_changed();
     Ok(Outcome::Done)
 }
 
 pub(crate) fn delete_gitlab(context: &mut Context<'_>) -> Result<Outcome, ApplyError> {
-    if context.rows.contains(TableId::GitLab, table::GITLAB_KEY)? {
-        context.rows.delete(TableId::GitLab, table::GITLAB_KEY)?;
+    if GITLAB.contains(context.rows, ())? {
+        GITLAB.delete(context.rows, ())?;
         context.configuration_changed();
     }
     Ok(Outcome::Done)

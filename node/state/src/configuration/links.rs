@@ -101,14 +101,14 @@ pub(super) fn remove(context: &mut Context<'_>, registry: RegistryId, upstream: 
     let (removed, remaining): (Vec<_>, Vec<_>) =
         of_registry(context, registry)?.into_iter().partition(|link| link.upstream == upstream);
     for link in removed {
-        context.delete::<Link>(link.id.0)?;
+        context.delete::<Link>(link.id)?;
     }
     store_positions(context, &remaining)?;
     invalidate_routes(context, registry)
 }
 
 fn link(context: &Context<'_>, id: LinkId) -> Result<Link, ApplyError> {
-    Ok(context.find(id.0)?.ok_or(Refusal::NoLink(id))?)
+    Ok(context.find(id)?.ok_or(Refusal::NoLink(id))?)
 }
 
 pub(crate) fn create(
@@ -172,7 +172,7 @@ pub(crate) fn replace(
     }
 
     for removed in before.iter().filter(|link| !upstreams.contains(&link.upstream)) {
-        context.delete::<Link>(removed.id.0)?;
+        context.delete::<Link>(removed.id)?;
     }
     for (position, &upstream) in (1..).zip(upstreams) {
         match link_of(upstream) {

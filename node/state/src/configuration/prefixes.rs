@@ -7,20 +7,15 @@ use roadstead_proto::configuration::registry::{Group, Registry};
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
 
-use crate::rows::{load, load_all, store};
-use crate::table::{TableId, id_key};
+use crate::table::{GROUPS, PREFIXES};
 use crate::{ApplyError, Context};
 
 /// The maximum number of former path prefixes that stay reserved for one group (tenant). When a virtual registry gives
 /// up its prefix, other groups still cannot take it. Beyond this number, the oldest reservation is released.
 const FORMER_MAX: usize = 100;
 
-fn key(prefix: &Prefix) -> &[u8] {
-    prefix.as_str().as_bytes()
-}
-
 fn is_in_use(context: &Context<'_>, claim: &PrefixClaim) -> Result<bool, ApplyError> {
-    let registry: Option<Registry> = context.find(claim.registry.0)?;
+    let registry: Option<Registry> = context.find(claim.registry)?;
     Ok(registry.is_some_and(|registry| registry.prefix.as_ref() == Some(&claim.prefix)))
 }
 
@@ -28,12 +23,15 @@ fn is_in_use(context: &Context<'_>, claim: &PrefixClaim) -> Result<bool, ApplyEr
 /// or else one derived from the registry's name. Fails if a chosen prefix is taken, and returns `None` if a derived one
 /// is taken.
 pub(super) fn choose(context: &Context<'_>, group: &Group, registry: &Registry) -> Result<Option<Prefix>, ApplyError> {
-    let first_group = context.rows.scan(TableId::Groups, &[], None, 1)?.pop();
-    let is_first = first_group.is_none_or(|(key, _)| key == id_key(group.id.0));
+    let first_group = GROUPS.first(context.rows, (), None)?;
+    let is_first = match first_group {
+        Some(first) => first.key()? == group.id,
+        None => true,
+    };
     let wanted = registry.chosen_prefix.clone().or_else(|| Prefix::of_name(&group.path, is_first, &registry.name));
     let Some(wanted) = wanted else { return Ok(None) };
 
-    let refusal = match load::<PrefixClaim>(context.rows, TableId::Prefixes, key(&wanted))? {
+    let refusal = match PREFIXES.get(context.rows, &wanted)? {
         Some(claim) if claim.registry != registry.id && is_in_use(context, &claim)? => {
             Refusal::PrefixInUse(claim.registry)
         }
@@ -48,10 +46,10 @@ pub(super) fn choose(context: &Context<'_>, group: &Group, registry: &Registry) 
 pub(super) fn claim(context: &mut Context<'_>, group: &Group, registry: &Registry) -> Result<(), ApplyError> {
     let Some(prefix) = registry.prefix.clone() else { return Ok(()) };
     let claim = PrefixClaim { prefix, group_path: group.path.clone(), registry: registry.id, since: context.revision };
-    store(context.rows, TableId::Prefixes, key(&claim.prefix), &claim)?;
+    PREFIXES.put(context.rows, &claim.prefix, &claim)?;
 
     let mut former = Vec::new();
-    for claim in load_all::<PrefixClaim>(context.rows, TableId::Prefixes, &[])? {
+    for claim in PREFIXES.values(context.rows, ())? {
         if claim.group_path == group.path && !is_in_use(context, &claim)? {
             former.push(claim);
         }
@@ -59,17 +57,17 @@ pub(super) fn claim(context: &mut Context<'_>, group: &Group, registry: &Registr
 
     former.sort_by_key(|claim| claim.since);
     for claim in former.iter().rev().skip(FORMER_MAX) {
-        context.rows.delete(TableId::Prefixes, key(&claim.prefix))?;
+        PREFIXES.delete(context.rows, &claim.prefix)?;
     }
     Ok(())
 }
 
 pub(crate) fn release(context: &mut Context<'_>, prefix: &Prefix) -> Result<Outcome, ApplyError> {
-    if let Some(claim) = load::<PrefixClaim>(context.rows, TableId::Prefixes, key(prefix))? {
+    if let Some(claim) = PREFIXES.get(context.rows, prefix)? {
         if is_in_use(context, &claim)? {
             return Err(Refusal::PrefixInUse(claim.registry).into());
         }
-        context.rows.delete(TableId::Prefixes, key(prefix))?;
+        PREFIXES.delete(context.rows, prefix)?;
         context.configuration_changed();
     }
     Ok(Outcome::Done)

@@ -126,12 +126,12 @@ pub(crate) fn delete(context: &mut Context<'_>, id: RegistryId) -> Result<Outcom
     let (links, exclusive) = upstreams_of(context, &registry)?;
 
     for link in links {
-        context.delete::<Link>(link.id.0)?;
+        context.delete::<Link>(link.id)?;
     }
     for upstream in exclusive {
-        context.delete::<Upstream>(upstream.0)?;
+        context.delete::<Upstream>(upstream)?;
     }
-    context.delete::<Registry>(id.0)?;
+    context.delete::<Registry>(id)?;
     rules::rename_registry(context, registry.group, &registry.name, None)?;
 
     context.configuration_changed();

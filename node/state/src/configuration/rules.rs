@@ -7,8 +7,7 @@ use roadstead_proto::metadata::refusal::Refusal;
 
 use super::size_limit;
 use crate::records::checks::baseline;
-use crate::rows::store;
-use crate::table::{self, TableId};
+use crate::table::{PINS, PinKey};
 use crate::{ApplyError, Context};
 
 pub(crate) fn change(
@@ -27,10 +26,10 @@ pub(crate) fn change(
     size_limit::check(context, Some(id), Some(&before), &Group { rules: rules.clone(), ..before.clone() })?;
 
     for pin in unpinned.to_vec() {
-        context.rows.delete(TableId::Pins, &table::pin_key(id, &pin))?;
+        PINS.delete(context.rows, PinKey::of(id, &pin))?;
     }
     for pin in rules.to_vec().iter().filter(|rule| rule.effect == Effect::Pin) {
-        store(context.rows, TableId::Pins, &table::pin_key(id, pin), pin)?;
+        PINS.put(context.rows, PinKey::of(id, pin), pin)?;
     }
 
     baseline::rules_changed(context, id, &before.rules, rules)?;

@@ -23,7 +23,7 @@ pub(crate) fn add(
     let now = context.counters.now;
     let is_expired = |key: &&SigningKey| key.retired_at.is_some_and(|at| at.after(limits::SIGNING_KEY_KEPT) < now);
     for key in keys.iter().filter(is_expired) {
-        context.delete::<SigningKey>(key.id.0)?;
+        context.delete::<SigningKey>(key.id)?;
     }
 
     context.counters.last_signing_key += 1;
@@ -34,7 +34,7 @@ pub(crate) fn add(
 }
 
 fn key(context: &Context<'_>, id: SigningKeyId) -> Result<SigningKey, ApplyError> {
-    Ok(context.find(id.0)?.ok_or(Refusal::NoSigningKey(id))?)
+    Ok(context.find(id)?.ok_or(Refusal::NoSigningKey(id))?)
 }
 
 pub(crate) fn retire(context: &mut Context<'_>, id: SigningKeyId) -> Result<Outcome, ApplyError> {

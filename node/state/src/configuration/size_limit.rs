@@ -12,8 +12,8 @@ use roadstead_proto::configuration::verdict::Verdict;
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::wire::{Record, group_of_row};
 
-use crate::rows::{Rows, RowsError, pages};
-use crate::table::TableId;
+use crate::rows::{Rows, RowsError, raw_pages};
+use crate::table::{Key as _, TableId};
 use crate::{ApplyError, Context};
 
 /// The tables that make up the configuration.
@@ -69,15 +69,13 @@ impl ConfigurationSizes {
     pub(crate) fn measure(rows: &dyn Rows) -> Result<Self, RowsError> {
         let mut sizes = Self::default();
         for table in TABLES {
-            for page in pages(rows, table, &[], None, SCAN_SIZE) {
+            for page in raw_pages(rows, table, Vec::new(), None, SCAN_SIZE) {
                 for (key, row) in &page? {
                     let length = (row.len() + ROW_OVERHEAD) as u64;
                     sizes.total += length;
 
                     let group = match table {
-                        TableId::Groups | TableId::Pins => {
-                            key.first_chunk::<8>().map(|id| GroupId(u64::from_be_bytes(*id)))
-                        }
+                        TableId::Groups | TableId::Pins => GroupId::read(&mut key.as_slice()),
                         TableId::Registries | TableId::Upstreams => Some(group_of_row(row)?),
                         TableId::Verdicts => Verdict::decode(row)?.group,
                         _ => None,

@@ -19,8 +19,7 @@ use roadstead_proto::metadata::row::LastUse;
 use roadstead_proto::time::Timestamp;
 
 use super::size_limit;
-use crate::rows::{load, store};
-use crate::table::{TableId, id_key};
+use crate::table::{ADMIN_TOKENS, Empty, TOKEN_USES, TOKENS};
 use crate::{ApplyError, Context};
 
 pub(crate) fn create(context: &mut Context<'_>, create: &CreateToken) -> Result<Outcome, ApplyError> {
@@ -52,7 +51,7 @@ pub(crate) fn create(context: &mut Context<'_>, create: &CreateToken) -> Result<
 /// Tokens are looked up by their hash, so a hash must be unique. A former admin token is refused too, because it may
 /// have been replaced after a leak.
 fn ensure_unused(context: &Context<'_>, tokens: &[Token], hash: &TokenHash) -> Result<(), ApplyError> {
-    let was_admin_token = context.rows.contains(TableId::AdminTokens, &hash.0)?;
+    let was_admin_token = ADMIN_TOKENS.contains(context.rows, hash)?;
     if was_admin_token || tokens.iter().any(|token| token.has_secret(hash)) {
         return Err(Refusal::TokenTaken.into());
     }
@@ -107,7 +106,7 @@ pub(crate) fn set_admin(context: &mut Context<'_>, hash: TokenHash) -> Result<Ou
         return Ok(Outcome::Done);
     }
 
-    if context.rows.contains(TableId::AdminTokens, &hash.0)? {
+    if ADMIN_TOKENS.contains(context.rows, hash)? {
         return Err(Refusal::FormerAdminToken.into());
     }
     if tokens.iter().any(|token| token.has_secret(&hash)) {
@@ -119,36 +118,34 @@ pub(crate) fn set_admin(context: &mut Context<'_>, hash: TokenHash) -> Result<Ou
         // invalid.
         revoke(context, current.id)?;
     }
-    context.rows.put(TableId::AdminTokens, &hash.0, &[])?;
+    ADMIN_TOKENS.put(context.rows, hash, &Empty)?;
     put(context, &PutToken { name: ADMIN_TOKEN_NAME.to_owned(), hash, group, role: Role::Admin, expires_at: None })?;
     Ok(Outcome::TokenCreated(TokenId(context.counters.last_token)))
 }
 
 pub(crate) fn revoke(context: &mut Context<'_>, id: TokenId) -> Result<Outcome, ApplyError> {
-    let key = id_key(id.0);
-    if !context.rows.contains(TableId::Tokens, &key)? {
+    if !TOKENS.contains(context.rows, id)? {
         return Err(Refusal::NoToken(id).into());
     }
 
-    context.rows.delete(TableId::Tokens, &key)?;
-    context.rows.delete(TableId::TokenUses, &key)?;
+    TOKENS.delete(context.rows, id)?;
+    TOKEN_USES.delete(context.rows, id)?;
     context.configuration_changed();
     Ok(Outcome::Done)
 }
 
 pub(crate) fn record_uses(context: &mut Context<'_>, uses: &[TokenUse]) -> Result<Outcome, ApplyError> {
     for TokenUse { token, used_at } in uses {
-        let key = id_key(token.0);
-        if !context.rows.contains(TableId::Tokens, &key)? {
+        if !TOKENS.contains(context.rows, token)? {
             continue;
         }
 
-        let last_use: Option<LastUse> = load(context.rows, TableId::TokenUses, &key)?;
+        let last_use = TOKEN_USES.get(context.rows, token)?;
         // The stored time of the token's last use is ignored if it lies in the future, which means that a clock was
         // wrong. Otherwise it would block all updates until that time.
         let recorded = last_use.map(|last_use| last_use.at).filter(|at| context.counters.now.age_of(*at).is_some());
         if recorded < Some(*used_at) {
-            store(context.rows, TableId::TokenUses, &key, &LastUse { at: *used_at })?;
+            TOKEN_USES.put(context.rows, token, &LastUse { at: *used_at })?;
         }
     }
     Ok(Outcome::Done)

@@ -218,7 +218,7 @@ pub(crate) fn delete(context: &mut Context<'_>, id: UpstreamId) -> Result<Outcom
     for registry in linked_to(context, id)? {
         links::remove(context, registry, id)?;
     }
-    context.delete::<Upstream>(id.0)?;
+    context.delete::<Upstream>(id)?;
     context.configuration_changed();
     Ok(Outcome::Done)
 }

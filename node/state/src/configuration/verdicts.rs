@@ -7,8 +7,8 @@
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use roadstead_proto::cache::entry::{ContentAccess, EntryRef};
-use roadstead_proto::configuration::registry::{GroupId, Link, Registry};
+use roadstead_proto::cache::entry::EntryRef;
+use roadstead_proto::configuration::registry::{GroupId, Link};
 use roadstead_proto::configuration::verdict::{Verdict, VerdictKind};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::full_name::FullName;
@@ -19,8 +19,8 @@ use roadstead_proto::metadata::query::TagView;
 use super::size_limit::{self, configuration_size};
 use crate::read::related_manifests::RelatedManifests;
 use crate::resource_tables::load_resources;
-use crate::rows::{Rows, RowsError, load, load_all, store};
-use crate::table::{self, TableId, id_key};
+use crate::rows::{Rows, RowsError};
+use crate::table::{CONTENT_ACCESS, REGISTRIES, VERDICTS, VerdictKey};
 use crate::{ApplyError, Context, read};
 
 /// The most repositories of an index in which one command recalls its platforms.
@@ -47,7 +47,7 @@ pub(crate) fn change(
     for verdict in add {
         let verdict = Verdict { group, at: context.counters.now, ..verdict.clone() };
         // A repeated verdict keeps its author and its time, unless it is a release. An acceptance does not undo one.
-        let stored: Option<Verdict> = load(context.rows, TableId::Verdicts, &table::verdict_key(&verdict))?;
+        let stored = VERDICTS.get(context.rows, VerdictKey::of(&verdict))?;
         let stored = stored.filter(|stored| verdict.kind != VerdictKind::Released && !is_removed(stored));
         new.push(stored.unwrap_or(verdict));
     }
@@ -101,7 +101,7 @@ pub(crate) fn change(
 fn growth(rows: &dyn Rows, verdicts: &[Verdict]) -> Result<u64, RowsError> {
     let mut growth = 0;
     for verdict in verdicts {
-        if !rows.contains(TableId::Verdicts, &table::verdict_key(verdict))? {
+        if !VERDICTS.contains(rows, VerdictKey::of(verdict))? {
             growth += size_limit::length(verdict);
         }
     }
@@ -117,23 +117,23 @@ fn is_named_recall(verdict: &Verdict, group: Option<GroupId>) -> bool {
 
 fn store_all(context: &mut Context<'_>, verdicts: &[Verdict]) -> Result<(), RowsError> {
     for verdict in verdicts {
-        store(context.rows, TableId::Verdicts, &table::verdict_key(verdict), verdict)?;
+        VERDICTS.put(context.rows, VerdictKey::of(verdict), verdict)?;
     }
     context.configuration_changed();
     Ok(())
 }
 
 pub(super) fn remove_if(context: &mut Context<'_>, selects: impl Fn(&Verdict) -> bool) -> Result<(), RowsError> {
-    let verdicts: Vec<Verdict> = load_all(context.rows, TableId::Verdicts, &[])?;
+    let verdicts = VERDICTS.values(context.rows, ())?;
     for verdict in verdicts.iter().filter(|verdict| selects(verdict)) {
-        context.rows.delete(TableId::Verdicts, &table::verdict_key(verdict))?;
+        VERDICTS.delete(context.rows, VerdictKey::of(verdict))?;
     }
     Ok(())
 }
 
 /// The verdicts of all groups on a digest.
 pub(crate) fn of_digest(rows: &dyn Rows, digest: &Digest) -> Result<Vec<Verdict>, RowsError> {
-    load_all(rows, TableId::Verdicts, &table::digest_prefix(digest))
+    VERDICTS.values(rows, (digest,))
 }
 
 /// The kind of the verdict on a digest under a full name of a group. A recall comes first.
@@ -159,7 +159,7 @@ pub(crate) fn manifest_seen(context: &mut Context<'_>, manifest: &EntryRef, dige
             continue;
         }
         let named = Verdict { group: verdict.group, ..Verdict::new(verdict.kind, verdict.cause.unwrap_or(digest)) };
-        let Some(recall) = load::<Verdict>(context.rows, TableId::Verdicts, &table::verdict_key(&named))? else {
+        let Some(recall) = VERDICTS.get(context.rows, VerdictKey::of(&named))? else {
             continue;
         };
 
@@ -240,7 +240,7 @@ impl<'a> PlatformFinder<'a> {
         for (scope, places) in by_scope {
             let row = |digest| caused_by(recall, scope.clone(), digest);
             let marker = row(recall.digest);
-            if !is_renewed && self.rows.contains(TableId::Verdicts, &table::verdict_key(&marker))? {
+            if !is_renewed && VERDICTS.contains(self.rows, VerdictKey::of(&marker))? {
                 continue;
             }
 
@@ -292,8 +292,8 @@ impl<'a> PlatformFinder<'a> {
 
         // An index with a recalled manifest in it has been decided before, or has its row only because it lists one.
         for listed in RelatedManifests::nested_platforms(self.rows, place, &inner.digest)? {
-            let key = table::verdict_key(&Verdict { digest: listed, ..inner.clone() });
-            if listed == recall.digest || self.rows.contains(TableId::Verdicts, &key)? {
+            let key = VerdictKey::of(&Verdict { digest: listed, ..inner.clone() });
+            if listed == recall.digest || VERDICTS.contains(self.rows, key)? {
                 return Ok(Vec::new());
             }
         }
@@ -357,7 +357,7 @@ impl<'a> PlatformFinder<'a> {
         let common = name_in(GroupId(0));
         let mut scopes = BTreeSet::new();
         for link in load_resources::<Link>(self.rows)?.iter().filter(|link| link.upstream == upstream.id) {
-            let registry: Option<Registry> = load(self.rows, TableId::Registries, &id_key(link.registry.0))?;
+            let registry = REGISTRIES.get(self.rows, link.registry)?;
             let own = registry.map(|registry| (name_in(registry.group), Some(registry.group)));
             scopes.extend(own.filter(|(name, _)| *name != common));
         }
@@ -416,10 +416,7 @@ impl<'a> PlatformFinder<'a> {
             return Ok(precedes);
         }
 
-        let access = |digest| {
-            let key = table::content_key(place.upstream, &place.repository, digest);
-            load::<ContentAccess>(self.rows, TableId::ContentAccess, &key)
-        };
+        let access = |digest: &Digest| CONTENT_ACCESS.get(self.rows, (place.upstream, &place.repository, digest));
         let (Some(own), Some(recalled)) = (access(&index)?, access(&recall.digest)?) else { return Ok(false) };
         Ok(own.create_revision < recalled.create_revision && own.created_at <= recall.at)
     }

@@ -2,30 +2,26 @@
 
 use std::cmp::Reverse;
 
-use roadstead_proto::cache::entry::{CachedEntry, ContentAccess, ContentKind, EntryRef, TagEntry};
+use roadstead_proto::cache::entry::{CachedEntry, ContentKind, EntryRef, TagEntry};
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::upstream::Upstream;
-use roadstead_proto::image::name::{Reference, RepositoryName};
+use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_proto::limits;
 use roadstead_proto::metadata::query::{EntryCounts, EntryPage, EntryQuery};
-use roadstead_proto::metadata::row::{EntryCount, Indexed};
-use roadstead_proto::wire::Record;
+use roadstead_proto::metadata::row::Indexed;
 
 use super::single::{self, upstream};
-use crate::rows::{InvalidKey, Rows, RowsError, load, pages};
-use crate::table::{self, TableId, id_key};
+use crate::rows::{Rows, RowsError};
+use crate::table::{CONTENT_ACCESS, ENTRY_COUNTS, INDEXED, IndexKey, Key, PrefixOf, Row, TAGS, Table, Value};
 
 /// Most rows that one scan returns.
 const CHUNK_MAX: usize = 1000;
 
 /// Number of entries of each upstream.
 pub fn entry_counts(rows: &dyn Rows) -> Result<EntryCounts, RowsError> {
-    let rows = rows.scan(TableId::EntryCounts, &[], None, usize::MAX)?;
-    let parse = |(key, value): &(Vec<u8>, Vec<u8>)| {
-        let id = key.as_slice().try_into().map_err(|_| InvalidKey(TableId::EntryCounts))?;
-        Ok((UpstreamId(u64::from_be_bytes(id)), EntryCount::decode(value)?))
-    };
-    rows.iter().map(parse).collect::<Result<_, _>>().map(EntryCounts)
+    let rows = ENTRY_COUNTS.scan(rows, (), None, usize::MAX)?;
+    let counts = rows.iter().map(|row| Ok((row.key()?, row.value()?)));
+    counts.collect::<Result<_, _>>().map(EntryCounts)
 }
 
 /// A page of an upstream's cache entries.
@@ -49,7 +45,7 @@ pub fn entries(rows: &dyn Rows, query: &EntryQuery) -> Result<EntryPage, RowsErr
     let total = if filter.selects() || query.repository.is_some() {
         matches.is_all.then_some(matches.count)
     } else {
-        let count: Option<EntryCount> = load(rows, TableId::EntryCounts, &id_key(upstream.id.0))?;
+        let count = ENTRY_COUNTS.get(rows, upstream.id)?;
         Some(count.filter(|count| count.epoch == upstream.epoch).map_or(0, |count| count.entries))
     };
 
@@ -78,17 +74,25 @@ impl EntryFilter {
         self.search.is_some() || self.reserved
     }
 
-    /// Decodes a row into a cache entry. Returns `None` if the entry does not match this filter.
-    fn entry(&self, upstream: &Upstream, key: &[u8], value: &[u8]) -> Result<Option<EntryRef>, RowsError> {
-        let (entry, kind) = if !self.reserved {
-            let (entry, _) = table::parse_indexed_key(key).ok_or(InvalidKey(TableId::Indexed))?;
-            (entry, Indexed::decode(value)?.kind)
-        } else if TagEntry::decode(value)?.upstream_epoch != upstream.epoch {
-            (table::entry_of_tag_key(key).ok_or(InvalidKey(TableId::Tags))?, ContentKind::Manifest)
-        } else {
+    /// The cache entry in a row of the index, if it matches this filter.
+    fn indexed_entry(&self, row: &Row<IndexKey, Indexed>) -> Result<Option<EntryRef>, RowsError> {
+        let entry = row.key()?.entry;
+        Ok(self.finds(&entry, row.value()?.kind).then_some(entry))
+    }
+
+    /// The cache entry of a tag, if the tag has been invalidated and matches this filter.
+    fn reserved_entry(
+        &self,
+        upstream: &Upstream,
+        row: &Row<(UpstreamId, RepositoryName, Tag), TagEntry>,
+    ) -> Result<Option<EntryRef>, RowsError> {
+        if row.value()?.upstream_epoch == upstream.epoch {
             return Ok(None);
-        };
-        Ok(self.finds(&entry, kind).then_some(entry))
+        }
+
+        let (upstream, repository, tag) = row.key()?;
+        let entry = EntryRef { upstream, repository, reference: Reference::Tag(tag) };
+        Ok(self.finds(&entry, ContentKind::Manifest).then_some(entry))
     }
 
     fn finds(&self, entry: &EntryRef, kind: ContentKind) -> bool {
@@ -125,23 +129,32 @@ impl EntryMatches {
 }
 
 fn find_entries(rows: &dyn Rows, upstream: &Upstream, filter: &EntryFilter) -> Result<EntryMatches, RowsError> {
-    let (table, prefix) = if filter.reserved {
-        (TableId::Tags, id_key(upstream.id.0).into())
+    if filter.reserved {
+        find_in_table(rows, TAGS, (upstream.id,), filter, |row| filter.reserved_entry(upstream, row))
     } else {
-        (TableId::Indexed, table::indexed_prefix(upstream.id, upstream.epoch))
-    };
+        find_in_table(rows, INDEXED, (upstream.id, upstream.epoch), filter, |row| filter.indexed_entry(row))
+    }
+}
 
+/// Scans the rows under `prefix`. `matching_entry` decodes a row, and is not called for rows that are only counted.
+fn find_in_table<K: Key, V: Value>(
+    rows: &dyn Rows,
+    table: Table<K, V>,
+    prefix: impl PrefixOf<K::Parts> + Copy,
+    filter: &EntryFilter,
+    matching_entry: impl Fn(&Row<K, V>) -> Result<Option<EntryRef>, RowsError>,
+) -> Result<EntryMatches, RowsError> {
     let mut matches = EntryMatches::default();
     let mut after = None::<Vec<u8>>;
     let mut scanned = 0;
     loop {
         let size = filter.chunk_size(&matches);
-        let chunk = rows.scan(table, &prefix, after.as_deref(), size)?;
-        for (key, value) in &chunk {
+        let chunk = table.scan(rows, prefix, after.as_deref(), size)?;
+        for row in &chunk {
             let is_on_page = |matches: &EntryMatches| matches.count >= filter.skip && matches.page.len() < filter.take;
             if !filter.selects() && !is_on_page(&matches) {
                 matches.count += 1;
-            } else if let Some(found) = filter.entry(upstream, key, value)? {
+            } else if let Some(found) = matching_entry(row)? {
                 if is_on_page(&matches) {
                     matches.page.push(found);
                 }
@@ -161,7 +174,7 @@ fn find_entries(rows: &dyn Rows, upstream: &Upstream, filter: &EntryFilter) -> R
             matches.is_cut = true;
             return Ok(matches);
         }
-        after = chunk.into_iter().next_back().map(|(key, _)| key);
+        after = chunk.into_iter().next_back().map(Row::into_cursor);
     }
 }
 
@@ -173,35 +186,27 @@ fn find_in_repository(
     repository: &RepositoryName,
     filter: &EntryFilter,
 ) -> Result<EntryMatches, RowsError> {
-    let prefix = table::repository_prefix(upstream.id, repository);
-    let tables: &[TableId] = if filter.reserved { &[TableId::Tags] } else { &[TableId::Tags, TableId::ContentAccess] };
-
+    let prefix = (upstream.id, repository);
     let mut found = Vec::new();
     let mut scanned = 0;
-    for &table in tables {
-        for chunk in pages(rows, table, &prefix, None, CHUNK_MAX) {
-            if scanned >= limits::ENTRIES_SCAN_MAX {
-                break;
-            }
-            let chunk = chunk?;
-            scanned += chunk.len();
-            for (key, value) in &chunk {
-                let (entry, kind, epoch, created_at) = if table == TableId::Tags {
-                    let tag = TagEntry::decode(value)?;
-                    (table::entry_of_tag_key(key), ContentKind::Manifest, tag.upstream_epoch, tag.created_at)
-                } else {
-                    let access = ContentAccess::decode(value)?;
-                    (table::entry_of_content_key(key), access.kind, access.upstream_epoch, access.created_at)
-                };
-                let entry = entry.ok_or(InvalidKey(table))?;
-                if (epoch != upstream.epoch) == filter.reserved && filter.finds(&entry, kind) {
-                    found.push((created_at, entry));
-                }
-            }
+
+    visit_rows(TAGS.pages(rows, prefix, None, CHUNK_MAX), &mut scanned, |(id, repository, tag), stored| {
+        let entry = EntryRef { upstream: id, repository, reference: Reference::Tag(tag) };
+        let is_reserved = stored.upstream_epoch != upstream.epoch;
+        if is_reserved == filter.reserved && filter.finds(&entry, ContentKind::Manifest) {
+            found.push((stored.created_at, entry));
         }
-    }
+    })?;
 
     if !filter.reserved {
+        let chunks = CONTENT_ACCESS.pages(rows, prefix, None, CHUNK_MAX);
+        visit_rows(chunks, &mut scanned, |(id, repository, digest), access| {
+            let entry = EntryRef { upstream: id, repository, reference: Reference::Digest(digest) };
+            if access.upstream_epoch == upstream.epoch && filter.finds(&entry, access.kind) {
+                found.push((access.created_at, entry));
+            }
+        })?;
+
         // Sorted like the entry index: newest first, and digests before tags.
         found.sort_by_key(|(created_at, entry)| (Reverse(*created_at), entry.reference.tag().is_some()));
     }
@@ -210,6 +215,25 @@ fn find_in_repository(
     let page = found.into_iter().skip(usize::try_from(filter.skip).unwrap_or(usize::MAX)).take(filter.take);
     let is_cut = scanned >= limits::ENTRIES_SCAN_MAX;
     Ok(EntryMatches { page: page.map(|(_, entry)| entry).collect(), count, is_all: !is_cut, is_cut })
+}
+
+/// Decodes and visits rows, and counts them in `scanned`, until that reaches [`limits::ENTRIES_SCAN_MAX`].
+fn visit_rows<K: Key, V: Value>(
+    chunks: impl Iterator<Item = Result<Vec<Row<K, V>>, RowsError>>,
+    scanned: &mut usize,
+    mut visit: impl FnMut(K, V),
+) -> Result<(), RowsError> {
+    for chunk in chunks {
+        if *scanned >= limits::ENTRIES_SCAN_MAX {
+            break;
+        }
+
+        for row in chunk? {
+            *scanned += 1;
+            visit(row.key()?, row.value()?);
+        }
+    }
+    Ok(())
 }
 
 /// Looks up one cache entry. The result may be a tag that has been invalidated. Such a tag stays stored to reserve its
@@ -240,8 +264,7 @@ fn load_cached_entry(rows: &dyn Rows, upstream: &Upstream, entry: EntryRef) -> R
             }))
         }
         Reference::Tag(tag) => {
-            let tag_entry: Option<TagEntry> =
-                load(rows, TableId::Tags, &table::tag_key(entry.upstream, &entry.repository, tag))?;
+            let tag_entry = TAGS.get(rows, (entry.upstream, &entry.repository, tag))?;
             let Some(tag) = tag_entry else { return Ok(None) };
             let access = single::content_access(rows, upstream, &entry.repository, &tag.digest)?;
             Ok(Some(CachedEntry {

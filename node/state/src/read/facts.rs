@@ -70,7 +70,11 @@ pub(crate) fn covering_indexes(
     let mut indexes = BTreeSet::from_iter(remembered.iter().copied());
     for upstream in upstreams {
         let entry = manifest_entry(*upstream, place.repository, digest);
-        indexes.extend(parents(rows, &entry, &digest, b'd', RANKED_INDEXES_MAX)?.iter().filter_map(Reference::digest));
+        indexes.extend(
+            parents(rows, &entry, &digest, table::ReferenceKind::Digest, RANKED_INDEXES_MAX)?
+                .iter()
+                .filter_map(Reference::digest),
+        );
     }
 
     let mut ranked = Vec::new();
@@ -119,7 +123,8 @@ pub(crate) fn tags_of(
     repository: &RepositoryName,
     digest: Digest,
 ) -> Result<Vec<Tag>, RowsError> {
-    let references = parents(rows, &manifest_entry(upstream, repository, digest), &digest, b't', TAGS_MAX)?;
+    let references =
+        parents(rows, &manifest_entry(upstream, repository, digest), &digest, table::ReferenceKind::Tag, TAGS_MAX)?;
     Ok(references.iter().filter_map(Reference::tag).filter(|tag| tag.subject().is_none()).cloned().collect())
 }
 

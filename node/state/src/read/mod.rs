@@ -21,25 +21,27 @@ pub use single::{counters, usage};
 pub use statistics::statistics;
 
 use crate::resource_tables::load_resources;
-use crate::rows::{InvalidKey, Rows, RowsError, load, load_all};
-use crate::table::{self, TableId, id_key};
+use crate::rows::{Rows, RowsError};
+use crate::table::{
+    DESCRIPTORS, GITLAB, LEASES, MISSING_SIGNATURES, PINS, PREFIXES, PURGES, ROUTES, SESSIONS, TAGS, TOKEN_USES,
+    VERDICTS,
+};
 use roadstead_proto::cache::entry::{EntryRef, Route, TagEntry, TagKey};
 use roadstead_proto::cache::lease::{LeaseKey, SessionId};
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::{Group, GroupId, Link, UpstreamId};
-use roadstead_proto::configuration::rule::{GroupRules, Rule};
+use roadstead_proto::configuration::rule::GroupRules;
 use roadstead_proto::configuration::token::Token;
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_proto::metadata::query::{ContentQuery, ContentView, TokenView, UpstreamContent};
-use roadstead_proto::metadata::row::{LastUse, Lease, Purge, Session};
-use roadstead_proto::wire::Record;
+use roadstead_proto::metadata::row::{Lease, Session};
 
 /// All groups, with their rules and pins.
 pub(crate) fn groups(rows: &dyn Rows) -> Result<Vec<Group>, RowsError> {
     let mut groups: Vec<Group> = load_resources(rows)?;
     for group in &mut groups {
-        let pins: Vec<Rule> = load_all(rows, TableId::Pins, &table::id_key(group.id.0))?;
+        let pins = PINS.values(rows, (group.id,))?;
         if !pins.is_empty() {
             group.rules = GroupRules::new([group.rules.to_vec(), pins].concat()).map_err(RowsError::new)?;
         }
@@ -58,7 +60,7 @@ pub fn configuration(rows: &dyn Rows, revision: Revision) -> Result<Configuratio
         last_revocation: counters.last_revocation,
         groups: groups(rows)?,
         registries: load_resources(rows)?,
-        prefixes: load_all(rows, TableId::Prefixes, &[])?,
+        prefixes: PREFIXES.values(rows, ())?,
         upstreams: load_resources(rows)?,
         links,
         tokens: load_resources(rows)?,
@@ -66,13 +68,13 @@ pub fn configuration(rows: &dyn Rows, revision: Revision) -> Result<Configuratio
         cleanup_policies: load_resources(rows)?,
         identity_providers: load_resources(rows)?,
         claim_rules: load_resources(rows)?,
-        gitlab: load(rows, TableId::GitLab, table::GITLAB_KEY)?,
-        verdicts: load_all(rows, TableId::Verdicts, &[])?,
+        gitlab: GITLAB.get(rows, ())?,
+        verdicts: VERDICTS.values(rows, ())?,
     })
 }
 
 pub fn route(rows: &dyn Rows, key: &TagKey) -> Result<Option<Route>, RowsError> {
-    let Some(mut route) = load::<Route>(rows, TableId::Routes, &table::route_key(key))? else {
+    let Some(mut route) = ROUTES.get(rows, key)? else {
         return Ok(None);
     };
 
@@ -81,7 +83,7 @@ pub fn route(rows: &dyn Rows, key: &TagKey) -> Result<Option<Route>, RowsError> 
         let entry = EntryRef { upstream: absence.upstream, repository: key.repository.clone(), reference };
         // `absence` records that an upstream did not have the tag when it was asked. The record is dropped if the tag
         // has since been purged from that upstream's cache, so that the upstream is asked again.
-        let purge: Option<Purge> = load(rows, TableId::Purges, &table::entry_key(&entry))?;
+        let purge = PURGES.get(rows, &entry)?;
         if purge.is_none_or(|purge| purge.at < absence.asked_at) {
             route.not_here.push(absence);
         }
@@ -97,9 +99,9 @@ pub fn tag_entry(
     repository: &RepositoryName,
     tag: &Tag,
 ) -> Result<Option<TagEntry>, RowsError> {
-    let key = table::tag_key(id, repository, tag);
-    match load(rows, TableId::Tags, &key)? {
-        None if tag.subject().is_some() => load(rows, TableId::MissingSignatures, &key),
+    let key = (id, repository, tag);
+    match TAGS.get(rows, key)? {
+        None if tag.subject().is_some() => MISSING_SIGNATURES.get(rows, key),
         entry => Ok(entry),
     }
 }
@@ -110,7 +112,7 @@ pub fn content(rows: &dyn Rows, query: &ContentQuery, revision: Revision) -> Res
     let mut upstreams = Vec::with_capacity(query.upstreams.len());
     for id in &query.upstreams {
         let Some(upstream) = upstream(rows, *id)? else { continue };
-        let key = table::content_key(*id, &query.repository, &query.digest);
+        let key = (*id, &query.repository, &query.digest);
         let access = content_access(rows, &upstream, &query.repository, &query.digest)?;
         let reusable_from = match access {
             Some(_) => Vec::new(),
@@ -119,7 +121,7 @@ pub fn content(rows: &dyn Rows, query: &ContentQuery, revision: Revision) -> Res
         upstreams.push(UpstreamContent {
             upstream: *id,
             access,
-            descriptor: load(rows, TableId::Descriptors, &key)?,
+            descriptor: DESCRIPTORS.get(rows, key)?,
             reusable_from,
         });
     }
@@ -134,7 +136,7 @@ pub fn tokens(rows: &dyn Rows, group: Option<GroupId>) -> Result<Vec<TokenView>,
     let mut tokens: Vec<Token> = load_resources(rows)?;
     tokens.retain(|token| group.is_none_or(|group| token.group == group));
     let view = |token: Token| {
-        let last_use: Option<LastUse> = load(rows, TableId::TokenUses, &id_key(token.id.0))?;
+        let last_use = TOKEN_USES.get(rows, token.id)?;
         Ok(TokenView { token, last_used_at: last_use.map(|last_use| last_use.at) })
     };
     tokens.into_iter().map(view).collect()
@@ -143,14 +145,13 @@ pub fn tokens(rows: &dyn Rows, group: Option<GroupId>) -> Result<Vec<TokenView>,
 /// The gateways that are registered in the cluster (their open sessions), ordered by session id.
 pub fn sessions(rows: &dyn Rows) -> Result<Vec<(SessionId, Session)>, RowsError> {
     let mut sessions = Vec::new();
-    for (key, value) in &rows.scan(TableId::Sessions, &[], None, usize::MAX)? {
-        let id = table::session_of_key(key).ok_or(InvalidKey(TableId::Sessions))?;
-        sessions.push((id, Session::decode(value)?));
+    for row in SESSIONS.scan(rows, (), None, usize::MAX)? {
+        sessions.push((row.key()?, row.value()?));
     }
     Ok(sessions)
 }
 
 /// The lease that a gateway currently holds on the download `key`, if any.
 pub fn lease(rows: &dyn Rows, key: &LeaseKey) -> Result<Option<Lease>, RowsError> {
-    load(rows, TableId::Leases, &table::lease_key(key))
+    LEASES.get(rows, key)
 }

@@ -3,41 +3,45 @@
 
 use std::collections::BTreeMap;
 
-use roadstead_proto::cache::entry::{BlobLocation, ContentAccess, EntryRef, ObjectKey};
+use roadstead_proto::cache::entry::{EntryRef, ObjectKey};
 use roadstead_proto::cache::object::{
     ObjectsPage, ObjectsQuery, ReferencedObject, Retired, RetiredObject, StorageQuery, StorageView,
 };
-use roadstead_proto::configuration::registry::{RegionId, UpstreamId};
+use roadstead_proto::configuration::registry::RegionId;
+use roadstead_proto::epoch::Revision;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, RepositoryName};
-use roadstead_proto::metadata::row::EntryUse;
 use roadstead_proto::time::Timestamp;
-use roadstead_proto::wire::Record;
 
 use super::single;
-use crate::rows::{InvalidKey, RawRow, Rows, RowsError, load};
-use crate::table::{self, TableId};
+use crate::rows::{Rows, RowsError};
+use crate::table::{CONTENT_ACCESS, ENTRY_USES, LOCATIONS, OBJECTS, RETIRED_OBJECTS, Row, STORE_USAGE, UPSTREAMS};
 
 /// The maximum number of objects awaiting deletion that one response lists. A response is longer only if one raft
 /// command has marked more objects than this, because those objects cannot be split across pages.
 const RETIRED_PER_RESPONSE: usize = 8000;
-/// The most rows of `TableId::Locations` that are examined for one page of the list of stored objects.
+/// The most rows of `LOCATIONS` that are examined for one page of the list of stored objects.
 const OBJECTS_PER_PAGE: usize = 500;
 /// The most repositories that a response lists for one stored object. A base layer may be in thousands.
 const REFERENCES_MAX: usize = 1000;
 
 pub fn storage(rows: &dyn Rows, query: &StorageQuery) -> Result<StorageView, RowsError> {
     let region = &query.region;
-    let after = table::retired_after(&query.region, query.after);
+    let after = RETIRED_OBJECTS.start_of((region, Revision(query.after.0.saturating_add(1))));
     let mut limit = RETIRED_PER_RESPONSE;
 
     // A page of objects awaiting deletion starts after a raft log index (revision). So all objects that were marked at
     // the same revision must fit on one page. The loop doubles the limit until the scan includes a second revision or
     // reaches the end.
     let found = loop {
-        let found = rows.scan(TableId::RetiredObjects, &table::region_key(region), Some(&after), limit)?;
-        let revision = |row: Option<&RawRow>| table::parse_retired_key(&row?.0).map(|(revision, _)| revision);
-        if found.len() < limit || revision(found.first()) != revision(found.last()) {
+        let found = RETIRED_OBJECTS.scan(rows, (region,), Some(&after), limit)?;
+        if found.len() < limit {
+            break found;
+        }
+
+        let (_, first_revision, _) = found[0].key()?;
+        let (_, last_revision, _) = found[limit - 1].key()?;
+        if first_revision != last_revision {
             break found;
         }
         limit *= 2;
@@ -45,9 +49,9 @@ pub fn storage(rows: &dyn Rows, query: &StorageQuery) -> Result<StorageView, Row
     let is_cut = found.len() == limit;
 
     let mut retired = Vec::with_capacity(found.len());
-    for (key, value) in found {
-        let (revision, object) = table::parse_retired_key(&key).ok_or(InvalidKey(TableId::RetiredObjects))?;
-        let RetiredObject { size, retired_at } = RetiredObject::decode(&value)?;
+    for row in found {
+        let (_, revision, object) = row.key()?;
+        let RetiredObject { size, retired_at } = row.value()?;
         let is_live = single::is_live(rows, &object, region)?;
         retired.push(Retired { revision, object, size, retired_at, is_live });
     }
@@ -58,7 +62,7 @@ pub fn storage(rows: &dyn Rows, query: &StorageQuery) -> Result<StorageView, Row
         retired.retain(|retired| retired.revision < last);
     }
 
-    let usage = load(rows, TableId::StoreUsage, &table::region_key(region))?.unwrap_or_default();
+    let usage = STORE_USAGE.get(rows, region)?.unwrap_or_default();
     Ok(StorageView { usage, retired })
 }
 
@@ -71,10 +75,9 @@ pub fn objects(rows: &dyn Rows, query: &ObjectsQuery) -> Result<ObjectsPage, Row
 
 fn all_objects(rows: &dyn Rows, query: &ObjectsQuery) -> Result<ObjectsPage, RowsError> {
     // The table has one row for each digest and region. The scan starts after the last row of the digest `query.after`.
-    let after = query.after.as_ref().map(table::locations_end);
-    let found = rows.scan(TableId::Locations, &[], after.as_deref(), OBJECTS_PER_PAGE)?;
-    let parse = |(key, _): &RawRow| table::parse_location_key(key).ok_or(InvalidKey(TableId::Locations));
-    let positions = found.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
+    let after = query.after.map(|digest| LOCATIONS.end_of((digest,)));
+    let found = LOCATIONS.scan(rows, (), after.as_deref(), OBJECTS_PER_PAGE)?;
+    let positions = found.iter().map(Row::key).collect::<Result<Vec<_>, _>>()?;
 
     // Each digest has one row per region. If the page is full, it may lack some rows of its last digest, so that digest
     // is left for the next page.
@@ -82,13 +85,13 @@ fn all_objects(rows: &dyn Rows, query: &ObjectsQuery) -> Result<ObjectsPage, Row
     let next = last.and_then(|last| positions.iter().rev().map(|(digest, _)| *digest).find(|digest| *digest != last));
 
     let mut objects = Vec::new();
-    for ((key, value), (digest, region)) in found.iter().zip(positions) {
+    for (row, (digest, region)) in found.iter().zip(positions) {
         let is_for_next_page = next.is_some() && Some(digest) == last;
         if region != query.region || is_for_next_page {
             continue;
         }
-        let Some(stored) = load(rows, TableId::Objects, key)? else { continue };
-        let location = BlobLocation::decode(value)?;
+        let Some(stored) = OBJECTS.get(rows, row)? else { continue };
+        let location = row.value()?;
 
         let mut references = Vec::new();
         let mut last_uses = Vec::new();
@@ -111,15 +114,14 @@ fn objects_of_repository(
 ) -> Result<ObjectsPage, RowsError> {
     // Each upstream contributes a full page, so the first page of the merged digests has no gaps.
     let mut entries = BTreeMap::<Digest, Vec<EntryRef>>::new();
-    for (key, _) in rows.scan(TableId::Upstreams, &[], None, usize::MAX)? {
-        let id = key.as_slice().try_into().map_err(|_| InvalidKey(TableId::Upstreams))?;
-        let upstream = UpstreamId(u64::from_be_bytes(id));
-        let prefix = table::repository_prefix(upstream, repository);
-        let after = query.after.as_ref().map(|digest| table::content_key(upstream, repository, digest));
+    for row in UPSTREAMS.scan(rows, (), None, usize::MAX)? {
+        let upstream = row.key()?;
+        let prefix = (upstream, repository);
+        let after = query.after.map(|digest| CONTENT_ACCESS.key_bytes((upstream, repository, digest)));
 
-        for (key, _) in rows.scan(TableId::ContentAccess, &prefix, after.as_deref(), OBJECTS_PER_PAGE)? {
-            let entry = table::entry_of_content_key(&key).ok_or(InvalidKey(TableId::ContentAccess))?;
-            let digest = *entry.reference.digest().ok_or(InvalidKey(TableId::ContentAccess))?;
+        for row in CONTENT_ACCESS.scan(rows, prefix, after.as_deref(), OBJECTS_PER_PAGE)? {
+            let (upstream, repository, digest) = row.key()?;
+            let entry = EntryRef { upstream, repository, reference: Reference::Digest(digest) };
             entries.entry(digest).or_default().push(entry);
         }
     }
@@ -127,9 +129,9 @@ fn objects_of_repository(
 
     let mut objects = Vec::new();
     for (digest, own) in entries.into_iter().take(OBJECTS_PER_PAGE) {
-        let key = table::location_key(&digest, &query.region);
-        let Some(stored) = load(rows, TableId::Objects, &key)? else { continue };
-        let Some(location) = load::<BlobLocation>(rows, TableId::Locations, &key)? else { continue };
+        let key = (&digest, &query.region);
+        let Some(stored) = OBJECTS.get(rows, key)? else { continue };
+        let Some(location) = LOCATIONS.get(rows, key)? else { continue };
 
         let mut others = single::references(rows, &digest, REFERENCES_MAX)?;
         others.retain(|entry| entry.repository != *repository);
@@ -147,16 +149,15 @@ fn objects_of_repository(
 
 /// When a repository last used a digest. If no use is recorded, the time when the digest was cached for the repository.
 fn last_use(rows: &dyn Rows, entry: &EntryRef) -> Result<Timestamp, RowsError> {
-    let key = table::entry_key(entry);
-    let needed = load::<EntryUse>(rows, TableId::EntryUses, &key)?.map(|needed| needed.at).filter(|at| at.0 > 0);
+    let needed = ENTRY_USES.get(rows, entry)?.map(|needed| needed.at).filter(|at| at.0 > 0);
     let downloaded = single::usage(rows, entry)?.map(|usage| usage.downloaded_at);
     if let Some(used) = needed.max(downloaded) {
         return Ok(used);
     }
 
     let Reference::Digest(digest) = &entry.reference else { return Ok(Timestamp::default()) };
-    let key = table::content_key(entry.upstream, &entry.repository, digest);
-    Ok(load::<ContentAccess>(rows, TableId::ContentAccess, &key)?.map(|access| access.created_at).unwrap_or_default())
+    let key = (entry.upstream, &entry.repository, digest);
+    Ok(CONTENT_ACCESS.get(rows, key)?.map(|access| access.created_at).unwrap_or_default())
 }
 
 /// Returns the unknown keys in `objects`. A key is known if the metadata records it as the region's current copy of its

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use roadstead_proto::cache::entry::{ContentAccess, ContentKind, EntryRef, TagEntry};
+use roadstead_proto::cache::entry::{ContentKind, EntryRef};
 use roadstead_proto::configuration::registry::{GroupId, Link, Registry, UpstreamId};
 use roadstead_proto::configuration::rule::UpstreamPolicy;
 use roadstead_proto::image::digest::Digest;
@@ -13,8 +13,8 @@ use roadstead_proto::metadata::row::Children;
 
 use super::{references, upstream};
 use crate::resource_tables::load_resources;
-use crate::rows::{InvalidKey, Rows, RowsError, load, load_all};
-use crate::table::{self, TableId};
+use crate::rows::{Rows, RowsError, load_all};
+use crate::table::{CHILDREN, CONTENT_ACCESS, PARENTS, ReferenceKind, TAGS, TableId, parent_key};
 
 /// The most repositories of a manifest, and the most tags or indexes in each, that are read.
 const RELATED_MAX: usize = 200;
@@ -31,17 +31,20 @@ pub(crate) struct RelatedManifests<'a> {
     reads_left: Cell<usize>,
 }
 
-/// The tags (`kind` is `t`) or the indexes (`d`) that lead to a manifest in the repository of `place`.
+/// The tags or the indexes that lead to a manifest in the repository of `place`.
 pub(super) fn parents(
     rows: &dyn Rows,
     place: &EntryRef,
     digest: &Digest,
-    kind: u8,
+    kind: ReferenceKind,
     limit: usize,
 ) -> Result<Vec<Reference>, RowsError> {
-    let key = table::content_key(place.upstream, &place.repository, digest);
-    let found = rows.scan(TableId::Parents, &[&key[..], &[kind]].concat(), None, limit)?;
-    found.iter().map(|(row, _)| Ok(table::parent_of_key(row, key.len()).ok_or(InvalidKey(TableId::Parents))?)).collect()
+    let mut parents = Vec::new();
+    for row in PARENTS.scan(rows, (place.upstream, &place.repository, digest, kind), None, limit)? {
+        let (.., parent) = row.key()?;
+        parents.push(parent);
+    }
+    Ok(parents)
 }
 
 impl<'a> RelatedManifests<'a> {
@@ -81,7 +84,7 @@ impl<'a> RelatedManifests<'a> {
     }
 
     pub(crate) fn indexes(&self, place: &EntryRef, digest: &Digest) -> Result<Vec<Digest>, RowsError> {
-        let indexes = self.limited(|limit| parents(self.rows, place, digest, b'd', limit))?;
+        let indexes = self.limited(|limit| parents(self.rows, place, digest, ReferenceKind::Digest, limit))?;
         Ok(indexes.iter().filter_map(Reference::digest).copied().collect())
     }
 
@@ -91,12 +94,11 @@ impl<'a> RelatedManifests<'a> {
     }
 
     pub(crate) fn tags(&self, place: &EntryRef, digest: &Digest) -> Result<Vec<TagView>, RowsError> {
-        let names = self.limited(|limit| parents(self.rows, place, digest, b't', limit))?;
+        let names = self.limited(|limit| parents(self.rows, place, digest, ReferenceKind::Tag, limit))?;
 
         let mut tags = Vec::new();
         for tag in names.iter().filter_map(Reference::tag) {
-            let row: Option<TagEntry> =
-                load(self.rows, TableId::Tags, &table::tag_key(place.upstream, &place.repository, tag))?;
+            let row = TAGS.get(self.rows, (place.upstream, &place.repository, tag))?;
             let entry = EntryRef { reference: Reference::Tag(tag.clone()), ..place.clone() };
             tags.extend(row.map(|row| TagView { entry, history: row.history }));
         }
@@ -105,14 +107,13 @@ impl<'a> RelatedManifests<'a> {
 
     /// The manifests that an index names in the repository of `place`.
     pub(crate) fn platforms(rows: &dyn Rows, place: &EntryRef, index: &Digest) -> Result<Vec<Digest>, RowsError> {
-        let children: Option<Children> =
-            load(rows, TableId::Children, &table::content_key(place.upstream, &place.repository, index))?;
+        let children = CHILDREN.get(rows, (place.upstream, &place.repository, index))?;
         let parent = EntryRef { reference: Reference::Digest(*index), ..place.clone() };
 
         let mut platforms = Vec::new();
         for child in children.into_iter().flat_map(|Children(children)| children) {
             // The manifests come before the blobs.
-            if !rows.contains(TableId::Parents, &table::parent_key(&child, &parent))? {
+            if !PARENTS.contains(rows, parent_key(&child, &parent))? {
                 break;
             }
             platforms.push(child);
@@ -158,8 +159,8 @@ pub fn images(rows: &dyn Rows, group: Option<GroupId>, digests: &[Digest]) -> Re
 
         let mut kinds = Vec::new();
         for place in places {
-            let key = table::content_key(place.upstream, &place.repository, digest);
-            kinds.extend(load::<ContentAccess>(rows, TableId::ContentAccess, &key)?.map(|access| access.kind));
+            let key = (place.upstream, &place.repository, digest);
+            kinds.extend(CONTENT_ACCESS.get(rows, key)?.map(|access| access.kind));
 
             view.platforms.extend(RelatedManifests::nested_platforms(rows, &place, digest)?);
             view.tags.extend(related.tags(&place, digest)?);

@@ -1,13 +1,12 @@
 //! Decides whether an upstream may use a stored blob that was downloaded through another upstream or repository.
 
-use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::RepositoryName;
 
 use super::content_access;
-use crate::rows::{InvalidKey, Rows, RowsError};
-use crate::table::{self, TableId};
+use crate::rows::{Rows, RowsError};
+use crate::table::REFERENCES;
 
 /// Limits the search for an earlier download that allows a stored blob to be reused. At most this many upstreams are
 /// examined, and this many repositories of each. If the search finds nothing, the blob is downloaded again.
@@ -26,22 +25,20 @@ pub(super) fn reusable_from(
     // The upstream's own repositories are checked first, because most shared layers are found there.
     let mut repositories = repositories_at(rows, upstream, upstream, digest)?;
 
-    let prefix = table::digest_prefix(digest);
     let mut after = None;
     for _ in 0..EXAMINED_MAX {
         if repositories.len() >= EXAMINED_MAX {
             break;
         }
 
-        let next = rows.scan(TableId::References, &prefix, after.as_deref(), 1)?;
-        let Some((key, _)) = next.first() else { break };
-        let entry = table::entry_of_reference_key(key).ok_or(InvalidKey(TableId::References))?;
-        if entry.upstream != upstream.id
-            && let Some(other) = super::upstream(rows, entry.upstream)?
+        let Some(row) = REFERENCES.first(rows, (digest,), after.as_deref())? else { break };
+        let (_, id, _) = row.key()?;
+        if id != upstream.id
+            && let Some(other) = super::upstream(rows, id)?
         {
             repositories.extend(repositories_at(rows, upstream, &other, digest)?);
         }
-        after = Some(table::upstream_references_prefix(digest, UpstreamId(entry.upstream.0.saturating_add(1))));
+        after = Some(REFERENCES.end_of((digest, id)));
     }
     Ok(repositories)
 }
@@ -58,17 +55,16 @@ fn repositories_at(
     }
 
     let policy = upstream.settings.policy();
-    let prefix = table::upstream_references_prefix(digest, other.id);
     let mut repositories = Vec::new();
-    for (key, _) in rows.scan(TableId::References, &prefix, None, EXAMINED_MAX)? {
-        let entry = table::entry_of_reference_key(&key).ok_or(InvalidKey(TableId::References))?;
-        if !policy.allows(&entry.repository, None) {
+    for row in REFERENCES.scan(rows, (digest, other.id), None, EXAMINED_MAX)? {
+        let (_, _, repository) = row.key()?;
+        if !policy.allows(&repository, None) {
             continue;
         }
 
-        let Some(access) = content_access(rows, other, &entry.repository, digest)? else { continue };
+        let Some(access) = content_access(rows, other, &repository, digest)? else { continue };
         if !other.settings.was_rotated_after(access.create_revision) {
-            repositories.push(entry.repository);
+            repositories.push(repository);
         }
     }
     Ok(repositories)

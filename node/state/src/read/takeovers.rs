@@ -1,15 +1,15 @@
 //! Finds the tags that have taken a name over from a tag in use. Pulls look in the other direction, from the successor.
 
-use roadstead_proto::cache::entry::{EntryRef, Route, TagEntry, TagKey};
-use roadstead_proto::configuration::registry::{Group, GroupId, Link, Registry, RegistryId};
+use roadstead_proto::cache::entry::{EntryRef, TagEntry, TagKey};
+use roadstead_proto::configuration::registry::{GroupId, Link, Registry, RegistryId};
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::image::name::Tag;
 use roadstead_proto::image::tag_history::first_image;
 use roadstead_proto::records::facts::Takeover;
 
 use crate::resource_tables::load_resources;
-use crate::rows::{Rows, RowsError, load};
-use crate::table::{self, TableId, id_key};
+use crate::rows::{Rows, RowsError};
+use crate::table::{GROUPS, ROUTES};
 
 pub(super) struct TakeoverFinder<'a> {
     rows: &'a dyn Rows,
@@ -21,7 +21,7 @@ pub(super) struct TakeoverFinder<'a> {
 impl<'a> TakeoverFinder<'a> {
     pub(super) fn new(rows: &'a dyn Rows, group: GroupId) -> Result<Self, RowsError> {
         let mut finder = Self { rows, group, registries: Vec::new() };
-        let stored: Option<Group> = load(rows, TableId::Groups, &id_key(group.0))?;
+        let stored = GROUPS.get(rows, group)?;
         if !stored.is_some_and(|group| group.rules.has_cooldown()) {
             return Ok(finder);
         }
@@ -64,8 +64,8 @@ impl<'a> TakeoverFinder<'a> {
 
         let mut successors = Vec::new();
         for repository in [entry.repository.clone()].into_iter().chain(short) {
-            let key = table::route_key(&TagKey { registry, repository, tag: tag.clone() });
-            let route: Option<Route> = load(self.rows, TableId::Routes, &key)?;
+            let key = TagKey { registry, repository, tag: tag.clone() };
+            let route = ROUTES.get(self.rows, key)?;
             let route = route.filter(|route| route.previous.as_ref() == Some(entry) && route.served != *entry);
             successors.extend(route.map(|route| route.served));
         }

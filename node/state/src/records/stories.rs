@@ -15,29 +15,14 @@ use roadstead_proto::records::story::{STORIES_BYTES_MAX, Story, StorySpace};
 use roadstead_proto::time::{CLOCK_TOLERANCE, Timestamp};
 use roadstead_proto::wire::Record;
 
-use crate::rows::{InvalidKey, Rows, RowsError, load, pages, store};
-use crate::table::{TableId, id_key};
+use crate::rows::{InvalidKey, Rows, RowsError};
+use crate::table::{Key as _, Row, STORIES, STORY_SPACE, StoryKey, StorySeries, story_key};
 use crate::{ApplyError, Context};
 
 /// How many records of failed or slow requests (stories) a search reads into memory at a time.
 const SEARCHED_AT_ONCE: usize = 1000;
 
-/// The key prefix that groups similar records of failed or slow requests (stories). It consists of the tenant's id, the
-/// cause, whether the client had a token, and whether the request failed. `TableId::StorySpace` stores the total size of
-/// these records under the same key.
-fn series_key(story: &Story) -> Vec<u8> {
-    let group = id_key(story.group.map_or(0, |group| group.0));
-    [&group, story.cause.name().as_bytes(), &[0, story.has_token().into(), story.has_failed.into()]].concat()
-}
-
-fn has_token(series: &[u8]) -> bool {
-    matches!(series, [.., 1, _])
-}
-
-fn story_key(story: &Story) -> Vec<u8> {
-    [&series_key(story)[..], &id_key(story.at.0), story.gateway.as_bytes(), &[0], story.request_id.as_bytes()].concat()
-}
-
+/// The space that a row takes, in bytes.
 fn size(key: &[u8], value: &[u8]) -> u64 {
     (key.len() + value.len()) as u64
 }
@@ -45,8 +30,8 @@ fn size(key: &[u8], value: &[u8]) -> u64 {
 pub(crate) fn record(context: &mut Context<'_>, stories: &[Story]) -> Result<Outcome, ApplyError> {
     let now = context.counters.now;
     let mut spaces = BTreeMap::new();
-    for (series, space) in context.rows.scan(TableId::StorySpace, &[], None, usize::MAX)? {
-        spaces.insert(series, StorySpace::decode(&space)?.bytes);
+    for row in STORY_SPACE.scan(context.rows, (), None, usize::MAX)? {
+        spaces.insert(row.key()?, row.value()?.bytes);
     }
 
     for story in stories {
@@ -55,29 +40,28 @@ pub(crate) fn record(context: &mut Context<'_>, stories: &[Story]) -> Result<Out
         let at = if story.at.since(now) > CLOCK_TOLERANCE { now } else { story.at };
         let story = Story { at, ..story.clone() };
         let key = story_key(&story);
-        if !context.rows.contains(TableId::Stories, &key)? {
-            let value = story.encode();
-            context.rows.put(TableId::Stories, &key, &value)?;
-            let series = series_key(&story);
+        if !STORIES.contains(context.rows, &key)? {
+            STORIES.put(context.rows, &key, &story)?;
+            let series = StorySeries::of(&story);
             let bytes = spaces.entry(series.clone()).or_default();
-            *bytes += size(&key, &value);
-            store(context.rows, TableId::StorySpace, &series, &StorySpace { bytes: *bytes })?;
+            *bytes += size(&STORIES.key_bytes(&key), &story.encode());
+            STORY_SPACE.put(context.rows, &series, &StorySpace { bytes: *bytes })?;
         }
     }
 
-    let (with_token, others): (BTreeMap<_, _>, _) = spaces.into_iter().partition(|(series, _)| has_token(series));
+    let (with_token, others): (BTreeMap<_, _>, _) = spaces.into_iter().partition(|(series, _)| series.has_token);
     make_room(context, with_token)?;
     make_room(context, others)?;
     Ok(Outcome::Done)
 }
 
-fn make_room(context: &mut Context<'_>, mut spaces: BTreeMap<Vec<u8>, u64>) -> Result<(), RowsError> {
+fn make_room(context: &mut Context<'_>, mut spaces: BTreeMap<StorySeries, u64>) -> Result<(), RowsError> {
     while spaces.values().sum::<u64>() > STORIES_BYTES_MAX
         && let Some((series, bytes)) = spaces.iter_mut().max_by_key(|(_, bytes)| **bytes)
     {
-        let oldest = context.rows.scan(TableId::Stories, series, None, 1)?.pop();
-        let (key, value) = oldest.ok_or(InvalidKey(TableId::StorySpace))?;
-        *bytes = remove(context, series, &key, &value)?;
+        let oldest = STORIES.first(context.rows, (series,), None)?;
+        let oldest = oldest.ok_or(InvalidKey(STORY_SPACE.id()))?;
+        *bytes = remove(context, series, &oldest)?;
     }
     Ok(())
 }
@@ -86,40 +70,42 @@ fn make_room(context: &mut Context<'_>, mut spaces: BTreeMap<Vec<u8>, u64>) -> R
 /// was removed.
 pub(crate) fn remove_if(
     context: &mut Context<'_>,
-    key: &[u8],
-    value: &[u8],
+    row: &Row<StoryKey, Story>,
     is_obsolete: impl FnOnce(&Story) -> bool,
 ) -> Result<bool, RowsError> {
-    let story = Story::decode(value)?;
+    let story = row.value()?;
     if !is_obsolete(&story) {
         return Ok(false);
     }
 
-    remove(context, &series_key(&story), key, value)?;
+    remove(context, &StorySeries::of(&story), row)?;
     Ok(true)
 }
 
-/// Removes the record of a failed or slow request (a story). Returns the total size of the remaining records with the
-/// key prefix `series`.
-fn remove(context: &mut Context<'_>, series: &[u8], key: &[u8], value: &[u8]) -> Result<u64, RowsError> {
-    context.rows.delete(TableId::Stories, key)?;
-    let space: StorySpace = load(context.rows, TableId::StorySpace, series)?.unwrap_or_default();
-    let bytes = space.bytes.saturating_sub(size(key, value));
+/// Removes the record of a failed or slow request (a story). Returns the total size of the remaining records of
+/// its `series`.
+fn remove(context: &mut Context<'_>, series: &StorySeries, row: &Row<StoryKey, Story>) -> Result<u64, RowsError> {
+    STORIES.delete(context.rows, row)?;
+    let space = STORY_SPACE.get(context.rows, series)?.unwrap_or_default();
+    let bytes = space.bytes.saturating_sub(size(row.key_bytes(), row.value_bytes()));
     match bytes {
-        0 => context.rows.delete(TableId::StorySpace, series)?,
-        _ => store(context.rows, TableId::StorySpace, series, &StorySpace { bytes })?,
+        0 => STORY_SPACE.delete(context.rows, series)?,
+        _ => STORY_SPACE.put(context.rows, series, &StorySpace { bytes })?,
     }
     Ok(bytes)
 }
 
 pub(crate) fn search(rows: &dyn Rows, query: &StoryQuery) -> Result<FoundStories, RowsError> {
-    let prefix = query.group.map(|group| id_key(group.0).to_vec()).unwrap_or_default();
     let words = query.terms.words().iter().map(|word| Finder::new(word).into_owned()).collect();
     let mut search = StorySearch { query, words, found: FoundStories::default() };
 
-    for (series, _) in rows.scan(TableId::StorySpace, &prefix, None, usize::MAX)? {
-        let has_failed = series.last() == Some(&u8::from(true));
-        if has_failed || query.last_failures_since.is_none() {
+    let spaces = match query.group {
+        Some(_) => STORY_SPACE.scan(rows, (query.group,), None, usize::MAX)?,
+        None => STORY_SPACE.scan(rows, (), None, usize::MAX)?,
+    };
+    for row in spaces {
+        let series = row.key()?;
+        if series.has_failed || query.last_failures_since.is_none() {
             search.read_series(rows, &series)?;
         }
     }
@@ -135,14 +121,17 @@ struct StorySearch<'a> {
 }
 
 impl StorySearch<'_> {
-    fn read_series(&mut self, rows: &dyn Rows, series: &[u8]) -> Result<(), RowsError> {
-        let after = self.query.last_failures_since.map(|since| [series, &id_key(since.0)].concat());
-        for page in pages(rows, TableId::Stories, series, after, SEARCHED_AT_ONCE) {
+    fn read_series(&mut self, rows: &dyn Rows, series: &StorySeries) -> Result<(), RowsError> {
+        let after = self.query.last_failures_since.map(|since| STORIES.start_of((series, since)));
+        let time_offset = STORIES.start_of((series,)).len();
+
+        for page in STORIES.pages(rows, (series,), after, SEARCHED_AT_ONCE) {
             let mut stories = Vec::new();
-            for (key, value) in &page? {
-                let at = key[series.len()..].first_chunk().ok_or(InvalidKey(TableId::Stories))?;
-                if self.may_need(series, Timestamp(u64::from_be_bytes(*at)), value) {
-                    stories.push(Story::decode(value)?);
+            for row in page? {
+                // Only the time is decoded, because the rest of the key would be allocated.
+                let at = Timestamp::read(&mut &row.key_bytes()[time_offset..]).ok_or(InvalidKey(STORIES.id()))?;
+                if self.may_need(series, at, row.value_bytes()) {
+                    stories.push(row.value()?);
                 }
             }
             self.found.search(self.query, stories);
@@ -152,13 +141,13 @@ impl StorySearch<'_> {
 
     /// Whether an encoded record of a request (a story) may affect the search result, and so has to be decoded.
     /// Decoding all records would take most of the time of a search.
-    fn may_need(&self, series: &[u8], at: Timestamp, encoded: &[u8]) -> bool {
+    fn may_need(&self, series: &StorySeries, at: Timestamp, encoded: &[u8]) -> bool {
         if self.query.now.since(at) < limits::RECENT_FAILURE_AGE {
             return true;
         }
         if self.query.terms.is_specific() {
             return self.words.iter().any(|word| word.find(encoded).is_some());
         }
-        !self.found.is_full_before(self.query, has_token(series), at)
+        !self.found.is_full_before(self.query, series.has_token, at)
     }
 }

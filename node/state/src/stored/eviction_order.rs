@@ -13,7 +13,7 @@
 //! A group can also set an age limit, which evicts its unused objects even if there is enough space. The age limit
 //! spares protected images, and objects that another group has used and would keep for longer.
 //!
-//! Invariants: Each object in use has one row in [`TableId::EvictionOrder`]. [`TableId::GroupUsage`] holds the total size
+//! Invariants: Each object in use has one row in [`EVICTION_ORDER`]. [`GROUP_USAGE`] holds the total size
 //! of each group's objects.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -24,10 +24,8 @@ use roadstead_proto::configuration::cleanup_policy::CleanupPolicy;
 use roadstead_proto::configuration::registry::{GroupId, RegionId};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::time::Timestamp;
-use roadstead_proto::wire::Record;
 
-use crate::rows::{InvalidKey, load, store};
-use crate::table::{self, QueueKind, TableId};
+use crate::table::{EVICTION_ORDER, Empty, GROUP_USAGE, GROUPS, QueueKind, QueuePlace, eviction_key};
 use crate::{ApplyError, Context};
 
 /// For how long after its last use an object is safe from eviction, provided that its group (tenant) stays within its
@@ -50,16 +48,12 @@ pub(crate) fn replace(
     after: Option<&StoredObject>,
 ) -> Result<(), ApplyError> {
     let part = |object: &StoredObject| (object.group, object.is_unread);
-    let place = |object: &StoredObject| {
-        let queue = table::group_queue(region, object.group, QueueKind::of(object));
-        table::eviction_key(&queue, object.position(), object.kind, digest)
-    };
 
-    if let Some(key) = before.map(place) {
-        context.rows.delete(TableId::EvictionOrder, &key)?;
+    if let Some(object) = before {
+        EVICTION_ORDER.delete(context.rows, eviction_key(region, digest, object))?;
     }
-    if let Some(key) = after.map(place) {
-        context.rows.put(TableId::EvictionOrder, &key, &[])?;
+    if let Some(object) = after {
+        EVICTION_ORDER.put(context.rows, eviction_key(region, digest, object), &Empty)?;
     }
 
     if before.map(part) == after.map(part) {
@@ -87,25 +81,25 @@ fn change_usage(
     let unread_bytes = if object.is_unread { change(unread_bytes, object.size) } else { unread_bytes };
     let usage = GroupUsage { bytes: change(bytes, object.size), unread_bytes };
 
-    let key = table::group_usage_key(region, object.group);
+    let key = (region, object.group);
     match usage.bytes {
-        0 => context.rows.delete(TableId::GroupUsage, &key)?,
-        _ => store(context.rows, TableId::GroupUsage, &key, &usage)?,
+        0 => GROUP_USAGE.delete(context.rows, key)?,
+        _ => GROUP_USAGE.put(context.rows, key, &usage)?,
     }
     Ok(())
 }
 
 pub(crate) fn usage(context: &Context<'_>, region: &RegionId, group: GroupId) -> Result<GroupUsage, ApplyError> {
-    Ok(load(context.rows, TableId::GroupUsage, &table::group_usage_key(region, group))?.unwrap_or_default())
+    Ok(GROUP_USAGE.get(context.rows, (region, group))?.unwrap_or_default())
 }
 
 fn all_usage(context: &Context<'_>, region: &RegionId) -> Result<Vec<(GroupId, GroupUsage)>, ApplyError> {
-    let rows = context.rows.scan(TableId::GroupUsage, &table::region_key(region), None, usize::MAX)?;
-    let parse = |(key, value): &(Vec<u8>, Vec<u8>)| {
-        let group = table::group_of_usage_key(key).ok_or(InvalidKey(TableId::GroupUsage))?;
-        Ok((group, GroupUsage::decode(value)?))
-    };
-    rows.iter().map(parse).collect()
+    let mut usage = Vec::new();
+    for row in GROUP_USAGE.scan(context.rows, (region,), None, usize::MAX)? {
+        let (_, group) = row.key()?;
+        usage.push((group, row.value()?));
+    }
+    Ok(usage)
 }
 
 /// Computes the max-min fair share of `total` bytes. `taken` lists the bytes that each group uses. Space left unused by
@@ -129,51 +123,48 @@ fn fair_share(total: u64, mut taken: Vec<u64>) -> u64 {
 pub(crate) fn protected(context: &Context<'_>, region: &RegionId, limit: usize) -> Result<Vec<Digest>, ApplyError> {
     let mut found = Vec::new();
     for (group, _) in all_usage(context, region)? {
-        let prefix = table::group_queue(region, group, QueueKind::Regular);
-        let after = table::eviction_position(&prefix, EvictionPosition::FIRST_PROTECTED);
-        for (key, _) in context.rows.scan(TableId::EvictionOrder, &prefix, Some(&after), limit - found.len())? {
-            let (_, digest) = parse_queue_key(&key[prefix.len()..])?;
-            found.push(digest);
+        let queue = (region, group, QueueKind::Regular);
+        let after = EVICTION_ORDER.start_of((region, group, QueueKind::Regular, EvictionPosition::FIRST_PROTECTED));
+        for row in EVICTION_ORDER.scan(context.rows, queue, Some(&after), limit - found.len())? {
+            let (.., place) = row.key()?;
+            found.push(place.digest);
         }
     }
 
     Ok(found)
 }
 
-fn parse_queue_key(key: &[u8]) -> Result<(EvictionPosition, Digest), InvalidKey> {
-    table::parse_eviction_key(key).ok_or(InvalidKey(TableId::EvictionOrder))
-}
-
 /// A cursor over one eviction queue, least recently used object first. Each group (tenant) has two queues: one for
 /// prefetched objects that no client has read, and one for all other objects.
 struct Queue {
     group: GroupId,
-    prefix: Vec<u8>,
-    /// The keys that were read ahead from `TableId::EvictionOrder` and not consumed yet, without `prefix`.
-    keys: VecDeque<Vec<u8>>,
+    kind: QueueKind,
+    /// The places that were read ahead from [`EVICTION_ORDER`] and not consumed yet.
+    places: VecDeque<QueuePlace>,
     /// The last key that was read.
     after: Option<Vec<u8>>,
     is_read: bool,
 }
 
 impl Queue {
-    fn new(region: &RegionId, group: GroupId, kind: QueueKind) -> Self {
-        let prefix = table::group_queue(region, group, kind);
-        Self { group, prefix, keys: VecDeque::new(), after: None, is_read: false }
+    fn new(group: GroupId, kind: QueueKind) -> Self {
+        Self { group, kind, places: VecDeque::new(), after: None, is_read: false }
     }
 
-    fn first(&mut self, context: &Context<'_>) -> Result<Option<&Vec<u8>>, ApplyError> {
-        if self.keys.is_empty() && !self.is_read {
+    fn first(&mut self, context: &Context<'_>, region: &RegionId) -> Result<Option<QueuePlace>, ApplyError> {
+        if self.places.is_empty() && !self.is_read {
             let limit = if self.after.is_none() { 1 } else { PAGE };
-            let rows = context.rows.scan(TableId::EvictionOrder, &self.prefix, self.after.as_deref(), limit)?;
+            let queue = (region, self.group, self.kind);
+            let rows = EVICTION_ORDER.scan(context.rows, queue, self.after.as_deref(), limit)?;
             self.is_read = rows.len() < limit;
-            self.keys.extend(rows.iter().map(|(key, _)| key[self.prefix.len()..].to_vec()));
-            if let Some((last_key, _)) = rows.into_iter().next_back() {
-                self.after = Some(last_key);
+            for row in rows {
+                let (.., place) = row.key()?;
+                self.places.push_back(place);
+                self.after = Some(row.into_cursor());
             }
         }
 
-        Ok(self.keys.front())
+        Ok(self.places.front().copied())
     }
 }
 
@@ -217,7 +208,7 @@ impl EvictionOrder {
     pub(crate) fn for_space(context: &Context<'_>, eviction: &EvictObjects, step: usize) -> Result<Self, ApplyError> {
         let EvictObjects { ref region, live_bytes, divided_bytes, .. } = *eviction;
         let usage = all_usage(context, region)?;
-        let queues = |kind| usage.iter().map(move |(group, _)| Queue::new(region, *group, kind));
+        let queues = |kind| usage.iter().map(move |(group, _)| Queue::new(*group, kind));
         let part = |total, taken: fn(&GroupUsage) -> u64| {
             fair_share(total, usage.iter().map(|(_, usage)| taken(usage)).collect())
         };
@@ -250,8 +241,8 @@ impl EvictionOrder {
         let mut all = Vec::new();
         for (owner, _) in all_usage(context, region)? {
             // A deleted group has no age limit any more, so every other group's cleanup examines its objects too.
-            if owner == group || !context.rows.contains(TableId::Groups, &table::id_key(owner.0))? {
-                all.extend([QueueKind::Unread, QueueKind::Regular].map(|kind| Queue::new(region, owner, kind)));
+            if owner == group || !GROUPS.contains(context.rows, owner)? {
+                all.extend([QueueKind::Unread, QueueKind::Regular].map(|kind| Queue::new(owner, kind)));
             }
         }
 
@@ -317,28 +308,28 @@ fn take_oldest_evictable(
     may_evict: impl Fn(GroupUsage, EvictionPosition) -> bool,
 ) -> Result<Option<(EvictionPosition, Digest)>, ApplyError> {
     loop {
-        let mut first: Option<(usize, Vec<u8>)> = None;
+        let mut first: Option<(usize, QueuePlace)> = None;
         for (index, queue) in queues.iter_mut().enumerate() {
-            if let Some(key) = queue.first(context)?
-                && first.as_ref().is_none_or(|(_, first)| key < first)
+            if let Some(place) = queue.first(context, region)?
+                && first.is_none_or(|(_, first)| place < first)
             {
-                first = Some((index, key.clone()));
+                first = Some((index, place));
             }
         }
 
-        let Some((index, key)) = first else { return Ok(None) };
+        let Some((index, place)) = first else { return Ok(None) };
         let queue = &mut queues[index];
-        let (position, digest) = parse_queue_key(&key)?;
+        let QueuePlace { position, digest, .. } = place;
 
-        // The key was read ahead, and its row has been deleted since. Either the object was evicted together with its
+        // The place was read ahead, and its row has been deleted since. Either the object was evicted together with its
         // manifest, or it was moved to the queue of another group.
-        if !context.rows.contains(TableId::EvictionOrder, &[&*queue.prefix, &*key].concat())? {
-            queue.keys.pop_front();
+        if !EVICTION_ORDER.contains(context.rows, (region, queue.group, queue.kind, place))? {
+            queue.places.pop_front();
             continue;
         }
 
         if may_evict(usage(context, region, queue.group)?, position) {
-            queue.keys.pop_front();
+            queue.places.pop_front();
             return Ok(Some((position, digest)));
         }
 

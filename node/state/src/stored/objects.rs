@@ -1,11 +1,11 @@
 //! Tracks the objects in each region's store and the space that they take. An object is either in use (live) or awaits
 //! deletion by a gateway (retired).
 //!
-//! An object is live while it has a row in [`TableId::Locations`]. It is retired when it is evicted or replaced, or when
+//! An object is live while it has a row in [`LOCATIONS`]. It is retired when it is evicted or replaced, or when
 //! no repository may serve its digest any longer. A new object is retired at once if its download has become obsolete.
 //!
-//! Invariants: If a repository may serve a digest, `TableId::References` has a row for the pair. Each live object has a
-//! row in [`TableId::Objects`] and a place in the [eviction order](super::eviction_order). [`TableId::StoreUsage`] holds
+//! Invariants: If a repository may serve a digest, `REFERENCES` has a row for the pair. Each live object has a
+//! row in [`OBJECTS`] and a place in the [eviction order](super::eviction_order). [`STORE_USAGE`] holds
 //! the totals of the live and the retired objects.
 //!
 //! A manifest precedes its layers in the eviction order, so that whole images are evicted. This does not hold for
@@ -24,8 +24,7 @@ use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::time::Timestamp;
 
 use super::eviction_order;
-use crate::rows::{load, store};
-use crate::table::{self, TableId};
+use crate::table::{LOCATIONS, OBJECTS, RETIRED_OBJECTS, STORE_USAGE};
 use crate::{ApplyError, Context, read};
 
 /// A download updates the last use of a blob, and with it the eviction order, only if the recorded time is at least
@@ -68,12 +67,12 @@ pub(crate) fn record(
 
     let now = context.counters.now;
     let location = BlobLocation { key: object, size: fetched.size, stored_at: now };
-    let key = table::location_key(&object.digest, region);
-    store(context.rows, TableId::Locations, &key, &location)?;
+    let key = (&object.digest, region);
+    LOCATIONS.put(context.rows, key, &location)?;
 
     let FetchedContent { size, kind, .. } = *fetched;
     let stored = StoredObject { size, kind, last_used: now, protected_position: None, group, is_unread };
-    store(context.rows, TableId::Objects, &key, &stored)?;
+    OBJECTS.put(context.rows, key, &stored)?;
     eviction_order::replace(context, region, &object.digest, None, Some(&stored))?;
 
     change_usage(context, region, |usage| StoreUsage {
@@ -100,7 +99,7 @@ pub(crate) fn retire_unless_live(
 }
 
 pub(crate) fn usage(context: &Context<'_>, region: &RegionId) -> Result<StoreUsage, ApplyError> {
-    Ok(load(context.rows, TableId::StoreUsage, &table::region_key(region))?.unwrap_or_default())
+    Ok(STORE_USAGE.get(context.rows, region)?.unwrap_or_default())
 }
 
 fn change_usage(
@@ -109,7 +108,7 @@ fn change_usage(
     change: impl FnOnce(StoreUsage) -> StoreUsage,
 ) -> Result<(), ApplyError> {
     let usage = change(usage(context, region)?);
-    Ok(store(context.rows, TableId::StoreUsage, &table::region_key(region), &usage)?)
+    Ok(STORE_USAGE.put(context.rows, region, &usage)?)
 }
 
 pub(crate) fn stored(
@@ -117,17 +116,17 @@ pub(crate) fn stored(
     region: &RegionId,
     digest: &Digest,
 ) -> Result<Option<StoredObject>, ApplyError> {
-    Ok(load(context.rows, TableId::Objects, &table::location_key(digest, region))?)
+    Ok(OBJECTS.get(context.rows, (digest, region))?)
 }
 
 /// Removes the location of an object that is in use, and marks the object for deletion by a gateway.
 pub(crate) fn retire_live(context: &mut Context<'_>, region: &RegionId, live: &BlobLocation) -> Result<(), ApplyError> {
     let digest = &live.key.digest;
-    let key = table::location_key(digest, region);
-    context.rows.delete(TableId::Locations, &key)?;
+    let key = (digest, region);
+    LOCATIONS.delete(context.rows, key)?;
 
-    if let Some(object) = load::<StoredObject>(context.rows, TableId::Objects, &key)? {
-        context.rows.delete(TableId::Objects, &key)?;
+    if let Some(object) = OBJECTS.get(context.rows, key)? {
+        OBJECTS.delete(context.rows, key)?;
         eviction_order::replace(context, region, digest, Some(&object), None)?;
         change_usage(context, region, |usage| StoreUsage {
             live_objects: usage.live_objects.saturating_sub(1),
@@ -140,12 +139,12 @@ pub(crate) fn retire_live(context: &mut Context<'_>, region: &RegionId, live: &B
 }
 
 fn retire(context: &mut Context<'_>, region: &RegionId, object: ObjectKey, size: u64) -> Result<(), ApplyError> {
-    let key = table::retired_key(region, context.revision, &object);
-    if context.rows.contains(TableId::RetiredObjects, &key)? {
+    let key = (region, context.revision, &object);
+    if RETIRED_OBJECTS.contains(context.rows, key)? {
         return Ok(());
     }
 
-    store(context.rows, TableId::RetiredObjects, &key, &RetiredObject { size, retired_at: context.counters.now })?;
+    RETIRED_OBJECTS.put(context.rows, key, &RetiredObject { size, retired_at: context.counters.now })?;
     change_usage(context, region, |usage| StoreUsage {
         retired_objects: usage.retired_objects + 1,
         retired_bytes: usage.retired_bytes.saturating_add(size),
@@ -271,7 +270,7 @@ fn replace(
     after: StoredObject,
 ) -> Result<(), ApplyError> {
     eviction_order::replace(context, region, digest, Some(&before), Some(&after))?;
-    Ok(store(context.rows, TableId::Objects, &table::location_key(digest, region), &after)?)
+    Ok(OBJECTS.put(context.rows, (digest, region), &after)?)
 }
 
 /// Marks these objects for deletion, except those that are in use.
@@ -293,9 +292,9 @@ pub(crate) fn forget(
     objects: &[(Revision, ObjectKey)],
 ) -> Result<Outcome, ApplyError> {
     for (revision, object) in objects {
-        let key = table::retired_key(region, *revision, object);
-        if let Some(retired) = load::<RetiredObject>(context.rows, TableId::RetiredObjects, &key)? {
-            context.rows.delete(TableId::RetiredObjects, &key)?;
+        let key = (region, *revision, object);
+        if let Some(retired) = RETIRED_OBJECTS.get(context.rows, key)? {
+            RETIRED_OBJECTS.delete(context.rows, key)?;
             change_usage(context, region, |usage| StoreUsage {
                 retired_objects: usage.retired_objects.saturating_sub(1),
                 retired_bytes: usage.retired_bytes.saturating_sub(retired.size),

@@ -83,7 +83,6 @@ pub use check_keys::*;
 pub use configuration_keys::*;
 pub use encoding::{AsKey, Empty, Key, PrefixOf, Value, ValueError};
 pub use keys::*;
-pub use keys::{QueueKind, eviction_key, parent_key};
 pub use parts::Unterminated;
 pub use schema::*;
 pub use statistics_keys::*;

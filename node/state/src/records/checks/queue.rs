@@ -339,7 +339,7 @@ fn source_registry(context: &Context<'_>, run: &CheckRun) -> Result<Option<Regis
     links.sort_by_key(|link| link.registry.0 != run.registry);
 
     for link in links {
-        if context.find::<Registry>(link.registry.0)?.is_some_and(|registry| registry.group.0 == run.group) {
+        if context.find::<Registry>(link.registry)?.is_some_and(|registry| registry.group.0 == run.group) {
             return Ok(Some(link.registry));
         }
     }
