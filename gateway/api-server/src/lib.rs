@@ -18,6 +18,7 @@ pub mod limit_readings;
 pub mod metrics;
 pub mod node_certificates;
 mod openapi;
+mod operations;
 mod pagination;
 mod params;
 mod presented_token;
@@ -29,7 +30,7 @@ mod rules;
 pub mod services;
 mod tag_statuses;
 mod v1;
-pub mod v4;
+mod v4;
 
 use crate::services::Services;
 use std::sync::Arc;
@@ -41,8 +42,8 @@ use roadstead_api::endpoints::Operation;
 use roadstead_base::http_server::{IncomingRequest, RequestHandler};
 
 use self::router::Route;
+pub use crate::operations::own_secrets::has_own_secret;
 pub use crate::v1::attention::metric::export_attention;
-pub use crate::v4::own_secrets::has_own_secret;
 
 fn routes() -> Vec<Route> {
     let mut routes = [v4::routes(), v1::routes()].concat();

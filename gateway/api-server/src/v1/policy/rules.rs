@@ -13,8 +13,8 @@ use roadstead_proto::time::Timestamp;
 use crate::audited_changes::rule_changes;
 use crate::call::{CHANGE_TRIES_MAX, Call, ChangeOptions, check_unchanged};
 use crate::error::ApiError;
+use crate::operations::upstreams::amend;
 use crate::router::Route;
-use crate::v4::upstreams::amend;
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![

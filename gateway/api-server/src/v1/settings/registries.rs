@@ -10,10 +10,11 @@ use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::prefix::Prefix;
 use roadstead_proto::configuration::registry::{Registry, UpstreamId};
 use roadstead_proto::image::namespace::Namespace;
-use roadstead_proto::metadata::command::{Command, UpdateRegistry};
+use roadstead_proto::metadata::command::Command;
 
 use crate::call::{ChangeOptions, SettingsCall};
 use crate::error::ApiError;
+use crate::operations::registries;
 use crate::reply::Reply;
 use crate::router::Route;
 
@@ -66,34 +67,8 @@ async fn show(call: SettingsCall, id: u64) -> Result<FullRegistry, ApiError> {
 }
 
 async fn update(call: SettingsCall, id: u64, fields: FullRegistryFields) -> Result<FullRegistry, ApiError> {
-    let registry = call.load_registry(id).await?;
-    let FullRegistryFields { anonymous_pull, official_images, open_shared_upstreams, .. } = fields;
-    let prefix = fields.parsed_prefix()?;
-    if let Some(new) = prefix.as_ref().filter(|new| **new != registry.chosen_prefix) {
-        check_prefix(&call, new.as_ref())?;
-    }
-
-    let command = Command::UpdateRegistry(UpdateRegistry {
-        anonymous_pull,
-        prefix,
-        official_images,
-        ..UpdateRegistry::of(registry.id)
-    });
-    let options = ChangeOptions { rules: None, open_shared_upstreams: open_shared_upstreams == Some(true) };
-    let (_, configuration) = call.change_with(command, options).await?;
-    Ok(full_registry(&call, &configuration, &call.registry(&configuration, registry.id.0)?))
-}
-
-fn check_prefix(call: &SettingsCall, prefix: Option<&Prefix>) -> Result<(), ApiError> {
-    let reason = if !call.is_admin() {
-        "can only be set by an admin, because all groups share these names"
-    } else if call.services.mirror_registry.is_some() && prefix.is_some_and(Prefix::may_be_hub_account) {
-        "could be a Docker Hub account, and would intercept requests for that account from clients that use Roadstead \
-         as a mirror; choose a prefix that contains `-` or has at most 3 letters, or set mirror_registry to 0"
-    } else {
-        return Ok(());
-    };
-    Err(ApiError::field("prefix", reason))
+    let (registry, configuration) = registries::update(&call, id, fields.into()).await?;
+    Ok(full_registry(&call, &configuration, &registry))
 }
 
 async fn release_prefix(call: SettingsCall, id: String) -> Result<(), ApiError> {

@@ -15,9 +15,9 @@ use roadstead_upstream::health::cluster_failures::FailingSources;
 
 use crate::call::{Call, SettingsCall, find_group};
 use crate::error::ApiError;
+use crate::operations::{links, upstreams};
 use crate::reply::Reply;
 use crate::router::Route;
-use crate::v4::upstreams::{create_upstream, new_settings, update_upstream};
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
@@ -26,6 +26,7 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::new(v1::UPDATE_UPSTREAM, update),
         Route::new(v1::CREATE_UPSTREAM, create),
         Route::new(v1::CREATE_UNLINKED_UPSTREAM, create_unlinked),
+        Route::new(v1::CREATE_LINK, links::share),
     ]
 }
 
@@ -142,25 +143,25 @@ async fn update(call: SettingsCall, id: u64, fields: UpstreamSpec) -> Result<Ful
         }
     }
 
-    let (upstream, configuration) = update_upstream(&call, id, fields).await?;
+    let (upstream, configuration) = upstreams::update(&call, id, fields).await?;
     reply(&call, &configuration, &upstream)
 }
 
 /// Creates the upstream and its rules in one step, so that it never serves an image before the rules apply.
 async fn create(call: SettingsCall, id: u64, fields: UpstreamSpec) -> Result<FullUpstream, ApiError> {
     let registry = call.load_registry(id).await?;
-    let settings = new_settings(&call, fields.with_defaults(call.caller.role)).await?;
+    let settings = upstreams::new_settings(&call, fields.with_defaults(call.caller.role)).await?;
     let configuration = call.configuration().await?;
     check_new_name(&configuration, registry.group, &settings)?;
 
-    let (upstream, configuration) = create_upstream(&call, registry.id, settings).await?;
+    let (upstream, configuration) = upstreams::create(&call, registry.id, settings).await?;
     reply(&call, &configuration, &upstream)
 }
 
 async fn create_unlinked(call: SettingsCall, fields: UnlinkedUpstreamFields) -> Result<FullUpstream, ApiError> {
     let group = find_group(&call.configuration().await?, &fields.group_id)?.id;
     call.authorise(group)?;
-    let settings = new_settings(&call, fields.settings.with_defaults(call.caller.role)).await?;
+    let settings = upstreams::new_settings(&call, fields.settings.with_defaults(call.caller.role)).await?;
     let configuration = call.configuration().await?;
     check_new_name(&configuration, group, &settings)?;
 

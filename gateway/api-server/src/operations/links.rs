@@ -1,7 +1,6 @@
-//! The handlers for links. A link adds an upstream to a virtual registry, at a position in the lookup order. The
-//! handlers are GitLab-compatible, except for one in `/api/v1` that links an upstream of another group.
+//! Creates, moves and deletes links. A link adds an upstream to a virtual registry, at a position in the lookup order.
 
-use roadstead_api::{self as api, LinkFields, LinkPosition, SharedLinkFields, v1, v4};
+use roadstead_api::{self as api, LinkFields, LinkPosition, SharedLinkFields};
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::{Link, LinkId};
 use roadstead_proto::metadata::command::Command;
@@ -9,19 +8,8 @@ use roadstead_proto::metadata::outcome::Outcome;
 
 use crate::call::{Call, ChangeOptions};
 use crate::error::ApiError;
-use crate::router::Route;
 
-pub(super) fn routes() -> Vec<Route> {
-    vec![
-        Route::new(v4::CREATE_LINK, create),
-        Route::new(v4::MOVE_LINK, move_link),
-        Route::new(v4::DELETE_LINK, delete),
-        Route::new(v1::CREATE_LINK, share),
-    ]
-}
-
-/// Returns the link (between a registry and an upstream) whose ID is in the request path. Fails unless the caller is
-/// authorised for that registry.
+/// The link with this ID, if the caller is authorised for its registry.
 fn find_link(call: &Call, configuration: &Configuration, id: u64) -> Result<Link, ApiError> {
     let id = LinkId(id);
     let link = configuration.links.iter().find(|link| link.id == id).ok_or(ApiError::NotFound)?;
@@ -29,13 +17,14 @@ fn find_link(call: &Call, configuration: &Configuration, id: u64) -> Result<Link
     Ok(*link)
 }
 
-async fn create(call: Call, fields: LinkFields) -> Result<api::Link, ApiError> {
+/// Adds an upstream of the registry's own group to the end of the lookup order.
+pub(crate) async fn create(call: Call, fields: LinkFields) -> Result<api::Link, ApiError> {
     let across_groups = false;
     link_upstream(&call, fields, across_groups, ChangeOptions::default()).await
 }
 
 /// Links an upstream that may belong to another group than the registry. Only an admin is authorised for both groups.
-async fn share(call: Call, fields: SharedLinkFields) -> Result<api::Link, ApiError> {
+pub(crate) async fn share(call: Call, fields: SharedLinkFields) -> Result<api::Link, ApiError> {
     let open_shared_upstreams = fields.open_shared_upstreams.unwrap_or_default();
     let across_groups = true;
     link_upstream(&call, fields.common, across_groups, ChangeOptions { rules: None, open_shared_upstreams }).await
@@ -59,7 +48,11 @@ async fn link_upstream(
     Ok(api::Link::from(Link { id: link, registry: registry.id, upstream: upstream.id, position }))
 }
 
-async fn move_link(call: Call, id: u64, LinkPosition { position }: LinkPosition) -> Result<api::Link, ApiError> {
+pub(crate) async fn move_link(
+    call: Call,
+    id: u64,
+    LinkPosition { position }: LinkPosition,
+) -> Result<api::Link, ApiError> {
     let link = find_link(&call, &call.configuration().await?, id)?;
 
     // A position past the end means the last one. A position below 1 becomes 0, which is refused.
@@ -69,7 +62,7 @@ async fn move_link(call: Call, id: u64, LinkPosition { position }: LinkPosition)
     Ok(api::Link::from(Link { position, ..link }))
 }
 
-async fn delete(call: Call, id: u64) -> Result<(), ApiError> {
+pub(crate) async fn delete(call: Call, id: u64) -> Result<(), ApiError> {
     let link = find_link(&call, &call.configuration().await?, id)?;
     call.execute(Command::Unlink(link.id)).await
 }

@@ -1,7 +1,7 @@
-//! The GitLab-compatible handlers that list and delete cache entries.
+//! Lists and deletes the cache entries of an upstream.
 
 use roadstead_api::entry_id::entry_of_id;
-use roadstead_api::{CacheEntry, CacheEntryQuery, v4};
+use roadstead_api::{CacheEntry, CacheEntryQuery};
 use roadstead_proto::limits;
 use roadstead_proto::metadata::query::EntryQuery;
 
@@ -9,14 +9,9 @@ use crate::call::SettingsCall;
 use crate::error::ApiError;
 use crate::pagination::ListExtent;
 use crate::reply::Reply;
-use crate::router::Route;
 use crate::services::newest_available;
 
-pub(super) fn routes() -> Vec<Route> {
-    vec![Route::new(v4::LIST_CACHE_ENTRIES, list), Route::new(v4::DELETE_CACHE_ENTRY, delete)]
-}
-
-async fn list(
+pub(crate) async fn list(
     call: SettingsCall,
     id: u64,
     CacheEntryQuery { search, reserved }: CacheEntryQuery,
@@ -39,7 +34,7 @@ async fn list(
     call.paged(&entries, extent)
 }
 
-async fn delete(call: SettingsCall, id: String) -> Result<(), ApiError> {
+pub(crate) async fn delete(call: SettingsCall, id: String) -> Result<(), ApiError> {
     let entry = entry_of_id(&id).ok_or(ApiError::NotFound)?;
     call.upstream(&call.configuration().await?, entry.upstream.0)?;
     if call.purge_entry(entry).await? { Ok(()) } else { Err(ApiError::NotFound) }
