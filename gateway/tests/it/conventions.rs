@@ -36,3 +36,30 @@ fn no_crate_of_the_gateway_depends_on_raft_or_the_state_machine() {
         }
     }
 }
+
+/// The source files below a folder of the repository that contain `text`.
+fn sources_containing(folder: &str, text: &str) -> Vec<PathBuf> {
+    let folder = Path::new(GATEWAY).join("..").join(folder);
+    assert!(folder.is_dir(), "{} does not exist", folder.display());
+
+    let sources = tree(folder).into_iter().filter(|file| is_source(file));
+    sources.filter(|file| read_to_string(file).unwrap().contains(text)).collect()
+}
+
+#[test]
+fn our_clients_do_not_use_the_gitlab_compatible_api() {
+    for client in ["cli/src", "cli/client", "cli/common", "cli/terraform", "gateway/ui", "loadtest/src"] {
+        for text in ["v4::", "v4/groups", "v4/virtual_registries"] {
+            let files = sources_containing(client, text);
+            assert!(files.is_empty(), "use `/api/v1` instead of `{text}` in {files:?}");
+        }
+    }
+}
+
+#[test]
+fn the_two_apis_share_code_only_through_operations() {
+    for (module, text) in [("v1", "v4::"), ("v4", "v1::"), ("operations", "v1::"), ("operations", "v4::")] {
+        let files = sources_containing(&format!("gateway/api-server/src/{module}"), text);
+        assert!(files.is_empty(), "`{text}` in {files:?}");
+    }
+}

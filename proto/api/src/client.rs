@@ -232,7 +232,7 @@ fn invalid_json_error(headers: &HeaderMap, error: &serde_json::Error) -> Respons
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{AuditQuery, GroupName, RegistryFields, v1, v4};
+    use crate::{AuditQuery, GroupName, RegistryFields, v1};
 
     fn sent<R>(request: Request<R>) -> String {
         let request = encode_request(&request.operation, &request.arguments).unwrap();
@@ -254,8 +254,8 @@ mod tests {
 
     #[test]
     fn a_change_sends_only_the_given_fields() {
-        let request =
-            v4::UPDATE_REGISTRY.id(7).fields(&RegistryFields { name: Some("a".to_owned()), description: None });
-        assert_eq!(sent(request), r#"PATCH /api/v4/virtual_registries/container/registries/7 {"name":"a"}"#);
+        let fields = RegistryFields { name: Some("a".to_owned()), description: None };
+        let request = v1::UPDATE_REGISTRY.id(7).fields(&fields.into());
+        assert_eq!(sent(request), r#"PATCH /api/v1/registries/7 {"name":"a"}"#);
     }
 }

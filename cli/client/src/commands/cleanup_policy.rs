@@ -1,6 +1,6 @@
 //! `roadstead cleanup-policy`: manages the age at which the unused images of a group are deleted.
 
-use roadstead_api::{CleanupPolicy, CleanupPolicySpec, GroupName, v4};
+use roadstead_api::{CleanupPolicy, CleanupPolicySpec, GroupName, v1};
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_cli_common::text_forms::DurationText;
 use roadstead_proto::text::counted;
@@ -45,7 +45,7 @@ pub struct Scope {
 pub async fn run(api: &Api, command: Command) -> Result {
     let (Command::Show(scope) | Command::Update { scope, .. } | Command::Delete(scope)) = &command;
     let group = find::group(api, scope.group.clone()).await?;
-    let stored = match api.call("show the cleanup policy", v4::SHOW_CLEANUP_POLICY.id(group.clone())).await {
+    let stored = match api.call("show the cleanup policy", v1::SHOW_CLEANUP_POLICY.id(group.clone())).await {
         Err(error) if error.is_not_found() => None,
         stored => Some(stored?),
     };
@@ -59,12 +59,12 @@ pub async fn run(api: &Api, command: Command) -> Result {
                 cadence: every.map(days),
                 ..CleanupPolicySpec::default()
             };
-            let endpoint = if stored.is_some() { v4::UPDATE_CLEANUP_POLICY } else { v4::CREATE_CLEANUP_POLICY };
+            let endpoint = if stored.is_some() { v1::UPDATE_CLEANUP_POLICY } else { v1::CREATE_CLEANUP_POLICY };
             Some(api.call("change the cleanup policy", endpoint.id(group).fields(&fields)).await?)
         }
         Command::Delete(_) => {
             if stored.is_some() {
-                api.call("delete the cleanup policy", v4::DELETE_CLEANUP_POLICY.id(group)).await?;
+                api.call("delete the cleanup policy", v1::DELETE_CLEANUP_POLICY.id(group)).await?;
             }
             None
         }

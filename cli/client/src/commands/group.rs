@@ -1,7 +1,7 @@
 //! `roadstead group`: lists, creates and deletes groups. A group is a tenant with its own registries, upstreams and
 //! tokens.
 
-use roadstead_api::{FullRegistry, Group, RegistryFields, Role, v1, v4};
+use roadstead_api::{FullRegistry, Group, RegistryFields, Role, v1};
 use roadstead_cli_common::api::{Api, ApiError, Received};
 use roadstead_cli_common::text_forms::shown;
 use roadstead_proto::configuration::registry::{GroupError, GroupRef};
@@ -77,12 +77,11 @@ async fn create(api: &Api, path: &str, registry: Option<String>) -> Result {
     }
 
     let fields = RegistryFields { name: Some(registry.unwrap_or_else(|| path.to_owned())), description: None };
-    let id = api.call(&action, v4::CREATE_REGISTRY.id(path.into()).fields(&fields)).await?.id;
-    let registry = api.call(&action, v1::SHOW_REGISTRY.id(id)).await?;
+    let registry = api.call(&action, v1::CREATE_REGISTRY.id(path.into()).fields(&fields)).await?;
     let group = find(api, &action, path).await?.ok_or_else(|| refused("the server does not list it"))?;
 
     let names = Names::of_groups(api).await?;
-    let identified = identify::<FullRegistry>(api, &id.to_string()).await?;
+    let identified = identify::<FullRegistry>(api, &registry.common.id.to_string()).await?;
     let next = format!(
         "\nIts first registry is `{}`, with the pull prefix {}\n\nNext: roadstead upstream create NAME URL --registry {}\n      \
          roadstead token create NAME --group {}\n",

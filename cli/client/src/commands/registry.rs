@@ -3,7 +3,7 @@
 use anyhow::bail;
 use roadstead_api::cache_is_lost;
 use roadstead_api::{
-    FullRegistry, FullRegistryFields, FullUpstream, GroupName, GroupQuery, RegistryFields, UpstreamOrder, v1, v4,
+    FullRegistry, FullRegistryFields, FullUpstream, GroupName, GroupQuery, RegistryFields, UpstreamOrder, v1,
 };
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_cli_common::exit::progress;
@@ -137,8 +137,11 @@ pub async fn run(api: &Api, command: Command) -> Result {
             // name, the command fails before any other setting, such as anonymous pulls, has changed.
             let is_renamed = fields != RegistryFields::default();
             if is_renamed {
-                api.call(format!("change registry {registry}"), v4::UPDATE_REGISTRY.id(registry.id).fields(&fields))
-                    .await?;
+                api.call(
+                    format!("change registry {registry}"),
+                    v1::UPDATE_REGISTRY.id(registry.id).fields(&fields.into()),
+                )
+                .await?;
             }
 
             let changed = with_settings(api, &registry, &settings, &acceptance).await.inspect_err(|_| {
@@ -156,7 +159,7 @@ pub async fn run(api: &Api, command: Command) -> Result {
             };
             let upstreams = unshared_upstreams(api, &registry).await?.into_iter().map(goes);
             consent.ask([format!("All pulls from registry {registry} will fail.")].into_iter().chain(upstreams))?;
-            api.call(format!("delete registry {registry}"), v4::DELETE_REGISTRY.id(registry.id)).await?;
+            api.call(format!("delete registry {registry}"), v1::DELETE_REGISTRY.id(registry.id)).await?;
             CommandOutput::new(format!("Deleted registry {registry}.\n"), json!({"deleted": registry.id}))
         }
         Command::ReleasePrefix { prefix, consent } => {
@@ -167,7 +170,7 @@ pub async fn run(api: &Api, command: Command) -> Result {
         Command::Purge { registry, consent } => {
             let registry = identify::<FullRegistry>(api, &registry).await?;
             consent.ask(unshared_upstreams(api, &registry).await?.iter().map(|name| cache_is_lost(name)))?;
-            api.call(format!("purge registry {registry}"), v4::PURGE_REGISTRY.id(registry.id)).await?;
+            api.call(format!("purge registry {registry}"), v1::PURGE_REGISTRY.id(registry.id)).await?;
             let text = format!("Deleted the cache of the upstreams that only registry {registry} uses.\n");
             CommandOutput::new(text, json!({"purged": registry.id}))
         }
@@ -192,8 +195,8 @@ async fn create(
         (None, None) => GroupName::Id(api.call("find the token's group", v1::WHOAMI).await?.group_id),
     };
     let fields = RegistryFields { name: Some(name), description: settings.description.clone() };
-    let created = api.call("create the registry", v4::CREATE_REGISTRY.id(group).fields(&fields)).await?;
-    let registry = identify::<FullRegistry>(api, &created.id.to_string()).await?;
+    let created = api.call("create the registry", v1::CREATE_REGISTRY.id(group).fields(&fields)).await?;
+    let registry = identify::<FullRegistry>(api, &created.id().to_string()).await?;
 
     let configure = async {
         if let Some(model) = &model {
@@ -210,7 +213,7 @@ async fn create(
     if created.is_err() {
         // The server refused the settings, so the new registry is deleted again. Otherwise its name would be taken
         // when the user repeats the command.
-        drop(api.call("delete the new registry", v4::DELETE_REGISTRY.id(registry.id)).await);
+        drop(api.call("delete the new registry", v1::DELETE_REGISTRY.id(registry.id)).await);
     }
     let created = created?;
 
@@ -253,8 +256,7 @@ async fn unshared_upstreams(api: &Api, registry: &ResolvedObject) -> Result<Vec<
     Ok(all.into_iter().map(|upstream| upstream.common.name).collect())
 }
 
-/// Sends the registry settings that exist only in Roadstead's own API (`/api/v1`), not in the GitLab-compatible one
-/// (`/api/v4`). Returns the registry with all its fields.
+/// Sends the registry settings other than the name and the description. Returns the registry with all its fields.
 async fn with_settings(
     api: &Api,
     registry: &ResolvedObject,
@@ -271,7 +273,7 @@ async fn with_settings(
         return Ok(api.call(format!("show registry {registry}"), v1::SHOW_REGISTRY.id(registry.id)).await?);
     }
     acceptance
-        .call(api, format!("change registry {registry}"), v1::UPDATE_REGISTRY.id(registry.id).fields(&fields))
+        .call(api, format!("change registry {registry}"), v1::UPDATE_REGISTRY.id(registry.id).fields(&fields.into()))
         .await
 }
 

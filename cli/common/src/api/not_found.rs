@@ -63,7 +63,7 @@ fn requested_id(kind: &ObjectKind, path: &str, arguments: &Arguments) -> Option<
 
 #[cfg(test)]
 mod tests {
-    use roadstead_api::{Request, v1, v4};
+    use roadstead_api::{Request, v1};
     use serde_json::json;
 
     use super::*;
@@ -76,7 +76,7 @@ mod tests {
     fn objects_are_found_in_path_query_and_body() {
         let link = json!({ "registry_id": 2, "upstream_id": 3 });
         for (text, beginning) in [
-            (missing(v4::LIST_REGISTRIES.id("a/b".into())), "group `a/b` does not"),
+            (missing(v1::SHOW_GROUP.id("a/b".into())), "group `a/b` does not"),
             (missing(v1::LIST_FILTERS.id(7)), "upstream `7` does not exist"),
             (missing(v1::LIST_TOKENS.unchecked_fields(json!({ "group_id": "b" }))), "group `b` does not exist"),
             (missing(v1::CREATE_LINK.unchecked_fields(link)), "registry `2` or upstream `3`"),

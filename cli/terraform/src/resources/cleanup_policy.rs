@@ -1,19 +1,24 @@
 //! The resource `roadstead_cleanup_policy`: a group's policy for deleting old cache entries.
 
 use async_trait::async_trait;
-use roadstead_api::{GroupName, spec, v1, v4};
-use serde_json::json;
+use roadstead_api::{GroupName, spec, v1};
+use serde_json::Value;
 
 use crate::failure::Failure;
 use crate::lifecycle::{Resource, Server, check_absent};
 use crate::schema::{Attribute, Schema};
-use crate::values::{Object, id};
+use crate::values::{Object, field, id};
 
 pub(super) struct CleanupPolicy;
 
 fn with_id(mut policy: Object) -> Object {
     policy.insert("id".to_owned(), id(&policy, "group_id").into());
     policy
+}
+
+/// The settings without `group_id`, which the API takes in the path and rejects in the body.
+fn request_fields(settings: &Object) -> Value {
+    spec::CLEANUP_POLICY.iter().map(|setting| (setting.name.clone(), field(settings, &setting.name).clone())).collect()
 }
 
 #[async_trait]
@@ -43,14 +48,14 @@ impl Resource for CleanupPolicy {
     }
 
     async fn read(&self, server: &Server<'_>, id: u64) -> Result<Option<Object>, Failure> {
-        Ok(server.get(v4::SHOW_CLEANUP_POLICY.id(GroupName::Id(id))).await?.map(with_id))
+        Ok(server.get(v1::SHOW_CLEANUP_POLICY.id(GroupName::Id(id))).await?.map(with_id))
     }
 
     async fn create(&self, server: &Server<'_>, settings: &Object) -> Result<Object, Failure> {
         let group = id(settings, "group_id");
         check_absent(self, server, group).await?;
         server
-            .send(v4::CREATE_CLEANUP_POLICY.id(GroupName::Id(group)).unchecked_fields(json!(settings)))
+            .send(v1::CREATE_CLEANUP_POLICY.id(GroupName::Id(group)).unchecked_fields(request_fields(settings)))
             .await
             .map(with_id)
     }
@@ -62,10 +67,10 @@ impl Resource for CleanupPolicy {
         _prior: &Object,
         settings: &Object,
     ) -> Result<Object, Failure> {
-        server.send(v4::UPDATE_CLEANUP_POLICY.id(GroupName::Id(id)).unchecked_fields(json!(settings))).await
+        server.send(v1::UPDATE_CLEANUP_POLICY.id(GroupName::Id(id)).unchecked_fields(request_fields(settings))).await
     }
 
     async fn delete(&self, server: &Server<'_>, id: u64, _: &Object) -> Result<(), Failure> {
-        server.delete(v4::DELETE_CLEANUP_POLICY.id(GroupName::Id(id))).await
+        server.delete(v1::DELETE_CLEANUP_POLICY.id(GroupName::Id(id))).await
     }
 }

@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use roadstead_api::hazard::AcceptedHazards;
-use roadstead_api::{GroupName, Role, UpstreamOrder, spec, v1, v4};
+use roadstead_api::{GroupName, Role, UpstreamOrder, spec, v1};
 use serde_json::{Value, json};
 
 use crate::failure::Failure;
@@ -114,7 +114,7 @@ impl Resource for Registry {
 
     async fn create(&self, server: &Server<'_>, settings: &Object) -> Result<Object, Failure> {
         let group = GroupName::Id(id(settings, "group_id"));
-        server.send(v4::CREATE_REGISTRY.id(group).unchecked_fields(name_and_description(settings))).await
+        server.send(v1::CREATE_REGISTRY.id(group).unchecked_fields(name_and_description(settings))).await
     }
 
     /// Applies the registry settings that the create request cannot carry. Anonymous pulls are disabled before the list
@@ -159,7 +159,7 @@ impl Resource for Registry {
 
     async fn update(&self, server: &Server<'_>, id: u64, prior: &Object, settings: &Object) -> Result<Object, Failure> {
         if name_and_description(prior) != name_and_description(settings) {
-            server.send(v4::UPDATE_REGISTRY.id(id).unchecked_fields(name_and_description(settings))).await?;
+            server.send(v1::UPDATE_REGISTRY.id(id).unchecked_fields(name_and_description(settings))).await?;
         }
         self.complete(server, prior, settings).await
     }
@@ -174,6 +174,6 @@ impl Resource for Registry {
             let none = UpstreamOrder { upstream_ids: Vec::new(), if_upstream_ids: None, open_shared_upstreams: None };
             server.send(v1::REPLACE_REGISTRY_UPSTREAMS.id(id).fields(&none)).await?;
         }
-        server.delete(v4::DELETE_REGISTRY.id(id)).await
+        server.delete(v1::DELETE_REGISTRY.id(id)).await
     }
 }

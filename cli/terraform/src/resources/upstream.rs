@@ -2,7 +2,7 @@
 //! allow and deny filters.
 
 use async_trait::async_trait;
-use roadstead_api::{spec, v1, v4};
+use roadstead_api::{spec, v1};
 use serde_json::json;
 
 use crate::failure::Failure;
@@ -159,7 +159,7 @@ impl Resource for Upstream {
             return Err(Failure::new(format!("cannot {}: registry {number} {reason}", server.action)));
         }
 
-        server.delete(v4::DELETE_UPSTREAM.id(id)).await
+        server.delete(v1::DELETE_UPSTREAM.id(id)).await
     }
 }
 

@@ -1,5 +1,5 @@
-//! The handlers of `/api/v1`, Roadstead's own API for everything that the GitLab-compatible `/api/v4` does not cover.
-//! Both APIs share authentication, errors, parameters and pagination.
+//! The handlers of `/api/v1`, Roadstead's own API. It shares authentication, errors, parameters, pagination and the
+//! [operations](crate::operations) with the GitLab-compatible `/api/v4`.
 //!
 //! These handlers read and change settings. Pulls apply them elsewhere: `roadstead_access::authorization` decides which
 //! images a client may pull.
@@ -26,6 +26,7 @@ pub(super) fn routes() -> Vec<Route> {
         diagnosis::explain::routes(),
         reports::image::routes(),
         reports::images::routes(),
+        maintenance::cache::routes(),
         maintenance::storage::routes(),
         diagnosis::recent_activity::routes(),
         reports::pullers::routes(),

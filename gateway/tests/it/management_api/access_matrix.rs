@@ -160,19 +160,24 @@ impl ManagementWorld {
                     _ => of(group, Some(webhook)),
                 }
             }
-            "createRegistryV4" => of(group, Some(name)),
-            "showRegistryV4" | "deleteRegistryV4" | "purgeRegistryV4" | "listRegistryUpstreamsV4" | "showRegistry" => {
-                of(registry, None)
-            }
+            "createRegistryV4" | "createRegistry" => of(group, Some(name)),
+            "showRegistryV4"
+            | "deleteRegistryV4"
+            | "deleteRegistry"
+            | "purgeRegistryV4"
+            | "purgeRegistry"
+            | "listRegistryUpstreamsV4"
+            | "showRegistry" => of(registry, None),
             "updateRegistryV4" => of(registry, Some(name)),
             "updateRegistry" => of(registry, Some(json!({ "anonymous_pull": true }))),
             "replaceRegistryUpstreams" => of(registry, Some(json!({ "upstream_ids": [loose, upstream] }))),
             "testNewUpstreamV4" => of(group, Some(address)),
+            "testNewUpstream" => of(group, Some(json!({ "url": address["url"] }))),
             "createUpstreamV4" | "createUpstream" => of(registry, Some(address)),
-            "showUpstreamV4" | "deleteUpstreamV4" | "purgeUpstreamV4" | "listCacheEntriesV4" | "showUpstream"
-            | "listFilters" => of(upstream, None),
+            "showUpstreamV4" | "deleteUpstreamV4" | "deleteUpstream" | "purgeUpstreamV4" | "purgeUpstream"
+            | "listCacheEntriesV4" | "listCacheEntries" | "showUpstream" | "listFilters" => of(upstream, None),
             "updateUpstreamV4" => of(upstream, Some(name)),
-            "testUpstreamV4" => of(upstream, Some(json!({}))),
+            "testUpstreamV4" | "testUpstream" => of(upstream, Some(json!({}))),
             "updateUpstream" => of(upstream, Some(json!({ "on_error": "next" }))),
             "replaceFilters" => of(upstream, Some(json!({ "filters": [] }))),
             "tryFilter" => Case::new(About::Group, format!("{}?rule=deny+a", filled(&upstream.to_string())), None),
@@ -197,18 +202,20 @@ impl ManagementWorld {
                 let body = json!({ "registry_id": registry, "upstream_id": loose });
                 Case::new(About::Group, plain, Some(body))
             }
-            "moveLinkV4" => of(link, Some(json!({ "position": 1 }))),
-            "deleteLinkV4" => of(link, None),
-            "deleteCacheEntryV4" => Case::new(About::Group, filled(&self.cached_entry(&objects).await), None),
-            "showCleanupPolicyV4" | "deleteCleanupPolicyV4" => {
+            "moveLinkV4" | "moveLink" => of(link, Some(json!({ "position": 1 }))),
+            "deleteLinkV4" | "deleteLink" => of(link, None),
+            "deleteCacheEntryV4" | "deleteCacheEntry" => {
+                Case::new(About::Group, filled(&self.cached_entry(&objects).await), None)
+            }
+            "showCleanupPolicyV4" | "showCleanupPolicy" | "deleteCleanupPolicyV4" | "deleteCleanupPolicy" => {
                 self.policy(group, true).await;
                 of(group, None)
             }
-            "updateCleanupPolicyV4" => {
+            "updateCleanupPolicyV4" | "updateCleanupPolicy" => {
                 self.policy(group, true).await;
                 of(group, Some(json!({ "enabled": true })))
             }
-            "createCleanupPolicyV4" => {
+            "createCleanupPolicyV4" | "createCleanupPolicy" => {
                 self.policy(group, false).await;
                 of(group, Some(json!({})))
             }

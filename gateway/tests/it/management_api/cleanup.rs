@@ -220,3 +220,22 @@ async fn a_pinned_image_outlives_the_age_limit_and_an_outage() {
         assert_eq!(office.world.get(&blob("a", content.digest())).await.status, 200);
     }
 }
+
+#[tokio::test]
+async fn v1_manages_the_same_policy_as_v4() {
+    let office = ManagementWorld::open().await;
+    let maintainer = office.maintainer();
+    let path = "/api/v1/groups/default/cleanup_policy";
+
+    assert_eq!(maintainer.post(path, json!({ "cadense": 14 })).await.body["code"], "unknown_parameter");
+    assert_eq!(maintainer.post(path, json!({ "cadence": 14 })).await.status, 201);
+    assert_eq!(maintainer.post(path, json!({})).await.body["code"], "already_exists");
+
+    let changed = maintainer.patch(path, json!({ "keep_n_days_after_download": 5 })).await.body;
+    assert_eq!((&changed["cadence"], &changed["keep_n_days_after_download"]), (&json!(14), &json!(5)));
+    assert_eq!(maintainer.get(path).await.body, changed);
+    assert_eq!(maintainer.get(POLICY).await.body, changed);
+
+    assert_eq!(maintainer.delete(path).await.status, 204);
+    maintainer.get(path).await.not_found();
+}

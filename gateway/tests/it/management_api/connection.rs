@@ -343,3 +343,18 @@ async fn a_blocked_host_of_the_layers_is_named_by_the_test_and_by_the_story_of_a
     let tested = office.admin().post(&v4("upstreams/1/test"), json!({ "details": true })).await.body;
     assert_eq!(tested["details"]["layer_host"], office.world.upstream().addr().to_string());
 }
+
+#[tokio::test]
+async fn v1_gives_the_code_of_a_failed_test() {
+    let office = ManagementWorld::with(by_token()).await;
+    let fields =
+        |password: &str| json!({ "url": office.world.upstream().url(), "username": "robot", "password": password });
+
+    for path in ["/api/v1/groups/1/upstreams/test", "/api/v1/upstreams/1/test"] {
+        let passed = office.reader().post(path, fields("pass:word")).await;
+        assert_eq!(passed.body, success(), "{path}");
+
+        let failed = office.reader().post(path, fields("wrong")).await;
+        assert_eq!(failed.body["failure"]["code"], "credentials_refused", "{path}");
+    }
+}

@@ -114,3 +114,31 @@ async fn a_deleted_entry_is_requested_again() {
         office.maintainer().delete(&v4(&format!("cache_entries/{id}"))).await.not_found();
     }
 }
+
+#[tokio::test]
+async fn v1_lists_entries_in_pages_and_deletes_them() {
+    let office = ManagementWorld::open().await;
+    let maintainer = office.maintainer();
+    office.pulled("team/app", 1).await;
+
+    let page = maintainer.get(&format!("/api/v1/{ENTRIES}?per_page=2")).await;
+    assert_eq!(page.each("id").len(), 2);
+    assert_eq!(page.headers["x-next-page"], "2");
+
+    let tags = maintainer.get(&format!("/api/v1/{ENTRIES}?search=manifests/1")).await;
+    let path = format!("/api/v1/cache_entries/{}", tags.body[0]["id"].as_str().unwrap());
+    assert_eq!(maintainer.delete(&path).await.status, 204);
+    maintainer.delete(&path).await.not_found();
+}
+
+#[tokio::test]
+async fn v1_purges_the_cache_of_an_upstream_or_a_registry() {
+    for path in ["/api/v1/upstreams/1/cache", "/api/v1/registries/1/cache"] {
+        let office = ManagementWorld::open().await;
+        office.pulled("team/app", 1).await;
+
+        assert_eq!(office.maintainer().delete(path).await.status, 204, "{path}");
+
+        assert_eq!(office.entries("").await.len(), 0, "{path}");
+    }
+}

@@ -230,3 +230,47 @@ async fn all_upstreams_are_replaced_in_one_step_or_not_at_all() {
     office.maintainer().put(path, json!({ "upstream_ids": [second, 1, theirs] })).await;
     assert_eq!(order().await, [second, 1, theirs]);
 }
+
+#[tokio::test]
+async fn v1_moves_unlinks_and_deletes_an_upstream() {
+    let office = ManagementWorld::open().await;
+    let maintainer = office.maintainer();
+    office.upstream("second").await;
+
+    let moved = maintainer.patch("/api/v1/registry_upstreams/1", json!({ "position": 9 })).await;
+    assert_eq!(moved.body, json!({ "id": 1, "registry_id": 1, "upstream_id": 1, "position": 2 }));
+
+    assert_eq!(maintainer.delete("/api/v1/registry_upstreams/1").await.status, 204);
+    assert_eq!(maintainer.get("/api/v1/upstreams/1").await.body["registry_upstreams"], json!([]));
+
+    assert_eq!(maintainer.delete("/api/v1/upstreams/1").await.status, 204);
+    maintainer.get("/api/v1/upstreams/1").await.not_found();
+}
+
+#[tokio::test]
+async fn changes_of_both_apis_can_be_previewed() {
+    let office = ManagementWorld::open().await;
+    let maintainer = office.maintainer();
+    office.upstream("second").await;
+    maintainer.patch("/api/v1/upstreams/1", json!({ "owns": ["platform/**"] })).await;
+    let before = maintainer.get("/api/v1/registries").await.body;
+
+    for suffix in ["", "V4"] {
+        let steps = [
+            ("createRegistry", json!({ "name": "new" })),
+            ("updateRegistry", json!({ "name": "renamed" })),
+            ("moveLink", json!({ "position": 2 })),
+            ("deleteLink", json!({})),
+            ("deleteUpstream", json!({})),
+            ("deleteRegistry", json!({})),
+        ];
+        let steps = steps
+            .map(|(name, body)| json!({ "operation": format!("{name}{suffix}"), "id": "1", "body": body.to_string() }));
+
+        let preview = maintainer.post("/api/v1/previews", json!({ "steps": steps })).await;
+
+        assert_eq!(preview.body["is_complete"], true, "{preview:?}");
+        assert!(preview.body["hazards"].to_string().contains("ownership_lost"), "{preview:?}");
+        assert_eq!(maintainer.get("/api/v1/registries").await.body, before);
+    }
+}

@@ -106,3 +106,46 @@ async fn a_registry_is_created_with_all_fields() {
     assert_eq!(office.admin().get("/api/v1/registries?group_id=other").await.each("id"), [json!(2)]);
     office.reader().get("/api/v1/registries?group_id=other").await.not_found();
 }
+
+#[tokio::test]
+async fn v1_creates_changes_and_deletes_a_registry() {
+    let office = ManagementWorld::open().await;
+    let maintainer = office.maintainer();
+
+    let created = maintainer.post("/api/v1/groups/default/registries", json!({ "name": "ci" })).await;
+    assert_eq!(created.status, 201, "{created:?}");
+    let path = format!("/api/v1/registries/{}", created.id());
+    assert_eq!(maintainer.get(&path).await.body, created.body);
+
+    let changes = json!({ "name": "builds", "description": "For CI jobs", "official_images": true });
+    let changed = maintainer.patch(&path, changes.clone()).await;
+    for (field, value) in changes.as_object().unwrap() {
+        assert_eq!(&changed.body[field], value, "{changed:?}");
+    }
+
+    assert_eq!(maintainer.delete(&path).await.status, 204);
+    maintainer.get(&path).await.not_found();
+}
+
+#[tokio::test]
+async fn v1_changes_nothing_if_the_new_name_is_taken() {
+    let office = ManagementWorld::open().await;
+    let maintainer = office.maintainer();
+    maintainer.post("/api/v1/groups/1/registries", json!({ "name": "taken" })).await;
+
+    let refused = maintainer.patch("/api/v1/registries/1", json!({ "name": "taken", "anonymous_pull": true })).await;
+
+    assert_eq!(refused.body["code"], "already_exists");
+    assert_eq!(maintainer.get("/api/v1/registries/1").await.body["anonymous_pull"], false);
+}
+
+#[tokio::test]
+async fn v1_creates_a_missing_group_only_for_an_admin() {
+    let office = ManagementWorld::open().await;
+    let path = "/api/v1/groups/platform%2Fci/registries";
+
+    office.maintainer().post(path, json!({ "name": "a" })).await.not_found();
+
+    let created = office.admin().post(path, json!({ "name": "a" })).await;
+    assert_eq!(created.body["group_id"], office.admin().get("/api/v1/groups/platform%2Fci").await.id());
+}

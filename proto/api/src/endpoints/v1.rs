@@ -1,4 +1,5 @@
-//! `/api/v1`: Roadstead's own API, for everything that `/api/v4` does not cover.
+//! `/api/v1`: Roadstead's own API. It covers every feature, and the command line, the web interface and the Terraform
+//! provider use no other.
 //!
 //! Each constant has the type `Endpoint<Id, Fields, Response>`: the ID in the path, the request, and the response.
 
@@ -8,15 +9,16 @@ use roadstead_proto::configuration::token::Role;
 use super::{Endpoint, Lines};
 use crate::hazard::{Preview, PreviewFields};
 use crate::{
-    Adoption, AdoptionQuery, Attention, AttentionQuery, AuditQuery, Backup, Caller, CheckClaim, CheckFilter,
-    CheckHeartbeat, CheckQueue, CheckReport, CheckResult, CheckTask, ClaimRule, ClaimRuleSpec, Cluster, DigestVerdict,
-    Expiry, Explanation, ExplanationQuery, FilterList, FullRegistry, FullRegistryFields, FullUpstream, Garbage,
-    GarbageFields, GitLab, GitLabChange, Group, GroupName, GroupQuery, GroupSpec, HeldQuery, HeldTags,
-    IdentityProvider, IdentityProviderSpec, ImageDetails, ImageDetailsQuery, ImagePurgeFields, ImageQuery, Images,
-    Link, LoginToken, Machines, NewToken, PullLimitUse, Pulled, PulledQuery, Pullers, PullersQuery, PurgedImage,
-    Recall, Record, Refusals, Release, Resealed, Revocation, RotateToken, RotatedToken, Rule, RuleChange, RuleTrial,
-    RuleTrialQuery, Savings, SavingsQuery, ScheduledWarmUp, Scrub, Secrets, SharedLinkFields, SigningKey, Storage,
-    StorageQuery, StoredBackup, Teams, TeamsChange, Token, TokenSpec, Traffic, TrafficFilter, TrafficQuery,
+    Adoption, AdoptionQuery, Attention, AttentionQuery, AuditQuery, Backup, CacheEntry, CacheEntryQuery, Caller,
+    CheckClaim, CheckFilter, CheckHeartbeat, CheckQueue, CheckReport, CheckResult, CheckTask, ClaimRule, ClaimRuleSpec,
+    CleanupPolicy, CleanupPolicySpec, Cluster, ConnectionTest, ConnectionTestFields, DigestVerdict, Expiry,
+    Explanation, ExplanationQuery, FilterList, FullRegistry, FullUpstream, Garbage, GarbageFields, GitLab,
+    GitLabChange, Group, GroupName, GroupQuery, GroupSpec, HeldQuery, HeldTags, IdentityProvider, IdentityProviderSpec,
+    ImageDetails, ImageDetailsQuery, ImagePurgeFields, ImageQuery, Images, Link, LinkPosition, LoginToken, Machines,
+    NewToken, PullLimitUse, Pulled, PulledQuery, Pullers, PullersQuery, PurgedImage, Recall, Record, Refusals,
+    RegistryFields, RegistrySpec, Release, Resealed, Revocation, RotateToken, RotatedToken, Rule, RuleChange,
+    RuleTrial, RuleTrialQuery, Savings, SavingsQuery, ScheduledWarmUp, Scrub, Secrets, SharedLinkFields, SigningKey,
+    Storage, StorageQuery, StoredBackup, Teams, TeamsChange, Token, TokenSpec, Traffic, TrafficFilter, TrafficQuery,
     UndoVerdicts, UnlinkedUpstreamFields, UpstreamOrder, UpstreamSpec, Usage, UsageQuery, VerdictEffects, VoidChecks,
     VoidedChecks, WarmUpFields, WarmUpSpec, WarmedImage, Webhook, WebhookChange, WebhookName, WebhookSecret,
     WebhookSpec, Why, WhyQuery,
@@ -48,13 +50,21 @@ pub const LIST_REGISTRIES: Endpoint<(), GroupQuery, Vec<FullRegistry>> =
         .may_be_missing()
         .paginated()
         .outlives_quorum();
+pub const CREATE_REGISTRY: Endpoint<GroupName, RegistryFields, FullRegistry> = Endpoint::post(
+    "createRegistry",
+    "/api/v1/groups/{id}/registries",
+    "Create a virtual registry; an admin's request also creates a missing group",
+)
+.requires(&["name"]);
 pub const SHOW_REGISTRY: Endpoint<u64, (), FullRegistry> =
     Endpoint::get("showRegistry", "/api/v1/registries/{id}", "Show all settings of a virtual registry")
         .outlives_quorum();
-pub const UPDATE_REGISTRY: Endpoint<u64, FullRegistryFields, FullRegistry> = Endpoint::patch(
-    "updateRegistry",
+pub const UPDATE_REGISTRY: Endpoint<u64, RegistrySpec, FullRegistry> =
+    Endpoint::patch("updateRegistry", "/api/v1/registries/{id}", "Change the settings of a virtual registry");
+pub const DELETE_REGISTRY: Endpoint<u64, (), ()> = Endpoint::delete(
+    "deleteRegistry",
     "/api/v1/registries/{id}",
-    "Change the registry settings that `/api/v4` does not cover",
+    "Delete a virtual registry and the upstreams that only it uses",
 );
 pub const REPLACE_REGISTRY_UPSTREAMS: Endpoint<u64, UpstreamOrder, FullRegistry> = Endpoint::put(
     "replaceRegistryUpstreams",
@@ -88,6 +98,13 @@ pub const CREATE_UPSTREAM: Endpoint<u64, UpstreamSpec, FullUpstream> = Endpoint:
 pub const CREATE_LINK: Endpoint<(), SharedLinkFields, Link> =
     Endpoint::post("createLink", "/api/v1/registry_upstreams", "Add an upstream from any group to a virtual registry")
         .may_be_missing();
+pub const MOVE_LINK: Endpoint<u64, LinkPosition, Link> =
+    Endpoint::patch("moveLink", "/api/v1/registry_upstreams/{id}", "Move an upstream within a virtual registry");
+pub const DELETE_LINK: Endpoint<u64, (), ()> = Endpoint::delete(
+    "deleteLink",
+    "/api/v1/registry_upstreams/{id}",
+    "Remove an upstream from a virtual registry, but keep it",
+);
 pub const CREATE_UNLINKED_UPSTREAM: Endpoint<(), UnlinkedUpstreamFields, FullUpstream> = Endpoint::post(
     "createUnlinkedUpstream",
     "/api/v1/upstreams",
@@ -95,6 +112,23 @@ pub const CREATE_UNLINKED_UPSTREAM: Endpoint<(), UnlinkedUpstreamFields, FullUps
 )
 .requires(&["url", "name"])
 .may_be_missing();
+pub const DELETE_UPSTREAM: Endpoint<u64, (), ()> =
+    Endpoint::delete("deleteUpstream", "/api/v1/upstreams/{id}", "Delete an upstream and its cache");
+pub const TEST_UPSTREAM: Endpoint<u64, ConnectionTestFields, ConnectionTest> = Endpoint::post(
+    "testUpstream",
+    "/api/v1/upstreams/{id}/test",
+    "Test the connection to an upstream, as it is or with other settings",
+)
+.role(Role::Reader)
+.success(StatusCode::OK);
+pub const TEST_NEW_UPSTREAM: Endpoint<GroupName, ConnectionTestFields, ConnectionTest> = Endpoint::post(
+    "testNewUpstream",
+    "/api/v1/groups/{id}/upstreams/test",
+    "Test the connection to an upstream before it is created",
+)
+.role(Role::Reader)
+.success(StatusCode::OK)
+.requires(&["url"]);
 pub const LIST_FILTERS: Endpoint<u64, (), Vec<Rule>> =
     Endpoint::get("listFilters", "/api/v1/upstreams/{id}/filters", "List the filters of an upstream");
 pub const REPLACE_FILTERS: Endpoint<u64, FilterList, Vec<Rule>> =
@@ -341,6 +375,41 @@ pub const SCHEDULE_WARM_UP: Endpoint<u64, WarmUpSpec, ScheduledWarmUp> =
     Endpoint::put("scheduleWarmUp", "/api/v1/registries/{id}/warm_up", "Set the warm-up schedule");
 pub const DELETE_WARM_UP: Endpoint<u64, (), ()> =
     Endpoint::delete("deleteWarmUp", "/api/v1/registries/{id}/warm_up", "Delete the warm-up schedule");
+
+// Cache entries and cleanup policies.
+
+pub const LIST_CACHE_ENTRIES: Endpoint<u64, CacheEntryQuery, Vec<CacheEntry>> = Endpoint::get(
+    "listCacheEntries",
+    "/api/v1/upstreams/{id}/cache_entries",
+    "List the cache entries of an upstream, newest first",
+)
+.paginated();
+pub const DELETE_CACHE_ENTRY: Endpoint<String, (), ()> = Endpoint::delete(
+    "deleteCacheEntry",
+    "/api/v1/cache_entries/{*id}",
+    "Delete a cache entry and any content that no other image uses",
+);
+pub const PURGE_UPSTREAM: Endpoint<u64, (), ()> =
+    Endpoint::delete("purgeUpstream", "/api/v1/upstreams/{id}/cache", "Delete the cache of an upstream");
+pub const PURGE_REGISTRY: Endpoint<u64, (), ()> = Endpoint::delete(
+    "purgeRegistry",
+    "/api/v1/registries/{id}/cache",
+    "Delete the cache of the upstreams that only this registry uses",
+);
+pub const SHOW_CLEANUP_POLICY: Endpoint<GroupName, (), CleanupPolicy> =
+    Endpoint::get("showCleanupPolicy", "/api/v1/groups/{id}/cleanup_policy", "Show the cleanup policy of a group");
+pub const CREATE_CLEANUP_POLICY: Endpoint<GroupName, CleanupPolicySpec, CleanupPolicy> =
+    Endpoint::post("createCleanupPolicy", "/api/v1/groups/{id}/cleanup_policy", "Create the cleanup policy of a group");
+pub const UPDATE_CLEANUP_POLICY: Endpoint<GroupName, CleanupPolicySpec, CleanupPolicy> = Endpoint::patch(
+    "updateCleanupPolicy",
+    "/api/v1/groups/{id}/cleanup_policy",
+    "Change the cleanup policy of a group",
+);
+pub const DELETE_CLEANUP_POLICY: Endpoint<GroupName, (), ()> = Endpoint::delete(
+    "deleteCleanupPolicy",
+    "/api/v1/groups/{id}/cleanup_policy",
+    "Delete the cleanup policy of a group",
+);
 
 // The audit log, statistics and the cluster.
 

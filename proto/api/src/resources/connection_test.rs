@@ -40,7 +40,7 @@ pub struct ConnectionTest {
     /// Details of the connection. Present if the request asked for them and a registry has answered.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub details: Option<ConnectionDetails>,
-    /// Why the test failed. Present only if the request has the header `X-Error-Codes: true`.
+    /// Why the test failed. `/api/v4` returns this only if the request has the header `X-Error-Codes: true`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failure: Option<ConnectionFailure>,
 }

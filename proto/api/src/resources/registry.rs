@@ -78,7 +78,7 @@ pub struct RegistryUpstream {
     pub upstream_id: u64,
 }
 
-/// The settings of a virtual registry that the GitLab-compatible API (`/api/v4`) supports.
+/// The settings that a virtual registry is created with. The GitLab-compatible API (`/api/v4`) supports only these.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RegistryFields {
     /// The name of the virtual registry: unique in the group, at most 255 characters.
@@ -126,13 +126,25 @@ impl FullRegistry {
     }
 }
 
-/// All settings of a virtual registry. The API takes them in two requests.
+/// All settings of a virtual registry.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RegistrySpec {
     #[serde(flatten)]
     pub common: RegistryFields,
     #[serde(flatten)]
     pub access: FullRegistryFields,
+}
+
+impl From<RegistryFields> for RegistrySpec {
+    fn from(common: RegistryFields) -> Self {
+        Self { common, ..Self::default() }
+    }
+}
+
+impl From<FullRegistryFields> for RegistrySpec {
+    fn from(access: FullRegistryFields) -> Self {
+        Self { access, ..Self::default() }
+    }
 }
 
 impl Spec for RegistrySpec {

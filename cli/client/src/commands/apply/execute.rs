@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use roadstead_api::hazard::{AcceptedHazards, Hazard, PreviewFields, PreviewStep};
 use roadstead_api::{
     ConnectionFields, FullRegistryFields, GitLabChange, GroupName, GroupSpec, LinkFields, LinkPosition, RegistryFields,
-    RegistrySpec, Request, SharedLinkFields, UnlinkedUpstreamFields, UpstreamSpec, WebhookName, v1, v4,
+    RegistrySpec, Request, SharedLinkFields, UnlinkedUpstreamFields, UpstreamSpec, WebhookName, v1,
 };
 use roadstead_cli_common::api::{Api, ApiError, Received};
 use roadstead_cli_common::exit::progress;
@@ -143,15 +143,15 @@ async fn execute_step(
             let desired = &desired.registries[*index];
             let RegistrySpec { common, access } = &desired.settings;
             let created =
-                api.call(action, v4::CREATE_REGISTRY.id(desired.group.as_str().into()).fields(common)).await?;
+                api.call(action, v1::CREATE_REGISTRY.id(desired.group.as_str().into()).fields(common)).await?;
             let id =
-                created.map_or_else(|| api.previewed_id(&[v4::CREATE_REGISTRY.operation.id]), |created| created.id);
+                created.map_or_else(|| api.previewed_id(&[v1::CREATE_REGISTRY.operation.id]), |created| created.id());
             numbers.registries.insert(*index, id);
             set_further_fields(api, action, id, access).await?;
         }
         Action::UpdateRegistry { id, fields, further } => {
             if *fields != RegistryFields::default() {
-                api.call(action, v4::UPDATE_REGISTRY.id(*id).fields(fields)).await?;
+                api.call(action, v1::UPDATE_REGISTRY.id(*id).fields(&fields.clone().into())).await?;
             }
             set_further_fields(api, action, *id, further).await?;
         }
@@ -202,18 +202,18 @@ async fn execute_step(
             let upstream = upstream.id(&numbers.upstreams);
             let link = numbers.links.get(&(registry, upstream)).copied().unwrap_or_default();
             let fields = LinkPosition { position: i64::try_from(*position).unwrap_or(i64::MAX) };
-            api.call(action, v4::MOVE_LINK.id(link).fields(&fields)).await?;
+            api.call(action, v1::MOVE_LINK.id(link).fields(&fields)).await?;
         }
         Action::Unlink { link } => {
-            api.call(action, v4::DELETE_LINK.id(*link)).await?;
+            api.call(action, v1::DELETE_LINK.id(*link)).await?;
         }
-        Action::DeleteRegistry { id } => delete(api, action, v4::DELETE_REGISTRY.id(*id)).await?,
-        Action::DeleteUpstream { id } => delete(api, action, v4::DELETE_UPSTREAM.id(*id)).await?,
+        Action::DeleteRegistry { id } => delete(api, action, v1::DELETE_REGISTRY.id(*id)).await?,
+        Action::DeleteUpstream { id } => delete(api, action, v1::DELETE_UPSTREAM.id(*id)).await?,
         Action::CreateCleanupPolicy { group, fields } => {
-            api.call(action, v4::CREATE_CLEANUP_POLICY.id(group.as_str().into()).fields(fields)).await?;
+            api.call(action, v1::CREATE_CLEANUP_POLICY.id(group.as_str().into()).fields(fields)).await?;
         }
         Action::UpdateCleanupPolicy { group, fields } => {
-            api.call(action, v4::UPDATE_CLEANUP_POLICY.id(group.as_str().into()).fields(fields)).await?;
+            api.call(action, v1::UPDATE_CLEANUP_POLICY.id(group.as_str().into()).fields(fields)).await?;
         }
         Action::ScheduleWarmUp { registry, fields } => {
             api.call(action, v1::SCHEDULE_WARM_UP.id(registry.id(&numbers.registries)).fields(fields)).await?;
@@ -261,7 +261,7 @@ async fn set_further_fields(
     fields: &FullRegistryFields,
 ) -> Result<(), ApiError> {
     if *fields != FullRegistryFields::default() {
-        api.call(action, v1::UPDATE_REGISTRY.id(registry).fields(fields)).await?;
+        api.call(action, v1::UPDATE_REGISTRY.id(registry).fields(&fields.clone().into())).await?;
     }
     Ok(())
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use roadstead_api::{
     ClaimRule, CleanupPolicySpec, FullRegistry, FullUpstream, GitLabSpec, Group, GroupName, IdentityProvider, Role,
-    Rule, Teams, WarmUpSpec, Webhook, v1, v4,
+    Rule, Teams, WarmUpSpec, Webhook, v1,
 };
 use roadstead_cli_common::api::{Api, ApiError, Received};
 use roadstead_cli_common::text_forms::shown;
@@ -76,7 +76,7 @@ impl ServerState {
             let group_teams = api.call("list teams", v1::LIST_TEAMS.id(GroupName::Id(group.id))).await?;
             teams.insert(group.id, group_teams.into_value());
 
-            let policy = api.call("show the cleanup policy", v4::SHOW_CLEANUP_POLICY.id(GroupName::Id(group.id))).await;
+            let policy = api.call("show the cleanup policy", v1::SHOW_CLEANUP_POLICY.id(GroupName::Id(group.id))).await;
             if let Some(policy) = if_found(policy)? {
                 cleanup_policies.insert(group.id, CleanupPolicySpec::from(&policy));
             }

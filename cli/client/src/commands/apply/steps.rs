@@ -60,8 +60,8 @@ pub(super) enum Action {
     CreateRegistry {
         index: usize,
     },
-    /// Updates a registry with up to two requests. `fields` goes to the GitLab-compatible API (`/api/v4`), and
-    /// `further` goes to Roadstead's own API (`/api/v1`). A request without any field is skipped.
+    /// Updates a registry with up to two requests: first `fields`, then `further`. A request without any field is
+    /// skipped.
     UpdateRegistry {
         id: u64,
         fields: RegistryFields,

@@ -1,6 +1,6 @@
 //! `roadstead cache list`: lists the cached tags, manifests and blobs of upstreams.
 
-use roadstead_api::{CacheEntry, CacheEntryQuery, FullUpstream, v1, v4};
+use roadstead_api::{CacheEntry, CacheEntryQuery, FullUpstream, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::text_forms::UNKNOWN;
 use roadstead_proto::image_reference::{ImageReference, without_registry};
@@ -107,7 +107,7 @@ pub(crate) async fn list(api: &Api, flags: ListFlags) -> Result {
             let action = format!("list the cache entries of `{}`", names.upstream(source.id()));
             let mut entries = Vec::new();
             for number in 1.. {
-                let page = match api.page(number, &action, v4::LIST_CACHE_ENTRIES.id(source.id()).fields(query)).await {
+                let page = match api.page(number, &action, v1::LIST_CACHE_ENTRIES.id(source.id()).fields(query)).await {
                     // The server answers 404 for the cache of another group's upstream. Such an upstream is skipped,
                     // unless the user asked for it on the command line.
                     Err(error) if error.is_not_found() && upstream.is_none() => break,

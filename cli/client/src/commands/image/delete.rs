@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::bail;
 use roadstead_api::entry_id::{entry_id, entry_of_id};
-use roadstead_api::{CacheEntry, CacheEntryQuery, ExplanationQuery, FullUpstream, v1, v4};
+use roadstead_api::{CacheEntry, CacheEntryQuery, ExplanationQuery, FullUpstream, v1};
 use roadstead_cli_common::api::{Api, ApiError};
 use roadstead_cli_common::exit::progress;
 use roadstead_proto::cache::entry::EntryRef;
@@ -144,7 +144,7 @@ async fn entry_ids(
     // but the server remembers its upstream, so that a lower-priority upstream cannot supply the tag instead.
     for reserved in [false, true] {
         let query = CacheEntryQuery { search: Some(format!("/{repository}/")), reserved: Some(reserved) };
-        let found = match api.list(action, v4::LIST_CACHE_ENTRIES.id(upstream.0).fields(&query)).await {
+        let found = match api.list(action, v1::LIST_CACHE_ENTRIES.id(upstream.0).fields(&query)).await {
             Err(error) if error.is_not_found() => continue,
             found => found?,
         };
@@ -155,7 +155,7 @@ async fn entry_ids(
 
 async fn delete_entries(api: &Api, action: &str, entries: Vec<String>, deleted: &mut Vec<String>) -> Result<()> {
     for entry in entries {
-        match api.call(action, v4::DELETE_CACHE_ENTRY.id(entry.clone())).await {
+        match api.call(action, v1::DELETE_CACHE_ENTRY.id(entry.clone())).await {
             Ok(_) => deleted.push(entry),
             // A 404 is ignored: the entry is not cached, was already deleted along with its image, or belongs to
             // another group.

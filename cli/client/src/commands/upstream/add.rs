@@ -5,7 +5,7 @@ use anyhow::{Context as _, bail};
 use roadstead_api::error::ApiErrorCode;
 use roadstead_api::hazard::AcceptedHazards;
 use roadstead_api::{
-    ConnectionFailureCode, ConnectionTest, FullUpstream, KNOWN_REGISTRIES, KnownRegistry, UpstreamSpec, v1, v4,
+    ConnectionFailureCode, ConnectionTest, FullUpstream, KNOWN_REGISTRIES, KnownRegistry, UpstreamSpec, v1,
 };
 use roadstead_cli_common::api::{Api, ApiError, Received};
 use roadstead_proto::configuration::upstream::AuthMethod;
@@ -158,11 +158,11 @@ async fn test_password(api: &Api, upstream: &FullUpstream, no_test: bool) -> Res
         return Ok(format!("\nNext: roadstead upstream test {}\n", shell_word(name)));
     }
 
-    let test = api.call("test the new upstream", v4::TEST_UPSTREAM.id(id).unfiltered()).await?;
+    let test = api.call("test the new upstream", v1::TEST_UPSTREAM.id(id).unfiltered()).await?;
     let Some(reason) = failure(&test) else { return Ok("\nThe connection test succeeded.\n".to_owned()) };
     // The deletion only restores the state before the command.
     let api = api.accepting(AcceptedHazards::all());
-    api.call("delete the new upstream after its failed test", v4::DELETE_UPSTREAM.id(id)).await?;
+    api.call("delete the new upstream after its failed test", v1::DELETE_UPSTREAM.id(id)).await?;
     bail!(
         "the upstream was not added, because its connection test failed: {reason}; fix the problem, or add it anyway \
          with --no-test"

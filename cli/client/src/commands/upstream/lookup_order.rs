@@ -1,7 +1,8 @@
 //! Adds, removes and moves upstreams in a registry's lookup order: the order in which a pull tries them.
 
 use roadstead_api::{
-    FullRegistry, FullUpstream, Link, LinkFields, LinkPosition, SharedLinkFields, UpstreamOfRegistry, v1, v4,
+    FullRegistry, FullUpstream, Link, LinkFields, LinkPosition, SharedLinkFields, UpstreamOfRegistry, UpstreamPosition,
+    v1,
 };
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_proto::text::{abbreviated, shell_word};
@@ -53,7 +54,7 @@ pub(super) async fn remove(api: &Api, upstream: &str, registry: Option<&str>, ac
     let id = link_id(&upstream, &before)?;
 
     let action = format!("remove upstream {upstream} from registry {registry}");
-    acceptance.call(api, action, v4::DELETE_LINK.id(id)).await?;
+    acceptance.call(api, action, v1::DELETE_LINK.id(id)).await?;
     let text = format!("Removed upstream {upstream} from registry {registry}.\n");
     Ok(CommandOutput::new(text, json!({"registry_id": registry.id, "upstream_id": upstream.id, "position": null})))
 }
@@ -70,7 +71,7 @@ pub(super) async fn move_to(
     let id = link_id(&upstream, &before)?;
     let action = format!("move upstream {upstream} in registry {registry}");
     let fields = LinkPosition { position };
-    let moved = acceptance.call(api, action, v4::MOVE_LINK.id(id).fields(&fields)).await?;
+    let moved = acceptance.call(api, action, v1::MOVE_LINK.id(id).fields(&fields)).await?;
     Ok(position_output(&upstream, &registry, moved))
 }
 
@@ -114,17 +115,28 @@ pub(crate) async fn in_lookup_order(api: &Api, registry: u64) -> Result<(String,
         ("USER", |upstream, _| optional(upstream.common.username.as_deref().map(abbreviated).as_ref())),
     ];
 
-    let upstreams = api.list("list the registry's upstreams", v4::LIST_REGISTRY_UPSTREAMS.id(registry)).await?;
+    let registry = api.call("list the registry's upstreams", v1::SHOW_REGISTRY.id(registry)).await?;
+    let all = names::all::<FullUpstream>(api).await?;
+    let upstreams = linked_upstreams(&registry, &all);
     if upstreams.is_empty() {
-        return Ok(("This registry has no upstreams, so nothing can be pulled.\n".to_owned(), upstreams.into_json()));
+        return Ok(("This registry has no upstreams, so nothing can be pulled.\n".to_owned(), json!(upstreams)));
     }
 
     let names = Names::of_groups(api).await?;
-    let all = names::all::<FullUpstream>(api).await?;
     let labels = names.labels(&all);
     let of_registry = all.iter().filter(|upstream| upstreams.iter().any(|listed| listed.common.id == upstream.id()));
     let failures =
         of_registry.filter_map(|upstream| Some((names::name(&labels, upstream.id()), upstream.failure.as_ref()?)));
     let text = rows(&names.columns(&COLUMNS), &upstreams) + &upstream_failure::paragraph(failures);
-    Ok((text, upstreams.into_json()))
+    Ok((text, json!(upstreams)))
+}
+
+/// The upstreams among `all` that a registry uses, in lookup order.
+fn linked_upstreams(registry: &FullRegistry, all: &[FullUpstream]) -> Vec<UpstreamOfRegistry> {
+    let linked = registry.registry_upstreams.iter().filter_map(|link| {
+        let upstream = all.iter().find(|upstream| upstream.id() == link.upstream_id)?;
+        let registry_upstream = UpstreamPosition { id: link.id, registry_id: registry.id(), position: link.position };
+        Some(UpstreamOfRegistry { common: upstream.common.clone(), registry_upstream })
+    });
+    linked.collect()
 }

@@ -12,7 +12,7 @@ use std::ffi::OsString;
 use anyhow::bail;
 use roadstead_api::{
     ConnectionFields, ConnectionTestFields, FullRegistry, FullUpstream, GroupName, GroupQuery, UpstreamSpec,
-    cache_is_lost, v1, v4,
+    cache_is_lost, v1,
 };
 use roadstead_proto::text::shell_word;
 use serde_json::json;
@@ -208,14 +208,14 @@ pub async fn run(
         Command::Delete { upstream, acceptance } => {
             let upstream = own_upstream(api, &upstream).await?;
             let deleted = consequences::of_deletion(api, &upstream).await?;
-            let request = v4::DELETE_UPSTREAM.id(upstream.id);
+            let request = v1::DELETE_UPSTREAM.id(upstream.id);
             acceptance.ask_and_call(api, deleted, format!("delete upstream {upstream}"), request).await?;
             CommandOutput::new(format!("Deleted upstream {upstream}.\n"), json!({"deleted": upstream.id}))
         }
         Command::Purge { upstream, consent } => {
             let upstream = own_upstream(api, &upstream).await?;
             consent.ask([cache_is_lost(&upstream.name)])?;
-            api.call(format!("purge upstream {upstream}"), v4::PURGE_UPSTREAM.id(upstream.id)).await?;
+            api.call(format!("purge upstream {upstream}"), v1::PURGE_UPSTREAM.id(upstream.id)).await?;
             CommandOutput::new(format!("Deleted the cache of upstream {upstream}.\n"), json!({"purged": upstream.id}))
         }
         Command::Link { upstream, registry, open_shared_upstreams, acceptance } => {
@@ -281,7 +281,7 @@ async fn test_connection(
 ) -> Result<()> {
     let upstream = own_upstream(api, upstream).await?;
     let fields = ConnectionTestFields { connection, details: Some(true), ..ConnectionTestFields::default() };
-    let request = v4::TEST_UPSTREAM.id(upstream.id).fields(&fields);
+    let request = v1::TEST_UPSTREAM.id(upstream.id).fields(&fields);
     let test = api.call(format!("test upstream {upstream}"), request).await?;
 
     let error = add::failure(&test);

@@ -1,4 +1,4 @@
-//! The handlers for settings of registries and upstreams that `/api/v4` does not have.
+//! The handlers for registries, upstreams and webhooks.
 
 pub(crate) mod registries;
 pub(crate) mod upstreams;

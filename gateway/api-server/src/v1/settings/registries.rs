@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::future::ready;
 
 use roadstead_access::authorization;
-use roadstead_api::{FullRegistry, FullRegistryFields, GroupQuery, RegistryUpstream, UpstreamOrder, v1};
+use roadstead_api::{
+    FullRegistry, GroupName, GroupQuery, RegistryFields, RegistrySpec, RegistryUpstream, UpstreamOrder, v1,
+};
 use roadstead_base::config::AnonymousPull;
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::prefix::Prefix;
@@ -21,8 +23,10 @@ use crate::router::Route;
 pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::new(v1::LIST_REGISTRIES, list),
+        Route::new(v1::CREATE_REGISTRY, create),
         Route::new(v1::SHOW_REGISTRY, show),
         Route::new(v1::UPDATE_REGISTRY, update),
+        Route::new(v1::DELETE_REGISTRY, registries::delete),
         Route::new(v1::REPLACE_REGISTRY_UPSTREAMS, replace_upstreams),
         Route::new(v1::RELEASE_PREFIX, release_prefix),
     ]
@@ -60,14 +64,19 @@ async fn list(call: SettingsCall, query: GroupQuery) -> Result<Reply<Vec<FullReg
     call.page_of(registries, |registry| full_registry(&call, &configuration, registry))
 }
 
+async fn create(call: SettingsCall, group: GroupName, fields: RegistryFields) -> Result<FullRegistry, ApiError> {
+    let (registry, configuration) = registries::create(&call, group, fields).await?;
+    Ok(full_registry(&call, &configuration, &registry))
+}
+
 async fn show(call: SettingsCall, id: u64) -> Result<FullRegistry, ApiError> {
     let configuration = call.configuration().await?;
     let registry = call.registry(&configuration, id)?;
     Ok(full_registry(&call, &configuration, &registry))
 }
 
-async fn update(call: SettingsCall, id: u64, fields: FullRegistryFields) -> Result<FullRegistry, ApiError> {
-    let (registry, configuration) = registries::update(&call, id, fields.into()).await?;
+async fn update(call: SettingsCall, id: u64, fields: RegistrySpec) -> Result<FullRegistry, ApiError> {
+    let (registry, configuration) = registries::update(&call, id, fields).await?;
     Ok(full_registry(&call, &configuration, &registry))
 }
 

@@ -15,7 +15,7 @@ use roadstead_upstream::health::cluster_failures::FailingSources;
 
 use crate::call::{Call, SettingsCall, find_group};
 use crate::error::ApiError;
-use crate::operations::{links, upstreams};
+use crate::operations::{connection_test, links, upstreams};
 use crate::reply::Reply;
 use crate::router::Route;
 
@@ -26,7 +26,12 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::new(v1::UPDATE_UPSTREAM, update),
         Route::new(v1::CREATE_UPSTREAM, create),
         Route::new(v1::CREATE_UNLINKED_UPSTREAM, create_unlinked),
+        Route::new(v1::DELETE_UPSTREAM, upstreams::delete),
+        Route::new(v1::TEST_UPSTREAM, connection_test::test_stored),
+        Route::new(v1::TEST_NEW_UPSTREAM, connection_test::test_new),
         Route::new(v1::CREATE_LINK, links::share),
+        Route::new(v1::MOVE_LINK, links::move_link),
+        Route::new(v1::DELETE_LINK, links::delete),
     ]
 }
 

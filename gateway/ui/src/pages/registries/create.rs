@@ -3,7 +3,7 @@
 use askama::Template;
 use roadstead_api::{
     ConnectionFields, FullUpstream, GroupName, KNOWN_REGISTRIES, KnownRegistry, Registry, RegistryFields,
-    UpstreamFields, UpstreamSpec, v1, v4,
+    UpstreamFields, UpstreamSpec, v1,
 };
 use roadstead_proto::configuration::secret::Secret;
 
@@ -71,7 +71,8 @@ async fn create_registry(visit: &Visit, group: u64, existing: &[FullUpstream]) -
     }
 
     let fields = RegistryFields { name: Some(form.text("name").to_owned()), description: form.optional("description") };
-    visit.api.call(v4::CREATE_REGISTRY.id(GroupName::Id(group)).fields(&fields)).await
+    let created = visit.api.call(v1::CREATE_REGISTRY.id(GroupName::Id(group)).fields(&fields)).await?;
+    Ok(created.common)
 }
 
 fn existing_upstream_id(public: &KnownRegistry, existing: &[FullUpstream]) -> Option<u64> {

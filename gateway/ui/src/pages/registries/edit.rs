@@ -2,7 +2,7 @@
 
 use askama::Template;
 use axum::extract::Path;
-use roadstead_api::{FullRegistry, FullRegistryFields, RegistryFields, v1, v4};
+use roadstead_api::{FullRegistry, FullRegistryFields, RegistryFields, v1};
 
 use super::address;
 use crate::components::{Badge, Form, Question, Sign};
@@ -59,7 +59,7 @@ async fn update_registry(visit: &Visit, registry: &FullRegistry) -> Result<()> {
     };
 
     if fields != FullRegistryFields::default() {
-        visit.api.call(v1::UPDATE_REGISTRY.id(id).fields(&fields)).await?;
+        visit.api.call(v1::UPDATE_REGISTRY.id(id).fields(&fields.into())).await?;
     }
 
     // The name comes last, so that nothing has changed yet if the visitor has to accept a hazard.
@@ -67,7 +67,7 @@ async fn update_registry(visit: &Visit, registry: &FullRegistry) -> Result<()> {
         name: Some(form.text("name").to_owned()),
         description: Some(form.text("description").to_owned()),
     };
-    visit.api.call(v4::UPDATE_REGISTRY.id(id).fields(&fields)).await?;
+    visit.api.call(v1::UPDATE_REGISTRY.id(id).fields(&fields.into())).await?;
     Ok(())
 }
 
@@ -80,7 +80,7 @@ pub async fn purge(visit: Visit, Path(id): Path<u64>) -> Result {
         address(id),
     );
     let notice = format!("Purged the cache of “{name}”. Shared upstreams have kept their images.");
-    visit.ask_and_call(question, v4::PURGE_REGISTRY.id(id), &address(id), &notice).await
+    visit.ask_and_call(question, v1::PURGE_REGISTRY.id(id), &address(id), &notice).await
 }
 
 pub async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
@@ -92,5 +92,5 @@ pub async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
         address(id),
     )
     .must_type(&name);
-    visit.ask_and_call(question, v4::DELETE_REGISTRY.id(id), "/ui/registries", &format!("Deleted “{name}”.")).await
+    visit.ask_and_call(question, v1::DELETE_REGISTRY.id(id), "/ui/registries", &format!("Deleted “{name}”.")).await
 }

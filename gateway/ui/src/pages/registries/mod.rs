@@ -12,7 +12,7 @@ use axum::response::{IntoResponse as _, Redirect};
 use axum::routing::{get, post};
 use roadstead_api::{
     FullRegistry, GroupName, GroupQuery, LinkPosition, RegistryUpstream, SavingsQuery, ScheduledWarmUp, TrafficFilter,
-    v1, v4,
+    v1,
 };
 use roadstead_proto::time::DAY;
 
@@ -205,7 +205,7 @@ async fn filter_rows(visit: &Visit, registry: &FullRegistry, order: &[RankedUpst
 async fn move_upstream(visit: Visit, Path(id): Path<u64>) -> Result {
     let link: u64 = visit.form.parsed("link").ok_or_else(PageError::not_found)?;
     let position = LinkPosition { position: visit.form.parsed("position").unwrap_or_default() };
-    visit.api.call(v4::MOVE_LINK.id(link).fields(&position)).await?;
+    visit.api.call(v1::MOVE_LINK.id(link).fields(&position)).await?;
 
     let next = match visit.form.parsed::<u32>("from") {
         Some(from) => Fields::of("moved", link).with("from", from),

@@ -2,7 +2,7 @@
 //! last run.
 
 use askama::Template;
-use roadstead_api::{CleanupPolicy, CleanupPolicySpec, Group, GroupName, v4};
+use roadstead_api::{CleanupPolicy, CleanupPolicySpec, Group, GroupName, v1};
 use roadstead_proto::configuration::cleanup_policy::CleanupSettings;
 
 use super::frame::{CLEANUP, Headline};
@@ -38,7 +38,7 @@ async fn read_group(visit: &Visit) -> Result<Group> {
 }
 
 async fn read_policy(visit: &Visit, group: &Group) -> Result<Option<CleanupPolicy>> {
-    optional(visit.api.call(v4::SHOW_CLEANUP_POLICY.id(GroupName::Id(group.id))).await)
+    optional(visit.api.call(v1::SHOW_CLEANUP_POLICY.id(GroupName::Id(group.id))).await)
 }
 
 fn address(group: &Group) -> String {
@@ -105,7 +105,7 @@ pub async fn save(visit: Visit) -> Result {
         notify_on_failure: None,
     };
 
-    let endpoint = if policy.is_some() { v4::UPDATE_CLEANUP_POLICY } else { v4::CREATE_CLEANUP_POLICY };
+    let endpoint = if policy.is_some() { v1::UPDATE_CLEANUP_POLICY } else { v1::CREATE_CLEANUP_POLICY };
     match visit.api.call(endpoint.id(GroupName::Id(group.id)).fields(&fields)).await {
         Ok(_) => visit.done(&address(&group), "Saved the cleanup policy."),
         Err(error) => render_form(&visit, &group, policy, &Form::refused(form, error)?).await,
@@ -120,5 +120,5 @@ pub async fn delete(visit: Visit) -> Result {
         address(&group),
     );
     let notice = "Deleted the cleanup policy.";
-    visit.ask_and_call(question, v4::DELETE_CLEANUP_POLICY.id(GroupName::Id(group.id)), &address(&group), notice).await
+    visit.ask_and_call(question, v1::DELETE_CLEANUP_POLICY.id(GroupName::Id(group.id)), &address(&group), notice).await
 }

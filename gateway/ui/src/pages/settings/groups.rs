@@ -2,7 +2,7 @@
 
 use askama::Template;
 use axum::extract::Path;
-use roadstead_api::{Group, GroupName, GroupSpec, RegistryFields, Token, v1, v4};
+use roadstead_api::{Group, GroupName, GroupSpec, RegistryFields, Token, v1};
 
 use super::frame::{GROUPS, Headline};
 use super::grant::Groups;
@@ -76,9 +76,9 @@ pub async fn create(visit: Visit) -> Result {
 
     let name = visit.form.optional("registry").unwrap_or_else(|| path.clone());
     let fields = RegistryFields { name: Some(name), description: None };
-    match visit.api.call(v4::CREATE_REGISTRY.id(GroupName::Id(id)).fields(&fields)).await {
+    match visit.api.call(v1::CREATE_REGISTRY.id(GroupName::Id(id)).fields(&fields)).await {
         Ok(registry) => visit.done(
-            &format!("/ui/registries/{}", registry.id),
+            &format!("/ui/registries/{}", registry.common.id),
             format!("Created group “{path}” with this registry. Add a token or a sign-in rule to give people access."),
         ),
         Err(error) => {

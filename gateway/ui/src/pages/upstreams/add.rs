@@ -3,7 +3,7 @@
 use askama::Template;
 use axum::extract::Path;
 use roadstead_api::error::ApiErrorCode;
-use roadstead_api::{FullRegistry, GroupName, KNOWN_REGISTRIES, KnownRegistry, v1, v4};
+use roadstead_api::{FullRegistry, GroupName, KNOWN_REGISTRIES, KnownRegistry, v1};
 
 use super::connection_test::{TestResult, test_saved};
 use super::settings;
@@ -60,7 +60,7 @@ pub async fn submit(visit: Visit, Path(id): Path<u64>) -> Result {
     let form = &visit.form;
 
     if form.text("action") != "force" {
-        let endpoint = v4::TEST_NEW_UPSTREAM.id(GroupName::Id(registry.common.group_id));
+        let endpoint = v1::TEST_NEW_UPSTREAM.id(GroupName::Id(registry.common.group_id));
         let auth = settings::auth_of_new(form, visit.caller.role.into());
         let test = TestResult::run(&visit, endpoint, &settings::connection(form, None), auth).await?;
         if visit.is_partial() {

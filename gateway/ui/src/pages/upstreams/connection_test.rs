@@ -6,7 +6,7 @@ use http::StatusCode;
 use roadstead_api::endpoints::Endpoint;
 use roadstead_api::{
     AuthFields, ConnectionDetails, ConnectionFailureCode as Code, ConnectionFields, ConnectionTest,
-    ConnectionTestFields, v4,
+    ConnectionTestFields, v1,
 };
 
 use crate::components::{Badge, Form, Prose, Sign};
@@ -152,7 +152,7 @@ impl TestResult {
 /// Tests an upstream again after it was saved in spite of a failed test. Only a failure with the stored settings is
 /// recorded, so this second test makes the failure appear on all pages.
 pub async fn test_saved(visit: &Visit, id: u64) {
-    drop(visit.api.call(v4::TEST_UPSTREAM.id(id).fields(&ConnectionTestFields::default())).await);
+    drop(visit.api.call(v1::TEST_UPSTREAM.id(id).fields(&ConnectionTestFields::default())).await);
 }
 
 fn facts(visit: &Visit, details: &ConnectionDetails) -> [String; 5] {

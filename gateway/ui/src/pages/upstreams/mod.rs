@@ -11,7 +11,7 @@ use askama::Template;
 use axum::Router;
 use axum::extract::Path;
 use axum::routing::{get, post};
-use roadstead_api::{FullRegistry, FullUpstream, v1, v4};
+use roadstead_api::{FullRegistry, FullUpstream, v1};
 
 use self::connection_test::{TestResult, test_saved};
 pub use self::filters::RuleText;
@@ -153,7 +153,7 @@ async fn submit(visit: Visit, Path(id): Path<u64>) -> Result {
     let action = form.text("action");
 
     if action == "test" || visit.is_partial() || (action == "save" && connection != Default::default()) {
-        let test = TestResult::run(&visit, v4::TEST_UPSTREAM.id(id), &connection, settings::auth(&visit.form)).await?;
+        let test = TestResult::run(&visit, v1::TEST_UPSTREAM.id(id), &connection, settings::auth(&visit.form)).await?;
         if visit.is_partial() {
             return test.update();
         }

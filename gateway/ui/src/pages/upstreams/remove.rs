@@ -1,7 +1,7 @@
 //! Removes an upstream from a registry, purges its cache, or deletes it.
 
 use axum::extract::Path;
-use roadstead_api::{GroupName, StorageQuery, Upstream, v1, v4};
+use roadstead_api::{GroupName, StorageQuery, Upstream, v1};
 
 use super::address;
 use crate::components::Question;
@@ -28,7 +28,7 @@ pub async fn remove(visit: Visit, Path(id): Path<u64>) -> Result {
     .must_type(name);
     let notice = format!("Removed “{name}” from the registry.");
     visit
-        .ask_and_call(question, v4::DELETE_LINK.id(link.id), &format!("/ui/registries/{}", registry.common.id), &notice)
+        .ask_and_call(question, v1::DELETE_LINK.id(link.id), &format!("/ui/registries/{}", registry.common.id), &notice)
         .await
 }
 
@@ -64,7 +64,7 @@ pub async fn purge(visit: Visit, Path(id): Path<u64>) -> Result {
         address(id),
     );
     let notice = format!("Purged the cache of “{}”.", upstream.name);
-    visit.ask_and_call(question, v4::PURGE_UPSTREAM.id(id), &address(id), &notice).await
+    visit.ask_and_call(question, v1::PURGE_UPSTREAM.id(id), &address(id), &notice).await
 }
 
 pub async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
@@ -79,5 +79,5 @@ pub async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
     )
     .must_type(&upstream.name);
     let notice = format!("Deleted “{}”.", upstream.name);
-    visit.ask_and_call(question, v4::DELETE_UPSTREAM.id(id), "/ui/upstreams", &notice).await
+    visit.ask_and_call(question, v1::DELETE_UPSTREAM.id(id), "/ui/upstreams", &notice).await
 }
