@@ -49,7 +49,7 @@ use crate::configuration::{
 };
 use crate::records::checks;
 #[cfg(any(test, feature = "test-util"))]
-pub use crate::records::checks::store_run;
+pub use crate::records::checks::runs::store_run;
 
 /// What a command needs while it is applied: the metadata tables, its raft log index (revision), and the counters with
 /// the current time.
@@ -187,7 +187,9 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
         Command::ChangeTeams { group, teams } => groups::change_teams(context, *group, teams),
         Command::ChangeVerdicts { group, add, remove } => verdicts::change(context, *group, add, remove),
         Command::ConfirmDigest { group, entry, digest } => cache::tags::confirm_digest(context, *group, entry, *digest),
-        Command::LimitFacts { group, limit, after } => records::facts::limit(context, *group, *limit, after.as_deref()),
+        Command::LimitFacts { group, limit, after } => {
+            records::digests::limit(context, *group, *limit, after.as_deref())
+        }
         Command::QueueChecks(runs) => checks::queue::add(context, runs),
         Command::ClaimCheck { group, check, worker } => checks::queue::claim(context, *group, check, worker),
         Command::ExtendClaim(claim) => checks::results::extend_claim(context, claim),

@@ -28,7 +28,7 @@ use roadstead_proto::wire::Record;
 use crate::cache::tags;
 use crate::cache::{last_used, removal};
 use crate::configuration::tokens;
-use crate::records::{facts, pullers, stories};
+use crate::records::{digests, pullers, stories};
 use crate::rows::{InvalidKey, RawRow, RowsError};
 use crate::table::{
     self, CONTENT_ACCESS, DESCRIPTORS, DIGEST_ORIGINS, ENTRY_COUNTS, ENTRY_USES, LOCATIONS, MISSING_SIGNATURES, PURGES,
@@ -281,7 +281,7 @@ impl Sweep {
             }
             TableId::Pullers => pullers::expires(context, key, value, self.confirmed)?,
             TableId::AnnouncedEvents => LastUse::decode(value)?.at < self.confirmed,
-            TableId::DigestFacts => return Ok(facts::remove_if_expired(context, key, value, self.confirmed)?),
+            TableId::DigestFacts => return Ok(digests::remove_if_expired(context, key, value, self.confirmed)?),
             TableId::LostGateways => is_older(Timestamp(LostGateway::decode(value)?.at), limits::PULLERS_KEPT),
             TableId::Stories => {
                 let has_expired = |story: &Story| self.confirmed.since(story.at).max(story.at.since(now)) > STORY_KEPT;

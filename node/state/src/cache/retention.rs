@@ -12,7 +12,7 @@ use roadstead_proto::image::tag_history::{SeenDigest, TagHistory};
 use roadstead_proto::policy::{ClientRules, ImageRules};
 use roadstead_proto::records::facts::IN_USE;
 
-use crate::records::facts::NamedRepository;
+use crate::read::facts::NamedRepository;
 use crate::rows::{Rows, RowsError};
 use crate::table::VERDICTS;
 use crate::{ApplyError, Context, read};

@@ -3,19 +3,22 @@
 use std::collections::BTreeSet;
 
 use roadstead_proto::records::checks::{
-    CheckListQuery, CheckPriority, CheckQueue, CheckQueueQuery, CheckRun, ChecksPage, ChecksQuery, DueRuns,
+    CheckListQuery, CheckPriority, CheckQueue, CheckQueueQuery, CheckRun, CheckState, ChecksPage, ChecksQuery, DueRuns,
     FindingPage, FindingQuery, Findings,
 };
 use roadstead_proto::records::facts::DigestRecord;
 use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record as _;
 
-use crate::records::checks::state;
 use crate::rows::{InvalidKey, Rows, RowsError, load, load_all, pages};
 use crate::table::{self, Lane, QueuedRun, TableId, id_key};
 
 /// The number of rows that are read at once, and the number of digests that one search for a finding examines.
 const BATCH: usize = 500;
+
+pub(crate) fn state(rows: &dyn Rows, group: u64, check: &str) -> Result<CheckState, RowsError> {
+    Ok(load(rows, TableId::CheckStates, &table::check_state_key(group, check))?.unwrap_or_default())
+}
 
 pub(crate) fn of_digests(rows: &dyn Rows, query: &ChecksQuery) -> Result<ChecksPage, RowsError> {
     let mut runs = Vec::new();

@@ -8,6 +8,7 @@ use roadstead_proto::cache::entry::{ContentAccess, EntryRef, TagEntry};
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_proto::image::tag_history::first_image;
 use roadstead_proto::metadata::query::TagView;
@@ -20,7 +21,6 @@ use roadstead_proto::wire::Record as _;
 
 use super::related_manifests::{RelatedManifests, parents};
 use super::takeovers::TakeoverFinder;
-use crate::records::facts::NamedRepository;
 use crate::rows::{InvalidKey, Rows, RowsError, load};
 use crate::table::{self, TableId, id_key};
 
@@ -34,6 +34,20 @@ const INDEXES_MAX: usize = 32;
 const SCANNED_TAGS_MAX: usize = 5000;
 /// The number of rows that one page of the images in use examines.
 const IN_USE_PAGE: usize = 1000;
+
+/// A repository at an upstream, as one group names it.
+pub(crate) struct NamedRepository<'a> {
+    pub(crate) group: GroupId,
+    pub(crate) name: &'a FullName,
+    pub(crate) upstream: UpstreamId,
+    pub(crate) repository: &'a RepositoryName,
+}
+
+impl NamedRepository<'_> {
+    pub(crate) fn key(&self, digest: Digest) -> FactsKey {
+        FactsKey { group: self.group, name: self.name.clone(), digest }
+    }
+}
 
 pub(crate) fn record(rows: &dyn Rows, key: &FactsKey) -> Result<Option<DigestRecord>, RowsError> {
     load(rows, TableId::DigestFacts, &table::facts_key(key))

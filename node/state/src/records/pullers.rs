@@ -11,7 +11,8 @@ use roadstead_proto::records::statistics::{Counts, PullerCount, StatisticsRow};
 use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record as _;
 
-use super::facts::{self, NamedRepository};
+use super::digests;
+use crate::read::facts::NamedRepository;
 use crate::rows::{Rows, RowsError, load, store};
 use crate::table::{self, TableId};
 use crate::{Context, read};
@@ -83,7 +84,7 @@ fn record_use(
     let name = upstream.full_name(group, &repository);
     let place = NamedRepository { group, name: &name, upstream: upstream.id, repository: &repository };
     let at = Timestamp(row.counts().last_pulled_at).min(context.counters.now);
-    facts::record_use(context, &place, digest, row.tag.parse().ok(), at)?;
+    digests::record_use(context, &place, digest, row.tag.parse().ok(), at)?;
     Ok(Some(name))
 }
 

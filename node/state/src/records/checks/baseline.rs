@@ -21,8 +21,10 @@ use roadstead_proto::records::checks::{CheckPriority, CheckRun, CheckState, Find
 use roadstead_proto::records::facts::FactsKey;
 use roadstead_proto::time::Timestamp;
 
-use super::{Entry, queue, state, store_state};
+use super::requests::request_run;
+use super::runs::{Entry, store_state};
 use crate::configuration::verdicts;
+use crate::read::checks::state;
 use crate::rows::{Rows, RowsError, load_all};
 use crate::table::{self, TableId};
 use crate::{Context, read};
@@ -255,7 +257,7 @@ impl Review<'_> {
                 ..CheckRun::default()
             };
             let Some(request) = Entry::from_run(run) else { return Ok(()) };
-            return queue::request_run(context, request).map(drop);
+            return request_run(context, request).map(drop);
         };
 
         let found_at = failed.scan.as_ref().map_or(0, |scan| scan.changed_at);

@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use roadstead_proto::configuration::registry::{GroupId, Link, Registry, RegistryId, UpstreamId};
+use roadstead_proto::configuration::registry::{GroupId, Link, Registry, RegistryId};
 use roadstead_proto::configuration::rule::CheckName;
 use roadstead_proto::configuration::verdict::VerdictKind;
 use roadstead_proto::image::full_name::FullName;
@@ -20,28 +20,22 @@ use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::policy::ClientRules;
 use roadstead_proto::records::checks::{CLAIM, CheckPriority, CheckRun, CheckState, ChecksPage, RepositoryTurn, Turns};
+use roadstead_proto::records::facts::FactsKey;
 use roadstead_proto::time::{DAY, Timestamp};
 
-use super::{Entry, baseline, state, store_state};
+use super::baseline;
+use super::requests::request_run;
+use super::runs::{self, Entry, store_state};
 use crate::configuration::verdicts;
-use crate::read::checks::{due_by_time, queued_priority};
-use crate::records::facts::{self, NamedRepository};
+use crate::read::checks::{due_by_time, queued_priority, state};
 use crate::rows::{InvalidKey, RawRow, Rows, RowsError};
 use crate::table::{self, Lane, QueuedRun, TableId};
 use crate::{ApplyError, Context, read};
 
 /// A digest that is not in use is checked for this long after a gateway last asked for it.
 const REQUEST_KEPT: Duration = Duration::from_hours(7 * 24);
-/// The longest pause after a failure while pulls are refused for it, so that the repair of a worker soon has an effect.
-pub(super) const URGENT_RETRY: Duration = Duration::from_mins(5);
-/// The longest such pause after a scan with findings.
-const URGENT_RESCAN_MAX: Duration = Duration::from_hours(1);
-/// After this many failures, the retries of a digest no longer precede the checks of new images.
-pub(super) const PROMPT_RETRIES: u32 = 5;
 /// The most runs that one claim makes ready, and the most that it postpones because they are no longer needed.
 const MOVED_MAX: usize = 200;
-/// The most clients in whose turns one run waits. With only one, a client could bury another's image in its own queue.
-const RUN_CLIENTS_MAX: usize = 4;
 /// The most runs in a row that a lane gets while a less urgent lane has a due run.
 const STREAK_MAX: u32 = 9;
 /// The most clients for which a lane remembers the last repository, and the most among which room is sought.
@@ -108,7 +102,7 @@ fn make_room(context: &mut Context<'_>, request: &Entry) -> Result<(), RowsError
 
         for (row, _) in runs_of(context.rows, client)?.iter().skip(ASSURED_RUNS).rev() {
             let entry = load_queued(context.rows, &parse(lane, &prefix, row)?)?;
-            if entry.run.waiting_clients() == [client] && facts::remove_if_unused(context, entry.facts_key())? {
+            if entry.run.waiting_clients() == [client] && remove_if_unused(context, entry.facts_key())? {
                 return Ok(());
             }
         }
@@ -116,76 +110,15 @@ fn make_room(context: &mut Context<'_>, request: &Entry) -> Result<(), RowsError
     Ok(())
 }
 
-/// Creates a run, or makes an existing one more urgent. `None` if the group has no room for the digest's facts.
-pub(super) fn request_run(context: &mut Context<'_>, request: Entry) -> Result<Option<Entry>, RowsError> {
-    if !reserve_facts(context, &request)? {
-        return Ok(None);
+/// Removes a digest that was never served and has passed no check. Returns whether it did.
+fn remove_if_unused(context: &mut Context<'_>, key: FactsKey) -> Result<bool, RowsError> {
+    let Some(row) = read::facts::record(context.rows, &key)? else { return Ok(false) };
+    if row.was_served() || !row.passed.is_empty() {
+        return Ok(false);
     }
 
-    let now = context.counters.now.0;
-    let CheckRun { registry, upstream, .. } = request.run;
-    let priority = request.run.priority();
-    let mut clients = request.run.waiting_clients().to_vec();
-    let mut entry = match Entry::load(context.rows, &request.key)? {
-        Some(stored) => stored,
-        None => Entry { run: CheckRun { queued_at: now, due_at: now, ..request.run }, ..request },
-    };
-
-    entry.change(context, |run| {
-        run.registry = registry;
-        run.upstream = upstream;
-        run.wanted_at = now;
-        if priority == CheckPriority::Refused {
-            run.refused_at = now;
-        }
-        expedite(run, priority, now);
-
-        if !run.has_passed() {
-            run.clients.retain(|earlier| !clients.contains(earlier));
-            clients.append(&mut run.clients);
-            clients.truncate(RUN_CLIENTS_MAX);
-            run.clients = clients;
-        }
-    })?;
-    Ok(Some(entry))
-}
-
-/// Raises the priority of a run that still lacks a pass, and brings it forward as far as that priority warrants.
-fn expedite(run: &mut CheckRun, priority: CheckPriority, now: u64) {
-    let is_refused = priority == CheckPriority::Refused;
-    // Scanning an image again rarely removes its findings. That is only worth doing while pulls fail.
-    if run.has_passed() || (run.blocking.is_some() && !is_refused) {
-        return;
-    }
-
-    // A pod that keeps retrying a bad image must not take the workers from other images.
-    let is_hopeless = run.blocking.is_some() || run.failures > PROMPT_RETRIES;
-    let priority = if is_hopeless { priority.max(CheckPriority::Background) } else { priority };
-    if priority < run.priority() {
-        run.set_priority(priority);
-        // The due time also tells how long pulls have been waiting.
-        run.due_at = run.due_at.max(now);
-    }
-    if run.is_claimed() {
-        return;
-    }
-
-    if run.checked_at == 0 {
-        run.due_at = run.due_at.min(now);
-    } else if is_refused {
-        let pause =
-            if run.blocking.is_some() { (URGENT_RETRY * run.failures).min(URGENT_RESCAN_MAX) } else { URGENT_RETRY };
-        run.due_at = run.due_at.min(Timestamp(run.checked_at).after(pause).0.max(now));
-    }
-}
-
-/// Creates the row in which a pass will be recorded. Returns `false` if the group has no room for it.
-fn reserve_facts(context: &mut Context<'_>, entry: &Entry) -> Result<bool, RowsError> {
-    let Ok(repository) = entry.run.repository.parse() else { return Ok(false) };
-    let group = GroupId(entry.run.group);
-    let name = FullName::from_stored(entry.run.name.as_str());
-    let place = NamedRepository { group, name: &name, upstream: UpstreamId(0), repository: &repository };
-    facts::update(context, &place, entry.digest, |_| ())
+    runs::remove_with_facts(context, key, &row)?;
+    Ok(true)
 }
 
 /// Gives the next run to the worker whose token has the name `worker`.

@@ -13,8 +13,10 @@ use roadstead_proto::records::checks::{
 use roadstead_proto::time::{DAY, Timestamp};
 use roadstead_proto::wire::Record as _;
 
-use super::queue::{PROMPT_RETRIES, URGENT_RETRY};
-use super::{Entry, baseline, state, store_state};
+use super::baseline;
+use super::requests::{PROMPT_RETRIES, URGENT_RETRY};
+use super::runs::{Entry, store_state};
+use crate::read::checks::state;
 use crate::rows::{RowsError, store};
 use crate::table::{self, TableId, id_key};
 use crate::{ApplyError, Context};

@@ -1,0 +1,119 @@
+//! Tracks which digests are in use, and removes the others. Both concern a digest's facts as well as its checks.
+//!
+//! The facts outlive the eviction of the manifest for as long as the image is in use, so that a node can pull the image
+//! of a long-running pod again.
+
+use std::time::Duration;
+
+use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::name::Tag;
+use roadstead_proto::limits;
+use roadstead_proto::metadata::outcome::Outcome;
+use roadstead_proto::records::facts::{DigestRecord, FactsCount, IN_USE};
+use roadstead_proto::time::Timestamp;
+use roadstead_proto::wire::Record as _;
+
+use super::checks::{baseline, runs};
+use super::facts;
+use crate::read::facts::{NamedRepository, count, covering_indexes, record};
+use crate::rows::RowsError;
+use crate::table::{self, TableId, id_key};
+use crate::{ApplyError, Context, read};
+
+/// A use is recorded at most this often, so that a popular image does not cause a write with every report.
+const USE_INTERVAL: Duration = Duration::from_hours(1);
+/// The most indexes that the row of a platform remembers.
+const REMEMBERED_INDEXES: usize = 4;
+/// The most tags that the row of a digest remembers.
+const REMEMBERED_TAGS: usize = 8;
+/// A group that is close to its limit keeps the rows of unserved digests for this long, so that their checks can end.
+const UNSERVED_KEPT: Duration = Duration::from_hours(1);
+
+/// Records that a client has pulled a manifest. The indexes that cover a platform stay in use with it.
+pub(crate) fn record_use(
+    context: &mut Context<'_>,
+    place: &NamedRepository<'_>,
+    digest: Digest,
+    tag: Option<Tag>,
+    at: Timestamp,
+) -> Result<(), RowsError> {
+    let known = record(context.rows, &place.key(digest))?;
+    let is_new =
+        |tag: &Tag| known.as_ref().is_none_or(|row| row.tags.len() < REMEMBERED_TAGS && !row.tags.contains(tag));
+    let new_tag = tag.filter(is_new);
+    let is_recent = |row: &DigestRecord| row.last_used_at > Timestamp(0) && at.since(row.last_used_at) < USE_INTERVAL;
+    if new_tag.is_none() && known.as_ref().is_some_and(is_recent) {
+        return Ok(());
+    }
+
+    let is_first_use = known.as_ref().is_none_or(|row| row.first_used_at == Timestamp(0));
+    let remembered = known.map(|row| row.indexes).unwrap_or_default();
+    let mut indexes = covering_indexes(context.rows, place, &[place.upstream], digest, &remembered)?;
+    indexes.truncate(REMEMBERED_INDEXES);
+    for index in &indexes {
+        facts::update(context, place, *index, |row| row.platform_used_at = row.platform_used_at.max(at))?;
+    }
+
+    facts::update(context, place, digest, |row| {
+        if is_first_use {
+            row.first_used_at = at;
+        }
+        row.last_used_at = row.last_used_at.max(at);
+        row.tags.extend(new_tag);
+        row.indexes = indexes;
+    })?;
+
+    if is_first_use {
+        baseline::first_served(context, &place.key(digest))?;
+    }
+    Ok(())
+}
+
+/// Removes a row if its group is gone, or if its manifest is neither cached, nor new, nor in use. Returns whether it did.
+pub(crate) fn remove_if_expired(
+    context: &mut Context<'_>,
+    key: &[u8],
+    value: &[u8],
+    now: Timestamp,
+) -> Result<bool, RowsError> {
+    let Some(key) = table::parse_facts_key(key) else { return Ok(false) };
+    let row = DigestRecord::decode(value)?;
+
+    let is_needed = row.is_in_use(now)
+        || now.since(row.first_seen_at) <= IN_USE
+        || !read::references(context.rows, &key.digest, 1)?.is_empty();
+    if is_needed && context.rows.contains(TableId::Groups, &id_key(key.group.0))? {
+        return Ok(false);
+    }
+
+    runs::remove_with_facts(context, key, &row)?;
+    Ok(true)
+}
+
+/// Sets the limit of a group. While more than four fifths of it are used, removes the rows of digests that were never
+/// served. Each call examines one batch.
+pub(crate) fn limit(
+    context: &mut Context<'_>,
+    group: GroupId,
+    limit: u64,
+    after: Option<&[u8]>,
+) -> Result<Outcome, ApplyError> {
+    let count = count(context.rows, group)?;
+    facts::store_count(context, group, FactsCount { limit, ..count })?;
+    if count.rows <= limit - limit / 5 {
+        return Ok(Outcome::UnusedDropped { next: None });
+    }
+
+    let mut batch = context.rows.scan(TableId::DigestFacts, &id_key(group.0), after, limits::REMOVAL_STEP)?;
+    for (key, value) in &batch {
+        let Some(key) = table::parse_facts_key(key) else { continue };
+        let row = DigestRecord::decode(value)?;
+        if !row.was_served() && context.counters.now.since(row.first_seen_at) > UNSERVED_KEPT {
+            runs::remove_with_facts(context, key, &row)?;
+        }
+    }
+
+    let next = if batch.len() == limits::REMOVAL_STEP { batch.pop().map(|(key, _)| key) } else { None };
+    Ok(Outcome::UnusedDropped { next })
+}
