@@ -9,7 +9,6 @@ pub struct Finding {
     pub severity: i32,
 }
 /// The findings of one scan, the most severe first.
-#[derive(Eq)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Findings {
     #[prost(message, repeated, tag = "1")]
@@ -19,7 +18,6 @@ pub struct Findings {
     pub is_truncated: bool,
 }
 /// The most severe of a set of findings, for messages.
-#[derive(Eq)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FindingsSummary {
     #[prost(message, repeated, tag = "1")]
@@ -29,7 +27,6 @@ pub struct FindingsSummary {
 }
 /// One check of one digest under one full name, in one group. Its passes are also stored in the digest's
 /// `DigestRecord`, which pulls read.
-#[derive(Eq)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CheckRun {
     #[prost(uint64, tag = "1")]
@@ -96,7 +93,6 @@ pub struct CheckRun {
     pub clients: ::prost::alloc::vec::Vec<u64>,
 }
 /// Describes the `Findings` that are stored for a run.
-#[derive(Eq)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Scan {
     /// The name of the token that reported them.
@@ -190,7 +186,6 @@ pub struct CheckClaim {
     pub worker: ::prost::alloc::string::String,
 }
 /// The result of a claimed run.
-#[derive(Eq)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CheckReport {
     #[prost(message, optional, tag = "1")]
@@ -252,7 +247,6 @@ pub struct CheckListQuery {
     #[prost(uint64, tag = "4")]
     pub limit: u64,
 }
-#[derive(Eq)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ChecksPage {
     #[prost(message, repeated, tag = "1")]
@@ -271,7 +265,6 @@ pub struct CheckQueueQuery {
     pub limit: u64,
 }
 /// The runs of a check that are due.
-#[derive(Eq)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CheckQueue {
     /// One for each priority, in their order.

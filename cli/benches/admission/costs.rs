@@ -31,7 +31,7 @@ use roadstead_proto::metadata::{Leases, MetaStore};
 use roadstead_proto::policy::{ClientRules, Decision, Obstacle, StoredEvidence};
 use roadstead_proto::records::checks::{CheckClaim, CheckPriority, CheckReport, CheckSource};
 use roadstead_proto::records::facts::FactsQuery;
-use roadstead_proto::time::{DAY, HOUR, millis};
+use roadstead_proto::time::{DAY, HOUR};
 
 use crate::Failure;
 
@@ -109,7 +109,7 @@ impl Driver {
         let NewImage { repository, tag, digest } = image;
         let host = self.host();
         let source = CheckSource { registry: &self.registry, upstream: self.upstream.id, host: &host, repository };
-        let wanted = |check| source.run(*digest, Some(tag), check, CheckPriority::Requested);
+        let wanted = |check| source.request(*digest, Some(tag), check, CheckPriority::Requested);
         self.meta.propose(Command::QueueChecks(self.checks.iter().map(wanted).collect())).await?;
         Ok(())
     }
@@ -119,20 +119,13 @@ impl Driver {
         for check in &self.checks {
             let claim =
                 Command::ClaimCheck { group: self.registry.group, check: check.clone(), worker: "worker".into() };
-            let Outcome::CheckClaimed(mut claimed) = self.meta.propose(claim).await? else {
+            let Outcome::CheckClaimed(claimed) = self.meta.propose(claim).await? else {
                 return Err("a claim has an unexpected outcome".into());
             };
 
-            let run = claimed.runs.pop().filter(|run| !run.has_passed()).ok_or("no first check is due")?;
-            let claim = CheckClaim {
-                group: run.group,
-                check: run.check,
-                name: run.name,
-                digest: run.digest,
-                worker: run.claimed_by,
-            };
-            let report =
-                CheckReport { claim: Some(claim), has_passed: true, again_ms: millis(DAY), ..CheckReport::default() };
+            let run = claimed.filter(|run| !run.has_passed()).ok_or("no first check is due")?;
+            let claim = CheckClaim::new(run.key(), "worker".into());
+            let report = CheckReport { claim, has_passed: true, output: String::new(), findings: None, interval: DAY };
             self.meta.propose(Command::ReportCheck(report)).await?;
         }
         Ok(())

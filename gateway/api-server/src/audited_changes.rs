@@ -118,8 +118,8 @@ pub(super) fn described(command: &Command, outcome: Option<&Outcome>, snapshot: 
         }
         Command::VoidResults(void) => {
             let named = [("check", &void.check), ("worker", &void.worker)];
-            let named = named.iter().filter(|(_, name)| !name.is_empty()).map(|(kind, name)| format!("{kind} {name}"));
-            change("check.void", None, Some(&named.collect::<Vec<_>>().join(", ")), Some(GroupId(void.group)))
+            let named = named.iter().filter_map(|(kind, name)| name.as_ref().map(|name| format!("{kind} {name}")));
+            change("check.void", None, Some(&named.collect::<Vec<_>>().join(", ")), Some(void.group))
         }
         Command::ChangeWebhook { group, name, webhook } => {
             let action = if webhook.is_some() { "webhook.put" } else { "webhook.delete" };

@@ -185,24 +185,23 @@ impl<'a> Images<'a> {
             };
             let mut passed = Vec::new();
             for check in checks {
+                let request = source.request(digest, Some(&tag), check, CheckPriority::Repeat);
                 let run = CheckRun {
-                    queued_at: now.0,
-                    wanted_at: now.0,
-                    checked_at: now.0,
-                    due_at: now.after(DAY).0,
+                    checked_at: Some(now),
+                    due_at: now.after(DAY),
                     passed_by: vec!["worker".to_owned()],
-                    ..source.run(digest, Some(&tag), check, CheckPriority::Repeat)
+                    ..CheckRun::new(request, now)
                 };
-                roadstead_state::store_run(rows, &run, &table::check_key(run.group, &digest, &run.name, &run.check))?;
+                roadstead_state::store_run(rows, &run)?;
                 passed.extend(run.passes());
             }
 
             let key = FactsKey { group, name: FullName::new(&host, &repository), digest };
             let record = DigestRecord {
-                confirmed_at: now,
-                last_used_at: now,
+                confirmed_at: Some(now),
+                last_used_at: Some(now),
                 passed,
-                ..DigestRecord::new(self.upstream.id, repository, now)
+                ..DigestRecord::new(Some(self.upstream.id), repository, now)
             };
             rows.put(TableId::DigestFacts, &table::facts_key(&key), &record.encode())?;
         }

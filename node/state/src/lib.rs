@@ -190,7 +190,7 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
         Command::LimitFacts { group, limit, after } => {
             records::digests::limit(context, *group, *limit, after.as_deref())
         }
-        Command::QueueChecks(runs) => checks::queue::add(context, runs),
+        Command::QueueChecks(requests) => checks::queue::add(context, requests),
         Command::ClaimCheck { group, check, worker } => checks::queue::claim(context, *group, check, worker),
         Command::ExtendClaim(claim) => checks::results::extend_claim(context, claim),
         Command::ReportCheck(report) => checks::results::report(context, report),

@@ -6,16 +6,16 @@ use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use roadstead_proto::configuration::rule::GroupRules;
 use roadstead_proto::configuration::verdict::{Verdict, VerdictKind};
 use roadstead_proto::image::digest::Digest;
-use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::query::{Query, QueryResponse};
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::records::checks::{
-    CLAIM, CheckClaim, CheckPriority, CheckReport, CheckRun, ChecksQuery, Finding, Findings, VoidResults,
+    CLAIM, CheckClaim, CheckPriority, CheckReport, CheckRequest, CheckRun, ChecksQuery, Finding, Findings, Severity,
+    VoidResults,
 };
 use roadstead_proto::records::statistics::{Counts, Series, StatisticsRow};
-use roadstead_proto::time::{DAY, Timestamp, millis};
+use roadstead_proto::time::{DAY, Timestamp};
 use roadstead_state::query;
 
 use crate::world::{StateFixture, tag};
@@ -34,8 +34,8 @@ struct Gate {
     upstream: UpstreamId,
 }
 
-fn digest(image: &str) -> String {
-    Digest::sha256(image.as_bytes()).to_string()
+fn digest(image: &str) -> Digest {
+    Digest::sha256(image.as_bytes())
 }
 
 fn repository(image: &str) -> &str {
@@ -87,7 +87,7 @@ impl Gate {
             registry: Some(self.registry.0),
             upstream: Some(self.upstream.0),
             repository: repository(image).to_owned(),
-            digest: digest(image),
+            digest: digest(image).to_string(),
             tag: "1".to_owned(),
             account: "token:ci".to_owned(),
             counts: Some(Counts { pulls: 1, last_pulled_at: self.world.now.0, ..Counts::default() }),
@@ -108,52 +108,48 @@ impl Gate {
     }
 
     /// Passes the next `count` runs, and returns their digests.
-    fn work(&mut self, count: usize) -> Vec<String> {
+    fn work(&mut self, count: usize) -> Vec<Digest> {
         let mut digests = Vec::new();
         for _ in 0..count {
             let claim = self.claim(WORKER).expect("a run is due");
-            digests.push(claim.digest.clone());
+            digests.push(claim.key().unwrap().digest);
             self.report(claim, Ok(&[])).unwrap();
         }
         digests
     }
 
     fn queue_for(&mut self, client: u64, image: &str, priority: CheckPriority) -> Result<Outcome, Refusal> {
-        let run = CheckRun {
-            clients: vec![client],
-            group: self.group.0,
-            check: CHECK.to_owned(),
-            name: self
-                .world
-                .upstream_row(self.upstream)
-                .full_name(self.group, &repository(image).parse().unwrap())
-                .into(),
+        let request = CheckRequest {
+            group: self.group,
+            check: CHECK.parse().unwrap(),
+            name: self.world.upstream_row(self.upstream).full_name(self.group, &repository(image).parse().unwrap()),
             digest: digest(image),
-            upstream: self.upstream.0,
-            repository: repository(image).to_owned(),
-            priority: priority.into(),
-            ..CheckRun::default()
+            registry: self.registry,
+            upstream: self.upstream,
+            repository: repository(image).parse().unwrap(),
+            tag: None,
+            priority,
+            clients: vec![client],
         };
-        self.world.propose(Command::QueueChecks(vec![run]))
+        self.world.propose(Command::QueueChecks(vec![request]))
     }
 
     fn claim(&mut self, worker: &str) -> Option<CheckClaim> {
         let claim = Command::ClaimCheck { group: self.group, check: CHECK.parse().unwrap(), worker: worker.to_owned() };
-        let Ok(Outcome::CheckClaimed(mut page)) = self.world.propose(claim) else { panic!("a claim is never refused") };
-        let CheckRun { group, check, name, digest, claimed_by, .. } = page.runs.pop()?;
-        Some(CheckClaim { group, check, name, digest, worker: claimed_by })
+        let Ok(Outcome::CheckClaimed(run)) = self.world.propose(claim) else { panic!("a claim is never refused") };
+        run.map(|run| CheckClaim::new(run.key(), run.claimed_by.unwrap()))
     }
 
     /// Reports a pass for `Ok`, and a failure for `Err`.
     fn report(&mut self, claim: CheckClaim, result: Result<&[&str], &[&str]>) -> Result<Outcome, Refusal> {
         let (Ok(ids) | Err(ids)) = result;
-        let findings = ids.iter().map(|id| Finding { id: (*id).to_owned(), ..Finding::default() });
+        let findings = ids.iter().map(|id| Finding { id: (*id).to_owned(), severity: Severity::Unknown });
         self.world.propose(Command::ReportCheck(CheckReport {
-            claim: Some(claim),
+            claim,
             has_passed: result.is_ok(),
             output: String::new(),
             findings: Some(Findings::new(findings.collect())),
-            again_ms: millis(DAY),
+            interval: DAY,
         }))
     }
 
@@ -161,7 +157,7 @@ impl Gate {
     #[track_caller]
     fn finish_as(&mut self, worker: &str, image: &str, result: Result<&[&str], &[&str]>) {
         let claim = self.claim(worker).expect("a run is due");
-        assert_eq!(claim.digest, digest(image), "{image} is next");
+        assert_eq!(claim.digest, digest(image).to_string(), "{image} is next");
         self.report(claim, result).unwrap();
     }
 
@@ -178,7 +174,7 @@ impl Gate {
     }
 
     fn run(&self, image: &str) -> CheckRun {
-        let query = Query::Checks(ChecksQuery { group: self.group.0, digests: vec![digest(image)] });
+        let query = Query::Checks(ChecksQuery { group: self.group, digests: vec![digest(image)] });
         let Ok(QueryResponse::Checks(mut page)) = query::run(&self.world.rows, &query, self.world.revision) else {
             panic!()
         };
@@ -190,7 +186,7 @@ impl Gate {
     }
 
     fn void(&mut self, worker: &str) {
-        let void = VoidResults { group: self.group.0, worker: worker.to_owned(), ..VoidResults::default() };
+        let void = VoidResults { group: self.group, check: None, worker: Some(worker.to_owned()), after: None };
         self.world.propose(Command::VoidResults(void)).unwrap();
     }
 }
@@ -304,6 +300,20 @@ fn only_the_worker_that_holds_the_claim_can_report() {
     assert_eq!(gate.report(first, Ok(&[])), Err(Refusal::NoCheckRun));
     assert!(gate.report(second.clone(), Err(&[])).is_ok());
     assert_eq!(gate.report(second, Ok(&[])), Err(Refusal::NoCheckRun));
+}
+
+#[test]
+fn a_claim_with_a_malformed_name_or_digest_is_refused() {
+    let mut gate = Gate::new();
+    gate.queue("app/1", CheckPriority::Refused);
+    let claim = gate.claim(WORKER).unwrap();
+
+    for text in ["", "Not valid\0"] {
+        let with_name = CheckClaim { name: text.to_owned(), ..claim.clone() };
+        let with_digest = CheckClaim { digest: text.to_owned(), ..claim.clone() };
+        assert_eq!(gate.report(with_name, Ok(&[])), Err(Refusal::NoCheckRun));
+        assert_eq!(gate.report(with_digest, Ok(&[])), Err(Refusal::NoCheckRun));
+    }
 }
 
 #[test]
@@ -448,7 +458,7 @@ fn a_gate_that_was_off_begins_anew() {
 fn a_released_image_is_the_baseline_of_its_rebuild() {
     let mut gate = Gate::new();
     gate.publish_and_scan("app/first", Err(&["CVE-1", "CVE-2"]));
-    let name = Some(FullName::from_stored(gate.run("app/first").name));
+    let name = Some(gate.run("app/first").name);
     let release = Verdict { name, ..Verdict::new(VerdictKind::Released, Digest::sha256(b"app/first")) };
     gate.world
         .propose(Command::ChangeVerdicts { group: Some(gate.group), add: vec![release], remove: vec![] })
@@ -462,7 +472,7 @@ fn a_released_image_is_the_baseline_of_its_rebuild() {
 fn an_image_that_a_person_has_accepted_is_no_baseline() {
     let mut gate = Gate::new();
     gate.publish_and_scan("app/first", Err(&["CVE-1", "CVE-2"]));
-    let name = Some(FullName::from_stored(gate.run("app/first").name));
+    let name = Some(gate.run("app/first").name);
     let accept = Verdict { name, ..Verdict::new(VerdictKind::Accepted, Digest::sha256(b"app/first")) };
     gate.world.propose(Command::ChangeVerdicts { group: Some(gate.group), add: vec![accept], remove: vec![] }).unwrap();
 

@@ -12,10 +12,10 @@ use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::outcome::{Changed, Outcome};
 use roadstead_proto::metadata::refusal::Refusal;
-use roadstead_proto::records::checks::{CheckClaim, CheckReport, CheckRun};
+use roadstead_proto::records::checks::{CheckClaim, CheckPriority, CheckReport, CheckRequest};
 use roadstead_proto::records::facts::{DigestRecord, FactsKey, FactsQuery, InUseQuery};
 use roadstead_proto::records::statistics::{Counts, Series, StatisticsRow};
-use roadstead_proto::time::{DAY, Timestamp, millis};
+use roadstead_proto::time::{DAY, Timestamp};
 use roadstead_proto::wire::Record as _;
 use roadstead_state::read;
 use roadstead_state::rows::Rows as _;
@@ -46,34 +46,34 @@ impl Repository {
         Self { world, group: row.group, registry, upstream, name: row.full_name(row.group, &"app".parse().unwrap()) }
     }
 
+    fn request(&self, manifest: &[u8]) -> CheckRequest {
+        CheckRequest {
+            group: self.group,
+            check: "signed".parse().unwrap(),
+            name: self.name.clone(),
+            digest: Digest::sha256(manifest),
+            registry: self.registry,
+            upstream: self.upstream,
+            repository: "app".parse().unwrap(),
+            tag: None,
+            priority: CheckPriority::Refused,
+            clients: Vec::new(),
+        }
+    }
+
     fn queue(&self, manifest: &[u8]) -> Command {
-        Command::QueueChecks(vec![CheckRun {
-            group: self.group.0,
-            check: "signed".to_owned(),
-            name: self.name.to_string(),
-            digest: Digest::sha256(manifest).to_string(),
-            upstream: self.upstream.0,
-            repository: "app".to_owned(),
-            ..CheckRun::default()
-        }])
+        Command::QueueChecks(vec![self.request(manifest)])
     }
 
     /// Returns the changes that gateways are told.
     fn pass(&mut self, manifest: &[u8]) -> Vec<Changed> {
         self.world.propose(self.queue(manifest)).unwrap();
-        let claim = CheckClaim {
-            group: self.group.0,
-            check: "signed".to_owned(),
-            name: self.name.to_string(),
-            digest: Digest::sha256(manifest).to_string(),
-            worker: "signer".to_owned(),
-        };
+        let claim = CheckClaim::new(self.request(manifest).key(), "signer".to_owned());
         let take =
             Command::ClaimCheck { group: self.group, check: "signed".parse().unwrap(), worker: claim.worker.clone() };
         self.world.propose(take).unwrap();
 
-        let report =
-            CheckReport { claim: Some(claim), has_passed: true, again_ms: millis(DAY), ..CheckReport::default() };
+        let report = CheckReport { claim, has_passed: true, output: String::new(), findings: None, interval: DAY };
         self.world.apply(Command::ReportCheck(report)).changes.into_iter().map(|change| change.kind).collect()
     }
 
@@ -239,7 +239,7 @@ fn a_confirmation_is_recorded_in_the_facts_of_the_digest() {
 
     let key = FactsKey { group: app.group, name: app.name.clone(), digest };
     let row = app.world.rows.get(TableId::DigestFacts, &table::facts_key(&key)).unwrap().unwrap();
-    assert_eq!(DigestRecord::decode(&row).unwrap().confirmed_at, app.world.now);
+    assert_eq!(DigestRecord::decode(&row).unwrap().confirmed_at, Some(app.world.now));
 }
 
 #[test]

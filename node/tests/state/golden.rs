@@ -263,12 +263,12 @@ fn rows() {
         is_from_before_restore: true,
     });
     golden.add(&DigestRecord {
-        confirmed_at: Timestamp(3),
-        last_used_at: Timestamp(4),
-        platform_used_at: Timestamp(5),
+        confirmed_at: Some(Timestamp(3)),
+        last_used_at: Some(Timestamp(4)),
+        platform_used_at: Some(Timestamp(5)),
         passed: vec!["signed".parse().unwrap()],
         indexes: vec![digest()],
-        ..DigestRecord::new(UpstreamId(1), "a".parse().unwrap(), Timestamp(2))
+        ..DigestRecord::new(Some(UpstreamId(1)), "a".parse().unwrap(), Timestamp(2))
     });
     golden.add(&FactsCount { rows: 1, limit: 2 });
     let rules = group_rules(&["deny ** in a"]);

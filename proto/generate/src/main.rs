@@ -7,23 +7,8 @@ const SCHEMA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../schema");
 const GENERATED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../generated");
 
 /// The messages that need `Eq`, which prost does not derive for a message that contains a list of messages.
-const WITH_LISTS: &[&str] = &[
-    "AddNotices",
-    "Allowances",
-    "CheckQueue",
-    "CheckReport",
-    "CheckRun",
-    "ChecksPage",
-    "ClientsPage",
-    "Findings",
-    "FindingsSummary",
-    "NoticeKeys",
-    "Outbox",
-    "Outboxes",
-    "PullersPage",
-    "Scan",
-    "StatisticsPage",
-];
+const WITH_LISTS: &[&str] =
+    &["AddNotices", "Allowances", "ClientsPage", "NoticeKeys", "Outbox", "Outboxes", "PullersPage", "StatisticsPage"];
 
 fn main() -> Result<(), Box<dyn Error>> {
     generate(Path::new(GENERATED))

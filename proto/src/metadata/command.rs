@@ -22,7 +22,7 @@ use crate::configuration::webhook::Webhook;
 use crate::epoch::{FencingToken, Revision};
 use crate::image::digest::Digest;
 use crate::metadata::fleet::Registration;
-use crate::records::checks::{CheckClaim, CheckReport, CheckRun, VoidResults};
+use crate::records::checks::{CheckClaim, CheckReport, CheckRequest, VoidResults};
 use crate::records::notices::{AddNotices, DeliveryStep};
 use crate::records::statistics::StatisticsRow;
 use crate::records::story::Story;
@@ -96,8 +96,8 @@ pub enum Command {
         /// The key after which the scan continues, as returned by the previous command.
         after: Option<Vec<u8>>,
     },
-    /// Asks for checks of digests. Only the fields of a run up to `priority`, and its `clients`, are read.
-    QueueChecks(Vec<CheckRun>),
+    /// Asks for checks of digests in one group.
+    QueueChecks(Vec<CheckRequest>),
     /// Gives the next due run of a check to a worker, for [`CLAIM`](crate::records::checks::CLAIM).
     ClaimCheck {
         group: GroupId,

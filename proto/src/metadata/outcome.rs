@@ -9,7 +9,7 @@ use crate::configuration::registry::{
 use crate::epoch::Revision;
 use crate::image::full_name::FullName;
 use crate::metadata::refusal::Refusal;
-use crate::records::checks::{ChecksPage, ResultsVoided};
+use crate::records::checks::{CheckRun, ResultsVoided};
 use crate::records::facts::PassesChanged;
 
 /// The result of a command.
@@ -18,7 +18,7 @@ pub enum Outcome {
     /// The command was applied.
     Done,
     /// The run that the worker is to check, if any is due.
-    CheckClaimed(ChecksPage),
+    CheckClaimed(Option<Box<CheckRun>>),
     ResultsVoided(ResultsVoided),
     /// The result of `Command::Bootstrap`.
     Bootstrapped {

@@ -354,7 +354,7 @@ impl ImageRules {
         }
 
         let old_enough = || lineage.facts.iter().filter(|facts| end(facts.first_seen_at) <= now);
-        if old_enough().any(|facts| facts.confirmed_at >= end(facts.first_seen_at)) {
+        if old_enough().any(|facts| facts.confirmed_at.is_some_and(|at| at >= end(facts.first_seen_at))) {
             return Ok(None);
         }
 

@@ -124,7 +124,7 @@ impl ImageRules {
                 TagStatus { state: TagState::WaitingForAcceptance, reason, ..held }
             }
             Obstacle::Unchecked { check, .. } => {
-                let run = newest_runs.iter().find(|run| run.check == check.as_str());
+                let run = newest_runs.iter().find(|run| run.check == *check);
                 let reason = run.and_then(CheckRun::failure);
                 TagStatus {
                     state: if reason.is_some() { TagState::FailedCheck } else { TagState::WaitingForCheck },
@@ -149,13 +149,14 @@ impl ImageRules {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::configuration::registry::GroupId;
+    use crate::configuration::registry::{GroupId, RegistryId, UpstreamId};
     use crate::configuration::rule::GroupRules;
     use crate::configuration::verdict::{Verdict, VerdictKind, Verdicts};
     use crate::day::Day;
     use crate::image::full_name::FullName;
     use crate::image::tag_history::SeenDigest;
     use crate::policy::{ClientRules, StoredEvidence};
+    use crate::records::checks::{CheckPriority, CheckRequest};
     use crate::records::facts::DigestFacts;
 
     const TODAY: Day = Day(20_818);
@@ -208,8 +209,21 @@ mod tests {
     #[test]
     fn a_check_is_failed_after_one_failure_and_persistently_after_two() {
         let rules = rules(&[SIGNED], Vec::new());
+        let request = CheckRequest {
+            group: GroupId(1),
+            check: "signed".parse().unwrap(),
+            name: FullName::from_stored("a.io/b"),
+            digest: seen(1).digest,
+            registry: RegistryId(2),
+            upstream: UpstreamId(3),
+            repository: "b".parse().unwrap(),
+            tag: None,
+            priority: CheckPriority::Requested,
+            clients: Vec::new(),
+        };
+        let queued = CheckRun::new(request, TODAY.start());
         let after = |failures| {
-            let run = CheckRun { check: "signed".into(), failures, output: "unsigned".into(), ..CheckRun::default() };
+            let run = CheckRun { failures, output: "unsigned".into(), ..queued.clone() };
             status(&rules, &[run]).unwrap()
         };
 

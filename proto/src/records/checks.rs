@@ -1,20 +1,17 @@
-//! The runs of checks and their findings. Most types are generated from `check.proto`, which describes their fields.
+//! The runs of checks and their findings.
 
 use std::cmp::Reverse;
 use std::collections::HashSet;
 use std::fmt;
 use std::time::Duration;
 
-use super::facts::{Pass, PassScope};
-use crate::configuration::registry::{Registry, UpstreamId};
-use crate::configuration::rule::CheckName;
+use super::facts::{FactsKey, Pass, PassScope};
+use crate::configuration::registry::{GroupId, Registry, RegistryId, UpstreamId};
+use crate::configuration::rule::{CheckName, ImagePattern, TagPattern};
 use crate::image::digest::Digest;
+use crate::image::full_name::FullName;
 use crate::image::name::{RepositoryName, Tag};
-pub use crate::pb::meta::v1::{
-    Acceptance, CheckClaim, CheckListQuery, CheckPriority, CheckQueue, CheckQueueQuery, CheckReport, CheckRun,
-    CheckState, ChecksPage, ChecksQuery, DueRuns, Finding, FindingPage, FindingQuery, Findings, FindingsSummary,
-    RepositoryTurn, RequiredPeriod, ResultsVoided, Scan, Severity, Turns, VoidResults,
-};
+pub use crate::pb::meta::v1::{CheckPriority, ResultsVoided, Severity};
 use crate::time::Timestamp;
 
 /// How long a run belongs to a worker after its last sign of life.
@@ -36,6 +33,289 @@ const NAMED_FINDINGS_MAX: usize = 5;
 /// that arrives some seconds after its image.
 const PERSISTENT_FAILURES: u32 = 2;
 
+/// Identifies a [`CheckRun`]. Keys sort like the stored runs.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct CheckKey {
+    pub group: GroupId,
+    pub digest: Digest,
+    pub name: FullName,
+    pub check: CheckName,
+}
+
+/// Asks for a check of a digest. It creates a [`CheckRun`] with these fields, or makes an existing one more urgent.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CheckRequest {
+    pub group: GroupId,
+    pub check: CheckName,
+    pub name: FullName,
+    pub digest: Digest,
+    pub registry: RegistryId,
+    pub upstream: UpstreamId,
+    pub repository: RepositoryName,
+    pub tag: Option<Tag>,
+    pub priority: CheckPriority,
+    pub clients: Vec<u64>,
+}
+
+/// One check of one digest under one full name, in one group. Its passes are also stored in the digest's
+/// [`DigestRecord`](super::facts::DigestRecord), which pulls read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CheckRun {
+    pub group: GroupId,
+    pub check: CheckName,
+    pub name: FullName,
+    pub digest: Digest,
+    /// The registry through which the worker pulls.
+    pub registry: RegistryId,
+    /// The upstream that has the digest.
+    pub upstream: UpstreamId,
+    /// The repository at that upstream.
+    pub repository: RepositoryName,
+    /// A tag that has led to the digest.
+    pub tag: Option<Tag>,
+    pub priority: CheckPriority,
+    /// Hashes of the clients that have most recently asked for the check. The run gets the first turn of any of them.
+    /// Roadstead's own requests count as client 0, and so does an empty list.
+    pub clients: Vec<u64>,
+
+    pub queued_at: Timestamp,
+    /// When a gateway last asked for the check.
+    pub wanted_at: Timestamp,
+    /// When a pull was last refused for lack of the check.
+    pub refused_at: Option<Timestamp>,
+    /// From when a worker may take the run. While it is claimed, this is when the claim expires.
+    pub due_at: Timestamp,
+    /// Whether the run is due, and waits for its turn. Never set for a repetition.
+    pub is_ready: bool,
+    /// The name of the token that has claimed the run.
+    pub claimed_by: Option<String>,
+
+    /// When the last result was reported.
+    pub checked_at: Option<Timestamp>,
+    /// The number of consecutive failed results.
+    pub failures: u32,
+    /// The end of what the program printed for the last result.
+    pub output: String,
+    /// The names of the tokens that have reported a pass. The digest has passed unless this is empty.
+    pub passed_by: Vec<String>,
+    /// The latest result that had a list of findings.
+    pub scan: Option<Scan>,
+    /// The findings that keep the digest from passing, if the last result failed with findings.
+    pub blocking: Option<FindingsSummary>,
+    /// Set if the digest has failed, but was found to be no regression.
+    pub acceptance: Option<Acceptance>,
+}
+
+/// Describes the [`Findings`] that are stored for a run.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Scan {
+    /// The name of the token that reported them.
+    pub worker: String,
+    /// The number of findings.
+    pub findings: u32,
+    /// When the list last changed.
+    pub changed_at: Timestamp,
+    /// From when the scan no longer counts as current, because its repetition is overdue.
+    pub expires_at: Timestamp,
+    /// The latest addition to the list. The first scan does not count as one.
+    pub added: Option<AddedFindings>,
+}
+
+/// The findings that a scan reported, and the scan before it did not.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AddedFindings {
+    pub summary: FindingsSummary,
+    pub at: Timestamp,
+}
+
+/// Admits a digest that has failed a scan, because it has no findings that its baseline lacks.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Acceptance {
+    /// The tags for which the digest is admitted. It is always admitted for requests by digest.
+    pub tags: Vec<Tag>,
+    /// The names of the tokens whose results this relies on.
+    pub workers: Vec<String>,
+}
+
+/// A vulnerability, or another problem that a scan has reported.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Finding {
+    /// Such as `CVE-2027-1234`.
+    pub id: String,
+    pub severity: Severity,
+}
+
+/// The findings of one scan, the most severe first.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Findings {
+    pub findings: Vec<Finding>,
+    /// Whether the least severe findings were dropped.
+    pub is_truncated: bool,
+}
+
+/// The most severe of a set of findings, for messages.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct FindingsSummary {
+    pub worst: Vec<Finding>,
+    /// The size of the whole set.
+    pub total: u32,
+}
+
+/// The state of one check in one group.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct CheckState {
+    /// When a worker last asked for a run or reported on one.
+    pub worker_seen_at: Option<Timestamp>,
+    /// The period that began last comes first.
+    pub periods: Vec<RequiredPeriod>,
+    /// The turns among the runs that pulls are waiting for. `None` until a worker first asks for a run.
+    pub awaited: Option<Turns>,
+    /// The turns among the other runs that lack a result.
+    pub background: Option<Turns>,
+}
+
+/// Whose turn it was last in one lane of a check's queue.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Turns {
+    /// One of the hashes in [`CheckRun::clients`].
+    pub client: u64,
+    /// One for each client that has further runs waiting, the latest first.
+    pub repositories: Vec<RepositoryTurn>,
+    /// The number of runs that this lane has had since a less urgent lane had one.
+    pub streak: u32,
+}
+
+/// The repository that was served in a client's last turn.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RepositoryTurn {
+    pub client: u64,
+    pub name: FullName,
+}
+
+/// A time in which rules have required a check for some images, or will. It does not matter for which teams.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RequiredPeriod {
+    pub image: ImagePattern,
+    pub tag: Option<TagPattern>,
+    pub from: Timestamp,
+    /// [`Self::NO_END`] if no end is scheduled.
+    pub until: Timestamp,
+}
+
+/// Names a run, and the worker that says it has claimed it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CheckClaim {
+    pub group: GroupId,
+    pub check: CheckName,
+    /// The full name and the digest are passed on as the worker sent them, so the raft log may hold any text here. A
+    /// malformed claim must be decoded and refused like any other that matches no run.
+    pub name: String,
+    pub digest: String,
+    /// The name of the worker's token.
+    pub worker: String,
+}
+
+/// The result of a claimed run.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CheckReport {
+    pub claim: CheckClaim,
+    pub has_passed: bool,
+    /// The end of what the program printed, at most [`OUTPUT_MAX`] characters.
+    pub output: String,
+    /// `None` if the program reports no findings, or has failed to.
+    pub findings: Option<Findings>,
+    /// The time until a digest with a conclusive result is checked again.
+    pub interval: Duration,
+}
+
+/// Removes the results of a token or a check, and queues their digests again. Each command examines one batch of runs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct VoidResults {
+    pub group: GroupId,
+    /// `None` selects all checks. The raft log may hold any text here, and one that is no [`CheckName`] selects none.
+    pub check: Option<String>,
+    /// The name of a token. `None` selects all workers.
+    pub worker: Option<String>,
+    /// The [`ResultsVoided::next`] of the previous batch.
+    pub after: Option<Vec<u8>>,
+}
+
+/// Asks for the runs of some digests, under all names.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ChecksQuery {
+    pub group: GroupId,
+    pub digests: Vec<Digest>,
+}
+
+/// Asks for a page of a group's runs: failed ones first, then waiting ones, and the newest first among equals.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CheckListQuery {
+    pub group: GroupId,
+    /// Selects only the runs whose pass relies on the token with this name.
+    pub worker: Option<String>,
+    pub skip: u64,
+    pub limit: u64,
+}
+
+/// The response to a [`ChecksQuery`] or a [`CheckListQuery`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ChecksPage {
+    pub runs: Vec<CheckRun>,
+}
+
+/// Asks how many runs of a check are due.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CheckQueueQuery {
+    pub group: GroupId,
+    pub check: CheckName,
+    pub now: Timestamp,
+    /// The most runs that are counted for each priority. A worker that only asks whether there is work needs 1.
+    pub limit: u64,
+}
+
+/// The response to a [`CheckQueueQuery`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CheckQueue {
+    /// One for each of [`CheckPriority::ALL`].
+    pub due: Vec<DueRuns>,
+    pub worker_seen_at: Option<Timestamp>,
+}
+
+/// Counts runs that are due.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct DueRuns {
+    pub count: u64,
+    /// Since when the oldest of them has been due. `None` if there are none.
+    pub since: Option<Timestamp>,
+}
+
+/// Searches one page of the images in use for a finding.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FindingQuery {
+    /// `None` selects all groups.
+    pub group: Option<GroupId>,
+    /// See [`Findings::contains`].
+    pub id: String,
+    pub now: Timestamp,
+    /// The [`FindingPage::next`] of the previous page.
+    pub after: Option<Vec<u8>>,
+}
+
+/// The response to a [`FindingQuery`].
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct FindingPage {
+    /// The digests whose latest scan has the finding.
+    pub digests: Vec<Digest>,
+    /// The number of images on this page.
+    pub images: u64,
+    /// How many of those images have no current scan.
+    pub unscanned: u64,
+    /// How many of those images have a scan whose least severe findings were dropped.
+    pub truncated: u64,
+    /// Set if another page follows.
+    pub next: Option<Vec<u8>>,
+}
+
 /// A repository at one upstream of a registry, through which a worker can pull.
 #[derive(Debug, Clone, Copy)]
 pub struct CheckSource<'a> {
@@ -48,18 +328,24 @@ pub struct CheckSource<'a> {
 
 impl CheckSource<'_> {
     /// The request to check a digest of the repository.
-    pub fn run(&self, digest: Digest, tag: Option<&Tag>, check: &CheckName, priority: CheckPriority) -> CheckRun {
-        CheckRun {
-            group: self.registry.group.0,
-            check: check.as_str().to_owned(),
-            name: format!("{}/{}", self.host, self.repository),
-            digest: digest.to_string(),
-            registry: self.registry.id.0,
-            upstream: self.upstream.0,
-            repository: self.repository.to_string(),
-            tag: tag.map(Tag::to_string).unwrap_or_default(),
-            priority: priority.into(),
-            ..CheckRun::default()
+    pub fn request(
+        &self,
+        digest: Digest,
+        tag: Option<&Tag>,
+        check: &CheckName,
+        priority: CheckPriority,
+    ) -> CheckRequest {
+        CheckRequest {
+            group: self.registry.group,
+            check: check.clone(),
+            name: FullName::new(self.host, self.repository),
+            digest,
+            registry: self.registry.id,
+            upstream: self.upstream,
+            repository: self.repository.clone(),
+            tag: tag.cloned(),
+            priority,
+            clients: Vec::new(),
         }
     }
 }
@@ -68,7 +354,59 @@ impl CheckPriority {
     pub const ALL: [Self; 4] = [Self::Refused, Self::Requested, Self::Background, Self::Repeat];
 }
 
+impl CheckRequest {
+    pub fn key(&self) -> CheckKey {
+        CheckKey { group: self.group, digest: self.digest, name: self.name.clone(), check: self.check.clone() }
+    }
+}
+
 impl CheckRun {
+    /// A run that is due at once, and has no result yet.
+    pub fn new(request: CheckRequest, now: Timestamp) -> Self {
+        let CheckRequest { group, check, name, digest, registry, upstream, repository, tag, priority, clients } =
+            request;
+        Self {
+            group,
+            check,
+            name,
+            digest,
+            registry,
+            upstream,
+            repository,
+            tag,
+            priority,
+            clients,
+            queued_at: now,
+            wanted_at: now,
+            refused_at: None,
+            due_at: now,
+            is_ready: false,
+            claimed_by: None,
+            checked_at: None,
+            failures: 0,
+            output: String::new(),
+            passed_by: Vec::new(),
+            scan: None,
+            blocking: None,
+            acceptance: None,
+        }
+    }
+
+    /// The request for this run, with its present priority and clients.
+    pub fn into_request(self) -> CheckRequest {
+        let Self { group, check, name, digest, registry, upstream, repository, tag, priority, clients, .. } = self;
+        CheckRequest { group, check, name, digest, registry, upstream, repository, tag, priority, clients }
+    }
+
+    pub fn key(&self) -> CheckKey {
+        CheckKey { group: self.group, digest: self.digest, name: self.name.clone(), check: self.check.clone() }
+    }
+
+    /// Identifies the facts in which the run's passes are recorded.
+    pub fn facts_key(&self) -> FactsKey {
+        FactsKey { group: self.group, name: self.name.clone(), digest: self.digest }
+    }
+
     pub fn has_passed(&self) -> bool {
         !self.passed_by.is_empty()
     }
@@ -79,11 +417,11 @@ impl CheckRun {
     }
 
     pub fn is_claimed(&self) -> bool {
-        !self.claimed_by.is_empty()
+        self.claimed_by.is_some()
     }
 
     pub fn is_running(&self, now: Timestamp) -> bool {
-        self.is_claimed() && now.0 < self.due_at
+        self.is_claimed() && now < self.due_at
     }
 
     /// Whether the digest has failed in a way that a quick retry is unlikely to change.
@@ -93,14 +431,13 @@ impl CheckRun {
 
     /// The passes that the results have earned the digest.
     pub fn passes(&self) -> Vec<Pass> {
-        let Ok(check) = self.check.parse::<CheckName>() else { return Vec::new() };
         let scopes = match &self.acceptance {
             _ if self.has_passed() => vec![PassScope::All],
             None => Vec::new(),
             Some(acceptance) if acceptance.tags.is_empty() => vec![PassScope::Digest],
-            Some(acceptance) => acceptance.tags.iter().filter_map(|tag| tag.parse().ok()).map(PassScope::Tag).collect(),
+            Some(acceptance) => acceptance.tags.iter().cloned().map(PassScope::Tag).collect(),
         };
-        scopes.into_iter().map(|scope| Pass { check: check.clone(), scope }).collect()
+        scopes.into_iter().map(|scope| Pass { check: self.check.clone(), scope }).collect()
     }
 
     /// Whether the digest meets the check for a request by `tag`, or by digest.
@@ -130,7 +467,31 @@ impl CheckRun {
     }
 }
 
+impl RequiredPeriod {
+    /// Later than any other end, so that periods can be compared and merged without a special case.
+    pub const NO_END: Timestamp = Timestamp(u64::MAX);
+}
+
+impl CheckClaim {
+    /// The claim of `worker` on the run with this key.
+    pub fn new(key: CheckKey, worker: String) -> Self {
+        Self { group: key.group, check: key.check, name: key.name.into(), digest: key.digest.to_string(), worker }
+    }
+
+    /// The key of the run. `None` if the digest is malformed.
+    pub fn key(&self) -> Option<CheckKey> {
+        let digest = self.digest.parse().ok()?;
+        let name = FullName::from_stored(self.name.as_str());
+        Some(CheckKey { group: self.group, digest, name, check: self.check.clone() })
+    }
+}
+
 impl CheckQueue {
+    /// Whether a worker was seen less than `period` ago.
+    pub fn has_seen_worker_within(&self, period: Duration, now: Timestamp) -> bool {
+        self.worker_seen_at.is_some_and(|seen_at| now.since(seen_at) < period)
+    }
+
     pub fn due(&self, priority: CheckPriority) -> DueRuns {
         self.due.get(priority as usize).copied().unwrap_or_default()
     }
@@ -142,8 +503,8 @@ impl CheckQueue {
     /// The runs that pulls are waiting for, whether they are refused or get an older image.
     pub fn awaited(&self) -> DueRuns {
         let awaited = [CheckPriority::Refused, CheckPriority::Requested].map(|priority| self.due(priority));
-        let since = awaited.iter().filter(|due| due.count > 0).map(|due| due.since).min();
-        DueRuns { count: awaited.iter().map(|due| due.count).sum(), since: since.unwrap_or_default() }
+        let since = awaited.iter().filter_map(|due| due.since).min();
+        DueRuns { count: awaited.iter().map(|due| due.count).sum(), since }
     }
 }
 
@@ -193,7 +554,7 @@ impl Findings {
 /// Formats as `CVE-2027-1234 (critical)`.
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let severity = match self.severity() {
+        let severity = match self.severity {
             Severity::Unknown => return f.write_str(&self.id),
             Severity::Low => "low",
             Severity::Medium => "medium",
@@ -221,7 +582,7 @@ mod tests {
     use super::*;
 
     fn finding(id: impl Into<String>, severity: Severity) -> Finding {
-        Finding { id: id.into(), severity: severity.into() }
+        Finding { id: id.into(), severity }
     }
 
     #[test]

@@ -52,20 +52,20 @@ pub enum PassScope {
 pub struct DigestRecord {
     pub first_seen_at: Timestamp,
     /// When the upstream last confirmed that it has the digest.
-    pub confirmed_at: Timestamp,
-    /// When a client first pulled the digest itself. Zero if none has.
-    pub first_used_at: Timestamp,
-    /// When a client last pulled the digest, to within an hour. Zero if none has.
-    pub last_used_at: Timestamp,
+    pub confirmed_at: Option<Timestamp>,
+    /// When a client first pulled the digest itself.
+    pub first_used_at: Option<Timestamp>,
+    /// When a client last pulled the digest, to within an hour.
+    pub last_used_at: Option<Timestamp>,
     /// For an index: when a client last pulled one of its platforms, which may depend on the index's passes.
-    pub platform_used_at: Timestamp,
+    pub platform_used_at: Option<Timestamp>,
     pub passed: Vec<Pass>,
     /// Indexes that list the digest. They are stored here so that they still cover it after they have been evicted.
     pub indexes: Vec<Digest>,
     /// Tags under which clients have got the digest. An exemption for one of them outlasts the tag's history.
     pub tags: Vec<Tag>,
-    /// Where the digest was last fetched or used. The ID is zero if that is not known yet.
-    pub upstream: UpstreamId,
+    /// Where the digest was last fetched or used. `None` if it has only been queued for a check.
+    pub upstream: Option<UpstreamId>,
     pub repository: RepositoryName,
 }
 
@@ -76,7 +76,7 @@ pub struct DigestFacts {
     /// `None` if the manifest has never been fetched.
     pub first_seen_at: Option<Timestamp>,
     /// When the upstream last confirmed the digest or a client last pulled it.
-    pub confirmed_at: Timestamp,
+    pub confirmed_at: Option<Timestamp>,
     pub passed: Vec<Pass>,
     /// The tags that have pointed to the digest, except signature tags. See [`FactsQuery::with_lineage`].
     pub tags: Vec<Tag>,
@@ -209,14 +209,13 @@ impl FromStr for Pass {
 }
 
 impl DigestRecord {
-    pub fn new(upstream: UpstreamId, repository: RepositoryName, first_seen_at: Timestamp) -> Self {
-        let never = Timestamp(0);
+    pub fn new(upstream: Option<UpstreamId>, repository: RepositoryName, first_seen_at: Timestamp) -> Self {
         Self {
             first_seen_at,
-            confirmed_at: never,
-            first_used_at: never,
-            last_used_at: never,
-            platform_used_at: never,
+            confirmed_at: None,
+            first_used_at: None,
+            last_used_at: None,
+            platform_used_at: None,
             passed: Vec::new(),
             indexes: Vec::new(),
             tags: Vec::new(),
@@ -225,13 +224,18 @@ impl DigestRecord {
         }
     }
 
+    /// When a client last pulled the digest or one of its platforms.
+    pub fn last_served_at(&self) -> Option<Timestamp> {
+        self.last_used_at.max(self.platform_used_at)
+    }
+
     /// Whether a client has ever pulled the digest or one of its platforms.
     pub fn was_served(&self) -> bool {
-        self.last_used_at.max(self.platform_used_at) > Timestamp(0)
+        self.last_served_at().is_some()
     }
 
     pub fn is_in_use(&self, now: Timestamp) -> bool {
-        self.was_served() && now.since(self.last_used_at.max(self.platform_used_at)) <= IN_USE
+        self.last_served_at().is_some_and(|served_at| now.since(served_at) <= IN_USE)
     }
 }
 
@@ -246,7 +250,7 @@ impl DigestFacts {
         Self {
             digest,
             first_seen_at: None,
-            confirmed_at: Timestamp(0),
+            confirmed_at: None,
             passed: Vec::new(),
             tags: Vec::new(),
             indexes: Vec::new(),

@@ -42,6 +42,7 @@ use crate::metadata::fleet::Report;
 use crate::metadata::query::Consistency;
 use crate::metadata::row::EntryCount;
 use crate::pb::meta::v1 as pb;
+use crate::records::checks::{CheckClaim, CheckPriority, CheckRun, Severity};
 use crate::records::facts::{DigestFacts, FactsKey, Pass};
 use crate::records::story::search_terms::SearchTerms;
 use crate::records::story::{Cause, StepKind};
@@ -86,7 +87,11 @@ wire_fields! {
     ClaimRuleId, Epoch, EvictionPosition, FencingToken, GroupId, IdentityProviderId, LinkId, RegistryId, Revision, SessionId,
     SigningKeyId, Timestamp, TokenId, UpstreamId => u64: |value| value.0, |number| Some(Self(number));
     Option<RegistryId> => u64: |id| id.map_or(0, |id| id.0), |id| Some((id != 0).then_some(RegistryId(id)));
+    Option<UpstreamId> => u64: |id| id.map_or(0, |id| id.0), |id| Some((id != 0).then_some(UpstreamId(id)));
+    Option<Timestamp> => u64: |at| at.map_or(0, |at| at.0), |at| Some((at != 0).then_some(Timestamp(at)));
     AuthMethod => i32: |method| (*method).into(), |number| number.try_into().ok();
+    // A gateway must still be able to read a run that has a value from a newer version.
+    CheckPriority, Severity => i32: |value| (*value).into(), |number| Some(Self::try_from(number).unwrap_or_default());
     // A kind from a newer version only affects how the steps of a pull are grouped.
     StepKind => i32: |kind| (*kind).into(), |number| Some(Self::try_from(number).unwrap_or_default());
 
@@ -95,7 +100,7 @@ wire_fields! {
     FullName, RegistryBaseUrl => String: |text| text.as_str().to_owned(), |text| Some(Self::from_stored(text));
     Cause => String: |cause| cause.name().to_owned(), |name| Some(Self::from_name(&name));
     SearchTerms => String: ToString::to_string, |text| Some(Self::of(&text));
-    IpAddr, Namespace, Note, Pass, Prefix, ProtectedImages, Reference
+    Digest, IpAddr, Namespace, Note, Pass, Prefix, ProtectedImages, Reference
         => String: ToString::to_string, |text| text.parse().ok();
     CheckName, Description, DisplayName, GroupPath, ImagePattern, MediaType, Pattern, RegionId, RepositoryName, Tag, TagPattern,
     TeamPattern, UpstreamUrl, WebUrl => String: |text| text.as_str().to_owned(), |text| text.parse().ok();
@@ -127,6 +132,9 @@ wire_fields! {
     // The following protobuf messages have no matching Rust struct, and map to a tuple, a wrapper or another existing
     // type.
     Box<TagEntry> => Option<pb::TagEntry>: |row| Some(row.to_message()), |m| valid(m).map(Box::new);
+    Option<Box<CheckRun>> => pb::ChecksPage:
+        |run| pb::ChecksPage { runs: run.iter().map(|run| run.to_message()).collect() },
+        |mut m| valid(m.runs.pop()).map(|run: Option<CheckRun>| run.map(Box::new));
     Option<Description> => pb::NewDescription: |new| pb::NewDescription { text: new.to_wire() }, |m| valid(m.text);
     Option<WarmUp> => pb::NewWarmUp: |new| pb::NewWarmUp { warm_up: new.clone() }, |m| Some(m.warm_up);
     ObjectKey => pb::Object:
@@ -223,7 +231,9 @@ macro_rules! empty_if_absent {
     )*};
 }
 
-empty_if_absent!(Digest => Vec<u8>, FullName => String, Prefix => String, u128 => Vec<u8>);
+empty_if_absent! {
+    Digest => Vec<u8>, FullName => String, Prefix => String, String => String, Tag => String, TagPattern => String, u128 => Vec<u8>
+}
 
 /// Implements [`WireField`] for types that are nested in another message as a required field. Decoding fails if the
 /// field is absent.
@@ -234,7 +244,7 @@ macro_rules! required_messages {
 }
 
 required_messages! {
-    BlobLocation, ClaimRuleSettings, CleanupSettings, ContentAccess, DigestFacts, EntryCount, EntryRef, FactsKey,
+    BlobLocation, CheckClaim, ClaimRuleSettings, CleanupSettings, ContentAccess, DigestFacts, EntryCount, EntryRef, FactsKey,
     LeaseKey, ProviderSettings, Reference, Report, Route, SealedSecret, StoreUsage, StoredObject, TagEntry, Token,
     UpstreamSettings, Usage
 }

@@ -8,6 +8,7 @@ use crate::configuration::registry::{GroupId, UpstreamId};
 use crate::epoch::FencingToken;
 use crate::image::name::RepositoryName;
 use crate::pb::meta::v1 as pb;
+use crate::records::checks::{AddedFindings, CheckRequest, CheckRun, FindingsSummary, Scan};
 use crate::records::story::Cause;
 use crate::records::story::search::{CauseCount, FoundStories};
 use crate::time::Timestamp;
@@ -44,6 +45,46 @@ impl Record for ReferencedObject {
             stored: WireField::from_wire(m.stored, NAME, "stored")?,
             references: m.references.into_iter().map(reference).collect::<Result<_, DecodeError>>()?,
             last_uses,
+        })
+    }
+}
+
+/// A request has no message of its own. It is encoded as a run in which all other fields are zero.
+impl Record for CheckRequest {
+    type Message = pb::CheckRun;
+
+    fn to_message(&self) -> pb::CheckRun {
+        CheckRun::new(self.clone(), Timestamp(0)).to_message()
+    }
+
+    fn from_message(m: pb::CheckRun) -> Result<Self, DecodeError> {
+        CheckRun::from_message(m).map(CheckRun::into_request)
+    }
+}
+
+impl Record for Scan {
+    type Message = pb::Scan;
+
+    fn to_message(&self) -> pb::Scan {
+        let Self { worker, findings, changed_at, expires_at, added } = self;
+        pb::Scan {
+            worker: worker.clone(),
+            findings: *findings,
+            changed_at: changed_at.0,
+            expires_at: expires_at.0,
+            added: added.as_ref().map(|added| added.summary.to_message()),
+            added_at: added.as_ref().map_or(0, |added| added.at.0),
+        }
+    }
+
+    fn from_message(m: pb::Scan) -> Result<Self, DecodeError> {
+        let added = m.added.map(FindingsSummary::from_message).transpose()?;
+        Ok(Self {
+            worker: m.worker,
+            findings: m.findings,
+            changed_at: Timestamp(m.changed_at),
+            expires_at: Timestamp(m.expires_at),
+            added: added.map(|summary| AddedFindings { summary, at: Timestamp(m.added_at) }),
         })
     }
 }

@@ -112,7 +112,7 @@ variant_by_variant! {
         [Ok(Outcome::SessionOpened(id))] = SessionOpened(id),
         [Ok(Outcome::Acquired(acquired))] = Acquired(acquired),
         [Ok(Outcome::Evicted(evicted))] = Evicted(evicted),
-        [Ok(Outcome::CheckClaimed(page))] = CheckClaimed(page),
+        [Ok(Outcome::CheckClaimed(run))] = CheckClaimed(run),
         [Ok(Outcome::ResultsVoided(voided))] = ResultsVoided(voided),
         [Err(refusal)] = Refused(refusal),
     }

@@ -15,6 +15,7 @@ use crate::metadata::fleet::{
 use crate::metadata::query::EntryCounts;
 use crate::metadata::row::Children;
 use crate::pb::meta::v1 as pb;
+use crate::records::checks::CheckReport;
 use crate::records::story::{Explanation, Step};
 
 reshaped! {
@@ -53,6 +54,10 @@ reshaped! {
     },
     [AccessByHead { entry, upstream_epoch, began, region, media_type, kind, group }] =
         RecordAccess { entry, upstream_epoch, began, region, media_type, kind, group },
+
+    // The results of checks.
+    [CheckReport { claim, has_passed, output, findings, interval: again_ms }] =
+        CheckReport { claim, has_passed, output, findings, again_ms },
 
     // Types that track the objects in the blob store.
     [BlobLocation { key: ObjectKey { digest, token }, size, stored_at }] =

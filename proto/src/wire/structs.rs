@@ -29,6 +29,11 @@ use crate::metadata::query::{
 };
 use crate::metadata::row::{Counters, EntryCount, EntryUse, Indexed, LastUse, Lease, Purge, Session, SweepProgress};
 use crate::pb::meta::v1 as pb;
+use crate::records::checks::{
+    Acceptance, CheckClaim, CheckListQuery, CheckQueue, CheckQueueQuery, CheckRun, CheckState, ChecksPage, ChecksQuery,
+    DueRuns, Finding, FindingPage, FindingQuery, Findings, FindingsSummary, RepositoryTurn, RequiredPeriod, Turns,
+    VoidResults,
+};
 use crate::records::facts::{
     DigestFacts, DigestRecord, FactsKey, FactsPage, FactsQuery, ImageInUse, InUsePage, InUseQuery, PassesChanged,
     TagInUse, Takeover,
@@ -56,8 +61,7 @@ macro_rules! used_directly {
 }
 
 used_directly! {
-    CheckClaim, CheckListQuery, CheckQueue, CheckQueueQuery, CheckReport, CheckRun, CheckState, ChecksPage, ChecksQuery,
-    FactsCount, FindingPage, FindingQuery, Findings, ResultsVoided, VoidResults,
+    FactsCount, ResultsVoided,
     AddNotices, ClientsPage, ClientsQuery, DeliveryStep, NoticeKeys, Outbox, Outboxes, OutboxesQuery,
     Counts, Evicted, GroupUsage, HalfHourCounts, LostGateway, PullerCount, PullersPage, PullersQuery, RowCount, StatisticsPage, StatisticsQuery, StatisticsRow, StorySpace, WeekCounts,
     Allowances, WarmUp
@@ -140,6 +144,30 @@ field_by_field! {
     UpstreamContent { upstream, access, descriptor, reusable_from }
     EntryQuery { upstream, search, page, per_page, reserved, repository }
     EntryPage { entries, has_next, total, is_cut }
+
+    // The runs of checks, their queues and their findings.
+    CheckRun {
+        group, check, name, digest, registry, upstream, repository, tag, priority, clients, queued_at, wanted_at,
+        refused_at, due_at, is_ready, claimed_by, checked_at, failures, output, passed_by, scan, blocking, acceptance
+    }
+    Acceptance { tags, workers }
+    Finding { id, severity }
+    Findings { findings, is_truncated }
+    FindingsSummary { worst, total }
+    CheckState { worker_seen_at, periods, awaited, background }
+    Turns { client, repositories, streak }
+    RepositoryTurn { client, name }
+    RequiredPeriod { image, tag, from, until }
+    CheckClaim { group, check, name, digest, worker }
+    VoidResults { group, check, worker, after }
+    ChecksQuery { group, digests }
+    CheckListQuery { group, worker, skip, limit }
+    ChecksPage { runs }
+    CheckQueueQuery { group, check, now, limit }
+    CheckQueue { due, worker_seen_at }
+    DueRuns { count, since }
+    FindingQuery { group, id, now, after }
+    FindingPage { digests, images, unscanned, truncated, next }
 
     // Facts about digests.
     DigestRecord {

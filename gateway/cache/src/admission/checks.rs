@@ -14,13 +14,16 @@ use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::rule::CheckName;
 use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::name::Tag;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::metadata::{MetaError, MetaStore};
 use roadstead_proto::policy::Evidence as _;
-use roadstead_proto::records::checks::{CLAIM, CheckPriority, CheckQueueQuery, CheckRun, CheckSource, ChecksQuery};
+use roadstead_proto::records::checks::{
+    CLAIM, CheckKey, CheckPriority, CheckQueueQuery, CheckRequest, CheckSource, ChecksQuery,
+};
 use roadstead_proto::time::Timestamp;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -44,7 +47,7 @@ static NOT_QUEUED: LogLimit = LogLimit::new();
 type ReviewKey = (GroupId, EntryRef, Option<Digest>, ClientKey);
 
 /// The run that was requested, how urgently, and for which clients.
-type RequestKey = (GroupId, [String; 4], CheckPriority, Vec<u64>);
+type RequestKey = (CheckKey, Option<Tag>, CheckPriority, Vec<u64>);
 
 pub(super) struct CheckRequests {
     meta: Arc<dyn MetaStore>,
@@ -58,8 +61,8 @@ pub(super) struct CheckRequests {
 ///
 /// # Errors
 /// If the metadata is unavailable, or if the group has no room for any of the digests.
-pub async fn queue(meta: &dyn MetaStore, runs: Vec<CheckRun>) -> Result<(), MetaError> {
-    let queued = meta.propose(Command::QueueChecks(runs)).await.map(drop);
+pub async fn queue(meta: &dyn MetaStore, requests: Vec<CheckRequest>) -> Result<(), MetaError> {
+    let queued = meta.propose(Command::QueueChecks(requests)).await.map(drop);
     if let Err(error) = &queued
         && NOT_QUEUED.allows()
     {
@@ -73,9 +76,8 @@ fn review_key(inquiry: &Inquiry<'_>) -> ReviewKey {
     (requester.group, inquiry.entry(), inquiry.history().first().map(|current| current.digest), requester.client)
 }
 
-fn request_key(run: &CheckRun) -> RequestKey {
-    let subject = [&run.name, &run.digest, &run.check, &run.tag].map(Clone::clone);
-    (GroupId(run.group), subject, run.priority(), run.clients.clone())
+fn request_key(request: &CheckRequest) -> RequestKey {
+    (request.key(), request.tag.clone(), request.priority, request.clients.clone())
 }
 
 /// The number under which a client takes turns in the queue. It is the same at every gateway.
@@ -89,7 +91,7 @@ fn client_number(client: &ClientKey) -> u64 {
     u64::from_be_bytes(*hash.hash().first_chunk().expect("a SHA-256 has 32 bytes"))
 }
 
-fn run_for(inquiry: &Inquiry<'_>, digest: Digest, check: &CheckName, is_refused: bool) -> CheckRun {
+fn request_for(inquiry: &Inquiry<'_>, digest: Digest, check: &CheckName, is_refused: bool) -> CheckRequest {
     let (rules, tag) = (inquiry.rules, inquiry.image_tag());
     let is_required_now = rules.required(tag, rules.now()).any(|(_, required)| required == check);
     let priority = match (is_required_now, is_refused) {
@@ -105,7 +107,10 @@ fn run_for(inquiry: &Inquiry<'_>, digest: Digest, check: &CheckName, is_refused:
         host: &inquiry.view.host,
         repository: permit.repository(),
     };
-    CheckRun { clients: vec![client_number(&permit.requester().client)], ..source.run(digest, tag, check, priority) }
+    CheckRequest {
+        clients: vec![client_number(&permit.requester().client)],
+        ..source.request(digest, tag, check, priority)
+    }
 }
 
 /// The checks that the digests of the requested tag lack.
@@ -148,10 +153,10 @@ impl CheckRequests {
         };
 
         let of_tag = timeout(self.patience, missing_checks(inquiry)).await.unwrap_or_default();
-        let missed = unchecked.as_ref().map(|unchecked| run_for(inquiry, unchecked.digest, &unchecked.check, true));
-        let runs = of_tag.into_iter().map(|(digest, check)| run_for(inquiry, digest, check, missed.is_some()));
-        let runs: Vec<_> = missed.clone().into_iter().chain(runs).collect();
-        let queued = self.queue_new(runs.clone());
+        let missed = unchecked.as_ref().map(|unchecked| request_for(inquiry, unchecked.digest, &unchecked.check, true));
+        let requests = of_tag.into_iter().map(|(digest, check)| request_for(inquiry, digest, check, missed.is_some()));
+        let requests: Vec<_> = missed.clone().into_iter().chain(requests).collect();
+        let queued = self.queue_new(requests.clone());
         if inquiry.image_tag().is_some() {
             self.reviewed.insert(review_key(inquiry), (), REVIEW_EVERY);
         }
@@ -161,26 +166,27 @@ impl CheckRequests {
             return Err(FetchError::TooManyDigests(limit).into());
         }
 
-        if let Ok(Ok(progress)) = timeout(self.patience, self.progress(inquiry, &missed, &runs)).await {
+        if let Ok(Ok(progress)) = timeout(self.patience, self.progress(inquiry, &missed, &requests)).await {
             unchecked.progress = progress;
         }
         result
     }
 
-    /// How far the check of `missed` has come. `wanted` also has the runs of the tag's older digests: as long as one of
+    /// How far the check of `missed` has come. `wanted` also has the requests for the tag's older digests: as long as one of
     /// them may still pass, the tag has not failed.
     async fn progress(
         &self,
         inquiry: &Inquiry<'_>,
-        missed: &CheckRun,
-        wanted: &[CheckRun],
+        missed: &CheckRequest,
+        wanted: &[CheckRequest],
     ) -> Result<CheckProgress, MetaError> {
         let now = inquiry.rules.now();
-        let is_same_check = |run: &CheckRun| run.name == missed.name && run.check == missed.check;
-        let digests = BTreeSet::from_iter(wanted.iter().filter(|run| is_same_check(run)).map(|run| run.digest.clone()));
+        let of_same_check =
+            wanted.iter().filter(|request| request.name == missed.name && request.check == missed.check);
+        let digests = BTreeSet::from_iter(of_same_check.map(|request| request.digest));
         let query = ChecksQuery { group: missed.group, digests: Vec::from_iter(digests) };
         let mut runs = self.meta.checks(&query, Consistency::Local).await?.runs;
-        runs.retain(is_same_check);
+        runs.retain(|run| run.name == missed.name && run.check == missed.check);
 
         let Some(own) = runs.iter().find(|run| run.digest == missed.digest) else { return Ok(CheckProgress::Queued) };
         // The pass has just been recorded, and the next attempt will see it.
@@ -188,7 +194,7 @@ impl CheckRequests {
             return Ok(CheckProgress::InProgress);
         }
 
-        let pending: Vec<_> = runs.iter().filter(|run| run.checked_at == 0).collect();
+        let pending: Vec<_> = runs.iter().filter(|run| run.checked_at.is_none()).collect();
         if pending.iter().any(|run| run.is_running(now)) {
             return Ok(CheckProgress::InProgress);
         }
@@ -198,27 +204,27 @@ impl CheckRequests {
 
         Ok(match own.failure() {
             Some(cause) => CheckProgress::Failed(cause),
-            None if now.since(Timestamp(own.due_at)) < RECENT => CheckProgress::Queued,
+            None if now.since(own.due_at) < RECENT => CheckProgress::Queued,
             None => CheckProgress::Unattended,
         })
     }
 
-    async fn has_active_worker(&self, run: &CheckRun, now: Timestamp) -> Result<bool, MetaError> {
-        let query = CheckQueueQuery { group: run.group, check: run.check.clone(), now: now.0, limit: 1 };
-        let seen_at = self.meta.check_queue(&query, Consistency::Local).await?.worker_seen_at;
-        Ok(seen_at > 0 && now.since(Timestamp(seen_at)) < CLAIM)
+    async fn has_active_worker(&self, request: &CheckRequest, now: Timestamp) -> Result<bool, MetaError> {
+        let query = CheckQueueQuery { group: request.group, check: request.check.clone(), now, limit: 1 };
+        let queue = self.meta.check_queue(&query, Consistency::Local).await?;
+        Ok(queue.has_seen_worker_within(CLAIM, now))
     }
 
-    /// Queues, in the background, the runs that this gateway has not recently asked for.
-    fn queue_new(&self, mut runs: Vec<CheckRun>) -> JoinHandle<Result<(), MetaError>> {
-        runs.retain(|run| self.requested.get(&request_key(run)).is_none());
+    /// Queues, in the background, the requests that this gateway has not recently made.
+    fn queue_new(&self, mut requests: Vec<CheckRequest>) -> JoinHandle<Result<(), MetaError>> {
+        requests.retain(|request| self.requested.get(&request_key(request)).is_none());
         let (meta, requested) = (Arc::clone(&self.meta), self.requested.clone());
         tokio::spawn(async move {
-            if !runs.is_empty() {
-                queue(&*meta, runs.clone()).await?;
+            if !requests.is_empty() {
+                queue(&*meta, requests.clone()).await?;
             }
-            for run in &runs {
-                requested.insert(request_key(run), (), RECENT);
+            for request in &requests {
+                requested.insert(request_key(request), (), RECENT);
             }
             Ok(())
         })

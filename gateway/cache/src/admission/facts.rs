@@ -132,7 +132,7 @@ impl FactsCache {
     pub(super) fn confirm(&self, key: &FactsKey, now: Timestamp) {
         let _changing = self.missed.lock();
         if let Some(mut slot) = self.slots.get(key) {
-            Arc::make_mut(&mut slot.facts).confirmed_at = now;
+            Arc::make_mut(&mut slot.facts).confirmed_at = Some(now);
             self.slots.insert(key.clone(), slot);
         }
     }

@@ -10,7 +10,7 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::{Reference, Tag};
 use roadstead_proto::policy::{ImageRules, StoredEvidence};
-use roadstead_proto::records::checks::CheckRun;
+use roadstead_proto::records::checks::{AddedFindings, CheckRun};
 use roadstead_proto::records::facts::IN_USE;
 use roadstead_proto::text::short_id;
 use roadstead_proto::time::{DAY, Timestamp};
@@ -155,7 +155,7 @@ impl ImageUse<'_> {
         let mut failed: Vec<_> = runs.iter().filter(|run| run.has_failed_persistently()).collect();
         if !failed.is_empty() {
             let missing = self.rules.wanted_checks(self.tag, &self.evidence.facts_of(digest));
-            failed.retain(|run| missing.iter().any(|check| check.as_str() == run.check));
+            failed.retain(|run| missing.contains(&&run.check));
         }
         failed
     }
@@ -201,7 +201,7 @@ impl ImageUse<'_> {
         }
 
         // Until the last day, the workers may just not have come to it.
-        let has_failed = self.blocking_runs(newest, runs).iter().any(|run| run.check == check.as_str());
+        let has_failed = self.blocking_runs(newest, runs).iter().any(|run| run.check == *check);
         (has_failed || left <= DAY).then_some("has not passed a required check, and may be refused")
     }
 
@@ -220,10 +220,10 @@ impl ImageUse<'_> {
         let mut events = Vec::new();
         for run in self.runs {
             let Some(scan) = &run.scan else { continue };
-            let Some(added) = &scan.added else { continue };
-            let predicate = format!("({}) has new findings in the check `{}`: {added}", short(), run.check);
-            let event = self.event(EventKind::Finding, format!("{digest} {} {}", run.check, scan.added_at), predicate);
-            events.push(Event { at: Some(Timestamp(scan.added_at)), ..event });
+            let Some(AddedFindings { summary, at }) = &scan.added else { continue };
+            let predicate = format!("({}) has new findings in the check `{}`: {summary}", short(), run.check);
+            let event = self.event(EventKind::Finding, format!("{digest} {} {}", run.check, at.0), predicate);
+            events.push(Event { at: Some(*at), ..event });
         }
 
         for run in self.blocking_runs(digest, self.runs) {

@@ -26,7 +26,6 @@ use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::{MetaError, MetaStore};
 use roadstead_proto::records::checks::CheckQueueQuery;
 use roadstead_proto::records::notices::OutboxesQuery;
-use roadstead_proto::time::Timestamp;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::debug;
@@ -164,15 +163,10 @@ impl ImagesInUse {
         let now = self.webhooks.clock.now();
         for group in snapshot.groups.values() {
             for check in group.rules.required_checks(now) {
-                let query = CheckQueueQuery {
-                    group: group.id.0,
-                    check: check.to_string(),
-                    now: now.0,
-                    limit: MEASURED_CHECKS_MAX,
-                };
+                let query = CheckQueueQuery { group: group.id, check: check.clone(), now, limit: MEASURED_CHECKS_MAX };
                 let awaited = self.meta.check_queue(&query, Consistency::Local).await?.awaited();
-                if awaited.count > 0 {
-                    waits.check = waits.check.max(now.since(Timestamp(awaited.since)));
+                if let Some(since) = awaited.since {
+                    waits.check = waits.check.max(now.since(since));
                 }
             }
 

@@ -116,13 +116,10 @@ impl<'a> RepositoryReader<'a> {
             query.with_platforms = true;
             all_facts.extend(meta.facts(query, Consistency::Local).await?.facts);
 
-            let query =
-                ChecksQuery { group: self.query.group.0, digests: batch.iter().map(Digest::to_string).collect() };
+            let query = ChecksQuery { group: self.query.group, digests: batch.to_vec() };
             for run in meta.checks(&query, Consistency::Local).await?.runs {
-                if run.name == name.as_str()
-                    && let Ok(digest) = run.digest.parse()
-                {
-                    runs.entry(digest).or_default().push(run);
+                if run.name == name {
+                    runs.entry(run.digest).or_default().push(run);
                 }
             }
         }
@@ -163,9 +160,9 @@ impl<'a> RepositoryReader<'a> {
 
             let name = view.full_name(&successor.repository);
             let evidence = facts::tag_evidence(self.meta, registry, view, &successor.repository, history).await?;
-            let query = ChecksQuery { group: self.query.group.0, digests: vec![newest.digest.to_string()] };
+            let query = ChecksQuery { group: self.query.group, digests: vec![newest.digest] };
             let mut newest_runs = self.meta.checks(&query, Consistency::Local).await?.runs;
-            newest_runs.retain(|run| run.name == name.as_str());
+            newest_runs.retain(|run| run.name == name);
             successors.push(SuccessorTag { takeover, name, evidence, newest_runs });
         }
         Ok(successors)

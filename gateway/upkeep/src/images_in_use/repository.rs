@@ -89,7 +89,7 @@ impl Repository<'_> {
 
         let earlier = entry.into_iter().flat_map(|entry| entry.history.iter().skip(1));
         let mut earlier_runs = earlier.flat_map(|seen| self.runs_of(seen.digest));
-        let is_baseline_pending = earlier_runs.any(|run| run.priority() == CheckPriority::Requested);
+        let is_baseline_pending = earlier_runs.any(|run| run.priority == CheckPriority::Requested);
 
         let is_covered = tag.is_none() && !image.facts.indexes.is_empty();
         let runs = self.runs_of(digest);

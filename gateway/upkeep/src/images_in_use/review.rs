@@ -200,9 +200,9 @@ impl Review<'_> {
 
                 for tag in facts.tags.iter().map(Some).chain(by_digest) {
                     for check in rules.wanted_checks(tag, facts) {
-                        if repository.runs_of(facts.digest).iter().all(|run| run.check != check.as_str()) {
-                            let run = source.run(facts.digest, tag, check, CheckPriority::Background);
-                            wanted.insert((facts.digest, check.clone()), run);
+                        if repository.runs_of(facts.digest).iter().all(|run| run.check != *check) {
+                            let request = source.request(facts.digest, tag, check, CheckPriority::Background);
+                            wanted.insert((facts.digest, check.clone()), request);
                         }
                     }
                 }

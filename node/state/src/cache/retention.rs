@@ -68,8 +68,8 @@ impl RepositoryRules {
     /// The digests of a history that some client of the group gets for the tag, now or under a scheduled rule.
     fn selectable(&self, rows: &dyn Rows, tag: &Tag, history: &[SeenDigest]) -> Result<Vec<Digest>, RowsError> {
         let Self { group, name, upstream, repository, rules } = self;
-        let place = NamedRepository { group: *group, name, upstream: *upstream, repository };
-        rules.selectable(tag, history, |digest| read::facts::stored_digest(rows, &place, digest))
+        let place = NamedRepository { group: *group, name, repository };
+        rules.selectable(tag, history, |digest| read::facts::stored_digest(rows, &place, *upstream, digest))
     }
 
     /// The digests that must stay in a history that is trimmed.

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::configuration::rule::CheckName;
 use roadstead_proto::records::checks::{
     CheckListQuery, CheckPriority, CheckQueue, CheckQueueQuery, CheckRun, CheckState, ChecksPage, ChecksQuery, DueRuns,
     FindingPage, FindingQuery, Findings,
@@ -16,14 +18,14 @@ use crate::table::{self, Lane, QueuedRun, TableId, id_key};
 /// The number of rows that are read at once, and the number of digests that one search for a finding examines.
 const BATCH: usize = 500;
 
-pub(crate) fn state(rows: &dyn Rows, group: u64, check: &str) -> Result<CheckState, RowsError> {
+pub(crate) fn state(rows: &dyn Rows, group: GroupId, check: &CheckName) -> Result<CheckState, RowsError> {
     Ok(load(rows, TableId::CheckStates, &table::check_state_key(group, check))?.unwrap_or_default())
 }
 
 pub(crate) fn of_digests(rows: &dyn Rows, query: &ChecksQuery) -> Result<ChecksPage, RowsError> {
     let mut runs = Vec::new();
-    for digest in query.digests.iter().filter_map(|digest| digest.parse().ok()) {
-        runs.extend(load_all(rows, TableId::Checks, &table::checks_prefix(query.group, &digest))?);
+    for digest in &query.digests {
+        runs.extend(load_all(rows, TableId::Checks, &table::checks_prefix(query.group, digest))?);
     }
     Ok(ChecksPage { runs })
 }
@@ -33,11 +35,13 @@ pub(crate) fn list(rows: &dyn Rows, query: &CheckListQuery) -> Result<ChecksPage
     let mut skipped = 0;
     let batch_size = query.skip.saturating_add(query.limit).clamp(1, BATCH as u64) as usize;
 
-    for batch in pages(rows, TableId::CheckList, &id_key(query.group), None, batch_size) {
+    for batch in pages(rows, TableId::CheckList, &id_key(query.group.0), None, batch_size) {
         for (key, _) in batch? {
             let key = table::check_of_list_key(&key).ok_or(InvalidKey(TableId::CheckList))?;
             let run = || load::<CheckRun>(rows, TableId::Checks, key);
-            if !query.worker.is_empty() && !run()?.is_some_and(|run| run.passing_workers().contains(&query.worker)) {
+            if let Some(worker) = &query.worker
+                && !run()?.is_some_and(|run| run.passing_workers().contains(worker))
+            {
                 continue;
             }
             if skipped < query.skip {
@@ -57,8 +61,8 @@ pub(crate) fn list(rows: &dyn Rows, query: &CheckListQuery) -> Result<ChecksPage
 /// The first `limit` runs of a lane that is ordered by due time, as far as they are due, each with its priority.
 pub(crate) fn due_by_time(
     rows: &dyn Rows,
-    group: u64,
-    check: &str,
+    group: GroupId,
+    check: &CheckName,
     lane: Lane,
     now: Timestamp,
     limit: usize,
@@ -70,7 +74,7 @@ pub(crate) fn due_by_time(
     for batch in pages(rows, TableId::CheckQueue, &prefix, None, limit.clamp(1, 20)) {
         for (key, value) in batch? {
             let queued = lane.parse(&key[prefix.len()..]).ok_or(InvalidKey(TableId::CheckQueue))?;
-            if queued.due_at > now.0 {
+            if queued.due_at > now {
                 return Ok(due);
             }
 
@@ -95,7 +99,7 @@ pub(crate) fn queue(rows: &dyn Rows, query: &CheckQueueQuery) -> Result<CheckQue
 
     let mut runs = Vec::new();
     for lane in [Lane::Delayed, Lane::Repeat] {
-        runs.extend(due_by_time(rows, *group, check, lane, Timestamp(*now), limit)?);
+        runs.extend(due_by_time(rows, *group, check, lane, *now, limit)?);
     }
     for lane in [Lane::Awaited, Lane::Background] {
         let prefix = lane.prefix(*group, check);
@@ -110,30 +114,30 @@ pub(crate) fn queue(rows: &dyn Rows, query: &CheckQueueQuery) -> Result<CheckQue
 
     let due = CheckPriority::ALL.map(|wanted| {
         let times = runs.iter().filter(|(_, priority)| *priority == wanted).map(|(queued, _)| queued.due_at);
-        DueRuns { count: times.clone().count() as u64, since: times.min().unwrap_or_default() }
+        DueRuns { count: times.clone().count() as u64, since: times.min() }
     });
     Ok(CheckQueue { due: due.to_vec(), worker_seen_at: state(rows, *group, check)?.worker_seen_at })
 }
 
 pub(crate) fn with_finding(rows: &dyn Rows, query: &FindingQuery) -> Result<FindingPage, RowsError> {
-    let of_group = query.group.map(|group| id_key(group).to_vec()).unwrap_or_default();
+    let of_group = query.group.map(|group| id_key(group.0).to_vec()).unwrap_or_default();
     let mut batch = rows.scan(TableId::DigestFacts, &of_group, query.after.as_deref(), BATCH)?;
 
     let mut page = FindingPage::default();
     for (key, value) in &batch {
         let Some(key) = table::parse_facts_key(key) else { continue };
         let facts = DigestRecord::decode(value)?;
-        if !facts.is_in_use(Timestamp(query.now)) {
+        if !facts.is_in_use(query.now) {
             continue;
         }
 
         let mut has_current_scan = false;
         let mut is_truncated = false;
-        let prefix = table::named_checks_prefix(key.group.0, &key.digest, &key.name);
+        let prefix = table::named_checks_prefix(key.group, &key.digest, &key.name);
         for (run_key, value) in rows.scan(TableId::Findings, &prefix, None, usize::MAX)? {
             let findings = Findings::decode(&value)?;
             if findings.contains(&query.id) {
-                page.digests.push(key.digest.to_string());
+                page.digests.push(key.digest);
             }
 
             let scan = load::<CheckRun>(rows, TableId::Checks, &run_key)?.and_then(|run| run.scan);

@@ -35,11 +35,10 @@ const SCANNED_TAGS_MAX: usize = 5000;
 /// The number of rows that one page of the images in use examines.
 const IN_USE_PAGE: usize = 1000;
 
-/// A repository at an upstream, as one group names it.
+/// A repository, with the full name that it has in one group.
 pub(crate) struct NamedRepository<'a> {
     pub(crate) group: GroupId,
     pub(crate) name: &'a FullName,
-    pub(crate) upstream: UpstreamId,
     pub(crate) repository: &'a RepositoryName,
 }
 
@@ -95,7 +94,7 @@ pub(crate) fn covering_indexes(
     for index in indexes {
         let rank = record(rows, &place.key(index))?.map(|row| {
             let checks = BTreeSet::from_iter(row.passed.iter().map(|pass| &pass.check)).len();
-            (checks, row.last_used_at > Timestamp(0), Reverse(row.first_seen_at))
+            (checks, row.last_used_at.is_some(), Reverse(row.first_seen_at))
         });
         ranked.push((Reverse(rank), index));
     }
@@ -120,9 +119,10 @@ fn of_record(digest: Digest, row: Option<DigestRecord>) -> DigestFacts {
 pub(crate) fn stored_digest(
     rows: &dyn Rows,
     place: &NamedRepository<'_>,
+    upstream: UpstreamId,
     digest: Digest,
 ) -> Result<StoredDigest, RowsError> {
-    let entry = manifest_entry(place.upstream, place.repository, digest);
+    let entry = manifest_entry(upstream, place.repository, digest);
     let platforms = RelatedManifests::nested_platforms(rows, &entry, &digest)?;
     Ok(StoredDigest {
         facts: DigestFacts { platforms, ..of_record(digest, record(rows, &place.key(digest))?) },
@@ -159,7 +159,7 @@ fn add_cache_entries(
         };
 
         sightings.push(seen.first_seen_at);
-        facts.confirmed_at = facts.confirmed_at.max(seen.last_seen_at);
+        facts.confirmed_at = facts.confirmed_at.max(Some(seen.last_seen_at));
         if !facts.tags.contains(tag) {
             facts.tags.push(tag.clone());
         }
@@ -171,7 +171,7 @@ fn add_cache_entries(
 
 pub fn search(rows: &dyn Rows, query: &FactsQuery, revision: Revision) -> Result<FactsPage, RowsError> {
     let FactsQuery { group, name, upstreams, repository, .. } = query;
-    let place = NamedRepository { group: *group, name, upstream: UpstreamId(0), repository };
+    let place = NamedRepository { group: *group, name, repository };
 
     let mut listed = BTreeSet::from_iter(query.digests.iter().copied());
     let most = listed.len() + INDEXES_MAX;
@@ -214,8 +214,9 @@ pub fn in_use(rows: &dyn Rows, query: &InUseQuery) -> Result<InUsePage, RowsErro
             continue;
         }
 
-        let (upstream, repository) = (row.upstream, row.repository.clone());
-        let last_used_at = row.last_used_at.max(row.platform_used_at);
+        // Every use records both of these.
+        let (Some(upstream), Some(last_used_at)) = (row.upstream, row.last_served_at()) else { continue };
+        let repository = row.repository.clone();
         let mut facts = of_record(key.digest, Some(row));
         add_cache_entries(rows, upstream, &repository, &mut facts)?;
 

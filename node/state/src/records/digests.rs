@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::Tag;
 use roadstead_proto::limits;
@@ -34,6 +34,7 @@ const UNSERVED_KEPT: Duration = Duration::from_hours(1);
 pub(crate) fn record_use(
     context: &mut Context<'_>,
     place: &NamedRepository<'_>,
+    upstream: UpstreamId,
     digest: Digest,
     tag: Option<Tag>,
     at: Timestamp,
@@ -42,24 +43,26 @@ pub(crate) fn record_use(
     let is_new =
         |tag: &Tag| known.as_ref().is_none_or(|row| row.tags.len() < REMEMBERED_TAGS && !row.tags.contains(tag));
     let new_tag = tag.filter(is_new);
-    let is_recent = |row: &DigestRecord| row.last_used_at > Timestamp(0) && at.since(row.last_used_at) < USE_INTERVAL;
+    let is_recent = |row: &DigestRecord| row.last_used_at.is_some_and(|used_at| at.since(used_at) < USE_INTERVAL);
     if new_tag.is_none() && known.as_ref().is_some_and(is_recent) {
         return Ok(());
     }
 
-    let is_first_use = known.as_ref().is_none_or(|row| row.first_used_at == Timestamp(0));
+    let is_first_use = known.as_ref().is_none_or(|row| row.first_used_at.is_none());
     let remembered = known.map(|row| row.indexes).unwrap_or_default();
-    let mut indexes = covering_indexes(context.rows, place, &[place.upstream], digest, &remembered)?;
+    let mut indexes = covering_indexes(context.rows, place, &[upstream], digest, &remembered)?;
     indexes.truncate(REMEMBERED_INDEXES);
     for index in &indexes {
-        facts::update(context, place, *index, |row| row.platform_used_at = row.platform_used_at.max(at))?;
+        facts::update(context, place, Some(upstream), *index, |row| {
+            row.platform_used_at = row.platform_used_at.max(Some(at))
+        })?;
     }
 
-    facts::update(context, place, digest, |row| {
+    facts::update(context, place, Some(upstream), digest, |row| {
         if is_first_use {
-            row.first_used_at = at;
+            row.first_used_at = Some(at);
         }
-        row.last_used_at = row.last_used_at.max(at);
+        row.last_used_at = row.last_used_at.max(Some(at));
         row.tags.extend(new_tag);
         row.indexes = indexes;
     })?;

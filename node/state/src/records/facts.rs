@@ -4,6 +4,7 @@
 //! is kept.
 
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
+use roadstead_proto::configuration::rule::CheckName;
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::RepositoryName;
@@ -16,10 +17,11 @@ use crate::table::{self, TableId, id_key};
 use crate::{Context, read};
 
 /// Changes the row of a digest, and creates it if necessary. Returns `false`, without a change, if the group has no room
-/// for another row.
+/// for another row. `upstream` is where the digest was fetched or used, if it was.
 pub(crate) fn update(
     context: &mut Context<'_>,
     place: &NamedRepository<'_>,
+    upstream: Option<UpstreamId>,
     digest: Digest,
     change: impl FnOnce(&mut DigestRecord),
 ) -> Result<bool, RowsError> {
@@ -34,13 +36,16 @@ pub(crate) fn update(
             store_count(context, place.group, FactsCount { rows: count.rows + 1, ..count })?;
 
             // Another group may have cached the manifest through a shared upstream.
-            let cached_at = read::facts::cached_at(context.rows, place.upstream, place.repository, &digest)?;
-            DigestRecord::new(place.upstream, place.repository.clone(), cached_at.unwrap_or(context.counters.now))
+            let cached_at = match upstream {
+                Some(upstream) => read::facts::cached_at(context.rows, upstream, place.repository, &digest)?,
+                None => None,
+            };
+            DigestRecord::new(upstream, place.repository.clone(), cached_at.unwrap_or(context.counters.now))
         }
     };
 
-    if place.upstream != UpstreamId(0) {
-        row.upstream = place.upstream;
+    if upstream.is_some() {
+        row.upstream = upstream;
         row.repository = place.repository.clone();
     }
     change(&mut row);
@@ -65,19 +70,19 @@ pub(crate) fn record_seen(
 ) -> Result<(), RowsError> {
     let now = context.counters.now;
     let name = upstream.full_name(group, repository);
-    let place = NamedRepository { group, name: &name, upstream: upstream.id, repository };
-    update(context, &place, digest, |row| row.confirmed_at = now).map(drop)
+    let place = NamedRepository { group, name: &name, repository };
+    update(context, &place, Some(upstream.id), digest, |row| row.confirmed_at = Some(now)).map(drop)
 }
 
 /// Replaces the passes that a digest has for one check. Its row exists, because the check was queued.
 pub(crate) fn replace_passes(
     context: &mut Context<'_>,
     key: FactsKey,
-    check: &str,
+    check: &CheckName,
     passes: Vec<Pass>,
 ) -> Result<(), RowsError> {
     let mut row = record(context.rows, &key)?.ok_or(InvalidKey(TableId::DigestFacts))?;
-    row.passed.retain(|pass| pass.check.as_str() != check);
+    row.passed.retain(|pass| pass.check != *check);
     row.passed.extend(passes);
 
     store(context.rows, TableId::DigestFacts, &table::facts_key(&key), &row)?;

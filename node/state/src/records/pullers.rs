@@ -82,9 +82,9 @@ fn record_use(
     let Ok(repository) = row.repository.parse() else { return Ok(None) };
 
     let name = upstream.full_name(group, &repository);
-    let place = NamedRepository { group, name: &name, upstream: upstream.id, repository: &repository };
+    let place = NamedRepository { group, name: &name, repository: &repository };
     let at = Timestamp(row.counts().last_pulled_at).min(context.counters.now);
-    digests::record_use(context, &place, digest, row.tag.parse().ok(), at)?;
+    digests::record_use(context, &place, upstream.id, digest, row.tag.parse().ok(), at)?;
     Ok(Some(name))
 }
 

@@ -1,8 +1,11 @@
 //! Builds the keys of the tables of checks and notices.
 
+use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::configuration::rule::CheckName;
 use roadstead_proto::image::digest::Digest;
-use roadstead_proto::records::checks::{CheckPriority, CheckRun};
+use roadstead_proto::records::checks::{CheckKey, CheckPriority, CheckRun};
 use roadstead_proto::records::notices::Outbox;
+use roadstead_proto::time::Timestamp;
 
 use super::keys::{Key, Parts};
 
@@ -25,14 +28,14 @@ pub enum Lane {
 pub struct QueuedRun {
     /// Zero in a lane that is ordered by due time.
     pub client: u64,
-    pub due_at: u64,
+    pub due_at: Timestamp,
     /// The run's [`check_key`].
     pub key: Vec<u8>,
 }
 
 impl Lane {
     pub fn of(run: &CheckRun) -> Self {
-        match run.priority() {
+        match run.priority {
             CheckPriority::Repeat => Self::Repeat,
             _ if !run.is_ready => Self::Delayed,
             CheckPriority::Refused | CheckPriority::Requested => Self::Awaited,
@@ -45,7 +48,7 @@ impl Lane {
     }
 
     /// The common prefix of the lane's keys in `TableId::CheckQueue`.
-    pub fn prefix(self, group: u64, check: &str) -> Vec<u8> {
+    pub fn prefix(self, group: GroupId, check: &CheckName) -> Vec<u8> {
         let number = match self {
             Self::Awaited => b'a',
             Self::Background => b'b',
@@ -64,39 +67,39 @@ impl Lane {
             let _priority = parts.id()?;
             parts.text::<String>()?;
         }
-        Some(QueuedRun { client, due_at: parts.id()?, key: parts.0.to_vec() })
+        Some(QueuedRun { client, due_at: Timestamp(parts.id()?), key: parts.0.to_vec() })
     }
 }
 
 /// The common prefix of the runs of a digest.
-pub fn checks_prefix(group: u64, digest: &Digest) -> Vec<u8> {
-    Key::default().id(group).digest(digest).0
+pub fn checks_prefix(group: GroupId, digest: &Digest) -> Vec<u8> {
+    Key::default().id(group.0).digest(digest).0
 }
 
 /// The common prefix of the runs of a digest under one full name.
-pub fn named_checks_prefix(group: u64, digest: &Digest, name: &str) -> Vec<u8> {
+pub fn named_checks_prefix(group: GroupId, digest: &Digest, name: &str) -> Vec<u8> {
     Key(checks_prefix(group, digest)).text(name).0
 }
 
-pub fn check_key(group: u64, digest: &Digest, name: &str, check: &str) -> Vec<u8> {
-    Key(named_checks_prefix(group, digest, name)).text(check).0
+pub fn check_key(key: &CheckKey) -> Vec<u8> {
+    Key(named_checks_prefix(key.group, &key.digest, &key.name)).text(key.check.as_str()).0
 }
 
 /// Key of `TableId::CheckStates`.
-pub fn check_state_key(group: u64, check: &str) -> Vec<u8> {
-    Key::default().id(group).text(check).0
+pub fn check_state_key(group: GroupId, check: &CheckName) -> Vec<u8> {
+    Key::default().id(group.0).text(check.as_str()).0
 }
 
 /// The keys of a run in `TableId::CheckQueue`.
 pub fn queue_keys(run: &CheckRun, check_key: &[u8]) -> Vec<Vec<u8>> {
     let lane = Lane::of(run);
     let prefix = lane.prefix(run.group, &run.check);
-    let finish = |key: Key| [&key.id(run.due_at).0, check_key].concat();
+    let finish = |key: Key| [&key.id(run.due_at.0).0, check_key].concat();
     if !lane.has_turns() {
         return vec![finish(Key(prefix))];
     }
 
-    let key_of = |client: &u64| finish(Key(priority_prefix(&prefix, *client, run.priority())).text(&run.name));
+    let key_of = |client: &u64| finish(Key(priority_prefix(&prefix, *client, run.priority)).text(&run.name));
     run.waiting_clients().iter().map(key_of).collect()
 }
 
@@ -129,7 +132,7 @@ pub fn check_list_key(run: &CheckRun, check_key: &[u8]) -> Vec<u8> {
         (true, true) => 2,
         (true, false) => 3,
     };
-    [&Key::default().id(run.group).id(rank).id(u64::MAX - run.queued_at).0, check_key].concat()
+    [&Key::default().id(run.group.0).id(rank).id(u64::MAX - run.queued_at.0).0, check_key].concat()
 }
 
 /// The [`check_key`] in a [`check_list_key`].

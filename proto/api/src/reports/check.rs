@@ -194,13 +194,13 @@ pub struct CheckReport {
 
 impl From<checks::Finding> for Finding {
     fn from(finding: checks::Finding) -> Self {
-        Self { severity: finding.severity().into(), id: finding.id }
+        Self { severity: finding.severity.into(), id: finding.id }
     }
 }
 
 impl From<Finding> for checks::Finding {
     fn from(Finding { id, severity }: Finding) -> Self {
-        Self { id, severity: checks::Severity::from(severity).into() }
+        Self { id, severity: severity.into() }
     }
 }
 
@@ -215,7 +215,7 @@ impl From<ReportedFinding> for Finding {
 
 impl From<DueRuns> for QueuedChecks {
     fn from(DueRuns { count, since }: DueRuns) -> Self {
-        Self { count, since: (count > 0).then(|| Timestamp(since).into()) }
+        Self { count, since: since.map(Into::into) }
     }
 }
 
@@ -226,7 +226,7 @@ impl CheckQueue {
             awaited: queue.awaited().into(),
             background: queue.due(CheckPriority::Background).into(),
             repeats: queue.due(CheckPriority::Repeat).into(),
-            worker_active_at: (queue.worker_seen_at > 0).then(|| Timestamp(queue.worker_seen_at).into()),
+            worker_active_at: queue.worker_seen_at.map(Into::into),
         }
     }
 }
@@ -249,15 +249,15 @@ impl CheckResult {
         let passed_by = run.passing_workers().to_vec();
         let blocking = run.blocking.unwrap_or_default();
         Self {
-            check: run.check,
-            name: run.name,
-            tag: Some(run.tag).filter(|tag| !tag.is_empty()),
-            digest: run.digest,
+            check: run.check.to_string(),
+            name: run.name.into(),
+            tag: run.tag.as_ref().map(ToString::to_string),
+            digest: run.digest.to_string(),
             state,
             has_passed,
-            accepted_for: run.acceptance.map(|acceptance| acceptance.tags).unwrap_or_default(),
+            accepted_for: run.acceptance.unwrap_or_default().tags.iter().map(ToString::to_string).collect(),
             passed_by,
-            at: Timestamp(run.checked_at.max(run.queued_at)).into(),
+            at: run.checked_at.map_or(run.queued_at, |checked_at| checked_at.max(run.queued_at)).into(),
             output: run.output,
             findings: run.scan.map(|scan| scan.findings),
             blocking: blocking.worst.into_iter().map(Into::into).collect(),

@@ -1,5 +1,6 @@
 //! Encoded values decode to the same value, and arbitrary bytes give an error, never a panic.
 
+mod checks;
 mod strategies;
 
 use std::time::Duration;

@@ -101,7 +101,7 @@ pub(super) fn findings(sarif: &[u8]) -> Result<Vec<Finding>, SarifError> {
                 }
             };
 
-            let severity = rule.severity(result.level.as_deref()).into();
+            let severity = rule.severity(result.level.as_deref());
             findings.extend(rule.finding_ids().into_iter().map(|id| Finding { id, severity }));
         }
     }

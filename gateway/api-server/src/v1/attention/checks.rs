@@ -4,10 +4,8 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use roadstead_api::{AttentionItem, AttentionKind, AttentionSeverity};
-use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::records::checks::{CheckQueue, CheckQueueQuery, WORKER_SILENT_AFTER};
-use roadstead_proto::time::Timestamp;
 
 use super::item::{Scope, item, subject};
 use super::{Findings, QUERIES_AT_ONCE};
@@ -23,8 +21,8 @@ pub(super) async fn read(call: &Call, scope: &Scope<'_>) -> Result<Findings, Api
     let mut queries = Vec::new();
     for group in &scope.groups {
         for check in group.rules.required_checks(scope.now) {
-            let check = check.to_string();
-            queries.push(CheckQueueQuery { group: group.id.0, check, now: scope.now.0, limit: RUNS_READ_MAX });
+            let check = check.clone();
+            queries.push(CheckQueueQuery { group: group.id, check, now: scope.now, limit: RUNS_READ_MAX });
         }
     }
 
@@ -38,17 +36,17 @@ pub(super) async fn read(call: &Call, scope: &Scope<'_>) -> Result<Findings, Api
 }
 
 fn describe(scope: &Scope<'_>, query: &CheckQueueQuery, queue: &CheckQueue) -> Option<AttentionItem> {
-    let group = GroupId(query.group);
+    let group = query.group;
     let check = format!("check `{}`{}", query.check, scope.in_group(group));
     let awaited = queue.awaited();
     let start_one = "New images are held until they pass this check. Start a worker with `roadstead check run`, and \
                      make sure that its token is valid.";
 
-    let (kind, summary, advice) = if queue.worker_seen_at == 0 {
+    let (kind, summary, advice) = if queue.worker_seen_at.is_none() {
         (AttentionKind::WorkerSilent, format!("No worker has connected for {check} yet."), start_one)
-    } else if scope.now.since(Timestamp(queue.worker_seen_at)) >= WORKER_SILENT_AFTER {
+    } else if !queue.has_seen_worker_within(WORKER_SILENT_AFTER, scope.now) {
         (AttentionKind::WorkerSilent, format!("The workers for {check} have stopped responding."), start_one)
-    } else if awaited.count > 0 && scope.now.since(Timestamp(awaited.since)) >= DELAY_MAX {
+    } else if awaited.since.is_some_and(|since| scope.now.since(since) >= DELAY_MAX) {
         let summary = format!("Pulls have been waiting for {check} for more than 5 minutes.");
         (AttentionKind::ChecksDelayed, summary, "The workers are not keeping up. Start more of them.")
     } else {
@@ -56,7 +54,7 @@ fn describe(scope: &Scope<'_>, query: &CheckQueueQuery, queue: &CheckQueue) -> O
     };
 
     Some(AttentionItem {
-        subject: subject(Some(group), None, &query.check),
+        subject: subject(Some(group), None, query.check.as_str()),
         command: Some(format!("roadstead check status{}", scope.group_flag(group))),
         ..item(kind, AttentionSeverity::Warning, summary, advice)
     })

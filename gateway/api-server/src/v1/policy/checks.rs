@@ -8,7 +8,6 @@ use roadstead_api::{
     VoidChecks, VoidedChecks, v1,
 };
 use roadstead_metadata::snapshot::RegistryView;
-use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::configuration::rule::CheckName;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::outcome::Outcome;
@@ -18,7 +17,7 @@ use roadstead_proto::records::checks::{
     WORKER_SEEN_EVERY,
 };
 use roadstead_proto::text::is_deceptive;
-use roadstead_proto::time::{DAY, Timestamp, millis};
+use roadstead_proto::time::DAY;
 
 use crate::call::{Call, ReportCall};
 use crate::error::ApiError;
@@ -51,8 +50,8 @@ async fn list(
     let per_page = call.page.per_page;
     // One more run than fits on the page shows whether another page follows.
     let query = CheckListQuery {
-        group: group.0,
-        worker: worker.unwrap_or_default(),
+        group,
+        worker: worker.filter(|name| !name.is_empty()),
         skip: (call.page.page - 1).saturating_mul(per_page),
         limit: per_page + 1,
     };
@@ -72,10 +71,9 @@ async fn list_queues(call: ReportCall, group_name: GroupName) -> Result<Vec<Chec
 
     let mut queues = Vec::new();
     for check in group.rules.required_checks(call.now()) {
-        let query =
-            CheckQueueQuery { group: group.id.0, check: check.to_string(), now: call.now().0, limit: COUNTED_MAX };
+        let query = CheckQueueQuery { group: group.id, check: check.clone(), now: call.now(), limit: COUNTED_MAX };
         let queue = newest_available(|consistency| call.common.meta.check_queue(&query, consistency)).await?;
-        queues.push(CheckQueue::new(query.check, &queue));
+        queues.push(CheckQueue::new(check.to_string(), &queue));
     }
     Ok(queues)
 }
@@ -86,13 +84,14 @@ async fn void(
     VoidChecks { worker, check }: VoidChecks,
 ) -> Result<VoidedChecks, ApiError> {
     let group = call.load_group(&group_name).await?.id;
-    let (worker, check) = (worker.unwrap_or_default(), check.unwrap_or_default());
-    if worker.is_empty() && check.is_empty() {
+    let worker = worker.filter(|name| !name.is_empty());
+    let check = check.filter(|name| !name.is_empty());
+    if worker.is_none() && check.is_none() {
         return Err(ApiError::Malformed("worker or check is missing".to_owned()));
     }
 
     // The batches run in their own task, so that all results are voided even if the client disconnects.
-    let first = VoidResults { group: group.0, check, worker, after: None };
+    let first = VoidResults { group, check, worker, after: None };
     let voided = tokio::spawn(async move { void_in_batches(&call, first).await });
     voided.await.map_err(ApiError::internal)?
 }
@@ -126,26 +125,25 @@ async fn claim(call: Call, CheckClaim { check: name }: CheckClaim) -> Result<Opt
     }
 
     // A claim records that a worker is alive. While the queue is empty, one is made only every few minutes.
-    let query = CheckQueueQuery { group: group.0, check: name, now: call.now().0, limit: 1 };
+    let query = CheckQueueQuery { group, check: check.clone(), now: call.now(), limit: 1 };
     let queue = call.common.meta.check_queue(&query, Consistency::Local).await?;
-    let was_seen = queue.worker_seen_at > 0 && call.now().since(Timestamp(queue.worker_seen_at)) < WORKER_SEEN_EVERY;
-    if queue.is_empty() && was_seen {
+    if queue.is_empty() && queue.has_seen_worker_within(WORKER_SEEN_EVERY, call.now()) {
         return Ok(None);
     }
 
     let worker = call.caller.name().name.to_owned();
-    let mut runs = match call.common.meta.propose(Command::ClaimCheck { group, check, worker }).await? {
-        Outcome::CheckClaimed(page) => page.runs,
+    let run = match call.common.meta.propose(Command::ClaimCheck { group, check, worker }).await? {
+        Outcome::CheckClaimed(run) => run,
         other => return Err(ApiError::unexpected(&other)),
     };
 
     let snapshot = call.snapshot();
-    let claimed = runs.pop().and_then(|run| Some((snapshot.registries.get(&RegistryId(run.registry))?, run)));
+    let claimed = run.and_then(|run| Some((snapshot.registries.get(&run.registry)?, run)));
     let Some((registry, run)) = claimed else { return Ok(None) };
 
     let reference = pull_reference(registry, &run);
     let password = login_token(&call).await?.token;
-    Ok(Some(CheckTask { name: run.name, digest: run.digest, reference, password }))
+    Ok(Some(CheckTask { name: run.name.into(), digest: run.digest.to_string(), reference, password }))
 }
 
 /// A name cannot contain a port. The host is left out if it would mean another one without its port.
@@ -153,19 +151,13 @@ fn pull_reference(registry: &RegistryView, run: &CheckRun) -> String {
     let (host, path) = run.name.split_once('/').unwrap_or_default();
     let name = format!("{}/{path}", host.split(':').next().unwrap_or(host));
     let meant = name.parse().ok().and_then(|name| split_host(registry, &name, None));
-    let name = if meant.is_some_and(|(meant, _)| meant.as_str() == host) { &name } else { &run.repository };
+    let name = if meant.is_some_and(|(meant, _)| meant.as_str() == host) { &name } else { run.repository.as_str() };
     format!("{}/{name}@{}", registry.registry.pull_prefix(), run.digest)
 }
 
 fn claim_of(call: &Call, name: String, digest: String) -> Result<checks::CheckClaim, ApiError> {
-    let check = check_of_worker(call)?.to_string();
-    Ok(checks::CheckClaim {
-        group: call.caller.group.0,
-        check,
-        name,
-        digest,
-        worker: call.caller.name().name.to_owned(),
-    })
+    let check = check_of_worker(call)?.clone();
+    Ok(checks::CheckClaim { group: call.caller.group, check, name, digest, worker: call.caller.name().name.to_owned() })
 }
 
 async fn heartbeat(call: Call, CheckHeartbeat { name, digest }: CheckHeartbeat) -> Result<(), ApiError> {
@@ -184,11 +176,11 @@ async fn report(call: Call, report: CheckReport) -> Result<(), ApiError> {
     let interval = again_in_seconds.map_or(DAY, |seconds| Duration::from_secs(seconds.max(1).into()));
 
     let report = checks::CheckReport {
-        claim: Some(claim_of(&call, name, digest)?),
+        claim: claim_of(&call, name, digest)?,
         has_passed,
         output: printable(&output, OUTPUT_MAX),
         findings,
-        again_ms: millis(interval.min(INTERVAL_MAX)),
+        interval: interval.min(INTERVAL_MAX),
     };
     call.common.meta.propose(Command::ReportCheck(report)).await?;
     Ok(())

@@ -159,8 +159,8 @@ async fn with_finding(
     finding: &str,
     search: PullersQuery,
 ) -> Result<Pullers, ApiError> {
-    let found = search_scans(call, search.group, finding).await?;
-    let digests: Vec<Digest> = found.digests.iter().filter_map(|digest| digest.parse().ok()).collect();
+    let found = search_scans(call, search.group.map(GroupId), finding).await?;
+    let digests = found.digests;
     let mut answer =
         if digests.is_empty() { Pullers::default() } else { pullers(call, configuration, &digests, search).await? };
 
@@ -177,12 +177,12 @@ async fn with_finding(
 }
 
 /// Searches the scans of all images in use, and adds up the pages.
-async fn search_scans(call: &ReportCall, group: Option<u64>, finding: &str) -> Result<FindingPage, ApiError> {
+async fn search_scans(call: &ReportCall, group: Option<GroupId>, finding: &str) -> Result<FindingPage, ApiError> {
     let _slot = call.services.usage_reports.take(&call.caller.group).await;
     // An image is in use only once its pull has been recorded.
     call.services.statistics.flush().await;
 
-    let mut query = FindingQuery { group, id: finding.to_owned(), now: call.now().0, after: None };
+    let mut query = FindingQuery { group, id: finding.to_owned(), now: call.now(), after: None };
     let mut found = FindingPage::default();
     loop {
         let page = newest_available(|consistency| call.common.meta.finding(&query, consistency)).await?;

@@ -11,21 +11,22 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
-use roadstead_proto::configuration::rule::{GroupRules, ImagePattern, Rule, TagPattern};
+use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::configuration::rule::{GroupRules, Rule};
 use roadstead_proto::configuration::verdict::VerdictKind;
 use roadstead_proto::image::digest::Digest;
-use roadstead_proto::image::full_name::FullName;
-use roadstead_proto::image::name::{RepositoryName, Tag};
-use roadstead_proto::records::checks::{CheckPriority, CheckRun, CheckState, Findings, RequiredPeriod};
+use roadstead_proto::image::name::Tag;
+use roadstead_proto::records::checks::{
+    CheckKey, CheckPriority, CheckRequest, CheckRun, CheckState, Findings, RequiredPeriod,
+};
 use roadstead_proto::records::facts::FactsKey;
 use roadstead_proto::time::Timestamp;
 
 use super::requests::request_run;
-use super::runs::{Entry, store_state};
+use super::runs::{self, store_state};
 use crate::configuration::verdicts;
 use crate::read::checks::state;
-use crate::rows::{Rows, RowsError, load_all};
+use crate::rows::{Rows, RowsError, load, load_all};
 use crate::table::{self, TableId};
 use crate::{Context, read};
 
@@ -44,14 +45,14 @@ pub(crate) fn rules_changed(
     let checks: BTreeSet<_> = before.iter().chain(&after).filter_map(|rule| rule.check.as_ref()).collect();
 
     for check in checks.into_iter().filter(|check| !check.is_nothing()) {
-        let known = state(context.rows, group.0, check.as_str())?;
+        let known = state(context.rows, group, check)?;
         let rules: Vec<_> = after.iter().filter(|rule| rule.check.as_ref() == Some(check)).collect();
 
         if rules.is_empty() {
-            context.rows.delete(TableId::CheckStates, &table::check_state_key(group.0, check.as_str()))?;
+            context.rows.delete(TableId::CheckStates, &table::check_state_key(group, check))?;
         } else {
             let periods = periods_after(&known.periods, &rules, now);
-            store_state(context, group.0, check.as_str(), &CheckState { periods, ..known })?;
+            store_state(context, group, check, &CheckState { periods, ..known })?;
         }
     }
     Ok(())
@@ -59,16 +60,16 @@ pub(crate) fn rules_changed(
 
 /// The past of the `known` periods, continued by the `rules` that hold from `now` on.
 fn periods_after(known: &[RequiredPeriod], rules: &[&Rule], now: Timestamp) -> Vec<RequiredPeriod> {
-    let begun = known.iter().filter(|period| period.from <= now.0);
+    let begun = known.iter().filter(|period| period.from <= now);
     let mut periods: Vec<_> =
-        begun.map(|period| RequiredPeriod { until: period.until.min(now.0), ..period.clone() }).collect();
+        begun.map(|period| RequiredPeriod { until: period.until.min(now), ..period.clone() }).collect();
 
     for rule in rules.iter().filter(|rule| !rule.has_ended(now)) {
         let new = RequiredPeriod {
-            image: rule.image.as_str().to_owned(),
-            tag: rule.tag.as_ref().map(|tag| tag.as_str().to_owned()).unwrap_or_default(),
-            from: rule.from.unwrap_or(now).max(now).0,
-            until: rule.until.map_or(u64::MAX, |until| until.0),
+            image: rule.image.clone(),
+            tag: rule.tag.clone(),
+            from: rule.from.unwrap_or(now).max(now),
+            until: rule.until.unwrap_or(RequiredPeriod::NO_END),
         };
         let is_continued = |period: &&mut RequiredPeriod| {
             (&period.image, &period.tag) == (&new.image, &new.tag) && (period.from..=period.until).contains(&new.from)
@@ -82,7 +83,7 @@ fn periods_after(known: &[RequiredPeriod], rules: &[&Rule], now: Timestamp) -> V
     // A period that has ended matters for as long as it connects to one that has not.
     periods.sort_by_key(|period| Reverse(period.until));
     periods.truncate(PERIODS_MAX);
-    let mut unbroken_since = now.0;
+    let mut unbroken_since = now;
     periods.retain(|period| {
         let is_connected = period.until >= unbroken_since;
         if is_connected {
@@ -97,31 +98,33 @@ fn periods_after(known: &[RequiredPeriod], rules: &[&Rule], now: Timestamp) -> V
 
 /// Reviews the failed scans of a digest that a client has pulled for the first time, which may make it a baseline.
 pub(crate) fn first_served(context: &mut Context<'_>, key: &FactsKey) -> Result<(), RowsError> {
-    let prefix = table::named_checks_prefix(key.group.0, &key.digest, &key.name);
-    for entry in load_all(context.rows, TableId::Checks, &prefix)?.into_iter().filter_map(Entry::from_run) {
-        if entry.run.blocking.is_some() {
-            review(context, &entry)?;
+    let prefix = table::named_checks_prefix(key.group, &key.digest, &key.name);
+    for run in load_all::<CheckRun>(context.rows, TableId::Checks, &prefix)? {
+        if run.blocking.is_some() {
+            review(context, &run)?;
         }
     }
     Ok(())
 }
 
-/// Compares the failed scans in the histories of all tags of `entry`'s digest with their baselines. That digest may be
+/// Compares the failed scans in the histories of all tags of `run`'s digest with their baselines. That digest may be
 /// one that has failed, or the baseline of one.
-pub(super) fn review(context: &mut Context<'_>, entry: &Entry) -> Result<(), RowsError> {
-    let run = &entry.run;
-    let (Some(_), Ok(repository)) = (&run.scan, run.repository.parse()) else { return Ok(()) };
-    let mut periods = state(context.rows, run.group, &run.check)?.periods;
-    periods.retain(|period| period.image.parse::<ImagePattern>().is_ok_and(|image| image.matches_name(&run.name)));
-    let review = Review { run, repository, periods };
-
-    if let Some(required_since) = review.required_since(None, context.counters.now)
-        && review.was_pulled_before(context.rows, entry.digest, required_since)?
-    {
-        review.compare(context, entry.digest, entry.digest, None)?;
+pub(super) fn review(context: &mut Context<'_>, run: &CheckRun) -> Result<(), RowsError> {
+    if run.scan.is_none() {
+        return Ok(());
     }
 
-    for tag in read::facts::tags_of(context.rows, UpstreamId(run.upstream), &review.repository, entry.digest)? {
+    let mut periods = state(context.rows, run.group, &run.check)?.periods;
+    periods.retain(|period| period.image.matches_name(&run.name));
+    let review = Review { run, periods };
+
+    if let Some(required_since) = review.required_since(None, context.counters.now)
+        && review.was_pulled_before(context.rows, run.digest, required_since)?
+    {
+        review.compare(context, run.digest, run.digest, None)?;
+    }
+
+    for tag in read::facts::tags_of(context.rows, run.upstream, &run.repository, run.digest)? {
         review.walk_history(context, &tag)?;
     }
     Ok(())
@@ -131,50 +134,47 @@ pub(super) fn review(context: &mut Context<'_>, entry: &Entry) -> Result<(), Row
 struct Review<'a> {
     /// Any run of that check and repository.
     run: &'a CheckRun,
-    repository: RepositoryName,
     /// When the check is required in this repository, the latest beginning first.
     periods: Vec<RequiredPeriod>,
 }
 
 impl Review<'_> {
-    fn load(&self, rows: &dyn Rows, digest: Digest) -> Result<Option<Entry>, RowsError> {
-        Entry::load(rows, &table::check_key(self.run.group, &digest, &self.run.name, &self.run.check))
+    fn load(&self, rows: &dyn Rows, digest: Digest) -> Result<Option<CheckRun>, RowsError> {
+        load(rows, TableId::Checks, &table::check_key(&CheckKey { digest, ..self.run.key() }))
     }
 
     /// Since when the check has been required without a gap for `tag`, or for requests by digest. If it is not required
     /// now, from when it will be. `None` if no rule covers them.
     fn required_since(&self, tag: Option<&Tag>, now: Timestamp) -> Option<Timestamp> {
         let covers_tag = |period: &&RequiredPeriod| {
-            let matches = |tag| period.tag.parse::<TagPattern>().is_ok_and(|pattern| pattern.matches(tag));
-            period.tag.is_empty() || tag.is_some_and(matches)
+            period.tag.as_ref().is_none_or(|pattern| tag.is_some_and(|tag| pattern.matches(tag)))
         };
         let covering = || self.periods.iter().filter(covers_tag);
 
-        let mut since = covering().filter(|period| period.until > now.0).map(|period| period.from).min()?;
+        let mut since = covering().filter(|period| period.until > now).map(|period| period.from).min()?;
         for period in covering() {
             if period.until >= since {
                 since = since.min(period.from);
             }
         }
-        Some(Timestamp(since))
+        Some(since)
     }
 
     fn was_pulled_before(&self, rows: &dyn Rows, digest: Digest, time: Timestamp) -> Result<bool, RowsError> {
-        let key =
-            FactsKey { group: GroupId(self.run.group), name: FullName::from_stored(self.run.name.as_str()), digest };
-        let first_used_at = read::facts::record(rows, &key)?.map_or(Timestamp(0), |facts| facts.first_used_at);
-        Ok(Timestamp(0) < first_used_at && first_used_at < time)
+        let key = FactsKey { digest, ..self.run.facts_key() };
+        let first_used_at = read::facts::record(rows, &key)?.and_then(|facts| facts.first_used_at);
+        Ok(first_used_at.is_some_and(|first_used_at| first_used_at < time))
     }
 
     /// Goes through a tag's digests from the oldest to the newest, since each accepted one is the baseline of the next.
     fn walk_history(&self, context: &mut Context<'_>, tag: &Tag) -> Result<(), RowsError> {
-        let upstream = UpstreamId(self.run.upstream);
-        let Some(tag_entry) = read::tag_entry(context.rows, upstream, &self.repository, tag)? else { return Ok(()) };
+        let CheckRun { upstream, repository, .. } = self.run;
+        let Some(tag_entry) = read::tag_entry(context.rows, *upstream, repository, tag)? else { return Ok(()) };
         let Some(required_since) = self.required_since(Some(tag), context.counters.now) else { return Ok(()) };
 
         let mut baseline = None;
         for seen in tag_entry.history.iter().rev() {
-            match verdicts::kind_under(context.rows, GroupId(self.run.group), &self.run.name, &seen.digest)? {
+            match verdicts::kind_under(context.rows, self.run.group, &self.run.name, &seen.digest)? {
                 Some(VerdictKind::Recalled) => continue,
                 Some(VerdictKind::Released) => {
                     baseline = Some(seen.digest);
@@ -191,7 +191,7 @@ impl Review<'_> {
             if let Some(baseline) = baseline {
                 self.compare(context, seen.digest, baseline, Some(tag))?;
             }
-            if self.load(context.rows, seen.digest)?.is_some_and(|entry| entry.run.admits(Some(tag))) {
+            if self.load(context.rows, seen.digest)?.is_some_and(|run| run.admits(Some(tag))) {
                 baseline = Some(seen.digest);
             }
         }
@@ -208,27 +208,28 @@ impl Review<'_> {
         tag: Option<&Tag>,
     ) -> Result<(), RowsError> {
         let Some(mut failed) = self.load(context.rows, digest)? else { return Ok(()) };
-        if failed.run.blocking.is_none() || failed.run.admits(tag) {
+        if failed.blocking.is_none() || failed.admits(tag) {
             return Ok(());
         }
-        let findings = failed.findings(context.rows)?;
+        let findings = load::<Findings>(context.rows, TableId::Findings, &table::check_key(&failed.key()))?;
         let Some(findings) = findings.filter(|findings| !findings.is_truncated || digest == baseline) else {
             return Ok(());
         };
 
         let reference = self.load(context.rows, baseline)?;
         let known = match &reference {
-            Some(reference) => reference.findings(context.rows)?.unwrap_or_default(),
+            Some(reference) => load::<Findings>(context.rows, TableId::Findings, &table::check_key(&reference.key()))?
+                .unwrap_or_default(),
             None => Findings::default(),
         };
 
         match (findings.not_in(&known), &reference) {
-            (None, Some(reference)) => failed.change(context, |run| accept(run, &reference.run, tag)),
+            (None, Some(reference)) => runs::change(context, &mut failed, |run| accept(run, reference, tag)),
             (regressions, _) => {
-                if regressions != failed.run.blocking {
-                    failed.change(context, |run| run.blocking = regressions)?;
+                if regressions != failed.blocking {
+                    runs::change(context, &mut failed, |run| run.blocking = regressions)?;
                 }
-                self.refresh_baseline(context, &failed.run, baseline, reference)
+                self.refresh_baseline(context, &failed, baseline, reference)
             }
         }
     }
@@ -240,35 +241,24 @@ impl Review<'_> {
         context: &mut Context<'_>,
         failed: &CheckRun,
         baseline: Digest,
-        stored: Option<Entry>,
+        stored: Option<CheckRun>,
     ) -> Result<(), RowsError> {
-        let Some(mut entry) = stored else {
-            let run = CheckRun {
-                group: failed.group,
-                check: failed.check.clone(),
-                name: failed.name.clone(),
-                digest: baseline.to_string(),
-                registry: failed.registry,
-                upstream: failed.upstream,
-                repository: failed.repository.clone(),
-                tag: failed.tag.clone(),
-                clients: failed.clients.clone(),
-                priority: CheckPriority::Requested.into(),
-                ..CheckRun::default()
-            };
-            let Some(request) = Entry::from_run(run) else { return Ok(()) };
-            return request_run(context, request).map(drop);
+        let Some(mut run) = stored else {
+            let request =
+                CheckRequest { digest: baseline, priority: CheckPriority::Requested, ..failed.clone().into_request() };
+            let wanted = CheckRun::new(request, context.counters.now);
+            return request_run(context, wanted).map(drop);
         };
 
-        let found_at = failed.scan.as_ref().map_or(0, |scan| scan.changed_at);
-        let is_under_way = entry.run.is_claimed() || entry.run.priority() <= CheckPriority::Requested;
-        if entry.run.checked_at >= found_at || is_under_way {
+        let found_at = failed.scan.as_ref().map(|scan| scan.changed_at);
+        let is_under_way = run.is_claimed() || run.priority <= CheckPriority::Requested;
+        if run.checked_at >= found_at || is_under_way {
             return Ok(());
         }
 
-        let now = context.counters.now.0;
-        entry.change(context, |run| {
-            run.set_priority(CheckPriority::Requested);
+        let now = context.counters.now;
+        runs::change(context, &mut run, |run| {
+            run.priority = CheckPriority::Requested;
             run.clients.clone_from(&failed.clients);
             run.wanted_at = now;
             run.due_at = now;
@@ -283,5 +273,5 @@ fn accept(run: &mut CheckRun, baseline: &CheckRun, tag: Option<&Tag>) {
     let acceptance = run.acceptance.get_or_insert_default();
     workers.extend(acceptance.workers.drain(..));
     acceptance.workers = workers.into_iter().collect();
-    acceptance.tags.extend(tag.map(Tag::to_string));
+    acceptance.tags.extend(tag.cloned());
 }

@@ -9,26 +9,28 @@
 //!
 //! A claim only moves a run a little into the future, so the work of a worker that is killed becomes due again by itself.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use roadstead_proto::configuration::registry::{GroupId, Link, Registry, RegistryId};
 use roadstead_proto::configuration::rule::CheckName;
 use roadstead_proto::configuration::verdict::VerdictKind;
-use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::policy::ClientRules;
-use roadstead_proto::records::checks::{CLAIM, CheckPriority, CheckRun, CheckState, ChecksPage, RepositoryTurn, Turns};
+use roadstead_proto::records::checks::{
+    CLAIM, CheckPriority, CheckRequest, CheckRun, CheckState, RepositoryTurn, Turns,
+};
 use roadstead_proto::records::facts::FactsKey;
 use roadstead_proto::time::{DAY, Timestamp};
 
 use super::baseline;
 use super::requests::request_run;
-use super::runs::{self, Entry, store_state};
+use super::runs::{self, store_state};
 use crate::configuration::verdicts;
 use crate::read::checks::{due_by_time, queued_priority, state};
-use crate::rows::{InvalidKey, RawRow, Rows, RowsError};
+use crate::rows::{InvalidKey, RawRow, Rows, RowsError, load};
 use crate::table::{self, Lane, QueuedRun, TableId};
 use crate::{ApplyError, Context, read};
 
@@ -45,25 +47,26 @@ const ASSURED_RUNS: usize = 10;
 
 /// Queues runs of one group. If the group has reached its limit, only the digests that have facts already or can
 /// displace another are queued, and the command is refused if there are none.
-pub(crate) fn add(context: &mut Context<'_>, wanted: &[CheckRun]) -> Result<Outcome, ApplyError> {
-    let Some(first) = wanted.first() else { return Ok(Outcome::Done) };
-    let group = GroupId(first.group);
+pub(crate) fn add(context: &mut Context<'_>, requests: &[CheckRequest]) -> Result<Outcome, ApplyError> {
+    let Some(first) = requests.first() else { return Ok(Outcome::Done) };
+    let group = first.group;
     if !context.rows.contains(TableId::Groups, &table::id_key(group.0))? {
         return Err(Refusal::NoGroup(group).into());
     }
 
-    // If a run is listed twice, its most urgent request is applied last.
-    let mut requests: Vec<_> = wanted.iter().cloned().filter_map(Entry::from_run).collect();
-    requests.sort_by_key(|request| std::cmp::Reverse(request.run.priority()));
-    let requests: BTreeMap<_, _> = requests.into_iter().map(|request| (request.key.clone(), request)).collect();
+    // If a run is listed twice, only its most urgent request is applied.
+    let mut requests = Vec::from_iter(requests);
+    requests.sort_by_key(|request| Reverse(request.priority));
+    let requests: BTreeMap<_, _> = requests.into_iter().map(|request| (request.key(), request)).collect();
 
-    let mut is_any_queued = requests.is_empty();
+    let mut is_any_queued = false;
     for request in requests.into_values() {
-        make_room(context, &request)?;
-        let Some(entry) = request_run(context, request)? else { continue };
+        let wanted = CheckRun::new(request.clone(), context.counters.now);
+        make_room(context, &wanted)?;
+        let Some(run) = request_run(context, wanted)? else { continue };
         is_any_queued = true;
         // Another tag may have moved to a digest that was scanned before.
-        baseline::review(context, &entry)?;
+        baseline::review(context, &run)?;
     }
 
     if !is_any_queued {
@@ -74,9 +77,9 @@ pub(crate) fn add(context: &mut Context<'_>, wanted: &[CheckRun]) -> Result<Outc
 
 /// If a full group has no facts about the requested digest, and the client has few runs waiting, removes a digest that
 /// only a client with many runs is waiting for. That client's next pull of the digest asks for the check again.
-fn make_room(context: &mut Context<'_>, request: &Entry) -> Result<(), RowsError> {
-    let key = request.facts_key();
-    let lane = match request.run.priority() {
+fn make_room(context: &mut Context<'_>, wanted: &CheckRun) -> Result<(), RowsError> {
+    let key = wanted.facts_key();
+    let lane = match wanted.priority {
         CheckPriority::Refused | CheckPriority::Requested => Lane::Awaited,
         CheckPriority::Background | CheckPriority::Repeat => return Ok(()),
     };
@@ -84,11 +87,11 @@ fn make_room(context: &mut Context<'_>, request: &Entry) -> Result<(), RowsError
         return Ok(());
     }
 
-    let prefix = lane.prefix(request.run.group, &request.run.check);
+    let prefix = lane.prefix(wanted.group, &wanted.check);
     let runs_of = |rows: &dyn Rows, client| {
         rows.scan(TableId::CheckQueue, &table::client_prefix(&prefix, client), None, 10 * ASSURED_RUNS)
     };
-    if runs_of(context.rows, request.run.waiting_clients()[0])?.len() >= ASSURED_RUNS {
+    if runs_of(context.rows, wanted.waiting_clients()[0])?.len() >= ASSURED_RUNS {
         return Ok(());
     }
 
@@ -101,8 +104,8 @@ fn make_room(context: &mut Context<'_>, request: &Entry) -> Result<(), RowsError
         after = Some(table::after_client(&prefix, client));
 
         for (row, _) in runs_of(context.rows, client)?.iter().skip(ASSURED_RUNS).rev() {
-            let entry = load_queued(context.rows, &parse(lane, &prefix, row)?)?;
-            if entry.run.waiting_clients() == [client] && remove_if_unused(context, entry.facts_key())? {
+            let run = load_queued(context.rows, &parse(lane, &prefix, row)?)?;
+            if run.waiting_clients() == [client] && remove_if_unused(context, run.facts_key())? {
                 return Ok(());
             }
         }
@@ -130,42 +133,41 @@ pub(crate) fn claim(
 ) -> Result<Outcome, ApplyError> {
     let now = context.counters.now;
     let rules = ClientRules::of_all_clients(&context.group(group)?.rules, now).for_worker(check, None);
-    let check = check.as_str();
-    let mut state = CheckState { worker_seen_at: now.0, ..state(context.rows, group.0, check)? };
-    make_ready(context, group.0, check)?;
+    let mut state = CheckState { worker_seen_at: Some(now), ..state(context.rows, group, check)? };
+    make_ready(context, group, check)?;
 
-    let mut claimed = ChecksPage::default();
+    let mut claimed = None;
     for _ in 0..MOVED_MAX {
-        let Some(mut entry) = next_run(context.rows, group.0, check, &mut state, now)? else { break };
-        let registry =
-            if is_needed(context.rows, &entry, &rules, now)? { source_registry(context, &entry.run)? } else { None };
+        let Some(mut run) = next_run(context.rows, group, check, &mut state, now)? else { break };
+        let registry = if is_needed(context.rows, &run, &rules, now)? { source_registry(context, &run)? } else { None };
         let Some(registry) = registry else {
-            entry.change(context, |run| {
-                run.set_priority(CheckPriority::Repeat);
-                run.due_at = now.after(DAY).0;
-                run.claimed_by.clear();
+            runs::change(context, &mut run, |run| {
+                run.priority = CheckPriority::Repeat;
+                run.due_at = now.after(DAY);
+                run.claimed_by = None;
             })?;
             continue;
         };
 
-        entry.change(context, |run| {
-            run.registry = registry.0;
-            run.due_at = now.after(CLAIM).0;
-            worker.clone_into(&mut run.claimed_by);
+        runs::change(context, &mut run, |run| {
+            run.registry = registry;
+            run.due_at = now.after(CLAIM);
+            run.claimed_by = Some(worker.to_owned());
         })?;
-        claimed.runs.push(entry.run);
+        claimed = Some(Box::new(run));
         break;
     }
 
-    store_state(context, group.0, check, &state)?;
+    store_state(context, group, check, &state)?;
     Ok(Outcome::CheckClaimed(claimed))
 }
 
 /// Moves the delayed runs that have become due to the lanes in which they wait for their turn.
-fn make_ready(context: &mut Context<'_>, group: u64, check: &str) -> Result<(), RowsError> {
+fn make_ready(context: &mut Context<'_>, group: GroupId, check: &CheckName) -> Result<(), RowsError> {
     let now = context.counters.now;
     for (queued, _) in due_by_time(context.rows, group, check, Lane::Delayed, now, MOVED_MAX)? {
-        load_queued(context.rows, &queued)?.change(context, |_| ())?;
+        let mut run = load_queued(context.rows, &queued)?;
+        runs::change(context, &mut run, |_| ())?;
     }
     Ok(())
 }
@@ -173,11 +175,11 @@ fn make_ready(context: &mut Context<'_>, group: u64, check: &str) -> Result<(), 
 /// Finds the run that is next, and notes in `state` whose turn it was.
 fn next_run(
     rows: &dyn Rows,
-    group: u64,
-    check: &str,
+    group: GroupId,
+    check: &CheckName,
     state: &mut CheckState,
     now: Timestamp,
-) -> Result<Option<Entry>, RowsError> {
+) -> Result<Option<CheckRun>, RowsError> {
     let awaited = state.awaited.get_or_insert_default();
     let background = state.background.get_or_insert_default();
 
@@ -215,7 +217,7 @@ fn next_run(
 }
 
 /// Finds the run of the next client in a lane: among its most urgent runs, the oldest of its next repository.
-fn take_turn(rows: &dyn Rows, lane: Lane, prefix: &[u8], turns: &mut Turns) -> Result<Option<Entry>, RowsError> {
+fn take_turn(rows: &dyn Rows, lane: Lane, prefix: &[u8], turns: &mut Turns) -> Result<Option<CheckRun>, RowsError> {
     let Some((most_urgent, value)) = next_row(rows, prefix, &table::after_client(prefix, turns.client))? else {
         return Ok(None);
     };
@@ -225,16 +227,16 @@ fn take_turn(rows: &dyn Rows, lane: Lane, prefix: &[u8], turns: &mut Turns) -> R
     let last = turns.repositories.iter().find(|turn| turn.client == client).map_or("", |turn| &turn.name);
     let next = next_row(rows, &of_priority, &table::after_repository(&of_priority, last))?;
     let key = next.map_or(most_urgent, |(key, _)| key);
-    let entry = load_queued(rows, &parse(lane, prefix, &key)?)?;
+    let run = load_queued(rows, &parse(lane, prefix, &key)?)?;
 
     turns.client = client;
     turns.streak = turns.streak.saturating_add(1);
     turns.repositories.retain(|turn| turn.client != client);
     if rows.scan(TableId::CheckQueue, &table::client_prefix(prefix, client), None, 2)?.len() > 1 {
-        turns.repositories.insert(0, RepositoryTurn { client, name: entry.run.name.clone() });
+        turns.repositories.insert(0, RepositoryTurn { client, name: run.name.clone() });
         turns.repositories.truncate(CLIENTS_MAX);
     }
-    Ok(Some(entry))
+    Ok(Some(run))
 }
 
 /// The first row under `prefix` that follows `after`, or else the very first.
@@ -249,30 +251,29 @@ fn parse(lane: Lane, prefix: &[u8], key: &[u8]) -> Result<QueuedRun, RowsError> 
     Ok(lane.parse(&key[prefix.len()..]).ok_or(InvalidKey(TableId::CheckQueue))?)
 }
 
-fn load_queued(rows: &dyn Rows, queued: &QueuedRun) -> Result<Entry, RowsError> {
-    Ok(Entry::load(rows, &queued.key)?.ok_or(InvalidKey(TableId::CheckQueue))?)
+fn load_queued(rows: &dyn Rows, queued: &QueuedRun) -> Result<CheckRun, RowsError> {
+    Ok(load(rows, TableId::Checks, &queued.key)?.ok_or(InvalidKey(TableId::CheckQueue))?)
 }
 
 /// Whether a rule still covers the digest, and the image is in use or a gateway has recently asked for the check.
-fn is_needed(rows: &dyn Rows, entry: &Entry, rules: &ClientRules, now: Timestamp) -> Result<bool, RowsError> {
-    let CheckRun { group, name, wanted_at, .. } = &entry.run;
-    let verdict = verdicts::kind_under(rows, GroupId(*group), name, &entry.digest)?;
-    if rules.of_image(&FullName::from_stored(name.as_str())).is_uncovered() || verdict == Some(VerdictKind::Recalled) {
+fn is_needed(rows: &dyn Rows, run: &CheckRun, rules: &ClientRules, now: Timestamp) -> Result<bool, RowsError> {
+    let verdict = verdicts::kind_under(rows, run.group, &run.name, &run.digest)?;
+    if rules.of_image(&run.name).is_uncovered() || verdict == Some(VerdictKind::Recalled) {
         return Ok(false);
     }
 
-    let is_in_use = read::facts::record(rows, &entry.facts_key())?.is_some_and(|row| row.is_in_use(now));
-    Ok(is_in_use || now.since(Timestamp(*wanted_at)) <= REQUEST_KEPT)
+    let is_in_use = read::facts::record(rows, &run.facts_key())?.is_some_and(|row| row.is_in_use(now));
+    Ok(is_in_use || now.since(run.wanted_at) <= REQUEST_KEPT)
 }
 
 /// A registry of the group through which a worker can reach the run's upstream, preferably the one that was used before.
 fn source_registry(context: &Context<'_>, run: &CheckRun) -> Result<Option<RegistryId>, RowsError> {
     let mut links = context.all::<Link>()?;
-    links.retain(|link| link.upstream.0 == run.upstream);
-    links.sort_by_key(|link| link.registry.0 != run.registry);
+    links.retain(|link| link.upstream == run.upstream);
+    links.sort_by_key(|link| link.registry != run.registry);
 
     for link in links {
-        if context.find::<Registry>(link.registry)?.is_some_and(|registry| registry.group.0 == run.group) {
+        if context.find::<Registry>(link.registry)?.is_some_and(|registry| registry.group == run.group) {
             return Ok(Some(link.registry));
         }
     }

@@ -2,22 +2,20 @@
 
 use std::time::Duration;
 
-use roadstead_proto::configuration::registry::GroupId;
-use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::outcome::{Changed, Outcome};
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::records::checks::{
-    CLAIM, CheckClaim, CheckPriority, CheckReport, CheckRun, CheckState, Findings, ResultsVoided, Scan, VoidResults,
+    AddedFindings, CLAIM, CheckClaim, CheckPriority, CheckReport, CheckRun, Findings, ResultsVoided, Scan, VoidResults,
 };
 use roadstead_proto::time::{DAY, Timestamp};
 use roadstead_proto::wire::Record as _;
 
 use super::baseline;
 use super::requests::{PROMPT_RETRIES, URGENT_RETRY};
-use super::runs::{Entry, store_state};
+use super::runs::{self, store_state};
 use crate::read::checks::state;
-use crate::rows::{RowsError, store};
+use crate::rows::{RowsError, load, store};
 use crate::table::{self, TableId, id_key};
 use crate::{ApplyError, Context};
 
@@ -30,43 +28,43 @@ const PASSING_WORKERS_MAX: usize = 4;
 
 /// Loads the run that a worker has claimed, and notes that the worker is alive. A claim that has expired is still
 /// accepted until another worker takes the run.
-fn claimed_run(context: &mut Context<'_>, claim: &CheckClaim) -> Result<Entry, ApplyError> {
-    let CheckClaim { group, check, name, digest, worker } = claim;
-    let digest = digest.parse().map_err(|_| Refusal::NoCheckRun)?;
-    let entry = Entry::load(context.rows, &table::check_key(*group, &digest, name, check))?;
-    let entry =
-        entry.filter(|entry| entry.run.is_claimed() && entry.run.claimed_by == *worker).ok_or(Refusal::NoCheckRun)?;
+fn claimed_run(context: &mut Context<'_>, claim: &CheckClaim) -> Result<CheckRun, ApplyError> {
+    let key = claim.key().ok_or(Refusal::NoCheckRun)?;
+    let run = load::<CheckRun>(context.rows, TableId::Checks, &table::check_key(&key))?;
+    let run = run.filter(|run| run.claimed_by.as_ref() == Some(&claim.worker)).ok_or(Refusal::NoCheckRun)?;
 
-    let state = CheckState { worker_seen_at: context.counters.now.0, ..state(context.rows, *group, check)? };
-    store_state(context, *group, check, &state)?;
-    Ok(entry)
+    let mut state = state(context.rows, run.group, &run.check)?;
+    state.worker_seen_at = Some(context.counters.now);
+    store_state(context, run.group, &run.check, &state)?;
+    Ok(run)
 }
 
 pub(crate) fn extend_claim(context: &mut Context<'_>, claim: &CheckClaim) -> Result<Outcome, ApplyError> {
     let expires_at = context.counters.now.after(CLAIM);
-    claimed_run(context, claim)?.change(context, |run| run.due_at = expires_at.0)?;
+    let mut run = claimed_run(context, claim)?;
+    runs::change(context, &mut run, |run| run.due_at = expires_at)?;
     Ok(Outcome::Done)
 }
 
 pub(crate) fn report(context: &mut Context<'_>, report: &CheckReport) -> Result<Outcome, ApplyError> {
-    let claim = report.claim.as_ref().ok_or(Refusal::NoCheckRun)?;
-    let mut entry = claimed_run(context, claim)?;
+    let claim = &report.claim;
+    let mut run = claimed_run(context, claim)?;
     let now = context.counters.now;
-    let interval = Duration::from_millis(report.again_ms);
+    let interval = report.interval;
 
     // A failure with an empty list is a fault of the scanner. It says nothing about the image, so the last scan stays.
     let findings = report.findings.as_ref().filter(|list| report.has_passed || !list.findings.is_empty());
     let scan = match findings {
-        Some(findings) => Some(store_findings(context, &entry, findings, &claim.worker, interval)?),
-        None => entry.run.scan.clone(),
+        Some(findings) => Some(store_findings(context, &run, findings, &claim.worker, interval)?),
+        None => run.scan.clone(),
     };
 
     // The notice about a newer digest may be waiting for this scan of its baseline.
-    let was_requested = entry.run.priority() == CheckPriority::Requested;
+    let was_requested = run.priority == CheckPriority::Requested;
 
-    entry.change(context, |run| {
-        run.claimed_by.clear();
-        run.checked_at = now.0;
+    runs::change(context, &mut run, |run| {
+        run.claimed_by = None;
+        run.checked_at = Some(now);
         run.output.clone_from(&report.output);
         run.scan = scan;
 
@@ -78,19 +76,18 @@ pub(crate) fn report(context: &mut Context<'_>, report: &CheckReport) -> Result<
         run.blocking = if run.has_passed() { None } else { findings.and_then(Findings::summary) };
 
         if report.has_passed || findings.is_some() {
-            run.set_priority(CheckPriority::Repeat);
-            run.due_at = now.after(interval).0;
+            run.priority = CheckPriority::Repeat;
+            run.due_at = now.after(interval);
         } else {
             schedule_retry(run, now, interval);
         }
     })?;
 
-    baseline::review(context, &entry)?;
+    baseline::review(context, &run)?;
 
-    let has_new_findings = entry.run.scan.as_ref().is_some_and(|scan| scan.added_at == now.0);
-    if has_new_findings || (was_requested && entry.run.scan.is_some()) || entry.run.has_failed_persistently() {
-        context
-            .changed(Changed::Image { group: GroupId(entry.run.group), name: FullName::from_stored(entry.run.name) });
+    let has_new_findings = run.scan.as_ref().and_then(|scan| scan.added.as_ref()).is_some_and(|added| added.at == now);
+    if has_new_findings || (was_requested && run.scan.is_some()) || run.has_failed_persistently() {
+        context.changed(Changed::Image { group: run.group, name: run.name });
     }
     Ok(Outcome::Done)
 }
@@ -98,7 +95,7 @@ pub(crate) fn report(context: &mut Context<'_>, report: &CheckReport) -> Result<
 /// Stores the findings of a scan, and describes how they differ from the previous ones.
 fn store_findings(
     context: &mut Context<'_>,
-    entry: &Entry,
+    run: &CheckRun,
     findings: &Findings,
     worker: &str,
     interval: Duration,
@@ -107,21 +104,20 @@ fn store_findings(
     let mut scan = Scan {
         worker: worker.to_owned(),
         findings: findings.findings.len() as u32,
-        expires_at: now.after(interval + SCAN_GRACE).0,
-        ..entry.run.scan.clone().unwrap_or_default()
+        expires_at: now.after(interval + SCAN_GRACE),
+        ..run.scan.clone().unwrap_or_default()
     };
 
-    let before = entry.findings(context.rows)?;
+    let before = load::<Findings>(context.rows, TableId::Findings, &table::check_key(&run.key()))?;
     if before.as_ref() == Some(findings) {
         return Ok(scan);
     }
 
-    scan.changed_at = now.0;
-    if let Some(added) = before.and_then(|before| findings.not_in(&before)) {
-        scan.added = Some(added);
-        scan.added_at = now.0;
+    scan.changed_at = now;
+    if let Some(summary) = before.and_then(|before| findings.not_in(&before)) {
+        scan.added = Some(AddedFindings { summary, at: now });
     }
-    store(context.rows, TableId::Findings, &entry.key, findings)?;
+    store(context.rows, TableId::Findings, &table::check_key(&run.key()), findings)?;
     Ok(scan)
 }
 
@@ -138,51 +134,51 @@ fn record_pass(run: &mut CheckRun, worker: &str) {
 /// Schedules the retry of a run that has failed without findings, as it does if a signature is late.
 fn schedule_retry(run: &mut CheckRun, now: Timestamp, interval: Duration) {
     let backoff = FIRST_RETRY * (1 << run.failures.saturating_sub(1).min(20));
-    run.due_at = now.after(backoff.min(interval)).0;
+    run.due_at = now.after(backoff.min(interval));
 
-    let is_refusing_pulls = run.refused_at > 0 && now.since(Timestamp(run.refused_at)) < URGENT_RETRY;
+    let is_refusing_pulls = run.refused_at.is_some_and(|refused_at| now.since(refused_at) < URGENT_RETRY);
     let priority = match (is_refusing_pulls, run.failures <= PROMPT_RETRIES) {
         _ if run.has_passed() => CheckPriority::Repeat,
         (true, true) => CheckPriority::Refused,
         (true, false) => CheckPriority::Background,
-        (false, true) => run.priority().max(CheckPriority::Requested),
+        (false, true) => run.priority.max(CheckPriority::Requested),
         (false, false) => CheckPriority::Repeat,
     };
-    run.set_priority(priority);
+    run.priority = priority;
 }
 
 /// Removes the results of a worker or a check from one batch of runs, and queues those runs again.
 pub(crate) fn void(context: &mut Context<'_>, void: &VoidResults) -> Result<Outcome, ApplyError> {
-    context.group(GroupId(void.group))?;
-    let now = context.counters.now.0;
+    context.group(void.group)?;
+    let now = context.counters.now;
     let mut batch =
-        context.rows.scan(TableId::Checks, &id_key(void.group), void.after.as_deref(), limits::REMOVAL_STEP)?;
+        context.rows.scan(TableId::Checks, &id_key(void.group.0), void.after.as_deref(), limits::REMOVAL_STEP)?;
 
     let mut voided = ResultsVoided::default();
     for (_, value) in &batch {
-        let Some(mut entry) = Entry::from_run(CheckRun::decode(value)?) else { continue };
-        if !void.check.is_empty() && entry.run.check != void.check {
+        let mut run = CheckRun::decode(value)?;
+        if void.check.as_ref().is_some_and(|check| check != run.check.as_str()) {
             continue;
         }
-        let remaining = without_results(&entry.run, |worker| void.worker.is_empty() || worker == void.worker);
-        if remaining == entry.run {
+        let remaining = without_results(&run, |worker| void.worker.as_ref().is_none_or(|voided| voided == worker));
+        if remaining == run {
             continue;
         }
 
-        let has_lost_pass = remaining.passes() != entry.run.passes();
+        let has_lost_pass = remaining.passes() != run.passes();
         if remaining.scan.is_none() {
-            context.rows.delete(TableId::Findings, &entry.key)?;
+            context.rows.delete(TableId::Findings, &table::check_key(&run.key()))?;
         }
-        entry.change(context, |run| {
+        runs::change(context, &mut run, |run| {
             *run = CheckRun {
                 due_at: now,
-                checked_at: 0,
+                checked_at: None,
                 failures: 0,
                 output: String::new(),
                 blocking: None,
                 ..remaining
             };
-            run.set_priority(if run.has_passed() { CheckPriority::Repeat } else { CheckPriority::Background });
+            run.priority = if run.has_passed() { CheckPriority::Repeat } else { CheckPriority::Background };
         })?;
 
         voided.requeued += 1;
@@ -206,8 +202,6 @@ fn without_results(run: &CheckRun, is_untrusted: impl Fn(&str) -> bool) -> Check
     run.passed_by.retain(|worker| !is_untrusted(worker));
     run.acceptance.take_if(|acceptance| acceptance.workers.iter().any(|worker| is_untrusted(worker)));
     run.scan.take_if(|scan| is_untrusted(&scan.worker));
-    if is_untrusted(&run.claimed_by) {
-        run.claimed_by.clear();
-    }
+    run.claimed_by.take_if(|worker| is_untrusted(worker));
     run
 }

@@ -10,6 +10,7 @@ use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::configuration::rule::{CheckName, time_text};
 use roadstead_proto::configuration::verdict::VerdictKind;
 use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::Tag;
 use roadstead_proto::image::tag_history::{SeenDigest, TagHistory};
 use roadstead_proto::metadata::MetaError;
@@ -34,6 +35,8 @@ pub(super) struct RuleEffects {
     pub(super) steps: Vec<Step>,
     /// The candidate whose image a cooldown keeps, because another upstream has taken the name over.
     pub(super) previous: Option<Candidate>,
+    /// The digests of the history in `outcome`, the newest first.
+    history: Vec<Digest>,
 }
 
 /// The candidate that a pull would get its image from.
@@ -112,6 +115,7 @@ impl RuleEffects {
             let is_served = Some(seen.digest) == served;
             is_newer &= !is_served;
             let (shown, step) = describe(&rules, tag, seen, &evidence, is_served);
+            effects.history.push(seen.digest);
             effects.outcome.history.push(shown);
             if is_newer {
                 skipped.extend(step);
@@ -126,29 +130,21 @@ impl RuleEffects {
         &mut self,
         call: &Call,
         group: GroupId,
-        name: &str,
+        name: &FullName,
         served: Option<Digest>,
     ) -> Result<(), ApiError> {
         const NEWEST: usize = 3;
         let unchecked = self.denial.as_mut().and_then(Denial::unchecked_mut);
-        let served = served.map(|digest| digest.to_string());
-        let newer = self
-            .outcome
-            .history
-            .iter()
-            .map(|seen| seen.digest.clone())
-            .take_while(|digest| Some(digest) != served.as_ref());
-        let digests =
-            newer.take(NEWEST).chain(served.clone()).chain(unchecked.as_ref().map(|missed| missed.digest.to_string()));
+        let newer = self.history.iter().copied().take_while(|digest| Some(*digest) != served);
+        let digests = newer.take(NEWEST).chain(served).chain(unchecked.as_ref().map(|missed| missed.digest));
         let mut known = HashSet::new();
-        let digests = digests.filter(|digest| known.insert(digest.clone())).collect();
+        let digests = digests.filter(|digest| known.insert(*digest)).collect();
 
-        let query = ChecksQuery { group: group.0, digests };
+        let query = ChecksQuery { group, digests };
         let mut runs = call.common.meta.checks(&query, Consistency::Local).await?.runs;
-        runs.retain(|run| run.name == name);
+        runs.retain(|run| run.name == *name);
         if let Some(missed) = unchecked {
-            let is_missed =
-                |run: &&CheckRun| run.digest == missed.digest.to_string() && run.check == missed.check.as_str();
+            let is_missed = |run: &&CheckRun| run.digest == missed.digest && run.check == missed.check;
             let run = runs.iter().find(is_missed);
             if let Some(cause) = run.and_then(CheckRun::failure) {
                 missed.progress = CheckProgress::Failed(cause);
