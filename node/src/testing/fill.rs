@@ -26,13 +26,12 @@ use roadstead_proto::metadata::row::{EntryCount, Indexed, LastUse};
 use roadstead_proto::records::checks::{CheckPriority, CheckRun, CheckSource};
 use roadstead_proto::records::facts::{DigestRecord, FactsCount, FactsKey};
 use roadstead_proto::time::{DAY, Timestamp};
-use roadstead_proto::wire::Record;
 use roadstead_state::read;
 use roadstead_state::rows::{RowsError, RowsMut};
 use roadstead_state::table::{
-    self, AsKey, CONTENT_ACCESS, DESCRIPTORS, DIGEST_ORIGINS, ENTRY_COUNTS, EVICTION_ORDER, Empty, GROUP_USAGE,
-    INDEXED, IndexKey, Key, LOCATIONS, OBJECTS, REFERENCES, ROUTES, STORE_USAGE, TAGS, Table, TableId, USAGE, Value,
-    eviction_key,
+    AsKey, CONTENT_ACCESS, DESCRIPTORS, DIGEST_FACTS, DIGEST_ORIGINS, ENTRY_COUNTS, EVICTION_ORDER, Empty,
+    FACTS_COUNTS, GROUP_USAGE, INDEXED, IndexKey, Key, LOCATIONS, OBJECTS, REFERENCES, ROUTES, STORE_USAGE, TAGS,
+    Table, TableId, USAGE, Value, eviction_key,
 };
 
 use crate::store::files::{damaged, failed};
@@ -172,7 +171,7 @@ impl<'a> Images<'a> {
         let group = self.registry.group;
         let host = self.upstream.naming_for(group).host();
         let count = FactsCount { rows: self.images, ..FactsCount::default() };
-        rows.put(TableId::DigestFacts, &table::id_key(group.0), &count.encode())?;
+        FACTS_COUNTS.put(rows, group, &count)?;
 
         for image in 0..self.images {
             let digest = self.digest(image * ENTRIES_PER_IMAGE);
@@ -203,7 +202,7 @@ impl<'a> Images<'a> {
                 passed,
                 ..DigestRecord::new(Some(self.upstream.id), repository, now)
             };
-            rows.put(TableId::DigestFacts, &table::facts_key(&key), &record.encode())?;
+            DIGEST_FACTS.put(rows, key, &record)?;
         }
         Ok(())
     }

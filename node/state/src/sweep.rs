@@ -31,8 +31,9 @@ use crate::configuration::tokens;
 use crate::records::{digests, pullers, stories};
 use crate::rows::{InvalidKey, RawRow, RowsError};
 use crate::table::{
-    self, CONTENT_ACCESS, DESCRIPTORS, DIGEST_ORIGINS, ENTRY_COUNTS, ENTRY_USES, LOCATIONS, MISSING_SIGNATURES, PURGES,
-    REGISTRIES, ROUTES, SIGN_OUTS, STORIES, SWEEP, TAGS, TOKENS, TableId, UPSTREAMS, USAGE, id_key,
+    self, CONTENT_ACCESS, DESCRIPTORS, DIGEST_FACTS, DIGEST_ORIGINS, ENTRY_COUNTS, ENTRY_USES, LOCATIONS,
+    MISSING_SIGNATURES, PURGES, REGISTRIES, ROUTES, SIGN_OUTS, STORIES, SWEEP, TAGS, TOKENS, TableId, UPSTREAMS, USAGE,
+    id_key,
 };
 use crate::{ApplyError, Context, read};
 
@@ -281,7 +282,9 @@ impl Sweep {
             }
             TableId::Pullers => pullers::expires(context, key, value, self.confirmed)?,
             TableId::AnnouncedEvents => LastUse::decode(value)?.at < self.confirmed,
-            TableId::DigestFacts => return Ok(digests::remove_if_expired(context, key, value, self.confirmed)?),
+            TableId::DigestFacts => {
+                return Ok(digests::remove_if_expired(context, &DIGEST_FACTS.row(raw), self.confirmed)?);
+            }
             TableId::LostGateways => is_older(Timestamp(LostGateway::decode(value)?.at), limits::PULLERS_KEPT),
             TableId::Stories => {
                 let has_expired = |story: &Story| self.confirmed.since(story.at).max(story.at.since(now)) > STORY_KEPT;

@@ -13,13 +13,11 @@ use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::outcome::{Changed, Outcome};
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::records::checks::{CheckClaim, CheckPriority, CheckReport, CheckRequest};
-use roadstead_proto::records::facts::{DigestRecord, FactsKey, FactsQuery, InUseQuery};
+use roadstead_proto::records::facts::{FactsKey, FactsQuery, InUseQuery};
 use roadstead_proto::records::statistics::{Counts, Series, StatisticsRow};
 use roadstead_proto::time::{DAY, Timestamp};
-use roadstead_proto::wire::Record as _;
 use roadstead_state::read;
-use roadstead_state::rows::Rows as _;
-use roadstead_state::table::{self, TableId};
+use roadstead_state::table::{DIGEST_FACTS, TableId};
 
 use crate::world::{StateFixture, by_digest, tag};
 
@@ -238,8 +236,8 @@ fn a_confirmation_is_recorded_in_the_facts_of_the_digest() {
     app.world.propose(Command::ConfirmDigest { group: app.group, entry, digest }).unwrap();
 
     let key = FactsKey { group: app.group, name: app.name.clone(), digest };
-    let row = app.world.rows.get(TableId::DigestFacts, &table::facts_key(&key)).unwrap().unwrap();
-    assert_eq!(DigestRecord::decode(&row).unwrap().confirmed_at, Some(app.world.now));
+    let row = DIGEST_FACTS.get(&app.world.rows, key).unwrap().unwrap();
+    assert_eq!(row.confirmed_at, Some(app.world.now));
 }
 
 #[test]

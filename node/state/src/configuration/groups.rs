@@ -10,7 +10,7 @@ use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
 
 use super::size_limit;
-use crate::table::{CLEANUP_POLICIES, GITLAB, GROUPS, PINS, TableId, id_key};
+use crate::table::{CHECK_STATES, CLEANUP_POLICIES, GITLAB, GROUPS, PINS, TableId, id_key};
 use crate::{ApplyError, Context};
 
 /// The upper bound for automatically assigned group ids. A group can have a higher id only if a client has created it
@@ -82,10 +82,9 @@ pub(crate) fn delete(context: &mut Context<'_>, id: GroupId) -> Result<Outcome, 
     GROUPS.delete(context.rows, id)?;
     CLEANUP_POLICIES.delete(context.rows, id)?;
     PINS.delete_all(context.rows, (id,))?;
-    for table in [TableId::Outboxes, TableId::CheckStates] {
-        for (key, _) in context.rows.scan(table, &id_key(id.0), None, usize::MAX)? {
-            context.rows.delete(table, &key)?;
-        }
+    CHECK_STATES.delete_all(context.rows, (id,))?;
+    for (key, _) in context.rows.scan(TableId::Outboxes, &id_key(id.0), None, usize::MAX)? {
+        context.rows.delete(TableId::Outboxes, &key)?;
     }
     super::verdicts::remove_if(context, |verdict| verdict.group.or(verdict.only_in) == Some(id))?;
 

@@ -5,27 +5,28 @@ use std::collections::BTreeSet;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::rule::CheckName;
 use roadstead_proto::records::checks::{
-    CheckListQuery, CheckPriority, CheckQueue, CheckQueueQuery, CheckRun, CheckState, ChecksPage, ChecksQuery, DueRuns,
-    FindingPage, FindingQuery, Findings,
+    CheckKey, CheckListQuery, CheckPriority, CheckQueue, CheckQueueQuery, CheckRun, CheckState, ChecksPage,
+    ChecksQuery, DueRuns, FindingPage, FindingQuery,
 };
-use roadstead_proto::records::facts::DigestRecord;
 use roadstead_proto::time::Timestamp;
-use roadstead_proto::wire::Record as _;
 
-use crate::rows::{InvalidKey, Rows, RowsError, load, load_all, pages};
-use crate::table::{self, Lane, QueuedRun, TableId, id_key};
+use crate::rows::{Rows, RowsError};
+use crate::table::{
+    CHECK_LIST, CHECK_QUEUE, CHECK_SCHEDULE, CHECK_STATES, CHECKS, DIGEST_FACTS, FINDINGS, Lane, LaneKey,
+    QueuedPriority, Row, ScheduleKey, TurnKey,
+};
 
 /// The number of rows that are read at once, and the number of digests that one search for a finding examines.
 const BATCH: usize = 500;
 
 pub(crate) fn state(rows: &dyn Rows, group: GroupId, check: &CheckName) -> Result<CheckState, RowsError> {
-    Ok(load(rows, TableId::CheckStates, &table::check_state_key(group, check))?.unwrap_or_default())
+    Ok(CHECK_STATES.get(rows, (group, check))?.unwrap_or_default())
 }
 
 pub(crate) fn of_digests(rows: &dyn Rows, query: &ChecksQuery) -> Result<ChecksPage, RowsError> {
     let mut runs = Vec::new();
     for digest in &query.digests {
-        runs.extend(load_all(rows, TableId::Checks, &table::checks_prefix(query.group, digest))?);
+        runs.extend(CHECKS.values(rows, (query.group, digest))?);
     }
     Ok(ChecksPage { runs })
 }
@@ -35,10 +36,9 @@ pub(crate) fn list(rows: &dyn Rows, query: &CheckListQuery) -> Result<ChecksPage
     let mut skipped = 0;
     let batch_size = query.skip.saturating_add(query.limit).clamp(1, BATCH as u64) as usize;
 
-    for batch in pages(rows, TableId::CheckList, &id_key(query.group.0), None, batch_size) {
-        for (key, _) in batch? {
-            let key = table::check_of_list_key(&key).ok_or(InvalidKey(TableId::CheckList))?;
-            let run = || load::<CheckRun>(rows, TableId::Checks, key);
+    for batch in CHECK_LIST.pages(rows, (query.group,), None, batch_size) {
+        for row in batch? {
+            let run = || CHECKS.get(rows, row.key()?.run);
             if let Some(worker) = &query.worker
                 && !run()?.is_some_and(|run| run.passing_workers().contains(worker))
             {
@@ -58,27 +58,32 @@ pub(crate) fn list(rows: &dyn Rows, query: &CheckListQuery) -> Result<ChecksPage
     Ok(ChecksPage { runs })
 }
 
-/// The first `limit` runs of a lane that is ordered by due time, as far as they are due, each with its priority.
+/// What the queue says about a run that is due.
+pub(crate) struct DueRun {
+    pub(crate) key: CheckKey,
+    priority: CheckPriority,
+    due_at: Timestamp,
+}
+
+/// The first `limit` runs of a lane that is ordered by due time, as far as they are due.
 pub(crate) fn due_by_time(
     rows: &dyn Rows,
-    group: GroupId,
-    check: &CheckName,
-    lane: Lane,
+    lane: &LaneKey,
     now: Timestamp,
     limit: usize,
-) -> Result<Vec<(QueuedRun, CheckPriority)>, RowsError> {
-    let prefix = lane.prefix(group, check);
+) -> Result<Vec<DueRun>, RowsError> {
     let mut due = Vec::new();
 
     // Usually few are due, so the batches are small.
-    for batch in pages(rows, TableId::CheckQueue, &prefix, None, limit.clamp(1, 20)) {
-        for (key, value) in batch? {
-            let queued = lane.parse(&key[prefix.len()..]).ok_or(InvalidKey(TableId::CheckQueue))?;
-            if queued.due_at > now {
+    for batch in CHECK_SCHEDULE.pages(rows, (lane,), None, limit.clamp(1, 20)) {
+        for row in batch? {
+            let ScheduleKey { due_at, run: key, .. } = row.key()?;
+            if due_at > now {
                 return Ok(due);
             }
 
-            due.push((queued, queued_priority(&value)?));
+            let QueuedPriority(priority) = row.value()?;
+            due.push(DueRun { key, priority, due_at });
             if due.len() >= limit {
                 return Ok(due);
             }
@@ -87,60 +92,56 @@ pub(crate) fn due_by_time(
     Ok(due)
 }
 
-/// Parses a value of `TableId::CheckQueue`.
-pub(crate) fn queued_priority(value: &[u8]) -> Result<CheckPriority, RowsError> {
-    let priority = value.first().and_then(|number| CheckPriority::try_from(i32::from(*number)).ok());
-    Ok(priority.ok_or(InvalidKey(TableId::CheckQueue))?)
-}
-
 pub(crate) fn queue(rows: &dyn Rows, query: &CheckQueueQuery) -> Result<CheckQueue, RowsError> {
     let CheckQueueQuery { group, check, now, limit } = query;
     let limit = usize::try_from(*limit).unwrap_or(usize::MAX);
 
     let mut runs = Vec::new();
     for lane in [Lane::Delayed, Lane::Repeat] {
-        runs.extend(due_by_time(rows, *group, check, lane, *now, limit)?);
+        runs.extend(due_by_time(rows, &LaneKey::new(*group, check, lane), *now, limit)?);
     }
     for lane in [Lane::Awaited, Lane::Background] {
-        let prefix = lane.prefix(*group, check);
+        let lane = LaneKey::new(*group, check, lane);
         let mut counted = BTreeSet::new();
-        for (key, value) in rows.scan(TableId::CheckQueue, &prefix, None, limit)? {
-            let queued = lane.parse(&key[prefix.len()..]).ok_or(InvalidKey(TableId::CheckQueue))?;
-            if counted.insert(queued.key.clone()) {
-                runs.push((queued, queued_priority(&value)?));
+        for row in CHECK_QUEUE.scan(rows, (lane,), None, limit)? {
+            let TurnKey { priority, due_at, run: key, .. } = row.key()?;
+            if counted.insert(key.clone()) {
+                runs.push(DueRun { key, priority, due_at });
             }
         }
     }
 
     let due = CheckPriority::ALL.map(|wanted| {
-        let times = runs.iter().filter(|(_, priority)| *priority == wanted).map(|(queued, _)| queued.due_at);
+        let times = runs.iter().filter(|run| run.priority == wanted).map(|run| run.due_at);
         DueRuns { count: times.clone().count() as u64, since: times.min() }
     });
     Ok(CheckQueue { due: due.to_vec(), worker_seen_at: state(rows, *group, check)?.worker_seen_at })
 }
 
 pub(crate) fn with_finding(rows: &dyn Rows, query: &FindingQuery) -> Result<FindingPage, RowsError> {
-    let of_group = query.group.map(|group| id_key(group.0).to_vec()).unwrap_or_default();
-    let mut batch = rows.scan(TableId::DigestFacts, &of_group, query.after.as_deref(), BATCH)?;
+    let after = query.after.as_deref();
+    let mut batch = match query.group {
+        Some(group) => DIGEST_FACTS.scan(rows, (group,), after, BATCH)?,
+        None => DIGEST_FACTS.scan(rows, (), after, BATCH)?,
+    };
 
     let mut page = FindingPage::default();
-    for (key, value) in &batch {
-        let Some(key) = table::parse_facts_key(key) else { continue };
-        let facts = DigestRecord::decode(value)?;
+    for stored in &batch {
+        let Some(key) = stored.try_key() else { continue };
+        let facts = stored.value()?;
         if !facts.is_in_use(query.now) {
             continue;
         }
 
         let mut has_current_scan = false;
         let mut is_truncated = false;
-        let prefix = table::named_checks_prefix(key.group, &key.digest, &key.name);
-        for (run_key, value) in rows.scan(TableId::Findings, &prefix, None, usize::MAX)? {
-            let findings = Findings::decode(&value)?;
+        for row in FINDINGS.scan(rows, (key.group, key.digest, &key.name), None, usize::MAX)? {
+            let findings = row.value()?;
             if findings.contains(&query.id) {
                 page.digests.push(key.digest);
             }
 
-            let scan = load::<CheckRun>(rows, TableId::Checks, &run_key)?.and_then(|run| run.scan);
+            let scan = CHECKS.get(rows, &row)?.and_then(|run| run.scan);
             has_current_scan |= scan.is_some_and(|scan| query.now < scan.expires_at);
             is_truncated |= findings.is_truncated;
         }
@@ -154,7 +155,7 @@ pub(crate) fn with_finding(rows: &dyn Rows, query: &FindingQuery) -> Result<Find
     }
 
     if batch.len() == BATCH {
-        page.next = batch.pop().map(|(key, _)| key);
+        page.next = batch.pop().map(Row::into_cursor);
     }
     Ok(page)
 }

@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, VecDeque};
 
-use roadstead_proto::cache::entry::{ContentAccess, EntryRef, TagEntry};
+use roadstead_proto::cache::entry::EntryRef;
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::image::digest::Digest;
@@ -17,12 +17,11 @@ use roadstead_proto::records::facts::{
     DigestFacts, DigestRecord, FactsCount, FactsKey, FactsPage, FactsQuery, ImageInUse, InUsePage, InUseQuery, TagInUse,
 };
 use roadstead_proto::time::Timestamp;
-use roadstead_proto::wire::Record as _;
 
 use super::related_manifests::{RelatedManifests, parents};
 use super::takeovers::TakeoverFinder;
-use crate::rows::{InvalidKey, Rows, RowsError, load};
-use crate::table::{self, TableId, id_key};
+use crate::rows::{Rows, RowsError};
+use crate::table::{CONTENT_ACCESS, DIGEST_FACTS, FACTS_COUNTS, ReferenceKind, Row, TAGS};
 
 /// The most tags that are read for one digest, and the most that [`newest_tags`] returns.
 const TAGS_MAX: usize = 100;
@@ -49,11 +48,11 @@ impl NamedRepository<'_> {
 }
 
 pub(crate) fn record(rows: &dyn Rows, key: &FactsKey) -> Result<Option<DigestRecord>, RowsError> {
-    load(rows, TableId::DigestFacts, &table::facts_key(key))
+    DIGEST_FACTS.get(rows, key)
 }
 
 pub fn count(rows: &dyn Rows, group: GroupId) -> Result<FactsCount, RowsError> {
-    Ok(load(rows, TableId::DigestFacts, &id_key(group.0))?.unwrap_or_default())
+    Ok(FACTS_COUNTS.get(rows, group)?.unwrap_or_default())
 }
 
 /// When a manifest was cached in a repository, if it still is.
@@ -63,8 +62,7 @@ pub(crate) fn cached_at(
     repository: &RepositoryName,
     digest: &Digest,
 ) -> Result<Option<Timestamp>, RowsError> {
-    let key = table::content_key(upstream, repository, digest);
-    Ok(load::<ContentAccess>(rows, TableId::ContentAccess, &key)?.map(|access| access.created_at))
+    Ok(CONTENT_ACCESS.get(rows, (upstream, repository, digest))?.map(|access| access.created_at))
 }
 
 fn manifest_entry(upstream: UpstreamId, repository: &RepositoryName, digest: Digest) -> EntryRef {
@@ -83,11 +81,8 @@ pub(crate) fn covering_indexes(
     let mut indexes = BTreeSet::from_iter(remembered.iter().copied());
     for upstream in upstreams {
         let entry = manifest_entry(*upstream, place.repository, digest);
-        indexes.extend(
-            parents(rows, &entry, &digest, table::ReferenceKind::Digest, RANKED_INDEXES_MAX)?
-                .iter()
-                .filter_map(Reference::digest),
-        );
+        let references = parents(rows, &entry, &digest, ReferenceKind::Digest, RANKED_INDEXES_MAX)?;
+        indexes.extend(references.iter().filter_map(Reference::digest));
     }
 
     let mut ranked = Vec::new();
@@ -138,7 +133,7 @@ pub(crate) fn tags_of(
     digest: Digest,
 ) -> Result<Vec<Tag>, RowsError> {
     let references =
-        parents(rows, &manifest_entry(upstream, repository, digest), &digest, table::ReferenceKind::Tag, TAGS_MAX)?;
+        parents(rows, &manifest_entry(upstream, repository, digest), &digest, ReferenceKind::Tag, TAGS_MAX)?;
     Ok(references.iter().filter_map(Reference::tag).filter(|tag| tag.subject().is_none()).cloned().collect())
 }
 
@@ -153,7 +148,7 @@ fn add_cache_entries(
     let mut sightings = Vec::from_iter(cached_at(rows, upstream, repository, &digest)?);
 
     for tag in &tags_of(rows, upstream, repository, digest)? {
-        let entry: Option<TagEntry> = load(rows, TableId::Tags, &table::tag_key(upstream, repository, tag))?;
+        let entry = TAGS.get(rows, (upstream, repository, tag))?;
         let Some(seen) = entry.iter().flat_map(|entry| entry.history.iter()).find(|seen| seen.digest == digest) else {
             continue;
         };
@@ -199,17 +194,17 @@ pub fn search(rows: &dyn Rows, query: &FactsQuery, revision: Revision) -> Result
 }
 
 pub fn in_use(rows: &dyn Rows, query: &InUseQuery) -> Result<InUsePage, RowsError> {
-    let prefix = match &query.name {
-        Some(name) => table::facts_prefix(query.group, name),
-        None => id_key(query.group.0).to_vec(),
+    let after = query.after.as_deref();
+    let mut batch = match &query.name {
+        Some(name) => DIGEST_FACTS.scan(rows, (query.group, name), after, IN_USE_PAGE)?,
+        None => DIGEST_FACTS.scan(rows, (query.group,), after, IN_USE_PAGE)?,
     };
-    let mut batch = rows.scan(TableId::DigestFacts, &prefix, query.after.as_deref(), IN_USE_PAGE)?;
 
     let finder = TakeoverFinder::new(rows, query.group)?;
     let mut images = Vec::new();
-    for (key, value) in &batch {
-        let Some(key) = table::parse_facts_key(key) else { continue };
-        let row = DigestRecord::decode(value)?;
+    for stored in &batch {
+        let Some(key) = stored.try_key() else { continue };
+        let row = stored.value()?;
         if !row.is_in_use(query.now) || !(query.with_platforms || row.indexes.is_empty()) {
             continue;
         }
@@ -229,7 +224,7 @@ pub fn in_use(rows: &dyn Rows, query: &InUseQuery) -> Result<InUsePage, RowsErro
         images.push(ImageInUse { upstream, repository, facts, last_used_at, tag_entries });
     }
 
-    let next = if batch.len() == IN_USE_PAGE { batch.pop().map(|(key, _)| key) } else { None };
+    let next = if batch.len() == IN_USE_PAGE { batch.pop().map(Row::into_cursor) } else { None };
     Ok(InUsePage { images, next })
 }
 
@@ -240,12 +235,11 @@ pub fn newest_tags(
     repository: &RepositoryName,
 ) -> Result<Vec<TagView>, RowsError> {
     let mut tags = Vec::new();
-    for (key, value) in
-        rows.scan(TableId::Tags, &table::repository_prefix(upstream, repository), None, SCANNED_TAGS_MAX)?
-    {
-        let entry = table::entry_of_tag_key(&key).ok_or(InvalidKey(TableId::Tags))?;
-        if entry.reference.tag().is_some_and(|tag| tag.subject().is_none()) {
-            tags.push(TagView { entry, history: TagEntry::decode(&value)?.history });
+    for row in TAGS.scan(rows, (upstream, repository), None, SCANNED_TAGS_MAX)? {
+        let (upstream, repository, tag) = row.key()?;
+        if tag.subject().is_none() {
+            let entry = EntryRef { upstream, repository, reference: Reference::Tag(tag) };
+            tags.push(TagView { entry, history: row.value()?.history });
         }
     }
 

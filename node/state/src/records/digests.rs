@@ -10,15 +10,14 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::Tag;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::outcome::Outcome;
-use roadstead_proto::records::facts::{DigestRecord, FactsCount, IN_USE};
+use roadstead_proto::records::facts::{DigestRecord, FactsCount, FactsKey, IN_USE};
 use roadstead_proto::time::Timestamp;
-use roadstead_proto::wire::Record as _;
 
 use super::checks::{baseline, runs};
 use super::facts;
 use crate::read::facts::{NamedRepository, count, covering_indexes, record};
 use crate::rows::RowsError;
-use crate::table::{self, TableId, id_key};
+use crate::table::{DIGEST_FACTS, GROUPS, Row};
 use crate::{ApplyError, Context, read};
 
 /// A use is recorded at most this often, so that a popular image does not cause a write with every report.
@@ -76,17 +75,16 @@ pub(crate) fn record_use(
 /// Removes a row if its group is gone, or if its manifest is neither cached, nor new, nor in use. Returns whether it did.
 pub(crate) fn remove_if_expired(
     context: &mut Context<'_>,
-    key: &[u8],
-    value: &[u8],
+    stored: &Row<FactsKey, DigestRecord>,
     now: Timestamp,
 ) -> Result<bool, RowsError> {
-    let Some(key) = table::parse_facts_key(key) else { return Ok(false) };
-    let row = DigestRecord::decode(value)?;
+    let Some(key) = stored.try_key() else { return Ok(false) };
+    let row = stored.value()?;
 
     let is_needed = row.is_in_use(now)
         || now.since(row.first_seen_at) <= IN_USE
         || !read::references(context.rows, &key.digest, 1)?.is_empty();
-    if is_needed && context.rows.contains(TableId::Groups, &id_key(key.group.0))? {
+    if is_needed && GROUPS.contains(context.rows, key.group)? {
         return Ok(false);
     }
 
@@ -108,15 +106,15 @@ pub(crate) fn limit(
         return Ok(Outcome::UnusedDropped { next: None });
     }
 
-    let mut batch = context.rows.scan(TableId::DigestFacts, &id_key(group.0), after, limits::REMOVAL_STEP)?;
-    for (key, value) in &batch {
-        let Some(key) = table::parse_facts_key(key) else { continue };
-        let row = DigestRecord::decode(value)?;
+    let mut batch = DIGEST_FACTS.scan(context.rows, (group,), after, limits::REMOVAL_STEP)?;
+    for stored in &batch {
+        let Some(key) = stored.try_key() else { continue };
+        let row = stored.value()?;
         if !row.was_served() && context.counters.now.since(row.first_seen_at) > UNSERVED_KEPT {
             runs::remove_with_facts(context, key, &row)?;
         }
     }
 
-    let next = if batch.len() == limits::REMOVAL_STEP { batch.pop().map(|(key, _)| key) } else { None };
+    let next = if batch.len() == limits::REMOVAL_STEP { batch.pop().map(Row::into_cursor) } else { None };
     Ok(Outcome::UnusedDropped { next })
 }

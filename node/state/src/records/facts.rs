@@ -12,8 +12,8 @@ use roadstead_proto::metadata::outcome::Changed;
 use roadstead_proto::records::facts::{DigestRecord, FactsCount, FactsKey, Pass, PassesChanged};
 
 use crate::read::facts::{NamedRepository, count, record};
-use crate::rows::{InvalidKey, RowsError, store};
-use crate::table::{self, TableId, id_key};
+use crate::rows::{InvalidKey, RowsError};
+use crate::table::{DIGEST_FACTS, FACTS_COUNTS};
 use crate::{Context, read};
 
 /// Changes the row of a digest, and creates it if necessary. Returns `false`, without a change, if the group has no room
@@ -49,15 +49,15 @@ pub(crate) fn update(
         row.repository = place.repository.clone();
     }
     change(&mut row);
-    store(context.rows, TableId::DigestFacts, &table::facts_key(&key), &row)?;
+    DIGEST_FACTS.put(context.rows, &key, &row)?;
     Ok(true)
 }
 
 pub(super) fn store_count(context: &mut Context<'_>, group: GroupId, count: FactsCount) -> Result<(), RowsError> {
     if count.rows == 0 {
-        return context.rows.delete(TableId::DigestFacts, &id_key(group.0));
+        return FACTS_COUNTS.delete(context.rows, group);
     }
-    store(context.rows, TableId::DigestFacts, &id_key(group.0), &count)
+    FACTS_COUNTS.put(context.rows, group, &count)
 }
 
 /// Records that an upstream has just delivered or confirmed a manifest for a group.
@@ -81,11 +81,11 @@ pub(crate) fn replace_passes(
     check: &CheckName,
     passes: Vec<Pass>,
 ) -> Result<(), RowsError> {
-    let mut row = record(context.rows, &key)?.ok_or(InvalidKey(TableId::DigestFacts))?;
+    let mut row = record(context.rows, &key)?.ok_or(InvalidKey(DIGEST_FACTS.id()))?;
     row.passed.retain(|pass| pass.check != *check);
     row.passed.extend(passes);
 
-    store(context.rows, TableId::DigestFacts, &table::facts_key(&key), &row)?;
+    DIGEST_FACTS.put(context.rows, &key, &row)?;
     announce(context, key, row.passed);
     Ok(())
 }
@@ -98,7 +98,7 @@ fn announce(context: &mut Context<'_>, key: FactsKey, passed: Vec<Pass>) {
 
 /// Removes a row. The runs of its checks must have been removed, because they record their passes in it.
 pub(super) fn remove(context: &mut Context<'_>, key: FactsKey, row: &DigestRecord) -> Result<(), RowsError> {
-    context.rows.delete(TableId::DigestFacts, &table::facts_key(&key))?;
+    DIGEST_FACTS.delete(context.rows, &key)?;
 
     let count = count(context.rows, key.group)?;
     store_count(context, key.group, FactsCount { rows: count.rows.saturating_sub(1), ..count })?;

@@ -2,12 +2,10 @@
 
 use std::str::FromStr;
 
-use roadstead_proto::cache::entry::EntryRef;
-use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
+use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::image::digest::{Algorithm, Digest};
-use roadstead_proto::image::full_name::FullName;
-use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
-use roadstead_proto::records::facts::FactsKey;
+use roadstead_proto::image::name::RepositoryName;
+use roadstead_proto::records::notices::Outbox;
 
 /// The key of a row that is identified by its id.
 pub fn id_key(id: u64) -> [u8; 8] {
@@ -50,35 +48,15 @@ pub fn content_key(upstream: UpstreamId, repository: &RepositoryName, digest: &D
     Key::default().id(upstream.0).text(repository.as_str()).digest(digest).0
 }
 
-/// Key of `TableId::Tags` and `TableId::MissingSignatures`.
-pub fn tag_key(upstream: UpstreamId, repository: &RepositoryName, tag: &Tag) -> Vec<u8> {
-    Key::default().id(upstream.0).text(repository.as_str()).text(tag.as_str()).0
+/// Key of `TableId::Outboxes`.
+pub fn outbox_key(group: u64, webhook: &str) -> Vec<u8> {
+    Key::default().id(group).text(webhook).0
 }
 
-/// The common prefix of all `TableId::Tags` and `TableId::ContentAccess` keys of a repository at an upstream.
-pub fn repository_prefix(upstream: UpstreamId, repository: &RepositoryName) -> Vec<u8> {
-    Key::default().id(upstream.0).text(repository.as_str()).0
-}
-
-/// The common prefix of the `TableId::DigestFacts` keys of a full name.
-pub fn facts_prefix(group: GroupId, name: &str) -> Vec<u8> {
-    Key::default().id(group.0).text(name).0
-}
-
-/// Key of `TableId::DigestFacts`.
-pub fn facts_key(key: &FactsKey) -> Vec<u8> {
-    Key(facts_prefix(key.group, &key.name)).digest(&key.digest).0
-}
-
-/// Parses a [`facts_key`]. `None` for the key of a group's count.
-pub fn parse_facts_key(key: &[u8]) -> Option<FactsKey> {
-    let mut parts = Parts(key);
-    let key = FactsKey {
-        group: GroupId(parts.id()?),
-        name: FullName::from_stored(parts.text::<String>()?),
-        digest: parts.digest()?,
-    };
-    parts.finish(key)
+/// Key of `TableId::AnnouncedEvents`. It includes the webhook's creation time, so that a new webhook of the same name
+/// starts afresh.
+pub fn announced_key(group: u64, outbox: &Outbox, event: u64) -> Vec<u8> {
+    Key(outbox_key(group, &outbox.webhook)).id(outbox.created_at).id(event).0
 }
 
 /// A cursor that parses a key part by part. Its methods return `None` if the key does not have the expected form.
@@ -110,19 +88,4 @@ impl<'a> Parts<'a> {
         };
         Digest::from_hash(algorithm, self.take(algorithm.hash_len())?)
     }
-
-    /// Parses a whole key that consists of an upstream, a repository and a reference.
-    fn entry(mut self, reference: fn(&mut Self) -> Option<Reference>) -> Option<EntryRef> {
-        let entry =
-            EntryRef { upstream: UpstreamId(self.id()?), repository: self.text()?, reference: reference(&mut self)? };
-        self.finish(entry)
-    }
-
-    fn finish<T>(self, value: T) -> Option<T> {
-        self.0.is_empty().then_some(value)
-    }
-}
-
-pub fn entry_of_tag_key(key: &[u8]) -> Option<EntryRef> {
-    Parts(key).entry(|parts| parts.text().map(Reference::Tag))
 }

@@ -12,6 +12,7 @@ use roadstead_proto::configuration::upstream::RegistryBaseUrl;
 use roadstead_proto::day::Day;
 use roadstead_proto::epoch::{Epoch, FencingToken, Revision};
 use roadstead_proto::image::digest::{Algorithm, Digest};
+use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::time::Timestamp;
 
@@ -93,6 +94,7 @@ macro_rules! texts {
 }
 
 texts!(String, RepositoryName, Tag, RegionId, CheckName);
+stored_as!(FullName: String, |name| name.as_str(), |text| Some(Self::from_stored(text)));
 stored_as!(RegistryBaseUrl: String, |url| url.as_str(), |text| Some(Self::from_stored(text)));
 
 /// A text without a zero byte at its end, which can only be the last part of a key. Callers pass `Unterminated(&str)`.

@@ -14,7 +14,7 @@ use roadstead_proto::configuration::registry::{
     ClaimRuleId, Group, GroupId, IdentityProviderId, Link, LinkId, PrefixClaim, RegionId, Registry, RegistryId,
     SigningKeyId, TokenId, UpstreamId,
 };
-use roadstead_proto::configuration::rule::Rule;
+use roadstead_proto::configuration::rule::{CheckName, Rule};
 use roadstead_proto::configuration::token::{SigningKey, Token, TokenHash};
 use roadstead_proto::configuration::upstream::{RegistryBaseUrl, Upstream};
 use roadstead_proto::configuration::verdict::Verdict;
@@ -24,9 +24,12 @@ use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::metadata::row::{
     Children, Counters, EntryCount, EntryUse, Indexed, LastUse, Lease, Purge, Session, SweepProgress,
 };
+use roadstead_proto::records::checks::{CheckKey, CheckRun, CheckState, Findings};
+use roadstead_proto::records::facts::{DigestRecord, FactsCount, FactsKey};
 use roadstead_proto::records::story::{Story, StorySpace};
 
 use super::cache_keys::{EvictionKey, IndexKey, ParentKey};
+use super::check_keys::{CheckListKey, QueuedPriority, ScheduleKey, TurnKey};
 use super::configuration_keys::{PinKey, SignOutKey, VerdictKey};
 use super::encoding::Empty;
 use super::story_keys::{StoryKey, StorySeries};
@@ -222,26 +225,26 @@ tables! {
     /// Still accessed as bytes.
     LOST_GATEWAYS: Table<(), Empty> = (47, LostGateways, "lost gateways");
 
-    /// Still accessed as bytes.
-    CHECKS: Table<(), Empty> = (48, Checks, "checks");
+    /// The run of each check of each digest.
+    CHECKS: Table<CheckKey, CheckRun> = (48, Checks, "checks");
 
-    /// Still accessed as bytes.
-    CHECK_QUEUE: Table<(), Empty> = (49, CheckQueue, "check queue");
+    /// The runs that wait for their turn, with a row for each of their clients. See also [`CHECK_SCHEDULE`].
+    CHECK_QUEUE: Table<TurnKey, QueuedPriority> = (49, CheckQueue, "check queue");
 
-    /// Still accessed as bytes.
-    FINDINGS: Table<(), Empty> = (50, Findings, "findings");
+    /// The findings of each run's latest scan.
+    FINDINGS: Table<CheckKey, Findings> = (50, Findings, "findings");
 
     /// Still accessed as bytes.
     OUTBOXES: Table<(), Empty> = (51, Outboxes, "outboxes");
 
-    /// Still accessed as bytes.
-    DIGEST_FACTS: Table<(), Empty> = (52, DigestFacts, "digest facts");
+    /// The facts about each digest. A scan of a whole group also finds its row of [`FACTS_COUNTS`].
+    DIGEST_FACTS: Table<FactsKey, DigestRecord> = (52, DigestFacts, "digest facts");
 
-    /// Still accessed as bytes.
-    CHECK_LIST: Table<(), Empty> = (53, CheckList, "check list");
+    /// The order in which the runs of a group are listed.
+    CHECK_LIST: Table<CheckListKey, Empty> = (53, CheckList, "check list");
 
-    /// Still accessed as bytes.
-    CHECK_STATES: Table<(), Empty> = (54, CheckStates, "check states");
+    /// When each check has been required, when its workers were seen, and whose turn it was last.
+    CHECK_STATES: Table<(GroupId, CheckName), CheckState> = (54, CheckStates, "check states");
 
     /// Still accessed as bytes.
     ANNOUNCED_EVENTS: Table<(), Empty> = (55, AnnouncedEvents, "announced events");
@@ -249,6 +252,12 @@ tables! {
     /// Still accessed as bytes.
     STATISTICS_BY_WEEK: Table<(), Empty> = (56, StatisticsByWeek, "statistics by week");
 }
+
+/// The runs that wait for their due time. They share the table of [`CHECK_QUEUE`], in lanes of their own.
+pub const CHECK_SCHEDULE: Table<ScheduleKey, QueuedPriority> = Table::new(TableId::CheckQueue);
+
+/// The number of each group's rows in [`DIGEST_FACTS`], whose table it shares.
+pub const FACTS_COUNTS: Table<GroupId, FactsCount> = Table::new(TableId::DigestFacts);
 
 impl TableId {
     /// The number that is stored on disk.

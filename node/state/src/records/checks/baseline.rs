@@ -23,11 +23,11 @@ use roadstead_proto::records::facts::FactsKey;
 use roadstead_proto::time::Timestamp;
 
 use super::requests::request_run;
-use super::runs::{self, store_state};
+use super::runs;
 use crate::configuration::verdicts;
 use crate::read::checks::state;
-use crate::rows::{Rows, RowsError, load, load_all};
-use crate::table::{self, TableId};
+use crate::rows::{Rows, RowsError};
+use crate::table::{CHECK_STATES, CHECKS, FINDINGS};
 use crate::{Context, read};
 
 /// The most periods that are remembered for one check. Those that ended first are dropped.
@@ -49,10 +49,10 @@ pub(crate) fn rules_changed(
         let rules: Vec<_> = after.iter().filter(|rule| rule.check.as_ref() == Some(check)).collect();
 
         if rules.is_empty() {
-            context.rows.delete(TableId::CheckStates, &table::check_state_key(group, check))?;
+            CHECK_STATES.delete(context.rows, (group, check))?;
         } else {
             let periods = periods_after(&known.periods, &rules, now);
-            store_state(context, group, check, &CheckState { periods, ..known })?;
+            CHECK_STATES.put(context.rows, (group, check), &CheckState { periods, ..known })?;
         }
     }
     Ok(())
@@ -98,8 +98,7 @@ fn periods_after(known: &[RequiredPeriod], rules: &[&Rule], now: Timestamp) -> V
 
 /// Reviews the failed scans of a digest that a client has pulled for the first time, which may make it a baseline.
 pub(crate) fn first_served(context: &mut Context<'_>, key: &FactsKey) -> Result<(), RowsError> {
-    let prefix = table::named_checks_prefix(key.group, &key.digest, &key.name);
-    for run in load_all::<CheckRun>(context.rows, TableId::Checks, &prefix)? {
+    for run in CHECKS.values(context.rows, (key.group, key.digest, &key.name))? {
         if run.blocking.is_some() {
             review(context, &run)?;
         }
@@ -140,7 +139,7 @@ struct Review<'a> {
 
 impl Review<'_> {
     fn load(&self, rows: &dyn Rows, digest: Digest) -> Result<Option<CheckRun>, RowsError> {
-        load(rows, TableId::Checks, &table::check_key(&CheckKey { digest, ..self.run.key() }))
+        CHECKS.get(rows, CheckKey { digest, ..self.run.key() })
     }
 
     /// Since when the check has been required without a gap for `tag`, or for requests by digest. If it is not required
@@ -211,15 +210,14 @@ impl Review<'_> {
         if failed.blocking.is_none() || failed.admits(tag) {
             return Ok(());
         }
-        let findings = load::<Findings>(context.rows, TableId::Findings, &table::check_key(&failed.key()))?;
+        let findings = FINDINGS.get(context.rows, failed.key())?;
         let Some(findings) = findings.filter(|findings| !findings.is_truncated || digest == baseline) else {
             return Ok(());
         };
 
         let reference = self.load(context.rows, baseline)?;
         let known = match &reference {
-            Some(reference) => load::<Findings>(context.rows, TableId::Findings, &table::check_key(&reference.key()))?
-                .unwrap_or_default(),
+            Some(reference) => FINDINGS.get(context.rows, reference.key())?.unwrap_or_default(),
             None => Findings::default(),
         };
 

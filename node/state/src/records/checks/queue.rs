@@ -20,18 +20,18 @@ use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::policy::ClientRules;
 use roadstead_proto::records::checks::{
-    CLAIM, CheckPriority, CheckRequest, CheckRun, CheckState, RepositoryTurn, Turns,
+    CLAIM, CheckKey, CheckPriority, CheckRequest, CheckRun, CheckState, RepositoryTurn, Turns,
 };
 use roadstead_proto::records::facts::FactsKey;
 use roadstead_proto::time::{DAY, Timestamp};
 
 use super::baseline;
 use super::requests::request_run;
-use super::runs::{self, store_state};
+use super::runs;
 use crate::configuration::verdicts;
-use crate::read::checks::{due_by_time, queued_priority, state};
-use crate::rows::{InvalidKey, RawRow, Rows, RowsError, load};
-use crate::table::{self, Lane, QueuedRun, TableId};
+use crate::read::checks::{due_by_time, state};
+use crate::rows::{InvalidKey, Rows, RowsError};
+use crate::table::{CHECK_QUEUE, CHECK_STATES, CHECKS, GROUPS, Lane, LaneKey, TurnKey};
 use crate::{ApplyError, Context, read};
 
 /// A digest that is not in use is checked for this long after a gateway last asked for it.
@@ -50,7 +50,7 @@ const ASSURED_RUNS: usize = 10;
 pub(crate) fn add(context: &mut Context<'_>, requests: &[CheckRequest]) -> Result<Outcome, ApplyError> {
     let Some(first) = requests.first() else { return Ok(Outcome::Done) };
     let group = first.group;
-    if !context.rows.contains(TableId::Groups, &table::id_key(group.0))? {
+    if !GROUPS.contains(context.rows, group)? {
         return Err(Refusal::NoGroup(group).into());
     }
 
@@ -87,24 +87,20 @@ fn make_room(context: &mut Context<'_>, wanted: &CheckRun) -> Result<(), RowsErr
         return Ok(());
     }
 
-    let prefix = lane.prefix(wanted.group, &wanted.check);
-    let runs_of = |rows: &dyn Rows, client| {
-        rows.scan(TableId::CheckQueue, &table::client_prefix(&prefix, client), None, 10 * ASSURED_RUNS)
-    };
+    let lane = LaneKey::new(wanted.group, &wanted.check, lane);
+    let runs_of = |rows: &dyn Rows, client: u64| CHECK_QUEUE.scan(rows, (&lane, client), None, 10 * ASSURED_RUNS);
     if runs_of(context.rows, wanted.waiting_clients()[0])?.len() >= ASSURED_RUNS {
         return Ok(());
     }
 
     let mut after = None;
     for _ in 0..CLIENTS_MAX {
-        let Some((first, _)) = context.rows.scan(TableId::CheckQueue, &prefix, after.as_deref(), 1)?.pop() else {
-            break;
-        };
-        let client = parse(lane, &prefix, &first)?.client;
-        after = Some(table::after_client(&prefix, client));
+        let Some(first) = CHECK_QUEUE.first(context.rows, (&lane,), after.as_deref())? else { break };
+        let client = first.key()?.client;
+        after = Some(CHECK_QUEUE.end_of((&lane, client)));
 
-        for (row, _) in runs_of(context.rows, client)?.iter().skip(ASSURED_RUNS).rev() {
-            let run = load_queued(context.rows, &parse(lane, &prefix, row)?)?;
+        for row in runs_of(context.rows, client)?.iter().skip(ASSURED_RUNS).rev() {
+            let run = load_queued(context.rows, &row.key()?.run)?;
             if run.waiting_clients() == [client] && remove_if_unused(context, run.facts_key())? {
                 return Ok(());
             }
@@ -158,15 +154,15 @@ pub(crate) fn claim(
         break;
     }
 
-    store_state(context, group, check, &state)?;
+    CHECK_STATES.put(context.rows, (group, check), &state)?;
     Ok(Outcome::CheckClaimed(claimed))
 }
 
 /// Moves the delayed runs that have become due to the lanes in which they wait for their turn.
 fn make_ready(context: &mut Context<'_>, group: GroupId, check: &CheckName) -> Result<(), RowsError> {
-    let now = context.counters.now;
-    for (queued, _) in due_by_time(context.rows, group, check, Lane::Delayed, now, MOVED_MAX)? {
-        let mut run = load_queued(context.rows, &queued)?;
+    let delayed = LaneKey::new(group, check, Lane::Delayed);
+    for due in due_by_time(context.rows, &delayed, context.counters.now, MOVED_MAX)? {
+        let mut run = load_queued(context.rows, &due.key)?;
         runs::change(context, &mut run, |_| ())?;
     }
     Ok(())
@@ -192,12 +188,12 @@ fn next_run(
     }
 
     for lane in lanes {
-        let prefix = lane.prefix(group, check);
+        let key = LaneKey::new(group, check, lane);
         let found = match lane {
-            Lane::Awaited => take_turn(rows, lane, &prefix, awaited)?,
-            Lane::Background => take_turn(rows, lane, &prefix, background)?,
-            Lane::Repeat | Lane::Delayed => match due_by_time(rows, group, check, lane, now, 1)?.pop() {
-                Some((queued, _)) => Some(load_queued(rows, &queued)?),
+            Lane::Awaited => take_turn(rows, &key, awaited)?,
+            Lane::Background => take_turn(rows, &key, background)?,
+            Lane::Repeat | Lane::Delayed => match due_by_time(rows, &key, now, 1)?.pop() {
+                Some(due) => Some(load_queued(rows, &due.key)?),
                 None => None,
             },
         };
@@ -217,42 +213,41 @@ fn next_run(
 }
 
 /// Finds the run of the next client in a lane: among its most urgent runs, the oldest of its next repository.
-fn take_turn(rows: &dyn Rows, lane: Lane, prefix: &[u8], turns: &mut Turns) -> Result<Option<CheckRun>, RowsError> {
-    let Some((most_urgent, value)) = next_row(rows, prefix, &table::after_client(prefix, turns.client))? else {
-        return Ok(None);
-    };
-    let client = parse(lane, prefix, &most_urgent)?.client;
-    let of_priority = table::priority_prefix(prefix, client, queued_priority(&value)?);
+fn take_turn(rows: &dyn Rows, lane: &LaneKey, turns: &mut Turns) -> Result<Option<CheckRun>, RowsError> {
+    let Some(most_urgent) = first_of_next_client(rows, lane, turns.client)? else { return Ok(None) };
+    let TurnKey { client, priority, .. } = most_urgent;
 
-    let last = turns.repositories.iter().find(|turn| turn.client == client).map_or("", |turn| &turn.name);
-    let next = next_row(rows, &of_priority, &table::after_repository(&of_priority, last))?;
-    let key = next.map_or(most_urgent, |(key, _)| key);
-    let run = load_queued(rows, &parse(lane, prefix, &key)?)?;
+    // After the last repository, the turn returns to the first one, which is that of `most_urgent`.
+    let last_turn = turns.repositories.iter().find(|turn| turn.client == client);
+    let after = last_turn.map(|turn| CHECK_QUEUE.end_of((lane, client, priority, &turn.name)));
+    let next = match CHECK_QUEUE.first(rows, (lane, client, priority), after.as_deref())? {
+        Some(row) => row.key()?,
+        None => most_urgent,
+    };
+    let run = load_queued(rows, &next.run)?;
 
     turns.client = client;
     turns.streak = turns.streak.saturating_add(1);
     turns.repositories.retain(|turn| turn.client != client);
-    if rows.scan(TableId::CheckQueue, &table::client_prefix(prefix, client), None, 2)?.len() > 1 {
+    if CHECK_QUEUE.scan(rows, (lane, client), None, 2)?.len() > 1 {
         turns.repositories.insert(0, RepositoryTurn { client, name: run.name.clone() });
         turns.repositories.truncate(CLIENTS_MAX);
     }
     Ok(Some(run))
 }
 
-/// The first row under `prefix` that follows `after`, or else the very first.
-fn next_row(rows: &dyn Rows, prefix: &[u8], after: &[u8]) -> Result<Option<RawRow>, RowsError> {
-    match rows.scan(TableId::CheckQueue, prefix, Some(after), 1)?.pop() {
-        Some(row) => Ok(Some(row)),
-        None => Ok(rows.scan(TableId::CheckQueue, prefix, None, 1)?.pop()),
-    }
+/// The first key of the client that follows `last_client` in a lane, or else the lane's very first key.
+fn first_of_next_client(rows: &dyn Rows, lane: &LaneKey, last_client: u64) -> Result<Option<TurnKey>, RowsError> {
+    let after = CHECK_QUEUE.end_of((lane, last_client));
+    let row = match CHECK_QUEUE.first(rows, (lane,), Some(&after))? {
+        Some(row) => Some(row),
+        None => CHECK_QUEUE.first(rows, (lane,), None)?,
+    };
+    row.map(|row| row.key()).transpose()
 }
 
-fn parse(lane: Lane, prefix: &[u8], key: &[u8]) -> Result<QueuedRun, RowsError> {
-    Ok(lane.parse(&key[prefix.len()..]).ok_or(InvalidKey(TableId::CheckQueue))?)
-}
-
-fn load_queued(rows: &dyn Rows, queued: &QueuedRun) -> Result<CheckRun, RowsError> {
-    Ok(load(rows, TableId::Checks, &queued.key)?.ok_or(InvalidKey(TableId::CheckQueue))?)
+fn load_queued(rows: &dyn Rows, key: &CheckKey) -> Result<CheckRun, RowsError> {
+    Ok(CHECKS.get(rows, key)?.ok_or(InvalidKey(CHECK_QUEUE.id()))?)
 }
 
 /// Whether a rule still covers the digest, and the image is in use or a gateway has recently asked for the check.

@@ -9,8 +9,8 @@ use super::runs;
 use crate::Context;
 use crate::read::facts::NamedRepository;
 use crate::records::facts;
-use crate::rows::{RowsError, load};
-use crate::table::{self, TableId};
+use crate::rows::RowsError;
+use crate::table::CHECKS;
 
 /// The longest pause after a failure while pulls are refused for it, so that the repair of a worker soon has an effect.
 pub(super) const URGENT_RETRY: Duration = Duration::from_mins(5);
@@ -31,7 +31,7 @@ pub(super) fn request_run(context: &mut Context<'_>, wanted: CheckRun) -> Result
     let now = context.counters.now;
     let CheckRun { registry, upstream, priority, .. } = wanted;
     let mut clients = wanted.waiting_clients().to_vec();
-    let mut run = load(context.rows, TableId::Checks, &table::check_key(&wanted.key()))?.unwrap_or(wanted);
+    let mut run = CHECKS.get(context.rows, wanted.key())?.unwrap_or(wanted);
 
     runs::change(context, &mut run, |run| {
         run.registry = registry;

@@ -9,14 +9,13 @@ use roadstead_proto::records::checks::{
     AddedFindings, CLAIM, CheckClaim, CheckPriority, CheckReport, CheckRun, Findings, ResultsVoided, Scan, VoidResults,
 };
 use roadstead_proto::time::{DAY, Timestamp};
-use roadstead_proto::wire::Record as _;
 
 use super::baseline;
 use super::requests::{PROMPT_RETRIES, URGENT_RETRY};
-use super::runs::{self, store_state};
+use super::runs;
 use crate::read::checks::state;
-use crate::rows::{RowsError, load, store};
-use crate::table::{self, TableId, id_key};
+use crate::rows::RowsError;
+use crate::table::{CHECK_STATES, CHECKS, FINDINGS, Row};
 use crate::{ApplyError, Context};
 
 /// The pause after a first failure without findings. It doubles with each further one, up to the regular interval.
@@ -30,12 +29,12 @@ const PASSING_WORKERS_MAX: usize = 4;
 /// accepted until another worker takes the run.
 fn claimed_run(context: &mut Context<'_>, claim: &CheckClaim) -> Result<CheckRun, ApplyError> {
     let key = claim.key().ok_or(Refusal::NoCheckRun)?;
-    let run = load::<CheckRun>(context.rows, TableId::Checks, &table::check_key(&key))?;
+    let run = CHECKS.get(context.rows, key)?;
     let run = run.filter(|run| run.claimed_by.as_ref() == Some(&claim.worker)).ok_or(Refusal::NoCheckRun)?;
 
     let mut state = state(context.rows, run.group, &run.check)?;
     state.worker_seen_at = Some(context.counters.now);
-    store_state(context, run.group, &run.check, &state)?;
+    CHECK_STATES.put(context.rows, (run.group, &run.check), &state)?;
     Ok(run)
 }
 
@@ -108,7 +107,7 @@ fn store_findings(
         ..run.scan.clone().unwrap_or_default()
     };
 
-    let before = load::<Findings>(context.rows, TableId::Findings, &table::check_key(&run.key()))?;
+    let before = FINDINGS.get(context.rows, run.key())?;
     if before.as_ref() == Some(findings) {
         return Ok(scan);
     }
@@ -117,7 +116,7 @@ fn store_findings(
     if let Some(summary) = before.and_then(|before| findings.not_in(&before)) {
         scan.added = Some(AddedFindings { summary, at: now });
     }
-    store(context.rows, TableId::Findings, &table::check_key(&run.key()), findings)?;
+    FINDINGS.put(context.rows, run.key(), findings)?;
     Ok(scan)
 }
 
@@ -151,12 +150,11 @@ fn schedule_retry(run: &mut CheckRun, now: Timestamp, interval: Duration) {
 pub(crate) fn void(context: &mut Context<'_>, void: &VoidResults) -> Result<Outcome, ApplyError> {
     context.group(void.group)?;
     let now = context.counters.now;
-    let mut batch =
-        context.rows.scan(TableId::Checks, &id_key(void.group.0), void.after.as_deref(), limits::REMOVAL_STEP)?;
+    let mut batch = CHECKS.scan(context.rows, (void.group,), void.after.as_deref(), limits::REMOVAL_STEP)?;
 
     let mut voided = ResultsVoided::default();
-    for (_, value) in &batch {
-        let mut run = CheckRun::decode(value)?;
+    for row in &batch {
+        let mut run = row.value()?;
         if void.check.as_ref().is_some_and(|check| check != run.check.as_str()) {
             continue;
         }
@@ -167,7 +165,7 @@ pub(crate) fn void(context: &mut Context<'_>, void: &VoidResults) -> Result<Outc
 
         let has_lost_pass = remaining.passes() != run.passes();
         if remaining.scan.is_none() {
-            context.rows.delete(TableId::Findings, &table::check_key(&run.key()))?;
+            FINDINGS.delete(context.rows, run.key())?;
         }
         runs::change(context, &mut run, |run| {
             *run = CheckRun {
@@ -191,7 +189,7 @@ pub(crate) fn void(context: &mut Context<'_>, void: &VoidResults) -> Result<Outc
     }
 
     if batch.len() == limits::REMOVAL_STEP {
-        voided.next = batch.pop().map(|(key, _)| key);
+        voided.next = batch.pop().map(Row::into_cursor);
     }
     Ok(Outcome::ResultsVoided(voided))
 }

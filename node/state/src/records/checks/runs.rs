@@ -1,15 +1,15 @@
 //! Writes a run together with all that follows from it: its index rows, and the passes in the facts of its digest.
 
-use roadstead_proto::configuration::registry::GroupId;
-use roadstead_proto::configuration::rule::CheckName;
-use roadstead_proto::records::checks::{CheckPriority, CheckRun, CheckState};
+use roadstead_proto::records::checks::{CheckPriority, CheckRun};
 use roadstead_proto::records::facts::{DigestRecord, FactsKey};
-use roadstead_proto::wire::Record as _;
 
 use crate::Context;
 use crate::records::facts;
-use crate::rows::{RowsError, RowsMut, store};
-use crate::table::{self, TableId};
+use crate::rows::{RowsError, RowsMut};
+use crate::table::{
+    CHECK_LIST, CHECK_QUEUE, CHECK_SCHEDULE, CHECKS, CheckListKey, Empty, FINDINGS, Lane, QueuedPriority, ScheduleKey,
+    TurnKey,
+};
 
 /// Changes a run, and stores it with all that follows from it. The change must leave the run's key as it is.
 pub(super) fn change(
@@ -36,29 +36,29 @@ pub(super) fn change(
 /// # Errors
 /// If the rows cannot be written.
 pub fn store_run(rows: &mut dyn RowsMut, run: &CheckRun) -> Result<(), RowsError> {
-    let key = &table::check_key(&run.key());
-    for queue_key in table::queue_keys(run, key) {
-        rows.put(TableId::CheckQueue, &queue_key, &[run.priority as u8])?;
+    let priority = QueuedPriority(run.priority);
+    if Lane::of(run).has_turns() {
+        for client in run.waiting_clients() {
+            CHECK_QUEUE.put(rows, TurnKey::of(run, *client), &priority)?;
+        }
+    } else {
+        CHECK_SCHEDULE.put(rows, ScheduleKey::of(run), &priority)?;
     }
-    rows.put(TableId::CheckList, &table::check_list_key(run, key), &[])?;
-    store(rows, TableId::Checks, key, run)
+
+    CHECK_LIST.put(rows, CheckListKey::of(run), &Empty)?;
+    CHECKS.put(rows, run.key(), run)
 }
 
 fn remove_from_indexes(rows: &mut dyn RowsMut, run: &CheckRun) -> Result<(), RowsError> {
-    let key = &table::check_key(&run.key());
-    for queue_key in table::queue_keys(run, key) {
-        rows.delete(TableId::CheckQueue, &queue_key)?;
+    if Lane::of(run).has_turns() {
+        for client in run.waiting_clients() {
+            CHECK_QUEUE.delete(rows, TurnKey::of(run, *client))?;
+        }
+    } else {
+        CHECK_SCHEDULE.delete(rows, ScheduleKey::of(run))?;
     }
-    rows.delete(TableId::CheckList, &table::check_list_key(run, key))
-}
 
-pub(super) fn store_state(
-    context: &mut Context<'_>,
-    group: GroupId,
-    check: &CheckName,
-    state: &CheckState,
-) -> Result<(), RowsError> {
-    store(context.rows, TableId::CheckStates, &table::check_state_key(group, check), state)
+    CHECK_LIST.delete(rows, CheckListKey::of(run))
 }
 
 /// Removes the runs of a digest, and its facts, whose row is `record`.
@@ -67,11 +67,10 @@ pub(crate) fn remove_with_facts(
     key: FactsKey,
     record: &DigestRecord,
 ) -> Result<(), RowsError> {
-    let prefix = table::named_checks_prefix(key.group, &key.digest, &key.name);
-    for (key, value) in context.rows.scan(TableId::Checks, &prefix, None, usize::MAX)? {
-        remove_from_indexes(context.rows, &CheckRun::decode(&value)?)?;
-        context.rows.delete(TableId::Findings, &key)?;
-        context.rows.delete(TableId::Checks, &key)?;
+    for run in CHECKS.values(context.rows, (key.group, key.digest, &key.name))? {
+        remove_from_indexes(context.rows, &run)?;
+        FINDINGS.delete(context.rows, run.key())?;
+        CHECKS.delete(context.rows, run.key())?;
     }
     facts::remove(context, key, record)
 }
