@@ -4,18 +4,17 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use roadstead_proto::cache::entry::TagEntry;
+use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::rule::{Effect, Rule, time_text};
 use roadstead_proto::configuration::verdict::Verdict;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::{Reference, Tag};
-use roadstead_proto::policy::{ImageRules, StoredEvidence};
+use roadstead_proto::policy::{ImageRules, StoredEvidence, TagStatus};
 use roadstead_proto::records::checks::{AddedFindings, CheckRun};
 use roadstead_proto::records::facts::IN_USE;
 use roadstead_proto::text::short_id;
 use roadstead_proto::time::{DAY, Timestamp};
-
-use super::repository::HeldTakeover;
 
 /// How long before its date a rule is announced.
 const ANNOUNCED: Duration = Duration::from_hours(7 * 24);
@@ -72,6 +71,15 @@ pub(super) struct ImageUse<'a> {
     /// Whether an earlier digest of the tag is about to be scanned, which may show that the current one is no regression.
     pub is_baseline_pending: bool,
     pub takeovers: &'a [HeldTakeover<'a>],
+}
+
+/// A takeover that the rules hold back.
+pub struct HeldTakeover<'a> {
+    /// The upstream of the successor.
+    pub upstream: UpstreamId,
+    /// The full name of the successor.
+    pub name: &'a FullName,
+    pub status: TagStatus,
 }
 
 impl EventKind {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
+use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::{RepositoryName, Tag};
@@ -11,7 +11,7 @@ use roadstead_proto::records::checks::{CheckPriority, CheckRun};
 use roadstead_proto::records::facts::{IN_USE, ImageInUse, TagInUse, Takeover};
 use roadstead_proto::time::Timestamp;
 
-use super::events::{Event, ImageUse};
+use super::events::{Event, HeldTakeover, ImageUse};
 
 /// The images in use under one full name, and what the metadata knows about them.
 pub struct Repository<'a> {
@@ -29,15 +29,6 @@ pub(super) struct SuccessorTag<'a> {
     pub name: FullName,
     pub evidence: StoredEvidence,
     pub newest_runs: Vec<CheckRun>,
-}
-
-/// A takeover that the rules hold back.
-pub struct HeldTakeover<'a> {
-    /// The upstream of the successor.
-    pub upstream: UpstreamId,
-    /// The full name of the successor.
-    pub name: &'a FullName,
-    pub status: TagStatus,
 }
 
 /// A client for which the events of a repository are derived.
