@@ -142,12 +142,12 @@ fn dependencies(teams: &[Team], random: &mut StdRng) -> Vec<Dependency> {
         let image = popularity.partition_point(|sum| *sum < drawn);
         let team = &teams[project % TEAMS];
         let row = StatisticsRow {
-            series: Series::Images.into(),
-            registry: Some(team.registry.0),
-            upstream: Some(team.upstreams[image % UPSTREAMS.len()].0),
-            repository: format!("library/image-{image}"),
-            tag: format!("1.{}", project % 3),
-            account: format!("job:team-{}/project-{project}", project % TEAMS),
+            series: Series::Images,
+            registry: Some(team.registry),
+            upstream: Some(team.upstreams[image % UPSTREAMS.len()]),
+            repository: format!("library/image-{image}").parse().ok(),
+            tag: format!("1.{}", project % 3).parse().ok(),
+            account: Some(format!("job:team-{}/project-{project}", project % TEAMS)),
             ..StatisticsRow::default()
         };
         dependencies.push(Dependency { registry: team.registry, image: row, bytes: (10 + image as u64 % 200) << 20 });
@@ -176,8 +176,8 @@ fn draw_pull(bytes: u64, random: &mut StdRng) -> Counts {
 }
 
 /// The digest of the index, or of the platform, that a tag has on a day. Each image is rebuilt once a week.
-fn digest(image: &StatisticsRow, day: Day, part: &str) -> String {
-    Digest::sha256(format!("{} {} {} {part}", image.repository, image.tag, day.0 / 7).as_bytes()).to_string()
+fn digest(image: &StatisticsRow, day: Day, part: &str) -> Digest {
+    Digest::sha256(format!("{:?} {:?} {} {part}", image.repository, image.tag, day.0 / 7).as_bytes())
 }
 
 /// The commands for one day. Pulls are spread evenly, which fills the most half hours.
@@ -185,34 +185,30 @@ fn commands(day: Day, dependencies: &[Dependency], random: &mut StdRng) -> Vec<C
     let mut sums = HashMap::<StatisticsRow, Counts>::new();
     for _ in 0..PULLS_PER_DAY {
         let Dependency { image, bytes, .. } = &dependencies[random.random_range(0..dependencies.len())];
-        let start = HalfHour::in_day(day, random.random_range(0..HALF_HOURS_PER_DAY)).start().0;
+        let start = HalfHour::in_day(day, random.random_range(0..HALF_HOURS_PER_DAY)).start();
         let counts = draw_pull(*bytes, random);
         let Counts { pulls, hits, served_bytes, manifest_downloads, refused_pulls, .. } = counts;
         let mut add = |row, counts| sums.entry(row).or_default().add(counts);
-        let served = Counts { pulls, hits, served_bytes, last_pulled_at: start, ..Counts::default() };
-        add(StatisticsRow { start: day.start().0, ..image.clone() }, served);
+        let served = Counts { pulls, hits, served_bytes, last_pulled_at: Some(start), ..Counts::default() };
+        add(StatisticsRow { start: day.start(), ..image.clone() }, served);
         // Docker checks the tag, and then gets the index and the platform by their digests.
-        for (part, tag) in [("index", image.tag.as_str()), ("index", ""), ("platform", "")] {
-            let (series, digest) = (Series::Digests.into(), digest(image, day, part));
-            let times = Counts { first_pulled_at: start, last_pulled_at: start, ..Counts::default() };
-            add(
-                StatisticsRow { series, digest, tag: tag.to_owned(), ..image.clone() },
-                Counts { client_downloads: pulls, ..times },
-            );
+        for (part, tag) in [("index", image.tag.clone()), ("index", None), ("platform", None)] {
+            let (series, digest) = (Series::Digests, Some(digest(image, day, part)));
+            let times = Counts { first_pulled_at: Some(start), last_pulled_at: Some(start), ..Counts::default() };
+            add(StatisticsRow { series, digest, tag, ..image.clone() }, Counts { client_downloads: pulls, ..times });
         }
         let StatisticsRow { registry, upstream, .. } = *image;
-        let row =
-            |series: Series| StatisticsRow { start, series: series.into(), registry, upstream, ..Default::default() };
+        let row = |series: Series| StatisticsRow { start, series, registry, upstream, ..Default::default() };
         add(row(Series::Totals), counts);
         if manifest_downloads > 0 {
             let downloads = Counts { manifest_downloads, ..Counts::default() };
             add(StatisticsRow { account: image.account.clone(), ..row(Series::Accounts) }, downloads);
         }
         if refused_pulls > 0 {
-            add(StatisticsRow { rule: "deny library/*:latest".to_owned(), ..row(Series::Rules) }, counts);
+            add(StatisticsRow { rule: Some("deny library/*:latest".to_owned()), ..row(Series::Rules) }, counts);
         }
     }
-    let rows: Vec<_> = sums.into_iter().map(|(row, counts)| StatisticsRow { counts: Some(counts), ..row }).collect();
+    let rows: Vec<_> = sums.into_iter().map(|(row, counts)| StatisticsRow { counts, ..row }).collect();
     rows.chunks(BATCH).map(|batch| Command::RecordStatistics(batch.to_vec())).collect()
 }
 
@@ -231,13 +227,14 @@ fn stories(day: Day, teams: &[Team], dependencies: &[Dependency]) -> Vec<Story> 
         ];
         story.steps.splice(..0, steps.map(|(kind, text)| Step::new(kind, text)));
         story.steps.push(Step::new(StepKind::Response, "The client gets 502 Bad Gateway."));
+        let account = image.account.clone().unwrap_or_default();
         Story {
             group: teams.iter().find(|team| team.registry == *registry).map(|team| GroupId(team.group)),
             registry: Some(*registry),
-            repository: image.repository.parse().ok(),
-            reference: image.tag.parse().ok().map(Reference::Tag),
-            principal: format!("{} {number}", image.account),
-            account: image.account.clone(),
+            repository: image.repository.clone(),
+            reference: image.tag.clone().map(Reference::Tag),
+            principal: format!("{account} {number}"),
+            account,
             ..story
         }
     };
@@ -287,9 +284,9 @@ async fn ask(directory: &Path, team: &Team, first: Day, rounds: u32) -> Result<(
     for (question, path) in QUESTIONS {
         let path = path.replace("{from}", &first.to_string()).replace("{group}", &team.group.to_string());
         let image =
-            StatisticsRow { repository: "library/image-0".to_owned(), tag: "1.0".to_owned(), ..Default::default() };
+            StatisticsRow { repository: "library/image-0".parse().ok(), tag: "1.0".parse().ok(), ..Default::default() };
         let path = path
-            .replace("{digest}", &digest(&image, first, "index"))
+            .replace("{digest}", &digest(&image, first, "index").to_string())
             .replace("{registry}", &team.registry.to_string())
             .replace("{upstream}", &team.upstreams[0].to_string());
         let mut times = Vec::new();

@@ -177,8 +177,7 @@ fn lost_gateways(sessions: Vec<Session>, now: Timestamp) -> BTreeMap<Vec<u8>, Ve
         }
 
         let key = [&TableId::LostGateways.id().to_be_bytes(), gateway.as_bytes()].concat();
-        let region = region.as_str().to_owned();
-        let lost = LostGateway { gateway, region, at: now.0, is_accounted_for: false, is_from_before_restore: true };
+        let lost = LostGateway { gateway, region, at: now, is_accounted_for: false, is_from_before_restore: true };
         rows.insert(key, lost.encode());
     }
     rows

@@ -384,7 +384,6 @@ impl Severity {
     }
 }
 /// The messages that a webhook has not accepted yet.
-#[derive(Eq)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Outbox {
     #[prost(string, tag = "1")]
@@ -454,7 +453,6 @@ pub struct NewNotice {
     pub remembered_ms: u64,
 }
 /// Adds notices to outboxes, unless their webhooks have had them or have no room.
-#[derive(Eq)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AddNotices {
     #[prost(uint64, tag = "1")]
@@ -490,14 +488,12 @@ pub struct OutboxesQuery {
     #[prost(string, tag = "2")]
     pub webhook: ::prost::alloc::string::String,
 }
-#[derive(Eq)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Outboxes {
     #[prost(message, repeated, tag = "1")]
     pub outboxes: ::prost::alloc::vec::Vec<Outbox>,
 }
 /// As a query, asks which of these notices `AddNotices` would add. The response has the same form.
-#[derive(Eq)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NoticeKeys {
     #[prost(uint64, tag = "1")]
@@ -519,7 +515,6 @@ pub struct ClientsQuery {
     #[prost(bytes = "vec", optional, tag = "4")]
     pub after: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
 }
-#[derive(Eq)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ClientsPage {
     #[prost(message, repeated, tag = "1")]
@@ -1867,7 +1862,6 @@ pub struct StatisticsQuery {
     #[prost(bytes = "vec", optional, tag = "19")]
     pub slice: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
 }
-#[derive(Eq)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StatisticsPage {
     /// The newest period first. Periods without counts are left out.
@@ -1932,7 +1926,6 @@ pub struct PullersQuery {
     #[prost(string, tag = "8")]
     pub hash_prefix: ::prost::alloc::string::String,
 }
-#[derive(Eq)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PullersPage {
     /// A platform is left out if the same account has a row for its index.
@@ -1975,7 +1968,6 @@ pub struct Allowance {
     pub max: u64,
 }
 /// How much of the limits that the state machine enforces is used.
-#[derive(Eq)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Allowances {
     /// The whole configuration, in bytes.

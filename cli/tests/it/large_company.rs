@@ -13,7 +13,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use roadstead_node::testing::fill;
 use roadstead_node::{Components, Config, Node};
 use roadstead_proto::configuration::counterpart::CounterpartExceptions;
-use roadstead_proto::configuration::registry::RegistryId;
+use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
 use roadstead_proto::configuration::upstream::UpstreamSettings;
 use roadstead_proto::day::Day;
 use roadstead_proto::image::digest::Digest;
@@ -35,9 +35,9 @@ const PULLS_PER_DAY: u64 = PROJECTS * TAGS_PER_PROJECT;
 /// A project pulls other tags on each of this many days, and then the same ones again.
 const CYCLE_DAYS: u64 = 3;
 
-const ORDINARY_UPSTREAM: u64 = 1;
+const ORDINARY_UPSTREAM: UpstreamId = UpstreamId(1);
 /// It serves a tenth of the repositories, and has a counterpart for all others.
-const HARDENED_UPSTREAM: u64 = 2;
+const HARDENED_UPSTREAM: UpstreamId = UpstreamId(2);
 /// No process listens there.
 const UPSTREAM_URL: &str = "http://127.0.0.1:1";
 /// As many as a gateway sends in one command.
@@ -60,13 +60,13 @@ fn pulls(day: Day) -> impl Iterator<Item = StatisticsRow> {
         let image = number + u64::from(day.0) % CYCLE_DAYS * TAGS_PER_PROJECT;
         let repository = image % REPOSITORIES;
         StatisticsRow {
-            start: day.start().0,
-            series: Series::Images.into(),
-            registry: Some(1),
+            start: day.start(),
+            series: Series::Images,
+            registry: Some(RegistryId(1)),
             upstream: Some(if repository.is_multiple_of(10) { HARDENED_UPSTREAM } else { ORDINARY_UPSTREAM }),
-            repository: format!("library/image-{repository}"),
-            tag: format!("1.{}.0", image / REPOSITORIES % TAGS_PER_REPOSITORY),
-            account: format!("job:team-{}/project-{project}", project / 20),
+            repository: format!("library/image-{repository}").parse().ok(),
+            tag: format!("1.{}.0", image / REPOSITORIES % TAGS_PER_REPOSITORY).parse().ok(),
+            account: Some(format!("job:team-{}/project-{project}", project / 20)),
             ..StatisticsRow::default()
         }
     })
@@ -74,18 +74,19 @@ fn pulls(day: Day) -> impl Iterator<Item = StatisticsRow> {
 
 /// What a gateway reports for one pull: the manifest under its tag, the layers without one, and the digest.
 fn reported(pull: StatisticsRow, with_digest: bool) -> Vec<StatisticsRow> {
-    let at = Counts { last_pulled_at: pull.start, ..Counts::default() };
+    let at = Counts { last_pulled_at: Some(pull.start), ..Counts::default() };
     let manifest = Counts { lookups: 1, client_downloads: 1, hits: 1, served_bytes: 10_000, ..at };
     let layers = Counts { served_bytes: 100 << 20, ..at };
 
     let mut rows = vec![
-        StatisticsRow { counts: Some(manifest), ..pull.clone() },
-        StatisticsRow { counts: Some(layers), tag: String::new(), ..pull.clone() },
+        StatisticsRow { counts: manifest, ..pull.clone() },
+        StatisticsRow { counts: layers, tag: None, ..pull.clone() },
     ];
     if with_digest {
-        let digest = Digest::sha256(format!("{}:{}", pull.repository, pull.tag).as_bytes()).to_string();
-        let counts = Some(Counts { lookups: 1, client_downloads: 1, first_pulled_at: pull.start, ..at });
-        rows.push(StatisticsRow { series: Series::Digests.into(), digest, counts, ..pull });
+        let image = format!("{}:{}", pull.repository.as_ref().unwrap(), pull.tag.as_ref().unwrap());
+        let digest = Some(Digest::sha256(image.as_bytes()));
+        let counts = Counts { lookups: 1, client_downloads: 1, first_pulled_at: Some(pull.start), ..at };
+        rows.push(StatisticsRow { series: Series::Digests, digest, counts, ..pull });
     }
     rows
 }
@@ -117,7 +118,7 @@ async fn record(directory: &Path, days: u64) {
     while let Outcome::Swept { is_complete: false, .. } = meta.propose(Command::Sweep(now)).await.unwrap() {}
 
     let allowances = meta.allowances(Consistency::Local).await.unwrap();
-    let used = allowances.groups[0].image_statistics.unwrap();
+    let used = allowances.groups[0].image_statistics;
     assert!(used.used == 2 * PULLS_PER_DAY && used.percent() < 80, "no warning is due: {used:?}");
     node.shutdown().await.unwrap();
 }

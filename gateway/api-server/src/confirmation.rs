@@ -7,7 +7,6 @@ use roadstead_proto::epoch::Revision;
 use roadstead_proto::metadata::MetaError;
 use roadstead_proto::metadata::fleet::{Fleet, FleetMember};
 use roadstead_proto::records::statistics::LostGateway;
-use roadstead_proto::time::Timestamp;
 use roadstead_rpc::pb::admin::v1::NodeStatus;
 use tokio::time::{Instant, sleep};
 
@@ -137,7 +136,7 @@ fn may_serve(call: &ReportCall, fleet: &Fleet, lost: &LostGateway, has_stale_nod
     }
 
     let serves_for = LOST_GATEWAY_SERVES.max(call.common.snapshots.contact().grace_period());
-    let has_region_contact = lost.region == call.services.session.region().as_str()
-        || fleet.gateways.iter().any(|member| member.registration.region.as_str() == lost.region);
-    !has_region_contact || call.now().since(Timestamp(lost.at)) < serves_for
+    let has_region_contact = lost.region == *call.services.session.region()
+        || fleet.gateways.iter().any(|member| member.registration.region == lost.region);
+    !has_region_contact || call.now().since(lost.at) < serves_for
 }

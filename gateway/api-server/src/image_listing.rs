@@ -122,7 +122,7 @@ impl ImageListing {
             if image.tag.as_ref().is_some_and(|tag| tag.subject().is_some()) {
                 listed.attachment_pulls = listed.attachment_pulls.saturating_add(counts.pulls);
             }
-            listed.last_used.1 = listed.last_used.1.max(Timestamp(counts.last_pulled_at));
+            listed.last_used.1 = listed.last_used.1.max(counts.last_pulled_at.unwrap_or_default());
         }
 
         if self.pull_rows >= PULL_ROWS_MAX {

@@ -198,21 +198,21 @@ pub async fn measure_metadata(meta: &dyn MetaStore, settings: &Limits) -> Result
     let entries = entries_by_group(meta).await?;
     let Limits { entries_per_group, configuration_per_group, .. } = *settings;
 
-    let whole = allowances.configuration.unwrap_or_default();
+    let whole = allowances.configuration;
     let mut readings = vec![Reading { limit: Limit::Configuration, group: None, allowance: whole }];
     for of_group in allowances.groups {
-        let group = GroupId(of_group.group);
+        let group = of_group.group;
         let cache_entries = entries.get(&group).map_or(0, |entries| entries.count);
-        let mut configuration = of_group.configuration.unwrap_or_default();
+        let mut configuration = of_group.configuration;
         configuration.max = configuration.max.min(configuration_per_group);
 
         for (limit, allowance) in [
             (Limit::CacheEntries, Allowance { used: cache_entries, max: entries_per_group }),
             (Limit::Digests, Allowance { used: of_group.digests, max: entries_per_group }),
             (Limit::GroupConfiguration, configuration),
-            (Limit::Pullers, of_group.pullers.unwrap_or_default()),
-            (Limit::ImageStatistics, of_group.image_statistics.unwrap_or_default()),
-            (Limit::OtherStatistics, of_group.other_statistics.unwrap_or_default()),
+            (Limit::Pullers, of_group.pullers),
+            (Limit::ImageStatistics, of_group.image_statistics),
+            (Limit::OtherStatistics, of_group.other_statistics),
         ] {
             readings.push(Reading { limit, group: Some(group), allowance });
         }

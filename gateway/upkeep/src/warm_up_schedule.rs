@@ -203,7 +203,7 @@ impl WarmUpSchedule {
             }
         }
 
-        let ended_at = self.warm_up.clock.now().0;
+        let ended_at = self.warm_up.clock.now();
         let mut run = WarmUpRun { failed: failures.count, ended_at, ..WarmUpRun::default() };
         for (image, error) in failures.summary() {
             warn!(registry = %label, image = image.as_str(), error = error.detail(), "failed to warm an image; the \

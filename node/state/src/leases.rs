@@ -45,8 +45,8 @@ pub(super) fn open_session(context: &mut Context<'_>, registration: &Registratio
 pub(super) fn expire_sessions(context: &mut Context<'_>, ids: &[SessionId]) -> Result<Outcome, ApplyError> {
     for id in ids {
         if let Some(Session { gateway, region, .. }) = SESSIONS.get(context.rows, id)? {
-            let region = region.as_str().to_owned();
-            let lost = LostGateway { gateway, region, at: context.counters.now.0, ..LostGateway::default() };
+            let at = context.counters.now;
+            let lost = LostGateway { gateway, region, at, is_accounted_for: false, is_from_before_restore: false };
             store(context.rows, TableId::LostGateways, lost.gateway.as_bytes(), &lost)?;
         }
     }

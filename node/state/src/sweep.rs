@@ -285,7 +285,7 @@ impl Sweep {
             TableId::DigestFacts => {
                 return Ok(digests::remove_if_expired(context, &DIGEST_FACTS.row(raw), self.confirmed)?);
             }
-            TableId::LostGateways => is_older(Timestamp(LostGateway::decode(value)?.at), limits::PULLERS_KEPT),
+            TableId::LostGateways => is_older(LostGateway::decode(value)?.at, limits::PULLERS_KEPT),
             TableId::Stories => {
                 let has_expired = |story: &Story| self.confirmed.since(story.at).max(story.at.since(now)) > STORY_KEPT;
                 return Ok(stories::remove_if(context, &STORIES.row(raw), has_expired)?);

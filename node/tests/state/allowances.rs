@@ -38,13 +38,13 @@ fn the_image_statistics_are_at_100_percent_when_rows_are_merged_and_for_the_next
     world.report(one_pull_each(one, FREE_ROWS));
 
     let max = (FREE_ROWS - 2000) / 2;
-    assert_eq!(of_first_group(&world).image_statistics, Some(Allowance { used: max, max }));
-    assert_eq!(of_first_group(&world).other_statistics.unwrap().percent(), 0);
+    assert_eq!(of_first_group(&world).image_statistics, Allowance { used: max, max });
+    assert_eq!(of_first_group(&world).other_statistics.percent(), 0);
 
     for (days_later, percent) in [(1, 100), (7, 0)] {
         world.now = TODAY.after(days_later).start();
         world.report(one_pull_each(one, 0));
-        assert_eq!(of_first_group(&world).image_statistics.unwrap().percent(), percent);
+        assert_eq!(of_first_group(&world).image_statistics.percent(), percent);
     }
 }
 
@@ -52,14 +52,14 @@ fn the_image_statistics_are_at_100_percent_when_rows_are_merged_and_for_the_next
 fn the_records_of_who_pulled_are_measured_against_the_limit_of_anonymous_clients() {
     let (mut world, one, two) = two_groups();
     let served = |registry: RegistryId| StatisticsRow {
-        series: Series::Digests.into(),
-        digest: format!("sha256:{:064x}", 1),
+        series: Series::Digests,
+        digest: format!("sha256:{:064x}", 1).parse().ok(),
         ..pulled(TODAY, registry, "app:1", "token:ci", 1)
     };
     world.report([served(one), served(two)]);
 
     let max = (limits::PULLER_ROWS_MAX - 1) / 3;
-    assert_eq!(of_first_group(&world).pullers, Some(Allowance { used: 1, max }));
+    assert_eq!(of_first_group(&world).pullers, Allowance { used: 1, max });
 }
 
 #[test]
@@ -69,6 +69,6 @@ fn the_configuration_is_measured_as_its_limit_measures_it() {
     assert!(0 < size.group && size.group < size.total, "{size:?}");
 
     let allowances = read::allowances::of_all_groups(&world.rows).unwrap();
-    assert_eq!(allowances.configuration, Some(Allowance { used: size.total, max: limits::CONFIGURATION_MAX }));
-    assert_eq!(allowances.groups[0].configuration.unwrap().used, size.group);
+    assert_eq!(allowances.configuration, Allowance { used: size.total, max: limits::CONFIGURATION_MAX });
+    assert_eq!(allowances.groups[0].configuration.used, size.group);
 }

@@ -83,14 +83,14 @@ impl Gate {
 
     fn serve(&mut self, image: &str) {
         let row = StatisticsRow {
-            series: Series::Digests.into(),
-            registry: Some(self.registry.0),
-            upstream: Some(self.upstream.0),
-            repository: repository(image).to_owned(),
-            digest: digest(image).to_string(),
-            tag: "1".to_owned(),
-            account: "token:ci".to_owned(),
-            counts: Some(Counts { pulls: 1, last_pulled_at: self.world.now.0, ..Counts::default() }),
+            series: Series::Digests,
+            registry: Some(self.registry),
+            upstream: Some(self.upstream),
+            repository: repository(image).parse().ok(),
+            digest: Some(digest(image)),
+            tag: "1".parse().ok(),
+            account: Some("token:ci".to_owned()),
+            counts: Counts { pulls: 1, last_pulled_at: Some(self.world.now), ..Counts::default() },
             ..StatisticsRow::default()
         };
         self.world.propose(Command::RecordStatistics(vec![row])).unwrap();

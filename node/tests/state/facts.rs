@@ -77,14 +77,14 @@ impl Repository {
 
     fn serve(&mut self, manifest: &[u8]) {
         let row = StatisticsRow {
-            series: Series::Digests.into(),
-            registry: Some(self.registry.0),
-            upstream: Some(self.upstream.0),
-            repository: "app".to_owned(),
-            digest: Digest::sha256(manifest).to_string(),
-            tag: "nightly".to_owned(),
-            account: "token:ci".to_owned(),
-            counts: Some(Counts { pulls: 1, last_pulled_at: self.world.now.0, ..Counts::default() }),
+            series: Series::Digests,
+            registry: Some(self.registry),
+            upstream: Some(self.upstream),
+            repository: "app".parse().ok(),
+            digest: Some(Digest::sha256(manifest)),
+            tag: "nightly".parse().ok(),
+            account: Some("token:ci".to_owned()),
+            counts: Counts { pulls: 1, last_pulled_at: Some(self.world.now), ..Counts::default() },
             ..StatisticsRow::default()
         };
         self.world.propose(Command::RecordStatistics(vec![row])).unwrap();

@@ -37,6 +37,7 @@ use roadstead_proto::metadata::command::{
     Command, CreateRegistry, CreateToken, Proposal, UpdateCleanupPolicy, UpdateRegistry,
 };
 use roadstead_proto::metadata::row::{Children, EntryCount, EntryUse, Indexed, LastUse};
+use roadstead_proto::pb::meta::v1 as pb;
 use roadstead_proto::records::facts::{DigestRecord, FactsCount};
 use roadstead_proto::records::statistics::{Counts, HalfHourCounts, RowCount, Series, StatisticsRow, WeekCounts};
 use roadstead_proto::records::statistics::{LostGateway, PullerCount};
@@ -114,18 +115,28 @@ fn table_numbers() {
 fn statistics() {
     let mut golden = Golden::new("statistics");
     let day = Day(20_784);
-    let labels =
-        table::Labels { group: 1, registry: 2, upstream: 3, repository: "a", account: "b", tag: "c", rule: "d" };
+    let labels = table::Labels {
+        group: Some(GroupId(1)),
+        registry: Some(RegistryId(2)),
+        upstream: Some(UpstreamId(3)),
+        repository: "a",
+        account: "b",
+        tag: "c",
+        rule: "d",
+    };
     assert_eq!(
         hex(&labels.key(&table::series_prefix(day, Series::Accounts))),
         "00000000000051300100000000000000010000000000000002000000000000000361006200630064"
     );
     assert_eq!(table::Labels::parse(&labels.key(&[])), Some(labels));
-    assert_eq!(hex(&table::row_count_key(day, Series::Images, Some(1))), "0000000000005130ff030000000000000001");
+    assert_eq!(
+        hex(&table::row_count_key(day, Series::Images, Some(GroupId(1)))),
+        "0000000000005130ff030000000000000001"
+    );
     golden.add(&RowCount { rows: 1 });
     let counts = Counts {
         client_downloads: 16,
-        first_pulled_at: 15,
+        first_pulled_at: Some(Timestamp(15)),
         pulls: 1,
         hits: 2,
         failed_pulls: 3,
@@ -139,7 +150,7 @@ fn statistics() {
         response_micros: 11,
         manifest_downloads: 12,
         lookups: 13,
-        last_pulled_at: 14,
+        last_pulled_at: Some(Timestamp(14)),
     };
     golden.add(&counts);
     let few = Counts { pulls: 7, served_bytes: 9, ..Counts::default() };
@@ -147,19 +158,25 @@ fn statistics() {
     golden.add(&half_hours);
     golden.add(&WeekCounts { days: vec![Counts::default(), few] });
     let row = StatisticsRow {
-        digest: "e".to_owned(),
-        start: 5,
-        series: Series::Images.into(),
-        group: Some(1),
-        registry: Some(2),
-        upstream: Some(3),
-        repository: "a".to_owned(),
-        tag: "b".to_owned(),
-        account: "c".to_owned(),
-        rule: "d".to_owned(),
-        counts: Some(few),
+        digest: None,
+        start: Timestamp(5),
+        series: Series::Images,
+        group: Some(GroupId(1)),
+        registry: Some(RegistryId(2)),
+        upstream: Some(UpstreamId(3)),
+        repository: "a".parse().ok(),
+        tag: "b".parse().ok(),
+        account: Some("c".to_owned()),
+        rule: Some("d".to_owned()),
+        counts: few,
     };
-    golden.add(&Proposal { at: Timestamp(0), command: Command::RecordStatistics(vec![row]) });
+
+    // Only the protobuf message can hold a malformed digest. It must be read as a missing one.
+    let rows = vec![pb::StatisticsRow { digest: "e".to_owned(), ..row.to_message() }];
+    let command = pb::proposal::Command::RecordStatistics(pb::RecordStatistics { rows });
+    let bytes = prost::Message::encode_to_vec(&pb::Proposal { command: Some(command), ..pb::Proposal::default() });
+    assert_eq!(Proposal::decode(&bytes).unwrap().command, Command::RecordStatistics(vec![row]));
+    golden.lines += &format!("Proposal {}\n", hex(&bytes));
 }
 
 /// Asserts that `key` is stored as the hexadecimal `expected`, and is the same after decoding.
@@ -254,12 +271,12 @@ fn rows() {
     let previous = Some(EntryRef { upstream: UpstreamId(3), ..tag_entry() });
     golden.add(&Route { served: tag_entry(), previous, not_here: vec![absence], routing: Revision(6) });
     golden.add(&verdict());
-    golden.add(&PullerCount { rows: 1, dropped_at: 2 });
+    golden.add(&PullerCount { rows: 1, dropped_at: Some(Timestamp(2)) });
     golden.add(&LostGateway {
         gateway: "g".to_owned(),
-        at: 1,
+        at: Timestamp(1),
         is_accounted_for: true,
-        region: "r".to_owned(),
+        region: "r".parse().unwrap(),
         is_from_before_restore: true,
     });
     golden.add(&DigestRecord {

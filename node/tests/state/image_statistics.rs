@@ -1,11 +1,12 @@
 //! The series of the statistics that has repositories, tags and accounts.
 
-use roadstead_proto::configuration::registry::RegistryId;
+use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
 use roadstead_proto::day::Day;
 use roadstead_proto::limits;
 use roadstead_proto::records::statistics::{
     Counts, Resolution, RowCount, Series, StatisticsPage, StatisticsQuery, StatisticsRow,
 };
+use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record as _;
 use roadstead_state::read;
 use roadstead_state::rows::RowsMut as _;
@@ -34,14 +35,20 @@ fn world() -> StateFixture {
 pub(crate) fn pulled(day: Day, registry: RegistryId, image: &str, account: &str, pulls: u64) -> StatisticsRow {
     let (repository, tag) = image.split_once(':').unwrap_or((image, ""));
     StatisticsRow {
-        start: day.start().0,
-        series: Series::Images.into(),
-        registry: Some(registry.0),
-        upstream: Some(7),
-        repository: repository.to_owned(),
-        tag: tag.to_owned(),
-        account: account.to_owned(),
-        counts: Some(Counts { pulls, hits: 1, served_bytes: 10 * pulls, last_pulled_at: pulls, ..Counts::default() }),
+        start: day.start(),
+        series: Series::Images,
+        registry: Some(registry),
+        upstream: Some(UpstreamId(7)),
+        repository: repository.parse().ok(),
+        tag: tag.parse().ok(),
+        account: Some(account.to_owned()),
+        counts: Counts {
+            pulls,
+            hits: 1,
+            served_bytes: 10 * pulls,
+            last_pulled_at: Some(Timestamp(pulls)),
+            ..Counts::default()
+        },
         ..StatisticsRow::default()
     }
 }
@@ -82,11 +89,17 @@ impl StateFixture {
 }
 
 fn line(row: &StatisticsRow) -> String {
-    let day = (row.start / Day(1).start().0).checked_sub(20_000);
-    let numbers = [day, row.registry].map(|number| number.map(|number| number.to_string()).unwrap_or_default());
-    let image = if row.tag.is_empty() { row.repository.clone() } else { format!("{}:{}", row.repository, row.tag) };
-    let labels = [&numbers[0], &numbers[1], &image, &row.account].map(|text| if text.is_empty() { "-" } else { text });
-    format!("{} {}", labels.join(" "), row.counts().pulls)
+    let day = (row.start.0 / Day(1).start().0).checked_sub(20_000);
+    let numbers =
+        [day, row.registry.map(|id| id.0)].map(|number| number.map(|number| number.to_string()).unwrap_or_default());
+    let repository = row.repository.as_ref().map(ToString::to_string).unwrap_or_default();
+    let image = match &row.tag {
+        Some(tag) => format!("{repository}:{tag}"),
+        None => repository,
+    };
+    let account = row.account.clone().unwrap_or_default();
+    let labels = [&numbers[0], &numbers[1], &image, &account].map(|text| if text.is_empty() { "-" } else { text });
+    format!("{} {}", labels.join(" "), row.counts.pulls)
 }
 
 #[test]
@@ -96,8 +109,9 @@ fn reported_pulls_are_added_up() {
     world.report(vec![first.clone(), pulled(TODAY, ONE, "library/python:3.11", "dev", 1), first.clone()]);
     world.report(vec![pulled(TODAY, ONE, "library/python:3.11", "ci", 2)]);
     let page = world.usage(&everything());
-    let counts = Counts { pulls: 8, hits: 3, served_bytes: 80, last_pulled_at: 3, ..Counts::default() };
-    let row = StatisticsRow { counts: Some(counts), ..first };
+    let counts =
+        Counts { pulls: 8, hits: 3, served_bytes: 80, last_pulled_at: Some(Timestamp(3)), ..Counts::default() };
+    let row = StatisticsRow { counts, ..first };
     assert_eq!((page.rows.len(), &page.rows[0], page.has_next, page.is_cut), (2, &row, false, false));
 }
 
@@ -113,14 +127,14 @@ fn pulls_beyond_the_row_limit_of_a_group_are_added_to_one_row_per_registry() {
         GROUP_ROWS_MAX + 2 + 2,
         "with two overflow rows and two row counts"
     );
-    let common_row = |registry| StatisticsQuery { registry: Some(registry), limit: 1, ..everything() };
+    let common_row = |registry| StatisticsQuery { registry: Some(RegistryId(registry)), limit: 1, ..everything() };
     assert_eq!(world.lines(&common_row(1)), ["784 1 - - 5"], "the pulls without a row of their own");
     assert_eq!(world.lines(&common_row(2)), ["784 2 - - 3"]);
     let third = StatisticsQuery { image: Some("a/n3".to_owned()), limit: 1, ..everything() };
     assert_eq!(world.lines(&third), ["784 1 a/n3 ci 2"], "existing rows are still updated");
     world.report(vec![pulled(TODAY.after(1), ONE, "a/b", "ci", 1)]);
     assert_eq!(
-        world.lines(&StatisticsQuery { from: TODAY.after(1).start().0, ..everything() }),
+        world.lines(&StatisticsQuery { from: TODAY.after(1).start(), ..everything() }),
         ["785 1 a/b ci 1"],
         "another day"
     );
@@ -133,13 +147,13 @@ fn a_query_for_one_image_is_marked_as_cut_on_a_day_that_reached_the_row_limit() 
     world.report(one_pull_each(ONE, 0, GROUP_ROWS_MAX + 5));
     world.report(vec![pulled(TODAY.after(1), ONE, "a/n3000", "ci", 1)]);
 
-    let name = Some("a/n3000".to_owned());
-    let by_filter = StatisticsQuery { image: name.clone(), ..everything() };
-    let by_repository = StatisticsQuery { repository: name, ..everything() };
+    let name = "a/n3000";
+    let by_filter = StatisticsQuery { image: Some(name.to_owned()), ..everything() };
+    let by_repository = StatisticsQuery { repository: name.parse().ok(), ..everything() };
     for query in [by_filter, by_repository] {
         assert_eq!(world.lines(&query), ["785 1 a/n3000 ci 1", "784 1 a/n3000 ci 1"]);
         assert!(world.usage(&query).is_cut);
-        assert!(!world.usage(&StatisticsQuery { from: TODAY.after(1).start().0, ..query }).is_cut);
+        assert!(!world.usage(&StatisticsQuery { from: TODAY.after(1).start(), ..query }).is_cut);
     }
 }
 
@@ -150,10 +164,10 @@ fn a_group_with_many_tags_leaves_rows_for_other_groups() {
     world.crowd();
     world.report(one_pull_each(ONE, 0, FREE_ROWS));
     world.report(one_pull_each(other, 0, 1000));
-    let query = StatisticsQuery { registry: Some(other.0), limit: 2000, ..everything() };
+    let query = StatisticsQuery { registry: Some(other), limit: 2000, ..everything() };
     let found = world.usage(&query).rows;
     assert_eq!(
-        (found.len(), found.iter().all(|row| !row.repository.is_empty())),
+        (found.len(), found.iter().all(|row| row.repository.is_some())),
         (1000, true),
         "each pull has its own row"
     );
@@ -213,14 +227,17 @@ fn rows_start_with_the_newest_day_and_pages_are_consistent() {
 #[test]
 fn a_query_filters_by_day_registry_and_image() {
     let world = used_world();
-    let days = StatisticsQuery { from: TODAY.before(1).start().0, to: TODAY.start().0, ..everything() };
+    let days = StatisticsQuery { from: TODAY.before(1).start(), to: TODAY.start(), ..everything() };
     assert_eq!(world.lines(&days), ["783 1 library/python:3.11-slim ci 4", "783 2 library/python:3.11 dev 2"]);
-    let two = StatisticsQuery { registry: Some(2), ..everything() };
+    let two = StatisticsQuery { registry: Some(RegistryId(2)), ..everything() };
     assert_eq!(world.lines(&two), ["783 2 library/python:3.11 dev 2"]);
-    assert_eq!(world.lines(&StatisticsQuery { registry: Some(9), ..everything() }), [""; 0]);
-    let image = StatisticsQuery { image: Some("python:3.11".to_owned()), from: TODAY.start().0, ..everything() };
+    assert_eq!(world.lines(&StatisticsQuery { registry: Some(RegistryId(9)), ..everything() }), [""; 0]);
+    let image = StatisticsQuery { image: Some("python:3.11".to_owned()), from: TODAY.start(), ..everything() };
     assert_eq!(world.lines(&image), ["784 1 library/python:3.11 dev 16"]);
-    assert_eq!(world.lines(&StatisticsQuery { from: TODAY.after(1).start().0, to: 0, ..everything() }), [""; 0]);
+    assert_eq!(
+        world.lines(&StatisticsQuery { from: TODAY.after(1).start(), to: Timestamp(0), ..everything() }),
+        [""; 0]
+    );
 }
 
 #[test]
@@ -243,8 +260,11 @@ fn rows_are_added_up_by_image_day_or_account() {
     let second = StatisticsQuery { offset: 1, limit: 1, ..by_day() };
     let page = world.usage(&second);
     assert_eq!((page.rows.iter().map(line).collect::<Vec<_>>(), page.has_next), (vec!["783 - - - 6".to_owned()], true));
-    let counts = world.usage(&by_day()).rows[1].counts();
-    assert_eq!(counts, Counts { pulls: 6, hits: 2, served_bytes: 60, last_pulled_at: 4, ..Counts::default() });
+    let counts = world.usage(&by_day()).rows[1].counts;
+    assert_eq!(
+        counts,
+        Counts { pulls: 6, hits: 2, served_bytes: 60, last_pulled_at: Some(Timestamp(4)), ..Counts::default() }
+    );
 }
 
 #[test]
@@ -265,8 +285,9 @@ fn rows_are_added_up_over_days() {
     );
     assert_eq!(world.lines(&StatisticsQuery { image: Some("ruby".to_owned()), ..query.clone() }), [ruby]);
     let first = world.usage(&StatisticsQuery { limit: 1, ..query });
-    let counts = Counts { pulls: 9, hits: 2, served_bytes: 90, last_pulled_at: 8, ..Counts::default() };
-    assert_eq!((first.rows[0].counts(), first.has_next), (counts, true));
+    let counts =
+        Counts { pulls: 9, hits: 2, served_bytes: 90, last_pulled_at: Some(Timestamp(8)), ..Counts::default() };
+    assert_eq!((first.rows[0].counts, first.has_next), (counts, true));
 }
 
 #[test]
@@ -289,7 +310,7 @@ fn a_query_examines_a_limited_number_of_rows() {
 #[test]
 fn a_lookup_and_a_download_are_one_pull_of_the_tag_whichever_is_reported_first() {
     let reported = |image, account, lookups, client_downloads| StatisticsRow {
-        counts: Some(Counts { lookups, client_downloads, last_pulled_at: 1, ..Counts::default() }),
+        counts: Counts { lookups, client_downloads, last_pulled_at: Some(Timestamp(1)), ..Counts::default() },
         ..pulled(TODAY, ONE, image, account, 0)
     };
 
@@ -312,10 +333,10 @@ fn a_lookup_and_a_download_are_one_pull_of_the_tag_whichever_is_reported_first()
             let mut world = world();
             world.report(rows.clone());
 
-            let pulls: Vec<_> = world.usage(&everything()).rows.iter().map(|row| row.counts().pulls).collect();
+            let pulls: Vec<_> = world.usage(&everything()).rows.iter().map(|row| row.counts.pulls).collect();
             assert_eq!(pulls, expected, "{rows:?}");
             let totals = world.usage(&ever(Series::Totals, Resolution::HalfHour));
-            assert_eq!(totals.rows[0].counts().pulls, expected.iter().sum::<u64>(), "{rows:?}");
+            assert_eq!(totals.rows[0].counts.pulls, expected.iter().sum::<u64>(), "{rows:?}");
         }
     }
 }
@@ -328,10 +349,10 @@ fn a_query_for_one_repository_finds_its_rows_in_every_registry_and_no_others() {
         [ONE, TWO].into_iter().flat_map(|registry| images.map(|image| pulled(TODAY, registry, image, "ci", 1))),
     );
 
-    let rows = world.usage(&StatisticsQuery { repository: Some("app".to_owned()), ..everything() }).rows;
+    let rows = world.usage(&StatisticsQuery { repository: "app".parse().ok(), ..everything() }).rows;
 
-    let found: Vec<_> = rows.iter().map(|row| (row.registry.unwrap(), &*row.repository, &*row.tag)).collect();
-    assert_eq!(found, [(1, "app", "1"), (1, "app", "2"), (2, "app", "1"), (2, "app", "2")]);
+    let found: Vec<_> = rows.iter().map(line).collect();
+    assert_eq!(found, ["784 1 app:1 ci 1", "784 1 app:2 ci 1", "784 2 app:1 ci 1", "784 2 app:2 ci 1"]);
 }
 
 #[test]
@@ -365,13 +386,13 @@ fn slices_add_up_to_the_whole_answer_and_keep_the_tags_of_an_account_together() 
             // The download is reported first, so only the query gives its pull to a tag.
             let reports = [("app", 0, 1), ("app:1", 1, 0), ("app:2", 1, 1), ("other:1", 1, 1)];
             world.report(reports.map(|(image, lookups, client_downloads)| StatisticsRow {
-                counts: Some(Counts { lookups, client_downloads, ..Counts::default() }),
+                counts: Counts { lookups, client_downloads, ..Counts::default() },
                 ..pulled(TODAY.before(days_ago), ONE, image, &account.to_string(), 0)
             }));
         }
     }
 
-    for repository in [None, Some("app".to_owned())] {
+    for repository in [None, "app".parse().ok()] {
         let mut query = StatisticsQuery { repository, limit: limits::STATISTICS_SUMS_MAX, ..everything() };
         let mut whole = world.lines(&query);
 

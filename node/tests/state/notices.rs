@@ -10,7 +10,7 @@ use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::records::notices::{
     AddNotices, DeliveryState, DeliveryStep, NewNotice, NoticeKey, Outbox, OutboxMessage, OutboxesQuery,
 };
-use roadstead_proto::time::{DAY, Timestamp, millis};
+use roadstead_proto::time::{DAY, Timestamp};
 use roadstead_state::query;
 use roadstead_state::table::TableId;
 
@@ -43,16 +43,16 @@ impl Chat {
 
     fn add(&mut self, events: impl IntoIterator<Item = u64>, is_urgent: bool) {
         let notice = |event| NewNotice {
-            key: Some(NoticeKey { webhook: "chat".to_owned(), event, is_urgent }),
+            key: NoticeKey { webhook: "chat".to_owned(), event, is_urgent },
             json: format!("{event}"),
-            remembered_ms: millis(8 * DAY),
+            remembered: 8 * DAY,
         };
         let notices = events.into_iter().map(notice).collect();
-        self.world.propose(Command::AddNotices(AddNotices { group: self.group.0, notices })).unwrap();
+        self.world.propose(Command::AddNotices(AddNotices { group: self.group, notices })).unwrap();
     }
 
     fn outbox(&self) -> Outbox {
-        let query = Query::Outboxes(OutboxesQuery { group: self.group.0, webhook: "chat".to_owned() });
+        let query = Query::Outboxes(OutboxesQuery { group: self.group, webhook: Some("chat".to_owned()) });
         let Ok(QueryResponse::Outboxes(mut found)) = query::run(&self.world.rows, &query, self.world.revision) else {
             panic!()
         };
@@ -61,13 +61,13 @@ impl Chat {
 
     fn record(&mut self, message: &OutboxMessage, attempts: u32, state: DeliveryState) -> Result<Outcome, Refusal> {
         self.world.propose(Command::RecordDelivery(DeliveryStep {
-            group: self.group.0,
+            group: self.group,
             webhook: "chat".to_owned(),
             message: message.number,
             notices: message.notices.len() as u32,
             attempts,
-            state: state.into(),
-            error: String::new(),
+            state,
+            error: None,
         }))
     }
 

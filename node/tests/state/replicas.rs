@@ -21,7 +21,7 @@ use roadstead_proto::image::name::Reference;
 use roadstead_proto::metadata::command::{Bootstrap, Command, CreateRegistry, Proposal, UpdateRegistry};
 use roadstead_proto::metadata::fleet::Registration;
 use roadstead_proto::metadata::outcome::Outcome;
-use roadstead_proto::records::statistics::{Counts, StatisticsRow};
+use roadstead_proto::records::statistics::{Counts, Series, StatisticsRow};
 use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record;
 use roadstead_state::apply;
@@ -143,12 +143,12 @@ fn command() -> impl Strategy<Value = Command> {
         1 => Just(Command::EvictUnused { region: RegionId::default_region(), group: GroupId(1), protected: Vec::new(), confirmed: Timestamp(u64::MAX) }),
         1 => (1u64..3).prop_map(|id| Command::DropUnused { group: GroupId(1), upstream: UpstreamId(id), unused_since: Timestamp(u64::MAX / 2), after: None }),
         1 => (entry(), 0u32..3, 1u64..3, 0..4).prop_map(|(entry, day, registry, series)| Command::RecordStatistics(vec![StatisticsRow {
-            start: Day(day).start().0,
-            series,
-            registry: Some(registry),
-            upstream: Some(entry.upstream.0),
-            repository: entry.repository.to_string(),
-            counts: Some(Counts { pulls: 1, ..Counts::default() }),
+            start: Day(day).start(),
+            series: Series::try_from(series).unwrap(),
+            registry: Some(RegistryId(registry)),
+            upstream: Some(entry.upstream),
+            repository: Some(entry.repository),
+            counts: Counts { pulls: 1, ..Counts::default() },
             ..StatisticsRow::default()
         }])),
         1 => (entry(), 0u64..9).prop_map(|(entry, downloads)| {

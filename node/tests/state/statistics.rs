@@ -1,5 +1,6 @@
 //! Statistics by half hour and by day.
 
+use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use roadstead_proto::day::Day;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::command::Command;
@@ -31,23 +32,23 @@ fn at(day: Day, index: u8) -> Timestamp {
 }
 
 fn pulls(at: Timestamp, registry: u64, upstream: u64, pulls: u64) -> StatisticsRow {
-    let counts = Some(Counts { pulls, ..Counts::default() });
+    let counts = Counts { pulls, ..Counts::default() };
     StatisticsRow {
-        start: at.0,
-        registry: Some(registry),
-        upstream: Some(upstream),
+        start: at,
+        registry: Some(RegistryId(registry)),
+        upstream: Some(UpstreamId(upstream)),
         counts,
         ..StatisticsRow::default()
     }
 }
 
 fn of_account(row: StatisticsRow, account: impl ToString) -> StatisticsRow {
-    StatisticsRow { series: Accounts.into(), account: account.to_string(), ..row }
+    StatisticsRow { series: Accounts, account: Some(account.to_string()), ..row }
 }
 
 pub(crate) fn ever(series: Series, resolution: Resolution) -> StatisticsQuery {
     let total = StatisticsQuery::total(series, Timestamp(0), Timestamp(u64::MAX));
-    StatisticsQuery { resolution: resolution.into(), ..total }
+    StatisticsQuery { resolution, ..total }
 }
 
 impl StateFixture {
@@ -68,11 +69,11 @@ impl StateFixture {
 
     /// The oldest period first.
     fn pulls_by_period(&self, query: &StatisticsQuery) -> Vec<(Timestamp, u64)> {
-        self.sums(query).iter().rev().map(|sum| (Timestamp(sum.start), sum.counts().pulls)).collect()
+        self.sums(query).iter().rev().map(|sum| (sum.start, sum.counts.pulls)).collect()
     }
 
     fn pull_sums(&self, query: &StatisticsQuery) -> Vec<u64> {
-        self.sums(query).iter().map(|sum| sum.counts().pulls).collect()
+        self.sums(query).iter().map(|sum| sum.counts.pulls).collect()
     }
 }
 
@@ -109,17 +110,17 @@ fn traffic_is_filtered_and_divided_by_group_registry_and_upstream() {
     let mut world = world();
     let now = world.now;
     let mut faulty = pulls(now, 1, 2, 2);
-    faulty.counts.as_mut().unwrap().paused_requests = 1;
+    faulty.counts.paused_requests = 1;
     world.report([pulls(now, 1, 1, 1), faulty, pulls(now, 2, 1, 4), pulls(now, 99, 1, 8)]);
     let all = || ever(Totals, Resolution::Total);
     for (query, expected) in [
         (all(), vec![7]),
         (StatisticsQuery { by_group: true, ..all() }, vec![3, 4]),
         (StatisticsQuery { by_upstream: true, ..all() }, vec![5, 2]),
-        (StatisticsQuery { group: Some(2), ..all() }, vec![4]),
-        (StatisticsQuery { registry: Some(1), ..all() }, vec![3]),
-        (StatisticsQuery { upstreams: vec![1], ..all() }, vec![5]),
-        (StatisticsQuery { group: Some(2), registry: Some(1), ..all() }, vec![]),
+        (StatisticsQuery { group: Some(GroupId(2)), ..all() }, vec![4]),
+        (StatisticsQuery { registry: Some(RegistryId(1)), ..all() }, vec![3]),
+        (StatisticsQuery { upstreams: vec![UpstreamId(1)], ..all() }, vec![5]),
+        (StatisticsQuery { group: Some(GroupId(2)), registry: Some(RegistryId(1)), ..all() }, vec![]),
     ] {
         assert_eq!(world.pull_sums(&query), expected, "{query:?}");
     }
@@ -136,10 +137,13 @@ fn a_group_beyond_its_rows_loses_only_detail_and_leaves_rows_to_others() {
     let accounts =
         world.sums(&StatisticsQuery { by_upstream: true, by_account: true, ..ever(Accounts, Resolution::Total) });
     assert_eq!(accounts.len() as u64, GROUP_ROWS_MAX + 2);
-    assert_eq!((accounts[0].upstream, &*accounts[0].account, accounts[0].counts().pulls), (Some(1), "", 3));
-    assert!(accounts.iter().any(|sum| sum.account == "other"));
+    assert_eq!(
+        (accounts[0].upstream, accounts[0].account.as_deref(), accounts[0].counts.pulls),
+        (Some(UpstreamId(1)), None, 3)
+    );
+    assert!(accounts.iter().any(|sum| sum.account.as_deref() == Some("other")));
     let totals = world.sums(&StatisticsQuery { by_upstream: true, ..ever(Totals, Resolution::Total) });
-    assert_eq!((totals.len() as u64, totals[0].upstream, totals[0].counts().pulls), (GROUP_ROWS_MAX + 1, None, 5));
+    assert_eq!((totals.len() as u64, totals[0].upstream, totals[0].counts.pulls), (GROUP_ROWS_MAX + 1, None, 5));
 }
 
 #[test]
@@ -154,7 +158,7 @@ fn a_large_answer_keeps_the_newest_periods() {
     )
     .unwrap();
     assert_eq!((result.has_next, result.rows.len()), (true, 10_000));
-    assert_eq!(result.rows[0].start, at(TODAY, 47).0);
+    assert_eq!(result.rows[0].start, at(TODAY, 47));
 }
 
 #[test]

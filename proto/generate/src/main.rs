@@ -6,10 +6,6 @@ use std::path::{Path, PathBuf};
 const SCHEMA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../schema");
 const GENERATED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../generated");
 
-/// The messages that need `Eq`, which prost does not derive for a message that contains a list of messages.
-const WITH_LISTS: &[&str] =
-    &["AddNotices", "Allowances", "ClientsPage", "NoticeKeys", "Outbox", "Outboxes", "PullersPage", "StatisticsPage"];
-
 fn main() -> Result<(), Box<dyn Error>> {
     generate(Path::new(GENERATED))
 }
@@ -29,9 +25,6 @@ fn generate(into: &Path) -> Result<(), Box<dyn Error>> {
     // data is not copied out of the receive buffer.
     let mut config = prost_build::Config::new();
     config.bytes([".roadstead.peer.v1", ".roadstead.raft.v1.SnapshotPiece"]);
-    for message in WITH_LISTS {
-        config.message_attribute(format!(".roadstead.meta.v1.{message}"), "#[derive(Eq)]");
-    }
 
     tonic_prost_build::configure().out_dir(into).compile_fds_with_config(descriptors, config)?;
     Ok(())

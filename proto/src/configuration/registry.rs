@@ -9,7 +9,6 @@ use super::team::{Teams, account_named};
 use super::webhook::Webhook;
 use crate::epoch::Revision;
 use crate::limits;
-pub use crate::pb::meta::v1::{WarmUp, WarmUpRun};
 use crate::time::Timestamp;
 
 /// Longest region name: a DNS label, because region names appear in host names.
@@ -160,6 +159,31 @@ pub struct Registry {
     pub created_at: Timestamp,
     /// When the registry's settings last changed.
     pub updated_at: Timestamp,
+}
+
+/// Images that are downloaded regularly, before a client pulls them. The management API validates the values.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WarmUp {
+    /// Image references, as they are written in a Kubernetes manifest.
+    pub images: Vec<String>,
+    /// Platforms such as `linux/amd64`.
+    pub platforms: Vec<String>,
+    pub every_hours: u32,
+    /// Also downloads the tags that clients have pulled in this many days.
+    pub pulled_days: Option<u32>,
+    pub last_run: Option<WarmUpRun>,
+}
+
+/// The result of a scheduled warm-up.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct WarmUpRun {
+    pub ended_at: Timestamp,
+    /// The number of images that failed.
+    pub failed: u64,
+    /// The first images that failed.
+    pub images: Vec<String>,
+    /// The error of each image in `images`, in the same order.
+    pub errors: Vec<String>,
 }
 
 impl WarmUp {

@@ -195,7 +195,7 @@ impl Query {
             Self::NewestTags { .. } | Self::InUse(_) | Self::DryRun(_) => true,
             Self::Checks(query) => query.digests.len() > HISTORY_MAX,
             Self::CheckQueue(query) => query.limit > 1,
-            Self::Outboxes(query) => query.webhook.is_empty(),
+            Self::Outboxes(query) => query.webhook.is_none(),
             Self::CheckList(_) | Self::Finding(_) | Self::Clients(_) => true,
             Self::Entries(_) | Self::EntryCounts | Self::Objects(_) | Self::Stories(_) | Self::Statistics(_) => true,
             _ => false,

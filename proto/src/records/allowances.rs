@@ -1,6 +1,31 @@
-//! How much of a limit is used. The types are generated from `statistics.proto`, which describes their fields.
+//! How much of a limit is used.
 
-pub use crate::pb::meta::v1::{Allowance, Allowances, GroupAllowances};
+use crate::configuration::registry::GroupId;
+pub use crate::pb::meta::v1::Allowance;
+
+/// The use of the limits that the state machine enforces.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Allowances {
+    /// The whole configuration, in bytes.
+    pub configuration: Allowance,
+    pub groups: Vec<GroupAllowances>,
+}
+
+/// One group's use of the limits that all groups share. Each `max` depends on how much the other groups use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct GroupAllowances {
+    pub group: GroupId,
+    /// In bytes. The gateways' `configuration_per_group` applies in addition.
+    pub configuration: Allowance,
+    /// The rows that record who has pulled which digest. From `max` on, anonymous pulls and refusals get no new rows.
+    pub pullers: Allowance,
+    /// The daily or weekly rows of the series of images, today or yesterday, whichever is fullest.
+    pub image_statistics: Allowance,
+    /// The same for the fullest of the other daily series.
+    pub other_statistics: Allowance,
+    /// The number of digests with facts. Its limit is a setting of the gateways.
+    pub digests: u64,
+}
 
 impl Allowance {
     /// The used share, rounded down. It is at least 100 if there is no room left.

@@ -1,22 +1,20 @@
 //! Statistics: counts of pulls and upstream requests, their labels, and the query that sums them.
-//!
-//! The types are generated from `statistics.proto`, which describes their fields. This file adds their arithmetic.
 
 use std::collections::BTreeMap;
 
+use crate::configuration::registry::{GroupId, RegionId, RegistryId, UpstreamId};
 use crate::day::Day;
+use crate::image::digest::Digest;
+use crate::image::name::{RepositoryName, Tag};
 use crate::limits;
-pub use crate::pb::meta::v1::{
-    Counts, HalfHourCounts, LostGateway, PullerCount, PullersPage, PullersQuery, RecalledImage, Resolution, RowCount,
-    Series, StatisticsPage, StatisticsQuery, StatisticsRow, WeekCounts,
-};
+pub use crate::pb::meta::v1::{HalfHourCounts, Resolution, RowCount, Series};
 use crate::time::Timestamp;
 
 const HALF_HOUR_MS: u64 = 30 * 60 * 1000;
 pub const HALF_HOURS_PER_DAY: u8 = 48;
 
 /// The digest in the row of a request that was refused before its digest was known.
-pub const UNKNOWN_DIGEST: &str = "sha256:0000000000000000000000000000000000000000000000000000000000000000";
+pub const UNKNOWN_DIGEST: Digest = Digest::Sha256([0; 32]);
 
 /// Longest account name, in characters. Most are project paths.
 const ACCOUNT_NAME_MAX: usize = 128;
@@ -59,6 +57,46 @@ pub fn account_label(kind: &str, name: &str) -> String {
     chars.map(|char| if char.is_control() { ' ' } else { char }).collect()
 }
 
+/// What was counted in one period for one set of labels.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+pub struct Counts {
+    /// Defined in `docs/reference/audit.md`. Gateways report `lookups` and `client_downloads` instead, from which the
+    /// state machine counts the pulls.
+    pub pulls: u64,
+    /// Pulls whose first request was served without asking an upstream.
+    pub hits: u64,
+    /// Client requests that ended with an error, other than those in `refused_pulls`.
+    pub failed_pulls: u64,
+    /// Client requests that a rule refused.
+    pub refused_pulls: u64,
+    /// Bytes of manifests and blobs that clients received, including by a redirect to the object store.
+    pub served_bytes: u64,
+    /// Bytes of manifests and blobs that upstreams sent.
+    pub downloaded_bytes: u64,
+    /// How long the gateway waited for `downloaded_bytes` and their response headers.
+    pub download_micros: u64,
+    /// Requests for manifests, blobs and lists. Sign-ins and redirects are part of their request.
+    pub upstream_requests: u64,
+    /// Requests without a usable response, and downloads that broke off.
+    pub upstream_faults: u64,
+    /// Requests that were not sent, because the upstream was paused after faults.
+    pub paused_requests: u64,
+    /// The time until the response headers or the fault, summed over `upstream_requests`.
+    pub response_micros: u64,
+    /// Manifests other than indexes that upstreams sent. They count against Docker Hub's pull limit.
+    pub manifest_downloads: u64,
+    /// How often clients resolved a tag or checked a digest, whether or not a download followed. Only in the series of
+    /// images and digests.
+    pub lookups: u64,
+    /// How often clients downloaded the manifest of an image. Only in the series of images, and in that of digests,
+    /// where an index counts too.
+    pub client_downloads: u64,
+    /// The time of the first answered request. Only in the series of digests.
+    pub first_pulled_at: Option<Timestamp>,
+    /// The time of the last answered request. Only in the series of images and digests.
+    pub last_pulled_at: Option<Timestamp>,
+}
+
 impl Counts {
     /// The sums that are stored by half hour, in the order of their protobuf numbers.
     fn sums(&mut self) -> [&mut u64; 13] {
@@ -81,8 +119,10 @@ impl Counts {
 
     pub fn add(&mut self, mut other: Self) {
         self.last_pulled_at = self.last_pulled_at.max(other.last_pulled_at);
-        self.first_pulled_at =
-            [self.first_pulled_at, other.first_pulled_at].into_iter().filter(|at| *at > 0).min().unwrap_or(0);
+        self.first_pulled_at = match (self.first_pulled_at, other.first_pulled_at) {
+            (Some(own), Some(other)) => Some(own.min(other)),
+            (own, other) => own.or(other),
+        };
         self.client_downloads = self.client_downloads.saturating_add(other.client_downloads);
 
         for (sum, count) in self.sums().into_iter().zip(other.sums()) {
@@ -106,6 +146,13 @@ impl Counts {
         let signed = |bytes| i64::try_from(bytes).unwrap_or(i64::MAX);
         signed(self.served_bytes) - signed(self.downloaded_bytes)
     }
+}
+
+/// The counts of one week for one set of labels.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct WeekCounts {
+    /// The counts of each day, from the first day of the week until the last one that has any.
+    pub days: Vec<Counts>,
 }
 
 impl HalfHourCounts {
@@ -157,21 +204,74 @@ impl Series {
     }
 }
 
-impl StatisticsRow {
-    pub fn counts(&self) -> Counts {
-        self.counts.unwrap_or_default()
-    }
+/// Counts with their labels, as a gateway reports them or a query sums them.
+///
+/// A label is `None` if the series does not have it, if a query has summed over it, or if the day's limit on rows was
+/// reached.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
+pub struct StatisticsRow {
+    /// The start of the period. The series of digests has no periods, and ignores it.
+    pub start: Timestamp,
+    pub series: Series,
+    /// The group of the registry. Ignored in a command.
+    pub group: Option<GroupId>,
+    pub registry: Option<RegistryId>,
+    /// Also `None` for a request that failed before an upstream delivered anything.
+    pub upstream: Option<UpstreamId>,
+    pub repository: Option<RepositoryName>,
+    /// Also `None` for blobs, and for pulls by digest.
+    pub tag: Option<Tag>,
+    /// `token:ci`, `job:group/project`, `anonymous` or `background`.
+    pub account: Option<String>,
+    /// The text of the rule that refused the requests. Its position would change when rules are reordered.
+    pub rule: Option<String>,
+    /// Only in the series of digests, where a row without one reports that the gateway has lost pulls.
+    pub digest: Option<Digest>,
+    pub counts: Counts,
+}
 
-    /// Whether a row of the series of digests counts refused requests instead of served ones.
-    pub fn is_refusal(&self) -> bool {
-        !self.rule.is_empty()
-    }
+/// Sums the half hours of a series that overlap a time span. A day whose half hours are not stored counts as a whole.
+///
+/// Each `by_` field groups the sums by a label, like `GROUP BY` in SQL. Sums are always grouped by rule.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct StatisticsQuery {
+    pub from: Timestamp,
+    /// The end of the time span, exclusive.
+    pub to: Timestamp,
+    pub series: Series,
+    pub resolution: Resolution,
+
+    pub group: Option<GroupId>,
+    pub registry: Option<RegistryId>,
+    /// Empty for all upstreams.
+    pub upstreams: Vec<UpstreamId>,
+    /// The text of an `ImageFilter`. An invalid one selects nothing.
+    pub image: Option<String>,
+    /// Unlike `image`, this keeps the node from reading the rows of other repositories.
+    pub repository: Option<RepositoryName>,
+
+    pub by_group: bool,
+    pub by_registry: bool,
+    pub by_upstream: bool,
+    /// Groups the sums by repository and tag.
+    pub by_image: bool,
+    pub by_account: bool,
+
+    /// Orders the sums of a period by their pulls instead of their labels.
+    pub most_pulled_first: bool,
+    /// The number of sums to skip.
+    pub offset: u64,
+    /// The most sums to return. The node lowers it to [`limits::STATISTICS_SUMS_MAX`].
+    pub limit: u64,
+    /// If set, the node sums only the next slice of the stored rows, which bounds its work. Empty for the first slice,
+    /// and otherwise the `next_slice` of the previous one. Several slices may have sums with the same labels.
+    pub slice: Option<Vec<u8>>,
 }
 
 impl StatisticsQuery {
     /// A query for the grand total of one kind of statistic (`series`) in the time range `from..to`, over all groups.
     pub fn total(series: Series, from: Timestamp, to: Timestamp) -> Self {
-        Self { series: series.into(), from: from.0, to: to.0, limit: limits::STATISTICS_SUMS_MAX, ..Self::default() }
+        Self { series, from, to, limit: limits::STATISTICS_SUMS_MAX, ..Self::default() }
     }
 
     /// Whether the query selects images or groups by them.
@@ -181,8 +281,117 @@ impl StatisticsQuery {
 
     /// Whether the query can be answered from the daily rows, without reading the rows by half hour.
     pub fn reads_days(&self) -> bool {
-        self.series().has_days() && matches!(self.resolution(), Resolution::Day | Resolution::Total)
+        self.series.has_days() && matches!(self.resolution, Resolution::Day | Resolution::Total)
     }
+}
+
+/// The answer to a [`StatisticsQuery`].
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct StatisticsPage {
+    /// The newest period first. Periods without counts are left out.
+    pub rows: Vec<StatisticsRow>,
+    /// Whether counts may be missing. Either the query reached its row limit before the oldest days, or it selects
+    /// particular images and some pulls were recorded without their image.
+    pub is_cut: bool,
+    /// Whether more sums follow.
+    pub has_next: bool,
+    /// Set if the query has asked for a slice, and another one follows.
+    pub next_slice: Option<Vec<u8>>,
+}
+
+/// The labels of a row in the series of digests: who has asked for which digest, and under which name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PullerKey {
+    pub group: GroupId,
+    pub repository: RepositoryName,
+    /// A refusal may have [`UNKNOWN_DIGEST`].
+    pub digest: Digest,
+    /// `None` if the requests were answered before an upstream was chosen.
+    pub upstream: Option<UpstreamId>,
+    /// As in [`StatisticsRow`], except that an anonymous client is followed by its address.
+    pub account: String,
+    /// `None` for pulls by digest.
+    pub tag: Option<Tag>,
+    /// The text of the rule that refused the requests.
+    pub rule: Option<String>,
+}
+
+impl PullerKey {
+    /// Whether the row counts refused requests instead of served ones.
+    pub fn is_refusal(&self) -> bool {
+        self.rule.is_some()
+    }
+}
+
+/// A stored row of the series of digests.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PullerRow {
+    pub key: PullerKey,
+    pub counts: Counts,
+}
+
+/// How many rows one group, or all groups, have in the series of digests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct PullerCount {
+    pub rows: u64,
+    /// When a pull last went unrecorded for lack of room.
+    pub dropped_at: Option<Timestamp>,
+}
+
+/// Selects rows of the series of digests. `None` or an empty list selects all.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct PullersQuery {
+    pub group: Option<GroupId>,
+    pub digests: Vec<Digest>,
+    pub repositories: Vec<RepositoryName>,
+    pub team: Option<String>,
+    /// A row is selected if the time between its first and last pull overlaps `from..to`.
+    pub from: Timestamp,
+    pub to: Timestamp,
+    /// Further digests. They are looked for only in the repositories that have one of `digests`, or have them cached.
+    pub recalled_too: Vec<Digest>,
+    /// The first hexadecimal digits of a hash. If set, only `group` applies, and the page has only `matching_digests`.
+    pub hash_prefix: Option<String>,
+}
+
+/// The answer to a [`PullersQuery`].
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct PullersPage {
+    /// The served pulls. A platform is left out if the same account has a row for its index.
+    pub rows: Vec<PullerRow>,
+    /// The refusals of clients that may fall back to the origin.
+    pub refusals: Vec<PullerRow>,
+    /// The digests of the rows that are recalled, or that list a recalled manifest.
+    pub recalled: Vec<RecalledImage>,
+    /// The pulled or refused digests that start with the query's `hash_prefix`.
+    pub matching_digests: Vec<Digest>,
+    /// Whether the query has reached a limit.
+    pub is_cut: bool,
+    /// See [`PullerCount::dropped_at`].
+    pub dropped_at: Option<Timestamp>,
+    /// When a backup was last restored, which lost the pulls since that backup.
+    pub restored_at: Option<Timestamp>,
+    pub lost_gateways: Vec<LostGateway>,
+}
+
+/// A digest that a recall blocks in one group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct RecalledImage {
+    pub group: GroupId,
+    pub digest: Digest,
+}
+
+/// A gateway that did not end its session itself. It may have lost counts, and may serve an old configuration.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LostGateway {
+    pub gateway: String,
+    pub region: RegionId,
+    /// When its session ended.
+    pub at: Timestamp,
+    /// Whether it has opened a session since, or an admin has declared that it is gone.
+    pub is_accounted_for: bool,
+    /// Whether its session was ended by a restore. It may then still be using the old nodes.
+    pub is_from_before_restore: bool,
 }
 
 #[cfg(test)]

@@ -83,7 +83,6 @@ variant_by_variant! {
             RecordRoute { registry, repository, tag, route },
         [Command::RecordUsage { region, touches }] = RecordUsage { region, touches },
         [Command::RecordStories(stories)] = RecordStories { stories },
-        [Command::RecordStatistics(rows)] = RecordStatistics { rows },
         [Command::RetireObjects { region, objects }] = RetireObjects { region, objects },
         [Command::ForgetRetired { region, objects }] = ForgetRetired { region, objects },
         [Command::DropInvalidated] = DropInvalidated {},
@@ -100,6 +99,7 @@ variant_by_variant! {
         [Command::ExtendClaim(claim)] = ExtendClaim(claim),
         [Command::VoidResults(void)] = VoidResults(void),
         [Command::ReportCheck(report)] = ReportCheck(report),
+        [Command::RecordStatistics(rows)] = RecordStatistics(rows),
         [Command::AddNotices(notices)] = AddNotices(notices),
         [Command::RecordDelivery(step)] = RecordDelivery(step),
     }

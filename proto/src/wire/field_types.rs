@@ -42,8 +42,11 @@ use crate::metadata::fleet::Report;
 use crate::metadata::query::Consistency;
 use crate::metadata::row::EntryCount;
 use crate::pb::meta::v1 as pb;
+use crate::records::allowances::Allowance;
 use crate::records::checks::{CheckClaim, CheckPriority, CheckRun, Severity};
 use crate::records::facts::{DigestFacts, FactsKey, Pass};
+use crate::records::notices::{DeliveryState, NoticeKey};
+use crate::records::statistics::{Counts, Resolution, Series};
 use crate::records::story::search_terms::SearchTerms;
 use crate::records::story::{Cause, StepKind};
 use crate::text::Note;
@@ -92,6 +95,9 @@ wire_fields! {
     AuthMethod => i32: |method| (*method).into(), |number| number.try_into().ok();
     // A gateway must still be able to read a run that has a value from a newer version.
     CheckPriority, Severity => i32: |value| (*value).into(), |number| Some(Self::try_from(number).unwrap_or_default());
+    // As usual in protobuf, an unknown value is read as the default.
+    DeliveryState, Resolution, Series
+        => i32: |value| (*value).into(), |number| Some(Self::try_from(number).unwrap_or_default());
     // A kind from a newer version only affects how the steps of a pull are grouped.
     StepKind => i32: |kind| (*kind).into(), |number| Some(Self::try_from(number).unwrap_or_default());
 
@@ -136,7 +142,7 @@ wire_fields! {
         |run| pb::ChecksPage { runs: run.iter().map(|run| run.to_message()).collect() },
         |mut m| valid(m.runs.pop()).map(|run: Option<CheckRun>| run.map(Box::new));
     Option<Description> => pb::NewDescription: |new| pb::NewDescription { text: new.to_wire() }, |m| valid(m.text);
-    Option<WarmUp> => pb::NewWarmUp: |new| pb::NewWarmUp { warm_up: new.clone() }, |m| Some(m.warm_up);
+    Option<WarmUp> => pb::NewWarmUp: |new| pb::NewWarmUp { warm_up: new.to_wire() }, |m| valid(m.warm_up);
     ObjectKey => pb::Object:
         |key| pb::Object { digest: key.digest.to_wire(), token: key.token.0, size: 0 },
         |m| object_key(&m.digest, m.token);
@@ -232,7 +238,8 @@ macro_rules! empty_if_absent {
 }
 
 empty_if_absent! {
-    Digest => Vec<u8>, FullName => String, Prefix => String, String => String, Tag => String, TagPattern => String, u128 => Vec<u8>
+    Digest => Vec<u8>, FullName => String, Prefix => String, RepositoryName => String, String => String, Tag => String,
+    TagPattern => String, u128 => Vec<u8>
 }
 
 /// Implements [`WireField`] for types that are nested in another message as a required field. Decoding fails if the
@@ -244,9 +251,9 @@ macro_rules! required_messages {
 }
 
 required_messages! {
-    BlobLocation, CheckClaim, ClaimRuleSettings, CleanupSettings, ContentAccess, DigestFacts, EntryCount, EntryRef, FactsKey,
-    LeaseKey, ProviderSettings, Reference, Report, Route, SealedSecret, StoreUsage, StoredObject, TagEntry, Token,
-    UpstreamSettings, Usage
+    Allowance, BlobLocation, CheckClaim, ClaimRuleSettings, CleanupSettings, ContentAccess, Counts, DigestFacts,
+    EntryCount, EntryRef, FactsKey, LeaseKey, NoticeKey, ProviderSettings, Reference, Report, Route, SealedSecret,
+    StoreUsage, StoredObject, TagEntry, Token, UpstreamSettings, Usage
 }
 
 impl<R: Record> WireField<R::Message> for R {

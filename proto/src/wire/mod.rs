@@ -17,6 +17,7 @@ mod lease;
 mod outcome;
 mod query;
 mod reshaped;
+mod statistics;
 mod structs;
 
 pub use codec::{DecodeError, Record};

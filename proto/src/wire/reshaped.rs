@@ -16,6 +16,7 @@ use crate::metadata::query::EntryCounts;
 use crate::metadata::row::Children;
 use crate::pb::meta::v1 as pb;
 use crate::records::checks::CheckReport;
+use crate::records::notices::NewNotice;
 use crate::records::story::{Explanation, Step};
 
 reshaped! {
@@ -85,6 +86,9 @@ reshaped! {
     [RetryAfter { left: left_ms, status }] = RetryAfter { left_ms, status },
     [OutdatedSecretUse { token, name, group, generation, was_refused, age: age_ms }] =
         OutdatedSecretUse { token, name, group, generation, was_refused, age_ms },
+
+    // Notices for webhooks.
+    [NewNotice { key, json, remembered: remembered_ms }] = NewNotice { key, json, remembered_ms },
 
     // Records of failed and slow requests.
     [Step { after: after_ms, text, detail, cause, kind, upstream, explanation }]

@@ -11,7 +11,7 @@ use crate::cache::recheck_interval::Absence;
 use crate::configuration::cleanup_policy::{CleanupPolicy, CleanupRun};
 use crate::configuration::gitlab_project_rules::ProjectRule;
 use crate::configuration::identity_provider::{Claim, ClaimRule, ClaimRuleSettings, GitLabInstance, IdentityProvider};
-use crate::configuration::registry::{Group, Link, PrefixClaim, Registry};
+use crate::configuration::registry::{Group, Link, PrefixClaim, Registry, WarmUp, WarmUpRun};
 use crate::configuration::rule::Rule;
 use crate::configuration::secret::SealedSecret;
 use crate::configuration::team::Team;
@@ -29,6 +29,7 @@ use crate::metadata::query::{
 };
 use crate::metadata::row::{Counters, EntryCount, EntryUse, Indexed, LastUse, Lease, Purge, Session, SweepProgress};
 use crate::pb::meta::v1 as pb;
+use crate::records::allowances::{Allowances, GroupAllowances};
 use crate::records::checks::{
     Acceptance, CheckClaim, CheckListQuery, CheckQueue, CheckQueueQuery, CheckRun, CheckState, ChecksPage, ChecksQuery,
     DueRuns, Finding, FindingPage, FindingQuery, Findings, FindingsSummary, RepositoryTurn, RequiredPeriod, Turns,
@@ -37,6 +38,10 @@ use crate::records::checks::{
 use crate::records::facts::{
     DigestFacts, DigestRecord, FactsKey, FactsPage, FactsQuery, ImageInUse, InUsePage, InUseQuery, PassesChanged,
     TagInUse, Takeover,
+};
+use crate::records::notices::{
+    AddNotices, ClientsPage, ClientsQuery, DeliveryStep, ImageClient, NoticeKey, NoticeKeys, Outbox, OutboxMessage,
+    Outboxes, OutboxesQuery,
 };
 use crate::records::story::Story;
 use crate::records::story::search::StoryQuery;
@@ -61,10 +66,7 @@ macro_rules! used_directly {
 }
 
 used_directly! {
-    FactsCount, ResultsVoided,
-    AddNotices, ClientsPage, ClientsQuery, DeliveryStep, NoticeKeys, Outbox, Outboxes, OutboxesQuery,
-    Counts, Evicted, GroupUsage, HalfHourCounts, LostGateway, PullerCount, PullersPage, PullersQuery, RowCount, StatisticsPage, StatisticsQuery, StatisticsRow, StorySpace, WeekCounts,
-    Allowances, WarmUp
+    Allowance, Evicted, FactsCount, GroupUsage, HalfHourCounts, ResultsVoided, RowCount, StorySpace
 }
 
 /// Encodes a duration as seconds, for fields that are marked `in seconds` below. By default, durations are encoded as
@@ -98,6 +100,8 @@ field_by_field! {
         id, group, name, description, anonymous_pull, routing, created_at, updated_at, warm_up, prefix, chosen_prefix,
         official_images
     }
+    WarmUp { images, platforms, every_hours, pulled_days, last_run }
+    WarmUpRun { ended_at, failed, images, errors }
     CreateRegistry { group, create_group, name, description, at_most }
     UpdateRegistry { id, name, description, anonymous_pull, prefix, official_images, warm_up }
     Rule { effect, image, tag, instead, reason, teams, registry, from, until, digest, delay in seconds, strict, check }
@@ -214,6 +218,23 @@ field_by_field! {
         draining, downloads, requests, circuits, released, read_objects, certificate_expires_at, disk_bytes,
         disk_limit_bytes, deleted_content, time, configuration, unsent_since, outdated_secrets
     }
+
+    // Notices for webhooks.
+    Outbox { webhook, messages, last_number, attempts, retry_at, error, delivered_at, dropped, created_at }
+    OutboxMessage { number, notices, is_urgent, created_at, send_at, attempts }
+    NoticeKey { webhook, event, is_urgent }
+    NoticeKeys { group, keys }
+    AddNotices { group, notices }
+    DeliveryStep { group, webhook, message, notices, attempts, state, error }
+    OutboxesQuery { group, webhook }
+    Outboxes { outboxes }
+    ClientsQuery { group, repository, from, after }
+    ClientsPage { clients, dropped_at, next }
+    ImageClient { upstream, digest, tag, account }
+
+    // The use of limits.
+    Allowances { configuration, groups }
+    GroupAllowances { group, configuration, pullers, image_statistics, other_statistics, digests }
 
     // Records of failed and slow requests.
     Story {

@@ -14,7 +14,6 @@ use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::image::name::Tag;
 use roadstead_proto::records::statistics::Counts;
-use roadstead_proto::time::Timestamp;
 use tokio::time::Instant;
 
 use super::closest_tag::{closest_tag, newer_tag};
@@ -310,7 +309,7 @@ fn images(
             replacement: None,
             pulls: total.pulls,
             refused: total.refused_pulls,
-            last_pulled_at: Timestamp(total.last_pulled_at).into(),
+            last_pulled_at: total.last_pulled_at.unwrap_or_default().into(),
             teams: teams.into_iter().collect(),
             principals,
         });

@@ -13,7 +13,6 @@ use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::limits;
 use roadstead_proto::metadata::MetaError;
 use roadstead_proto::records::statistics::{Counts, Series, StatisticsQuery, StatisticsRow};
-use roadstead_proto::time::Timestamp;
 use roadstead_records::statistics::Statistics;
 
 pub const WEEK_DAYS: u32 = 7;
@@ -97,7 +96,7 @@ pub fn weeks(today: Day, days: u32) -> Vec<(Day, Day)> {
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct PullFilter<'a> {
     pub(crate) group: Option<GroupId>,
-    pub(crate) registry: Option<u64>,
+    pub(crate) registry: Option<RegistryId>,
     pub(crate) repository: Option<&'a RepositoryName>,
 }
 
@@ -116,9 +115,9 @@ pub(crate) async fn read<'a>(
     let read_week = move |(from, to): (Day, Day)| async move {
         let is_rolled_up = series == Series::Images && from < today.before(limits::IMAGE_DETAILS_KEPT_DAYS);
         let query = StatisticsQuery {
-            group: filter.group.map(|group| group.0),
+            group: filter.group,
             registry: filter.registry,
-            repository: filter.repository.map(ToString::to_string),
+            repository: filter.repository.cloned(),
             by_group: true,
             by_registry: true,
             by_upstream: true,
@@ -146,36 +145,30 @@ pub(crate) async fn read<'a>(
 impl WeekOfPulls {
     /// Adds statistics rows that are grouped by group, registry, upstream and image, and perhaps by account.
     fn add_pulls(&mut self, mut rows: Vec<StatisticsRow>) {
-        rows.retain(|row| requests(row.counts()) > 0 || row.counts().lookups > 0);
-        self.is_complete &= rows.iter().all(|row| !row.repository.is_empty());
+        rows.retain(|row| requests(row.counts) > 0 || row.counts.lookups > 0);
+        self.is_complete &= rows.iter().all(|row| row.repository.is_some());
 
-        let parse = |row: StatisticsRow| {
-            let image = PulledImage {
-                group: GroupId(row.group?),
-                upstream: UpstreamId(row.upstream?),
-                repository: row.repository.parse().ok()?,
-                tag: row.tag.parse().ok(),
-            };
+        let of_account = |row: StatisticsRow| {
+            let image =
+                PulledImage { group: row.group?, upstream: row.upstream?, repository: row.repository?, tag: row.tag };
             Some(AccountPulls {
                 image,
-                registry: RegistryId(row.registry?),
-                counts: row.counts(),
-                account: row.account,
+                registry: row.registry?,
+                counts: row.counts,
+                account: row.account.unwrap_or_default(),
             })
         };
-        self.pulls.extend(rows.into_iter().filter_map(parse));
+        self.pulls.extend(rows.into_iter().filter_map(of_account));
     }
 
     /// Adds statistics rows that are grouped by group, upstream and account.
     fn add_totals(&mut self, rows: Vec<StatisticsRow>) {
-        for row in rows.into_iter().filter(|row| row.counts().pulls > 0) {
-            if row.account.is_empty() {
+        for row in rows.into_iter().filter(|row| row.counts.pulls > 0) {
+            let (Some(group), Some(upstream), Some(account)) = (row.group, row.upstream, row.account) else {
                 self.is_complete = false;
                 continue;
-            }
-
-            let (group, upstream, pulls) = (GroupId(row.group()), UpstreamId(row.upstream()), row.counts().pulls);
-            self.account_totals.push(AccountTotal { group, upstream, account: row.account, pulls });
+            };
+            self.account_totals.push(AccountTotal { group, upstream, account, pulls: row.counts.pulls });
         }
     }
 }
@@ -191,7 +184,7 @@ pub(crate) fn principal_pulls(team: String, account: &str, counts: Counts) -> Pr
         team,
         pulls: counts.pulls,
         refused: counts.refused_pulls,
-        last_pulled_at: Timestamp(counts.last_pulled_at).into(),
+        last_pulled_at: counts.last_pulled_at.unwrap_or_default().into(),
         rule: None,
     }
 }
@@ -215,7 +208,7 @@ mod tests {
 
     #[test]
     fn a_week_is_incomplete_if_pulls_were_recorded_without_their_labels() {
-        let overflow = StatisticsRow { counts: Some(Counts { pulls: 1, ..Counts::default() }), ..Default::default() };
+        let overflow = StatisticsRow { counts: Counts { pulls: 1, ..Counts::default() }, ..Default::default() };
         for add in [WeekOfPulls::add_pulls, WeekOfPulls::add_totals] {
             let mut week = WeekOfPulls { is_complete: true, ..WeekOfPulls::default() };
             add(&mut week, vec![overflow.clone()]);

@@ -11,7 +11,6 @@ use roadstead_proto::metadata::MetaError;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::records::facts::{IN_USE, ImageInUse, InUseQuery};
 use roadstead_proto::records::notices::ClientsQuery;
-use roadstead_proto::time::Timestamp;
 
 use crate::adoption::weeks::PulledImage;
 use crate::services::CommonServices;
@@ -76,14 +75,14 @@ impl Clients {
         repository: &RepositoryName,
     ) -> Result<Self, MetaError> {
         let from = common.clock.now().before(IN_USE);
-        let mut query = ClientsQuery { group: group.0, repository: repository.to_string(), from: from.0, after: None };
+        let mut query = ClientsQuery { group, repository: repository.clone(), from, after: None };
 
         let mut clients = Self::default();
         loop {
             let page = common.meta.clients(&query, Consistency::Local).await?;
-            clients.is_incomplete = Timestamp(page.dropped_at) > from;
+            clients.is_incomplete = page.dropped_at.is_some_and(|at| at > from);
             for client in page.clients {
-                clients.accounts.entry(client.tag.parse().ok()).or_default().insert(client.account);
+                clients.accounts.entry(client.tag).or_default().insert(client.account);
             }
 
             query.after = page.next;

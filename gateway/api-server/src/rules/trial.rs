@@ -219,7 +219,7 @@ impl<'a> RuleTrialReport<'a> {
             principals: principals.len() as u64,
             teams: teams.len() as u64,
             images: images.len() as u64,
-            last_pulled_at: (!self.total.is_zero()).then(|| Timestamp(self.total.last_pulled_at).into()),
+            last_pulled_at: (!self.total.is_zero()).then(|| self.total.last_pulled_at.unwrap_or_default().into()),
             refused,
             has_other_groups: false,
             is_complete: self.is_complete,

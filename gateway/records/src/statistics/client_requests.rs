@@ -110,30 +110,26 @@ impl<'a> DigestLabels<'a> {
         let (kind, account) = self.account;
         let client = self.address.map_or_else(|| account.to_owned(), |address| address.to_string());
         let (digest, rule) = match self.outcome {
-            DigestOutcome::Served(digest) => (digest.to_str().unwrap_or_default().to_owned(), ""),
-            DigestOutcome::Refused { rule, digest: Some(digest) } => (digest.to_string(), rule),
-            DigestOutcome::Refused { rule, digest: None } => (UNKNOWN_DIGEST.to_owned(), rule),
+            DigestOutcome::Served(digest) => (digest.to_str().unwrap_or_default().parse().ok(), None),
+            DigestOutcome::Refused { rule, digest } => {
+                (Some(*digest.unwrap_or(&UNKNOWN_DIGEST)), Some(rule.to_owned()))
+            }
         };
 
         StatisticsRow {
-            upstream: self.upstream.map(|id| id.0),
-            repository: self.repository.to_string(),
+            upstream: self.upstream,
+            repository: Some(self.repository.clone()),
             digest,
-            tag: self.tag.map(Tag::to_string).unwrap_or_default(),
-            account: account_label(kind, &client),
-            rule: rule.to_owned(),
+            tag: self.tag.cloned(),
+            account: Some(account_label(kind, &client)),
+            rule,
             ..digest_row(self.registry, counts)
         }
     }
 }
 
 fn digest_row(registry: RegistryId, counts: Counts) -> StatisticsRow {
-    StatisticsRow {
-        series: Series::Digests.into(),
-        registry: Some(registry.0),
-        counts: Some(counts),
-        ..StatisticsRow::default()
-    }
+    StatisticsRow { series: Series::Digests, registry: Some(registry), counts, ..StatisticsRow::default() }
 }
 
 impl ClientRequestCounter {
@@ -147,7 +143,8 @@ impl ClientRequestCounter {
         let mut sums: HashMap<_, Counts, SeededHasher> = HashMap::default();
         for CountedRequest { record, counts, .. } in requests {
             let Some(labels) = DigestLabels::of(record) else { continue };
-            let times = Counts { first_pulled_at: record.at.0, last_pulled_at: record.at.0, ..Counts::default() };
+            let times =
+                Counts { first_pulled_at: Some(record.at), last_pulled_at: Some(record.at), ..Counts::default() };
             sums.entry(labels).or_default().add(Counts {
                 lookups: counts.lookups,
                 client_downloads: (record.pull.method == Method::GET).into(),
@@ -162,30 +159,30 @@ impl ClientRequestCounter {
 
     fn add_rows(&self, labels: &RequestLabels<'_>, counts: Counts) {
         let row = |series: Series, counts| StatisticsRow {
-            start: labels.half_hour.start().0,
-            series: series.into(),
-            registry: Some(labels.registry.0),
-            upstream: labels.upstream.map(|id| id.0),
-            counts: Some(counts),
+            start: labels.half_hour.start(),
+            series,
+            registry: Some(labels.registry),
+            upstream: labels.upstream,
+            counts,
             ..StatisticsRow::default()
         };
 
         // Another gateway may have seen the same pulls. The metadata counts them from the lookups and downloads in the
         // series of images, and adds them to the totals.
         let counts = Counts { pulls: 0, ..counts };
-        let totals = Counts { hits: 0, lookups: 0, client_downloads: 0, last_pulled_at: 0, ..counts };
+        let totals = Counts { hits: 0, lookups: 0, client_downloads: 0, last_pulled_at: None, ..counts };
         self.statistics.add(row(Series::Totals, totals));
         if let Some(rule) = labels.rule {
-            self.statistics.add(StatisticsRow { rule: rule.to_owned(), ..row(Series::Rules, totals) });
+            self.statistics.add(StatisticsRow { rule: Some(rule.to_owned()), ..row(Series::Rules, totals) });
         }
 
         if labels.upstream.is_some() {
             let series = if labels.rule.is_some() { Series::RefusedImages } else { Series::Images };
             let (kind, account) = labels.account;
             self.statistics.add(StatisticsRow {
-                repository: labels.repository.to_string(),
-                tag: labels.tag.map(Tag::to_string).unwrap_or_default(),
-                account: account_label(kind, account),
+                repository: Some(labels.repository.clone()),
+                tag: labels.tag.cloned(),
+                account: Some(account_label(kind, account)),
                 ..row(series, counts)
             });
         }
@@ -203,7 +200,7 @@ impl RequestObserver for ClientRequestCounter {
 
         let mut sums: HashMap<RequestLabels<'_>, Counts, SeededHasher> = HashMap::default();
         for request in &requests {
-            let counts = Counts { last_pulled_at: request.record.at.0, ..request.counts };
+            let counts = Counts { last_pulled_at: Some(request.record.at), ..request.counts };
             sums.entry(RequestLabels::of(request)).or_default().add(counts);
         }
 

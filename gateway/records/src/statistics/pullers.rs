@@ -5,31 +5,27 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use roadstead_api::{Puller, Pullers, Time};
 use roadstead_proto::configuration::Configuration;
-use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
-use roadstead_proto::records::statistics::{Counts, RecalledImage, StatisticsRow, UNKNOWN_DIGEST};
-use roadstead_proto::time::Timestamp;
+use roadstead_proto::records::statistics::{Counts, PullerKey, PullerRow, RecalledImage, UNKNOWN_DIGEST};
 
 /// One entry for each client, full name and digest, sorted by team.
-pub fn sum(rows: Vec<StatisticsRow>, recalled: &[RecalledImage], configuration: &Configuration) -> Vec<Puller> {
+pub fn sum(rows: Vec<PullerRow>, recalled: &[RecalledImage], configuration: &Configuration) -> Vec<Puller> {
     let mut names = HashMap::new();
     let mut sums = BTreeMap::<_, (BTreeSet<String>, Counts)>::new();
-    for row in rows {
-        let (group, upstream, counts) = (GroupId(row.group()), UpstreamId(row.upstream()), row.counts());
-        let name: &String =
-            names.entry((group, upstream, row.repository)).or_insert_with_key(|(_, _, repository)| match configuration
-                .upstream(upstream)
-            {
-                Some(found) => format!("{}/{repository}", found.host_for(group)),
-                None => repository.clone(),
-            });
-        let (tags, sum) = sums.entry((group, row.account, name.clone(), row.digest)).or_default();
-        if !row.tag.is_empty() {
-            tags.insert(row.tag);
+    for PullerRow { key: PullerKey { group, repository, digest, upstream, account, tag, .. }, counts } in rows {
+        let name: &String = names.entry((group, upstream, repository)).or_insert_with_key(|(_, _, repository)| {
+            match upstream.and_then(|id| configuration.upstream(id)) {
+                Some(found) => found.full_name(group, repository).into(),
+                None => repository.to_string(),
+            }
+        });
+        let (tags, sum) = sums.entry((group, account, name.clone(), digest)).or_default();
+        if let Some(tag) = tag {
+            tags.insert(tag.as_str().to_owned());
         }
         sum.add(counts);
     }
 
-    let recalled: HashSet<_> = recalled.iter().map(|image| (image.group, image.digest.as_str())).collect();
+    let recalled: HashSet<_> = recalled.iter().collect();
 
     let mut pullers: Vec<Puller> = Vec::new();
     for ((group, principal, name, digest), (tags, counts)) in sums {
@@ -43,10 +39,10 @@ pub fn sum(rows: Vec<StatisticsRow>, recalled: &[RecalledImage], configuration: 
             principal,
             name,
             tags,
-            is_recalled: recalled.contains(&(group.0, digest.as_str())),
-            digest: if digest == UNKNOWN_DIGEST { String::new() } else { digest },
-            first_at: Time::from(Timestamp(counts.first_pulled_at)),
-            last_at: Time::from(Timestamp(counts.last_pulled_at)),
+            is_recalled: recalled.contains(&RecalledImage { group, digest }),
+            digest: if digest == UNKNOWN_DIGEST { String::new() } else { digest.to_string() },
+            first_at: Time::from(counts.first_pulled_at.unwrap_or_default()),
+            last_at: Time::from(counts.last_pulled_at.unwrap_or_default()),
             pulls: counts.distinct_pulls(),
         });
     }

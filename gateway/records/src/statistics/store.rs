@@ -43,7 +43,7 @@ pub struct Statistics {
     metrics: RecordMetrics,
 }
 
-/// The counts that have not been sent yet. Each key is a row whose `counts` field is empty.
+/// The counts that have not been sent yet. Each key is a row whose `counts` are zero.
 #[derive(Default)]
 struct UnsentRows {
     rows: HashMap<StatisticsRow, Counts, SeededHasher>,
@@ -57,7 +57,7 @@ impl Buffer for UnsentRows {
     const INTERVAL: Duration = Duration::from_mins(1);
 
     fn take_commands(&mut self) -> Vec<Command> {
-        let row = |(labels, counts)| StatisticsRow { counts: Some(counts), ..labels };
+        let row = |(labels, counts)| StatisticsRow { counts, ..labels };
         self.batch_since = self.since.take();
         let rows: Vec<_> = std::mem::take(&mut self.rows).into_iter().map(row).collect();
         rows.chunks(ROWS_PER_COMMAND).map(|rows| Command::RecordStatistics(rows.to_vec())).collect()
@@ -72,19 +72,21 @@ impl Statistics {
 
     /// Adds the counts of a row to those with the same period and labels.
     pub fn add(&self, mut row: StatisticsRow) {
-        let Some(counts) = row.counts.take().filter(|counts| !counts.is_zero()) else { return };
+        let counts = std::mem::take(&mut row.counts);
+        if counts.is_zero() {
+            return;
+        }
+
         self.sender.with_buffer(|UnsentRows { rows, since, .. }| {
             if rows.len() >= WAITING_MAX && !rows.contains_key(&row) {
                 self.metrics.audit_dropped.add("statistics", 1);
-                if row.series() != Series::Digests {
+                if row.series != Series::Digests {
                     return;
                 }
                 row = StatisticsRow { series: row.series, registry: row.registry, ..StatisticsRow::default() };
             }
 
-            if since.is_none() && counts.first_pulled_at > 0 {
-                *since = Some(Timestamp(counts.first_pulled_at));
-            }
+            *since = since.or(counts.first_pulled_at);
             rows.entry(row).or_default().add(counts);
         });
     }
@@ -111,7 +113,7 @@ impl Statistics {
     /// Runs a statistics query, subject to the concurrency limit of the caller's group (tenant). If the raft group has
     /// no quorum, a single node answers with the data that it has.
     pub async fn read(&self, caller: GroupId, query: &StatisticsQuery) -> Result<StatisticsPage, MetaError> {
-        if query.series().has_half_hours() {
+        if query.series.has_half_hours() {
             return self.ask_node(caller, query, &mut Consistency::Linearizable).await;
         }
 
@@ -139,7 +141,7 @@ impl Statistics {
     /// Splits a query for the images of each day into one query for each day that has pulls, the newest first. Only one
     /// day is then in memory at a time, and the days after the requested page are not read.
     async fn parts(&self, caller: GroupId, query: &StatisticsQuery) -> Result<Vec<StatisticsQuery>, MetaError> {
-        if query.resolution() != Resolution::Day || !query.by_image {
+        if query.resolution != Resolution::Day || !query.by_image {
             return Ok(vec![query.clone()]);
         }
 
@@ -147,13 +149,12 @@ impl Statistics {
             resolution: query.resolution,
             group: query.group,
             registry: query.registry,
-            ..StatisticsQuery::total(query.series(), Timestamp(query.from), Timestamp(query.to))
+            ..StatisticsQuery::total(query.series, query.from, query.to)
         };
         let mut days = BTreeSet::new();
-        self.read_slices(caller, &totals, |slice| days.extend(slice.iter().map(|sum| Day::of(Timestamp(sum.start)))))
-            .await?;
+        self.read_slices(caller, &totals, |slice| days.extend(slice.iter().map(|sum| Day::of(sum.start)))).await?;
 
-        let of_day = |day: Day| StatisticsQuery { from: day.start().0, to: day.after(1).start().0, ..query.clone() };
+        let of_day = |day: Day| StatisticsQuery { from: day.start(), to: day.after(1).start(), ..query.clone() };
         Ok(days.into_iter().rev().map(of_day).collect())
     }
 
@@ -234,14 +235,14 @@ fn merge(sums: &mut Vec<StatisticsRow>, query: &StatisticsQuery) {
     sums.dedup_by(|later, first| {
         let is_same = labels(later) == labels(first);
         if is_same {
-            first.counts.get_or_insert_default().add(later.counts());
+            first.counts.add(later.counts);
         }
         is_same
     });
 
     // The sort is stable, so sums of equal rank stay in the order of their labels.
     sums.sort_by_cached_key(|sum| {
-        let counts = sum.counts();
+        let counts = sum.counts;
         Reverse((sum.start, query.most_pulled_first.then_some((counts.pulls, counts.served_bytes))))
     });
 }

@@ -1,6 +1,7 @@
 //! Hazards concern the images in use, whatever the statistics say.
 
 use roadstead_proto::clock::Clock as _;
+use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::Command;
@@ -16,16 +17,16 @@ async fn with_a_pull(days_ago: u32) -> ManagementWorld {
     world.stop().await;
     world.clock.advance(DAY);
 
-    let counts = Counts { lookups: 1, last_pulled_at: world.clock.now().0, ..Counts::default() };
+    let counts = Counts { lookups: 1, last_pulled_at: Some(world.clock.now()), ..Counts::default() };
     let pull = StatisticsRow {
-        series: Series::Digests.into(),
-        registry: Some(1),
-        upstream: Some(1),
-        repository: "library/app".to_owned(),
-        tag: "1".to_owned(),
-        digest: Digest::sha256(b"image").to_string(),
-        account: "job:shop/web".to_owned(),
-        counts: Some(counts),
+        series: Series::Digests,
+        registry: Some(RegistryId(1)),
+        upstream: Some(UpstreamId(1)),
+        repository: "library/app".parse().ok(),
+        tag: "1".parse().ok(),
+        digest: Some(Digest::sha256(b"image")),
+        account: Some("job:shop/web".to_owned()),
+        counts,
         ..StatisticsRow::default()
     };
     world.meta.propose(Command::RecordStatistics(vec![pull])).await.unwrap();
@@ -59,10 +60,10 @@ async fn full_records_do_not_turn_a_rule_for_unused_images_into_a_hazard() {
     let office = with_a_pull(0).await;
     // Rows without labels are what remains of pulls that found no room.
     let lost = |series: Series| StatisticsRow {
-        start: office.world.clock.now().0,
-        series: series.into(),
-        registry: Some(1),
-        counts: Some(Counts { pulls: 1, ..Counts::default() }),
+        start: office.world.clock.now(),
+        series,
+        registry: Some(RegistryId(1)),
+        counts: Counts { pulls: 1, ..Counts::default() },
         ..StatisticsRow::default()
     };
     let rows = vec![lost(Series::Images), lost(Series::Digests)];

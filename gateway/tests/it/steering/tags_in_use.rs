@@ -1,6 +1,7 @@
 //! A scheduled warm-up follows all tags in use, with few requests, and reports those that it leaves out.
 
 use roadstead_proto::clock::Clock as _;
+use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::records::statistics::{Counts, Series, StatisticsRow};
@@ -34,14 +35,14 @@ async fn use_tag(office: &ManagementWorld) {
 /// What a gateway reports about a pull of `app:<number>`.
 fn reported_pull(number: u64, at: Timestamp) -> StatisticsRow {
     StatisticsRow {
-        series: Series::Digests.into(),
-        registry: Some(1),
-        upstream: Some(1),
-        repository: "app".to_owned(),
-        digest: format!("sha256:{number:064x}"),
-        tag: number.to_string(),
-        account: "token:ci".to_owned(),
-        counts: Some(Counts { pulls: 1, first_pulled_at: at.0, last_pulled_at: at.0, ..Counts::default() }),
+        series: Series::Digests,
+        registry: Some(RegistryId(1)),
+        upstream: Some(UpstreamId(1)),
+        repository: "app".parse().ok(),
+        digest: format!("sha256:{number:064x}").parse().ok(),
+        tag: number.to_string().parse().ok(),
+        account: Some("token:ci".to_owned()),
+        counts: Counts { pulls: 1, first_pulled_at: Some(at), last_pulled_at: Some(at), ..Counts::default() },
         ..StatisticsRow::default()
     }
 }

@@ -41,7 +41,7 @@ impl Delivery {
     }
 
     async fn deliver_or_wait(&self) -> Result<(), MetaError> {
-        let query = OutboxesQuery { group: self.group.0, webhook: self.webhook.clone() };
+        let query = OutboxesQuery { group: self.group, webhook: Some(self.webhook.clone()) };
         let outbox = self.meta.outboxes(&query, Consistency::Local).await?.outboxes.pop().unwrap_or_default();
         let (Some(message), Some(webhook)) = (outbox.next_message(self.client.clock.now()), self.settings()) else {
             self.wait_for_change(&outbox).await;
@@ -81,26 +81,26 @@ impl Delivery {
     async fn attempt(&self, webhook: &Webhook, message: &OutboxMessage) -> Result<DeliveryState, MetaError> {
         // If two gateways think that they are responsible, one of them is refused here.
         let started = DeliveryStep {
-            group: self.group.0,
+            group: self.group,
             webhook: self.webhook.clone(),
             message: message.number,
             notices: message.notices.len() as u32,
             attempts: message.attempts,
-            state: DeliveryState::Started.into(),
-            error: String::new(),
+            state: DeliveryState::Started,
+            error: None,
         };
         self.meta.propose(Command::RecordDelivery(started.clone())).await?;
 
-        let id = notice::hash(&format!("{} {} {} {}", self.group, self.webhook, message.number, message.created_at));
+        let id = notice::hash(&format!("{} {} {} {}", self.group, self.webhook, message.number, message.created_at.0));
         let sent =
             self.client.send(self.group, webhook, &format!("msg_{id:016x}"), &notice::message(&message.notices)).await;
         let (state, error) = match sent {
-            Ok(()) => (DeliveryState::Accepted, String::new()),
-            Err(SendError::Rejected(error)) => (DeliveryState::Rejected, error),
-            Err(SendError::Failed(error)) => (DeliveryState::Failed, error),
+            Ok(()) => (DeliveryState::Accepted, None),
+            Err(SendError::Rejected(error)) => (DeliveryState::Rejected, Some(error)),
+            Err(SendError::Failed(error)) => (DeliveryState::Failed, Some(error)),
         };
 
-        let ended = DeliveryStep { attempts: message.attempts + 1, state: state.into(), error, ..started };
+        let ended = DeliveryStep { attempts: message.attempts + 1, state, error, ..started };
         self.meta.propose(Command::RecordDelivery(ended)).await?;
         Ok(state)
     }

@@ -174,7 +174,7 @@ impl ImagesInUse {
             if group.webhooks.is_empty() {
                 continue;
             }
-            let query = OutboxesQuery { group: group.id.0, webhook: String::new() };
+            let query = OutboxesQuery { group: group.id, webhook: None };
             for outbox in self.meta.outboxes(&query, Consistency::Local).await?.outboxes {
                 waits.notice = waits.notice.max(now.since(outbox.waiting_since().unwrap_or(now)));
             }

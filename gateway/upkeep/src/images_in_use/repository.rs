@@ -44,7 +44,7 @@ pub(super) struct Viewer {
 pub(super) struct Clients {
     pub accounts: BTreeMap<Digest, BTreeMap<Option<Tag>, BTreeSet<String>>>,
     /// When a pull of the group last found no room in the records.
-    pub dropped_at: Timestamp,
+    pub dropped_at: Option<Timestamp>,
 }
 
 impl Repository<'_> {
@@ -104,7 +104,7 @@ impl Repository<'_> {
 impl Clients {
     pub(super) fn may_be_incomplete(&self, image: &ImageInUse, now: Timestamp) -> bool {
         let since = image.facts.first_seen_at.unwrap_or_default().max(now.before(IN_USE));
-        self.dropped_at > Timestamp(0) && self.dropped_at >= since
+        self.dropped_at.is_some_and(|at| at >= since)
     }
 
     /// Whether an account has got a digest in any way.

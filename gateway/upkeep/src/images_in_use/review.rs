@@ -23,8 +23,8 @@ use roadstead_proto::metadata::{MetaError, MetaStore};
 use roadstead_proto::policy::ClientRules;
 use roadstead_proto::records::checks::{CheckPriority, CheckSource};
 use roadstead_proto::records::facts::{IN_USE, ImageInUse};
-use roadstead_proto::records::notices::{AddNotices, ClientsQuery, NewNotice, NoticeKey, NoticeKeys};
-use roadstead_proto::time::{Timestamp, millis};
+use roadstead_proto::records::notices::{AddNotices, ClientsQuery, ImageClient, NewNotice, NoticeKey, NoticeKeys};
+use roadstead_proto::time::Timestamp;
 use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, sleep};
 use tracing::debug;
@@ -251,24 +251,23 @@ impl Review<'_> {
     }
 
     async fn read_clients(&self, repository: &Repository<'_>) -> Result<Clients, MetaError> {
-        let from = self.now.before(IN_USE).0;
-        let mut query =
-            ClientsQuery { group: self.group.id.0, repository: repository.path.to_string(), from, after: None };
+        let from = self.now.before(IN_USE);
+        let mut query = ClientsQuery { group: self.group.id, repository: repository.path.clone(), from, after: None };
         // The same path at another host is another image.
         let upstreams = self.registries.iter().flat_map(|registry| &registry.upstreams);
         let own = upstreams.filter(|view| view.full_name(repository.path) == repository.name);
-        let own: HashSet<u64> = own.map(|view| view.upstream.id.0).collect();
+        let own: HashSet<UpstreamId> = own.map(|view| view.upstream.id).collect();
 
         let mut clients = Clients::default();
         loop {
             let page = self.reviewer.meta.clients(&query, Consistency::Local).await?;
-            for client in page.clients.into_iter().filter(|client| own.contains(&client.upstream)) {
-                let Ok(digest) = client.digest.parse() else { continue };
-                let by_tag = clients.accounts.entry(digest).or_default();
-                by_tag.entry(client.tag.parse().ok()).or_default().insert(client.account);
+            for ImageClient { upstream, digest, tag, account } in page.clients {
+                if upstream.is_some_and(|id| own.contains(&id)) {
+                    clients.accounts.entry(digest).or_default().entry(tag).or_default().insert(account);
+                }
             }
 
-            clients.dropped_at = Timestamp(page.dropped_at);
+            clients.dropped_at = page.dropped_at;
             query.after = page.next;
             if query.after.is_none() {
                 return Ok(clients);
@@ -324,7 +323,7 @@ impl Review<'_> {
         }
 
         let Reviewer { meta, signals, .. } = self.reviewer;
-        let group = self.group.id.0;
+        let group = self.group.id;
         for batch in addressed.chunks(BATCH) {
             let keys = batch.iter().map(|(key, ..)| key.clone()).collect();
             let new = meta.new_notices(NoticeKeys { group, keys }, Consistency::Local).await?.keys;
@@ -333,9 +332,9 @@ impl Review<'_> {
             }
 
             let notices = batch.iter().filter(|(key, ..)| new.contains(key)).map(|(key, event, recipient)| NewNotice {
-                key: Some(key.clone()),
+                key: key.clone(),
                 json: self.recipients.notice(event, recipient),
-                remembered_ms: millis(event.kind.remembered()),
+                remembered: event.kind.remembered(),
             });
             meta.propose(Command::AddNotices(AddNotices { group, notices: notices.collect() })).await?;
 

@@ -72,7 +72,7 @@ impl RequestCounter {
         if kind == RequestKind::ManifestGet && !is_index(response) {
             let download = Counts { manifest_downloads: 1, ..Counts::default() };
             self.add_total(download);
-            self.add(Series::Accounts, account_name(&self.client), download);
+            self.add(Series::Accounts, Some(account_name(&self.client)), download);
         }
 
         match kind {
@@ -93,18 +93,18 @@ impl RequestCounter {
     }
 
     pub(crate) fn add_total(&self, counts: Counts) {
-        self.add(Series::Totals, String::new(), counts);
+        self.add(Series::Totals, None, counts);
     }
 
-    fn add(&self, series: Series, account: String, counts: Counts) {
+    fn add(&self, series: Series, account: Option<String>, counts: Counts) {
         let Some(registry) = self.registry else { return };
         (self.sink)(StatisticsRow {
-            start: HalfHour::of(self.clock.now()).start().0,
-            series: series.into(),
-            registry: Some(registry.0),
-            upstream: Some(self.upstream.0),
+            start: HalfHour::of(self.clock.now()).start(),
+            series,
+            registry: Some(registry),
+            upstream: Some(self.upstream),
             account,
-            counts: Some(counts),
+            counts,
             ..StatisticsRow::default()
         });
     }

@@ -10,6 +10,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use roadstead_metadata::GrpcMeta;
 use roadstead_proto::clock::{Clock as _, SystemClock};
+use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
 use roadstead_proto::limits::HALF_HOURS_KEPT_DAYS;
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::Command;
@@ -92,26 +93,30 @@ fn simulate(now: Timestamp, workload: Workload, upstream_ids: &BTreeMap<String, 
             let image = job.served(age_in_days);
             let counts = cache.serve(&image, pulls, hour);
             let (registry, upstream) = (job.registry().id, upstream_ids[image.origin.name]);
-            let labels =
-                StatisticsRow { registry: Some(registry), upstream: Some(upstream), ..StatisticsRow::default() };
+            let labels = StatisticsRow {
+                registry: Some(RegistryId(registry)),
+                upstream: Some(UpstreamId(upstream)),
+                ..StatisticsRow::default()
+            };
 
             let period = if age_in_days < u64::from(HALF_HOURS_KEPT_DAYS) { start } else { day_start };
             let total = totals
                 .entry((period, registry, upstream))
-                .or_insert_with(|| StatisticsRow { start: period, ..labels.clone() });
-            total.counts.get_or_insert_default().add(counts);
+                .or_insert_with(|| StatisticsRow { start: Timestamp(period), ..labels.clone() });
+            total.counts.add(counts);
 
             let row = by_image.entry((day_start, index)).or_insert_with(|| StatisticsRow {
-                start: day_start,
-                series: Series::Images.into(),
-                repository: image.repository.to_owned(),
-                tag: image.tag.to_owned(),
-                account: account_label("job", job.project),
+                start: Timestamp(day_start),
+                series: Series::Images,
+                repository: image.repository.parse().ok(),
+                tag: image.tag.parse().ok(),
+                account: Some(account_label("job", job.project)),
                 ..labels
             });
             let Counts { hits, served_bytes, .. } = counts;
-            let served = Counts { pulls, hits, served_bytes, last_pulled_at: start, ..Counts::default() };
-            row.counts.get_or_insert_default().add(served);
+            let served =
+                Counts { pulls, hits, served_bytes, last_pulled_at: Some(Timestamp(start)), ..Counts::default() };
+            row.counts.add(served);
         }
     }
 
@@ -160,14 +165,14 @@ mod tests {
         let ids = [("docker-hub", 1), ("quay", 2), ("dhi", HARDENED), ("internal", 4)];
         let ids = ids.into_iter().map(|(name, id)| (name.to_owned(), id)).collect();
         let mut rows = simulate(NOW, Workload::starting_at(NOW), &ids);
-        rows.retain(|row| row.series() == series);
+        rows.retain(|row| row.series == series);
         rows
     }
 
     fn sum<'a>(rows: impl IntoIterator<Item = &'a StatisticsRow>) -> Counts {
         let mut sum = Counts::default();
         for row in rows {
-            sum.add(row.counts());
+            sum.add(row.counts);
         }
         sum
     }
@@ -186,8 +191,8 @@ mod tests {
     fn adoption_grows_from_month_to_month() {
         let rows = rows(Series::Images);
         let hardened_percent = |weeks_ago: u64| {
-            let week = || rows.iter().filter(|row| (NOW.0 - row.start) / WEEK_MS == weeks_ago);
-            100 * sum(week().filter(|row| row.upstream() == HARDENED)).pulls / sum(week()).pulls
+            let week = || rows.iter().filter(|row| (NOW.0 - row.start.0) / WEEK_MS == weeks_ago);
+            100 * sum(week().filter(|row| row.upstream == Some(UpstreamId(HARDENED)))).pulls / sum(week()).pulls
         };
 
         let shares = [11, 8, 4, 0].map(hardened_percent);

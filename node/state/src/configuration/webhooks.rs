@@ -23,12 +23,12 @@ pub(crate) fn change(
     let group = Group { webhooks, ..before.clone() };
     size_limit::check(context, Some(id), Some(&before), &group)?;
 
-    let key = table::outbox_key(id.0, name);
+    let key = table::outbox_key(id, name);
     if let Some(webhook) = webhook {
         let outbox = load(context.rows, TableId::Outboxes, &key)?;
-        let new = Outbox { webhook: name.to_owned(), created_at: webhook.created_at.0, ..Outbox::default() };
+        let new = Outbox { webhook: name.to_owned(), created_at: webhook.created_at, ..Outbox::default() };
         // A corrected address is tried at once.
-        store(context.rows, TableId::Outboxes, &key, &Outbox { retry_at: 0, attempts: 0, ..outbox.unwrap_or(new) })?;
+        store(context.rows, TableId::Outboxes, &key, &Outbox { retry_at: None, attempts: 0, ..outbox.unwrap_or(new) })?;
     } else {
         context.rows.delete(TableId::Outboxes, &key)?;
     }

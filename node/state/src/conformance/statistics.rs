@@ -1,5 +1,6 @@
 //! Statistics by half hour and by day.
 
+use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use roadstead_proto::day::Day;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::query::Consistency;
@@ -14,27 +15,30 @@ pub(super) async fn statistics_are_summed_by_period_and_label<S: MetaStore + Lea
     let configuration = store.configuration(Consistency::Linearizable).await.expect("the configuration");
     let day = Day::of(configuration.registries[0].created_at);
     let total = |index, upstream, pulls| StatisticsRow {
-        start: HalfHour::in_day(day, index).start().0,
-        registry: Some(1),
-        upstream: Some(upstream),
-        counts: Some(Counts { pulls, ..Counts::default() }),
+        start: HalfHour::in_day(day, index).start(),
+        registry: Some(RegistryId(1)),
+        upstream: Some(UpstreamId(upstream)),
+        counts: Counts { pulls, ..Counts::default() },
         ..StatisticsRow::default()
     };
     let image = |account: &str, pulls| StatisticsRow {
-        series: Series::Images.into(),
-        repository: "library/x".to_owned(),
-        tag: "1.0".to_owned(),
-        account: account.to_owned(),
+        series: Series::Images,
+        repository: "library/x".parse().ok(),
+        tag: "1.0".parse().ok(),
+        account: Some(account.to_owned()),
         ..total(0, 1, pulls)
     };
     let rows = vec![total(0, 1, 1), total(1, 2, 2), total(2, 1, 4), image("ci", 2), image("dev", 1), image("ci", 3)];
     store.propose(Command::RecordStatistics(rows)).await.expect("recorded");
 
     let read = async |query| store.statistics(&query, Consistency::Linearizable).await.expect("a page");
-    let pulls = async |query| read(query).await.rows.iter().map(|row| row.counts().pulls).collect::<Vec<_>>();
+    let pulls = async |query| read(query).await.rows.iter().map(|row| row.counts.pulls).collect::<Vec<_>>();
     let all = |series| StatisticsQuery::total(series, day.start(), day.after(1).start());
-    assert_eq!(pulls(StatisticsQuery { group: Some(1), by_upstream: true, ..all(Series::Totals) }).await, [5, 2]);
-    assert_eq!(pulls(StatisticsQuery { resolution: Resolution::Hour.into(), ..all(Series::Totals) }).await, [4, 3]);
+    assert_eq!(
+        pulls(StatisticsQuery { group: Some(GroupId(1)), by_upstream: true, ..all(Series::Totals) }).await,
+        [5, 2]
+    );
+    assert_eq!(pulls(StatisticsQuery { resolution: Resolution::Hour, ..all(Series::Totals) }).await, [4, 3]);
     let of_image = |image: &str| StatisticsQuery { image: Some(image.to_owned()), ..all(Series::Images) };
     assert_eq!(pulls(of_image("library/*")).await, [6]);
     assert_eq!(pulls(of_image("ruby")).await, [0; 0]);

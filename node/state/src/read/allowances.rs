@@ -1,6 +1,6 @@
 //! Reads how much of the limits that all groups share is used, so that a gateway can warn before one is reached.
 
-use roadstead_proto::configuration::registry::Group;
+use roadstead_proto::configuration::registry::{Group, GroupId};
 use roadstead_proto::day::Day;
 use roadstead_proto::limits;
 use roadstead_proto::records::allowances::{Allowance, Allowances, GroupAllowances};
@@ -28,22 +28,22 @@ const OTHER_SERIES: [Series; 4] = [Series::Totals, Series::Accounts, Series::Rul
 pub fn of_all_groups(rows: &dyn Rows) -> Result<Allowances, RowsError> {
     let today = Day::of(counters(rows)?.now);
     let sizes = ConfigurationSizes::measure(rows)?;
-    let all_pullers = Allowance { used: pullers::count(rows, 0)?.rows, max: limits::PULLER_ROWS_MAX };
+    let all_pullers = Allowance { used: pullers::count(rows, None)?.rows, max: limits::PULLER_ROWS_MAX };
     let configuration = Allowance { used: sizes.total, max: limits::CONFIGURATION_MAX };
 
     let mut groups = Vec::new();
     for group in load_resources::<Group>(rows)? {
-        let id = group.id.0;
+        let id = group.id;
         groups.push(GroupAllowances {
             group: id,
-            configuration: Some(share(configuration, sizes.of(group.id).group, HALF)),
-            pullers: Some(share(all_pullers, pullers::count(rows, id)?.rows, THIRD)),
-            image_statistics: Some(fullest(rows, id, today, image_partitions)?),
-            other_statistics: Some(fullest(rows, id, today, other_partitions)?),
-            digests: facts::count(rows, group.id)?.rows,
+            configuration: share(configuration, sizes.of(id).group, HALF),
+            pullers: share(all_pullers, pullers::count(rows, Some(id))?.rows, THIRD),
+            image_statistics: fullest(rows, id, today, image_partitions)?,
+            other_statistics: fullest(rows, id, today, other_partitions)?,
+            digests: facts::count(rows, id)?.rows,
         });
     }
-    Ok(Allowances { configuration: Some(configuration), groups })
+    Ok(Allowances { configuration, groups })
 }
 
 /// The allowance of a group that has `used` of `all`, and may have one in `parts` of what the other groups leave.
@@ -63,7 +63,7 @@ fn other_partitions(day: Day) -> Vec<Partition> {
 /// Yesterday counts too, so that a warning does not end at midnight, when the counts start again.
 fn fullest(
     rows: &dyn Rows,
-    group: u64,
+    group: GroupId,
     today: Day,
     partitions_of: fn(Day) -> Vec<Partition>,
 ) -> Result<Allowance, RowsError> {

@@ -7,16 +7,17 @@ use std::cell::LazyCell;
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 use roadstead_proto::cache::entry::EntryRef;
-use roadstead_proto::configuration::registry::{Group, GroupId, UpstreamId};
+use roadstead_proto::configuration::registry::{Group, GroupId};
 use roadstead_proto::configuration::team::ANONYMOUS;
 use roadstead_proto::configuration::verdict::{Verdict, VerdictKind};
 use roadstead_proto::image::digest::{Algorithm, Digest, decode_hex};
-use roadstead_proto::image::name::Reference;
+use roadstead_proto::image::name::{Reference, RepositoryName};
 use roadstead_proto::metadata::row::Children;
 use roadstead_proto::records::notices::{ClientsPage, ClientsQuery, ImageClient};
 use roadstead_proto::records::statistics::{
-    Counts, PullersPage, PullersQuery, RecalledImage, StatisticsRow, UNKNOWN_DIGEST,
+    Counts, PullerKey, PullerRow, PullersPage, PullersQuery, RecalledImage, UNKNOWN_DIGEST,
 };
+use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record as _;
 
 use super::related_manifests::RelatedManifests;
@@ -34,36 +35,35 @@ const LOOKUPS_MAX: usize = 16;
 const CLIENTS_PAGE: usize = 5000;
 
 pub(crate) fn search(rows: &dyn Rows, query: &PullersQuery) -> Result<PullersPage, RowsError> {
-    if !query.hash_prefix.is_empty() {
-        let matching_digests = digests_with_prefix(rows, query.group, &query.hash_prefix)?;
+    if let Some(digits) = &query.hash_prefix {
+        let matching_digests = digests_with_prefix(rows, query.group, digits)?;
         return Ok(PullersPage { matching_digests, ..PullersPage::default() });
     }
 
     let mut page = PullersPage {
-        dropped_at: count(rows, query.group())?.dropped_at,
+        dropped_at: count(rows, query.group)?.dropped_at,
         lost_gateways: load_all(rows, TableId::LostGateways, &[])?,
-        restored_at: counters(rows)?.restored_at.0,
+        restored_at: Some(counters(rows)?.restored_at).filter(|at| *at > Timestamp(0)),
         ..PullersPage::default()
     };
 
-    let related = RelatedManifests::new(rows, query.group.map(GroupId))?;
-    let parse =
-        |digests: &[String]| -> BTreeSet<Digest> { digests.iter().filter_map(|digest| digest.parse().ok()).collect() };
-    let (named, mut others) = (parse(&query.digests), parse(&query.recalled_too));
-    let unknown = parse(&[UNKNOWN_DIGEST.to_owned()]);
+    let related = RelatedManifests::new(rows, query.group)?;
+    let named: BTreeSet<Digest> = query.digests.iter().copied().collect();
+    let mut others: BTreeSet<Digest> = query.recalled_too.iter().copied().collect();
+    let unknown = BTreeSet::from([UNKNOWN_DIGEST]);
 
     // A runner that only checks a tag gets the digest of the index, and runs the platform.
     let mut with_named = BTreeSet::new();
     for digest in &named {
         for place in related.places(digest)? {
-            with_named.insert(place.repository.to_string());
+            with_named.insert(place.repository.clone());
             others.extend(related.indexes(&place, digest)?.into_iter().filter(|index| !named.contains(index)));
         }
     }
 
     let mut with_others = BTreeSet::new();
     for digest in &others {
-        with_others.extend(related.places(digest)?.iter().map(|place| place.repository.to_string()));
+        with_others.extend(related.places(digest)?.iter().map(|place| place.repository.clone()));
     }
 
     let mut recalls = HashMap::<_, Vec<_>>::new();
@@ -74,7 +74,7 @@ pub(crate) fn search(rows: &dyn Rows, query: &PullersQuery) -> Result<PullersPag
     }
 
     let mut room = 10 * FOUND_MAX;
-    for group in load_resources::<Group>(rows)?.iter().filter(|group| query.group.is_none_or(|id| id == group.id.0)) {
+    for group in load_resources::<Group>(rows)?.iter().filter(|group| query.group.is_none_or(|id| id == group.id)) {
         let mut is_in_team = HashMap::new();
         let names = if query.repositories.is_empty() { repositories(rows, group)? } else { query.repositories.clone() };
         for repository in names {
@@ -86,15 +86,17 @@ pub(crate) fn search(rows: &dyn Rows, query: &PullersQuery) -> Result<PullersPag
             if with_named.contains(&repository) {
                 found.extend(read_repository(rows, group, &repository, &unknown, &mut room)?);
             }
-            found.retain(|row| {
-                let is_member = || group.teams.of(&row.account) == query.team;
-                let is_in_period = row.counts().last_pulled_at >= query.from && row.counts().first_pulled_at < query.to;
-                is_in_period
-                    && (query.team.is_empty() || *is_in_team.entry(row.account.clone()).or_insert_with(is_member))
+            found.retain(|PullerRow { key, counts }| {
+                let is_in_period = counts.last_pulled_at.unwrap_or_default() >= query.from
+                    && counts.first_pulled_at.unwrap_or_default() < query.to;
+                let is_member = |team: &String| {
+                    *is_in_team.entry(key.account.clone()).or_insert_with(|| group.teams.of(&key.account) == *team)
+                };
+                is_in_period && query.team.as_ref().is_none_or(is_member)
             });
 
             page.recalled.extend(recalled_images(rows, group.id, &recalls, &found)?);
-            page.refusals.extend(found.extract_if(.., |row| row.is_refusal()));
+            page.refusals.extend(found.extract_if(.., |row| row.key.is_refusal()));
             page.rows.extend(without_platforms(&related, found)?);
             if room == 0 || page.rows.len() + page.refusals.len() > FOUND_MAX {
                 page.rows.truncate(FOUND_MAX);
@@ -107,29 +109,26 @@ pub(crate) fn search(rows: &dyn Rows, query: &PullersQuery) -> Result<PullersPag
 }
 
 /// The recorded digests whose hash starts with `digits`. It reads one row for each match, however many clients it has.
-fn digests_with_prefix(rows: &dyn Rows, only_group: Option<u64>, digits: &str) -> Result<Vec<String>, RowsError> {
+fn digests_with_prefix(rows: &dyn Rows, only_group: Option<GroupId>, digits: &str) -> Result<Vec<Digest>, RowsError> {
     // Keys consist of whole bytes, so an odd digit is compared after the scan.
     let Some(start) = digits.get(..digits.len() - digits.len() % 2).and_then(decode_hex) else { return Ok(Vec::new()) };
 
     let mut found = BTreeSet::new();
-    for group in load_resources::<Group>(rows)?.iter().filter(|group| only_group.is_none_or(|id| id == group.id.0)) {
+    for group in load_resources::<Group>(rows)?.iter().filter(|group| only_group.is_none_or(|id| id == group.id)) {
         for repository in repositories(rows, group)? {
             for algorithm in [Algorithm::Sha256, Algorithm::Sha512] {
-                let prefix = table::puller_hash_prefix(group.id.0, &repository, algorithm, &start);
+                let prefix = table::puller_hash_prefix(group.id, &repository, algorithm, &start);
                 let mut after: Option<Vec<u8>> = None;
                 while let Some((key, _)) = rows.scan(TableId::Pullers, &prefix, after.as_deref(), 1)?.pop() {
-                    let digest = table::puller_of_key(&key).and_then(|row| row.digest.parse::<Digest>().ok());
-                    let digest = digest.ok_or(InvalidKey(TableId::Pullers))?;
-                    after =
-                        Some([table::puller_prefix(group.id.0, &repository, Some(&digest)), vec![u8::MAX]].concat());
+                    let digest = table::puller_of_key(&key).ok_or(InvalidKey(TableId::Pullers))?.digest;
+                    after = Some([table::puller_prefix(group.id, &repository, Some(&digest)), vec![u8::MAX]].concat());
                     found.insert(digest);
                 }
             }
         }
     }
 
-    let matching = found.iter().filter(|digest| digest.hex().starts_with(digits)).map(Digest::to_string);
-    Ok(matching.filter(|digest| digest != UNKNOWN_DIGEST).collect())
+    Ok(found.into_iter().filter(|digest| *digest != UNKNOWN_DIGEST && digest.hex().starts_with(digits)).collect())
 }
 
 /// Lists one page of the accounts that have pulled digests of a repository.
@@ -140,21 +139,24 @@ pub(crate) fn clients(rows: &dyn Rows, query: &ClientsQuery) -> Result<ClientsPa
     let mut distinct = BTreeSet::new();
     for (key, value) in &batch {
         let row = table::puller_of_key(key).ok_or(InvalidKey(TableId::Pullers))?;
-        if row.is_refusal() || Counts::decode(value)?.last_pulled_at < query.from {
+        if row.is_refusal() || Counts::decode(value)?.last_pulled_at.unwrap_or_default() < query.from {
             continue;
         }
 
-        let upstream = row.upstream();
         let account = if row.account.starts_with(ANONYMOUS) { ANONYMOUS.to_owned() } else { row.account };
-        distinct.insert((upstream, row.digest, row.tag, account));
+        distinct.insert(ImageClient { upstream: row.upstream, digest: row.digest, tag: row.tag, account });
     }
 
-    let client = |(upstream, digest, tag, account)| ImageClient { upstream, digest, tag, account };
     Ok(ClientsPage {
-        clients: distinct.into_iter().map(client).collect(),
-        dropped_at: count(rows, query.group)?.dropped_at,
+        clients: distinct.into_iter().collect(),
+        dropped_at: count(rows, Some(query.group))?.dropped_at,
         next: if batch.len() == CLIENTS_PAGE { batch.pop().map(|(key, _)| key) } else { None },
     })
+}
+
+/// Whether two rows of one repository are about the same digest from the same upstream.
+fn is_same_manifest(left: &PullerRow, right: &PullerRow) -> bool {
+    left.key.digest == right.key.digest && left.key.upstream == right.key.upstream
 }
 
 /// The digests among `found`, the rows of one repository, that are recalled or list a recalled manifest.
@@ -162,17 +164,19 @@ fn recalled_images(
     rows: &dyn Rows,
     group: GroupId,
     recalls: &HashMap<Digest, Vec<Verdict>>,
-    found: &[StatisticsRow],
+    found: &[PullerRow],
 ) -> Result<Vec<RecalledImage>, RowsError> {
     let mut recalled = Vec::new();
     if recalls.is_empty() {
         return Ok(recalled);
     }
 
-    for same in found.chunk_by(|left, right| (&left.digest, left.upstream) == (&right.digest, right.upstream)) {
-        let (Ok(repository), Ok(digest)) = (same[0].repository.parse(), same[0].digest.parse()) else { continue };
-        let id = UpstreamId(same[0].upstream());
-        let children: Option<Children> = load(rows, TableId::Children, &table::content_key(id, &repository, &digest))?;
+    for same in found.chunk_by(is_same_manifest) {
+        let PullerKey { ref repository, digest, upstream: id, .. } = same[0].key;
+        let children: Option<Children> = match id {
+            Some(id) => load(rows, TableId::Children, &table::content_key(id, repository, &digest))?,
+            None => None,
+        };
 
         let digests = children.into_iter().flat_map(|Children(children)| children).chain([digest]);
         let candidates: Vec<_> = digests.filter_map(|digest| recalls.get(&digest)).flatten().collect();
@@ -180,11 +184,13 @@ fn recalled_images(
             continue;
         }
 
-        let name = upstream(rows, id)?
-            .map(|upstream| format!("{}/{repository}", upstream.host_for(group)))
-            .unwrap_or_default();
+        let source = match id {
+            Some(id) => upstream(rows, id)?,
+            None => None,
+        };
+        let name = source.map(|upstream| String::from(upstream.full_name(group, repository))).unwrap_or_default();
         if candidates.iter().any(|recall| recall.recalls_in(group, &name)) {
-            recalled.push(RecalledImage { group: group.0, digest: digest.to_string() });
+            recalled.push(RecalledImage { group, digest });
         }
     }
     Ok(recalled)
@@ -194,21 +200,21 @@ fn recalled_images(
 fn read_repository(
     rows: &dyn Rows,
     group: &Group,
-    repository: &str,
+    repository: &RepositoryName,
     digests: &BTreeSet<Digest>,
     room: &mut usize,
-) -> Result<Vec<StatisticsRow>, RowsError> {
+) -> Result<Vec<PullerRow>, RowsError> {
     let lookups =
         if (1..=LOOKUPS_MAX).contains(&digests.len()) { digests.iter().map(Some).collect() } else { vec![None] };
 
     let mut found = Vec::new();
     for digest in lookups {
-        let prefix = table::puller_prefix(group.id.0, repository, digest);
+        let prefix = table::puller_prefix(group.id, repository, digest);
         for (key, value) in rows.scan(TableId::Pullers, &prefix, None, *room)? {
             *room -= 1;
             let row = table::puller_of_key(&key).ok_or(InvalidKey(TableId::Pullers))?;
-            if digests.is_empty() || row.digest.parse().is_ok_and(|digest| digests.contains(&digest)) {
-                found.push(StatisticsRow { counts: Some(Counts::decode(&value)?), ..row });
+            if digests.is_empty() || digests.contains(&row.digest) {
+                found.push(PullerRow { key: row, counts: Counts::decode(&value)? });
             }
         }
     }
@@ -216,33 +222,29 @@ fn read_repository(
 }
 
 /// The repositories for which a group has rows.
-fn repositories(rows: &dyn Rows, group: &Group) -> Result<Vec<String>, RowsError> {
+fn repositories(rows: &dyn Rows, group: &Group) -> Result<Vec<RepositoryName>, RowsError> {
     let mut repositories = Vec::new();
     let mut after = None;
     while let Some((key, _)) = rows.scan(TableId::Pullers, &id_key(group.id.0), after.as_deref(), 1)?.pop() {
         let repository = table::puller_of_key(&key).ok_or(InvalidKey(TableId::Pullers))?.repository;
-        after = Some([table::puller_prefix(group.id.0, &repository, None), vec![u8::MAX]].concat());
+        after = Some([table::puller_prefix(group.id, &repository, None), vec![u8::MAX]].concat());
         repositories.push(repository);
     }
     Ok(repositories)
 }
 
 /// Leaves out the platforms that an account has got through an index among `found`, the rows of one repository.
-fn without_platforms(
-    related: &RelatedManifests<'_>,
-    mut found: Vec<StatisticsRow>,
-) -> Result<Vec<StatisticsRow>, RowsError> {
+fn without_platforms(related: &RelatedManifests<'_>, mut found: Vec<PullerRow>) -> Result<Vec<PullerRow>, RowsError> {
     let mut is_part = Vec::new();
-    let pulled = LazyCell::new(|| HashSet::<_>::from_iter(found.iter().map(|row| (&row.digest, &row.account))));
-    for same in found.chunk_by(|left, right| (&left.digest, left.upstream) == (&right.digest, right.upstream)) {
+    let pulled = LazyCell::new(|| HashSet::<_>::from_iter(found.iter().map(|row| (&row.key.digest, &row.key.account))));
+    for same in found.chunk_by(is_same_manifest) {
         let mut indexes = Vec::new();
-        if let (Ok(repository), Ok(digest)) = (same[0].repository.parse(), same[0].digest.parse()) {
-            let upstream = UpstreamId(same[0].upstream());
-            let place = EntryRef { upstream, repository, reference: Reference::Digest(digest) };
-            indexes.extend(related.indexes(&place, &digest)?.iter().map(Digest::to_string));
+        if let PullerKey { ref repository, digest, upstream: Some(upstream), .. } = same[0].key {
+            let place = EntryRef { upstream, repository: repository.clone(), reference: Reference::Digest(digest) };
+            indexes.extend(related.indexes(&place, &digest)?);
         }
-        let has_index = |row: &StatisticsRow| indexes.iter().any(|index| pulled.contains(&(index, &row.account)));
-        is_part.extend(same.iter().map(|row| row.tag.is_empty() && has_index(row)));
+        let has_index = |row: &PullerRow| indexes.iter().any(|index| pulled.contains(&(index, &row.key.account)));
+        is_part.extend(same.iter().map(|row| row.key.tag.is_none() && has_index(row)));
     }
     drop(pulled);
 

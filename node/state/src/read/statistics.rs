@@ -4,16 +4,17 @@
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use roadstead_proto::configuration::registry::Registry;
 use roadstead_proto::day::Day;
 use roadstead_proto::image::filter::ImageFilter;
+use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::limits;
 use roadstead_proto::records::statistics::{
     Counts, HALF_HOURS_PER_DAY, HalfHour, HalfHourCounts, Resolution, Series, StatisticsPage, StatisticsQuery,
     StatisticsRow, WeekCounts,
 };
-use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record as _;
 
 use crate::records::statistics::{Partition, unpack};
@@ -28,10 +29,10 @@ pub fn statistics(rows: &dyn Rows, query: &StatisticsQuery) -> Result<Statistics
     let mut page = StatisticsPage::default();
     let Some(mut sums) = Sums::new(query) else { return Ok(page) };
 
-    let scanner = Scanner { rows, owner: owner_prefix(rows, query)?, repository: query.repository.as_deref() };
+    let scanner = Scanner { rows, owner: owner_prefix(rows, query)?, repository: query.repository.as_ref() };
     let offset = usize::try_from(query.offset).unwrap_or(usize::MAX);
     let end = offset.saturating_add(usize::try_from(query.limit.min(limits::STATISTICS_SUMS_MAX)).unwrap_or_default());
-    let scan_max = if query.series().has_half_hours() { limits::SERIES_SCAN_MAX } else { limits::IMAGE_SCAN_MAX };
+    let scan_max = if query.series.has_half_hours() { limits::SERIES_SCAN_MAX } else { limits::IMAGE_SCAN_MAX };
 
     // The scan is limited to the days that can have statistics: from the start of the retention time until tomorrow.
     let today = Day::of(super::single::counters(rows)?.now);
@@ -58,7 +59,7 @@ pub fn statistics(rows: &dyn Rows, query: &StatisticsQuery) -> Result<Statistics
         }
     }
 
-    sums.close(HalfHour::of(Timestamp(query.from)));
+    sums.close(HalfHour::of(query.from));
     page.is_cut |= sums.has_unattributed_pulls;
     page.has_next = sums.closed.len() > end;
     page.rows = sums.closed.iter().take(end).skip(offset).filter_map(|sum| sum.row(query.series)).collect();
@@ -68,9 +69,12 @@ pub fn statistics(rows: &dyn Rows, query: &StatisticsQuery) -> Result<Statistics
 /// The bytes that restrict a scan of statistics to the queried group (tenant) or virtual registry. They consist of the
 /// group's id, followed by the registry's id if the query has one. They are empty if the group is unknown.
 fn owner_prefix(rows: &dyn Rows, query: &StatisticsQuery) -> Result<Vec<u8>, RowsError> {
-    let registry: Option<Registry> = load(rows, TableId::Registries, &id_key(query.registry()))?;
-    let group = query.group.or(registry.map(|registry| registry.group.0));
-    Ok([group, query.registry].into_iter().map_while(|id| id).flat_map(id_key).collect())
+    let registry: Option<Registry> = match query.registry {
+        Some(id) => load(rows, TableId::Registries, &id_key(id.0))?,
+        None => None,
+    };
+    let group = query.group.or(registry.map(|registry| registry.group));
+    Ok([group.map(|id| id.0), query.registry.map(|id| id.0)].into_iter().map_while(|id| id).flat_map(id_key).collect())
 }
 
 /// A partition that a query reads, with those of its days that the query covers.
@@ -92,7 +96,7 @@ struct Scanner<'a> {
     rows: &'a dyn Rows,
     /// See [`owner_prefix`].
     owner: Vec<u8>,
-    repository: Option<&'a str>,
+    repository: Option<&'a RepositoryName>,
 }
 
 impl Scanner<'_> {
@@ -111,7 +115,7 @@ impl Scanner<'_> {
         {
             let ids = key.get(..prefix.len() + Labels::IDS_LEN).ok_or(InvalidKey(table))?;
             // A catch-all row has no repository.
-            for name in ["", repository] {
+            for name in ["", repository.as_str()] {
                 let of_name = [ids, name.as_bytes(), &[0]].concat();
                 found.extend(self.rows.scan(table, &of_name, Some(&after), limit - found.len())?);
             }
@@ -165,21 +169,21 @@ struct Sum {
 }
 
 impl Sum {
-    fn row(&self, series: i32) -> Option<StatisticsRow> {
+    fn row(&self, series: Series) -> Option<StatisticsRow> {
         let labels = Labels::parse(&self.labels)?;
-        let id = |id| (id != 0).then_some(id);
+        let text = |label: &str| (!label.is_empty()).then(|| label.to_owned());
         Some(StatisticsRow {
-            start: self.start.start().0,
+            start: self.start.start(),
             series,
-            group: id(labels.group),
-            registry: id(labels.registry),
-            upstream: id(labels.upstream),
-            repository: labels.repository.to_owned(),
-            tag: labels.tag.to_owned(),
-            account: labels.account.to_owned(),
-            rule: labels.rule.to_owned(),
-            counts: Some(self.counts),
-            digest: String::new(),
+            group: labels.group,
+            registry: labels.registry,
+            upstream: labels.upstream,
+            repository: labels.repository.parse().ok(),
+            tag: labels.tag.parse().ok(),
+            account: text(labels.account),
+            rule: text(labels.rule),
+            counts: self.counts,
+            digest: None,
         })
     }
 }
@@ -204,12 +208,16 @@ struct Sums<'a> {
 impl<'a> Sums<'a> {
     /// Starts the sums for a query. Returns `None` if its time range is empty or its image filter is invalid.
     fn new(query: &'a StatisticsQuery) -> Option<Self> {
-        let last = query.to.checked_sub(1).filter(|last| *last >= query.from)?;
+        if query.to <= query.from {
+            return None;
+        }
+
+        let last = query.to.before(Duration::from_millis(1));
         Some(Self {
             query,
             image: query.image.as_deref().map(str::parse).transpose().ok()?,
-            span: HalfHour::of(Timestamp(query.from))..=HalfHour::of(Timestamp(last)),
-            period: match query.resolution() {
+            span: HalfHour::of(query.from)..=HalfHour::of(last),
+            period: match query.resolution {
                 Resolution::HalfHour => 1,
                 Resolution::Hour => 2,
                 Resolution::Day | Resolution::Total => HALF_HOURS_PER_DAY,
@@ -235,7 +243,7 @@ impl<'a> Sums<'a> {
     }
 
     fn partition(&self, day: Day, today: Day) -> Partition {
-        let (query, series) = (self.query, self.query.series());
+        let (query, series) = (self.query, self.query.series);
         let is_whole =
             [0, HALF_HOURS_PER_DAY - 1].iter().all(|index| self.span.contains(&HalfHour::in_day(day, *index)));
         let has_half_hours = series.has_half_hours() && day >= today.before(limits::HALF_HOURS_KEPT_DAYS);
@@ -308,7 +316,7 @@ impl<'a> Sums<'a> {
         }
 
         let days: Vec<Day> = (source.days.start().0..=source.days.end().0).rev().map(Day).collect();
-        let period_days = if self.query.resolution() == Resolution::Total { days.len() } else { 1 };
+        let period_days = if self.query.resolution == Resolution::Total { days.len() } else { 1 };
         for period in days.chunks(period_days) {
             let counted = weeks.iter().map(|(labels, week)| {
                 let mut sum = Counts::default();
@@ -346,7 +354,7 @@ impl<'a> Sums<'a> {
     }
 
     fn finish_day(&mut self, day: Day) {
-        if self.query.resolution() != Resolution::Total {
+        if self.query.resolution != Resolution::Total {
             self.close(HalfHour::in_day(day, 0));
         }
     }
@@ -356,8 +364,8 @@ impl<'a> Sums<'a> {
             let suffix = if labels.tag.is_empty() { String::new() } else { format!(":{}", labels.tag) };
             !labels.repository.is_empty() && filter.matches(labels.repository, &suffix)
         };
-        self.query.registry.is_none_or(|id| id == labels.registry)
-            && (self.query.upstreams.is_empty() || self.query.upstreams.contains(&labels.upstream))
+        self.query.registry.is_none_or(|id| labels.registry == Some(id))
+            && (self.query.upstreams.is_empty() || labels.upstream.is_some_and(|id| self.query.upstreams.contains(&id)))
             && self.image.as_ref().is_none_or(is_image)
     }
 

@@ -7,12 +7,13 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::time::Duration;
 
+use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::metadata::row::LastUse;
 use roadstead_proto::records::notices::{
-    AddNotices, DeliveryState, DeliveryStep, LINES_MAX, NoticeKey, NoticeKeys, Outbox, OutboxMessage, Outboxes,
-    OutboxesQuery, RETRY_MAX,
+    AddNotices, DeliveryState, DeliveryStep, LINES_MAX, NewNotice, NoticeKey, NoticeKeys, Outbox, OutboxMessage,
+    Outboxes, OutboxesQuery, RETRY_MAX,
 };
 use roadstead_proto::time::Timestamp;
 
@@ -33,12 +34,12 @@ const ATTEMPTS_MIN: u32 = 5;
 
 /// The outboxes of one group that a command or query has loaded. `None` stands for a webhook that does not exist.
 struct LoadedOutboxes {
-    group: u64,
+    group: GroupId,
     by_webhook: BTreeMap<String, Option<Outbox>>,
 }
 
 impl LoadedOutboxes {
-    fn new(group: u64) -> Self {
+    fn new(group: GroupId) -> Self {
         Self { group, by_webhook: BTreeMap::new() }
     }
 
@@ -59,12 +60,12 @@ impl LoadedOutboxes {
 }
 
 pub(crate) fn search(rows: &dyn Rows, query: &OutboxesQuery) -> Result<Outboxes, RowsError> {
-    if !query.webhook.is_empty() {
-        let outbox = load(rows, TableId::Outboxes, &table::outbox_key(query.group, &query.webhook))?;
+    if let Some(webhook) = &query.webhook {
+        let outbox = load(rows, TableId::Outboxes, &table::outbox_key(query.group, webhook))?;
         return Ok(Outboxes { outboxes: Vec::from_iter(outbox) });
     }
 
-    let mut outboxes: Vec<Outbox> = load_all(rows, TableId::Outboxes, &id_key(query.group))?;
+    let mut outboxes: Vec<Outbox> = load_all(rows, TableId::Outboxes, &id_key(query.group.0))?;
     for message in outboxes.iter_mut().flat_map(|outbox| &mut outbox.messages) {
         message.notices.fill(String::new());
     }
@@ -89,12 +90,11 @@ pub(crate) fn add(
     let now = context.counters.now;
     let mut outboxes = LoadedOutboxes::new(*group);
 
-    for notice in notices {
-        let Some(key) = &notice.key else { continue };
+    for NewNotice { key, json, remembered } in notices {
         let Some(outbox) = outboxes.accepting(context.rows, key)? else { continue };
-        append(outbox, notice.json.clone(), key.is_urgent, now);
+        append(outbox, json.clone(), key.is_urgent, now);
 
-        let expiry = LastUse { at: now.after(Duration::from_millis(notice.remembered_ms)) };
+        let expiry = LastUse { at: now.after(*remembered) };
         store(context.rows, TableId::AnnouncedEvents, &table::announced_key(*group, outbox, key.event), &expiry)?;
     }
 
@@ -108,7 +108,7 @@ pub(crate) fn add(
 fn append(outbox: &mut Outbox, notice: String, is_urgent: bool, now: Timestamp) {
     let is_collecting = |message: &&mut OutboxMessage| {
         let has_room = !is_urgent || message.notices.len() < LINES_MAX;
-        message.is_urgent == is_urgent && message.attempts == 0 && now.0 < message.send_at && has_room
+        message.is_urgent == is_urgent && message.attempts == 0 && now < message.send_at && has_room
     };
     if let Some(message) = outbox.messages.iter_mut().find(is_collecting) {
         message.notices.push(notice);
@@ -120,8 +120,8 @@ fn append(outbox: &mut Outbox, notice: String, is_urgent: bool, now: Timestamp) 
         number: outbox.last_number,
         notices: vec![notice],
         is_urgent,
-        created_at: now.0,
-        send_at: now.after(if is_urgent { URGENT_BATCH_WAIT } else { BATCH_WAIT }).0,
+        created_at: now,
+        send_at: now.after(if is_urgent { URGENT_BATCH_WAIT } else { BATCH_WAIT }),
         attempts: 0,
     });
 }
@@ -137,17 +137,17 @@ pub(crate) fn record_delivery(context: &mut Context<'_>, step: &DeliveryStep) ->
     };
     let position = outbox.messages.iter().position(is_unchanged).ok_or(Refusal::Changed)?;
 
-    match step.state() {
+    match step.state {
         // The retry is scheduled before the attempt, in case the gateway dies during it.
         DeliveryState::Started => {
             let pause = FIRST_RETRY * (1 << outbox.attempts.min(10));
-            outbox.retry_at = now.after(pause.min(RETRY_MAX)).0;
+            outbox.retry_at = Some(now.after(pause.min(RETRY_MAX)));
             outbox.attempts += 1;
             outbox.messages[position].attempts += 1;
         }
         DeliveryState::Accepted => {
             outbox.messages.remove(position);
-            outbox = Outbox { attempts: 0, retry_at: now.0, error: String::new(), delivered_at: now.0, ..outbox };
+            outbox = Outbox { attempts: 0, retry_at: Some(now), error: None, delivered_at: Some(now), ..outbox };
         }
         DeliveryState::Rejected if step.notices > 1 => split(&mut outbox, position, now),
         DeliveryState::Rejected | DeliveryState::Failed => {
@@ -172,7 +172,7 @@ fn split(outbox: &mut Outbox, position: usize, now: Timestamp) {
             notices: notices.to_vec(),
             is_urgent: whole.is_urgent,
             created_at: whole.created_at,
-            send_at: now.0,
+            send_at: now,
             attempts: 0,
         };
         outbox.messages.insert(position + offset, half);
@@ -182,7 +182,7 @@ fn split(outbox: &mut Outbox, position: usize, now: Timestamp) {
 fn drop_expired(outbox: &mut Outbox, now: Timestamp) {
     let has_expired = |message: &mut OutboxMessage| {
         let lifetime = if message.is_urgent { URGENT_RETRIED_FOR } else { RETRIED_FOR };
-        message.attempts >= ATTEMPTS_MIN && now.since(Timestamp(message.created_at)) > lifetime
+        message.attempts >= ATTEMPTS_MIN && now.since(message.created_at) > lifetime
     };
     let dropped: usize = outbox.messages.extract_if(.., has_expired).map(|message| message.notices.len()).sum();
     outbox.dropped += dropped as u64;

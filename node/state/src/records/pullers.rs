@@ -2,12 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
+use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::team::ANONYMOUS;
-use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::limits;
-use roadstead_proto::records::statistics::{Counts, PullerCount, StatisticsRow};
+use roadstead_proto::records::statistics::{Counts, PullerCount, PullerKey, StatisticsRow};
 use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record as _;
 
@@ -17,12 +16,13 @@ use crate::rows::{Rows, RowsError, load, store};
 use crate::table::{self, TableId};
 use crate::{Context, read};
 
-pub(crate) fn count(rows: &dyn Rows, group: u64) -> Result<PullerCount, RowsError> {
+/// The number of rows that a group has, or that all groups have if `group` is `None`.
+pub(crate) fn count(rows: &dyn Rows, group: Option<GroupId>) -> Result<PullerCount, RowsError> {
     Ok(load(rows, TableId::Pullers, &table::puller_count_key(group))?.unwrap_or_default())
 }
 
-fn change_count(context: &mut Context<'_>, group: u64, change: impl Fn(&mut PullerCount)) -> Result<(), RowsError> {
-    for group in [0, group] {
+fn change_count(context: &mut Context<'_>, group: GroupId, change: impl Fn(&mut PullerCount)) -> Result<(), RowsError> {
+    for group in [None, Some(group)] {
         let mut count = count(context.rows, group)?;
         change(&mut count);
         store(context.rows, TableId::Pullers, &table::puller_count_key(group), &count)?;
@@ -35,65 +35,68 @@ fn change_count(context: &mut Context<'_>, group: u64, change: impl Fn(&mut Pull
 /// `with_new_clients` collects the full names that an account has pulled under a digest or tag for the first time.
 pub(super) fn record(
     context: &mut Context<'_>,
-    group: u64,
+    group: GroupId,
     row: &StatisticsRow,
     with_new_clients: &mut BTreeSet<(GroupId, FullName)>,
 ) -> Result<(), RowsError> {
-    let now = context.counters.now.0;
-    let dropped = |context| change_count(context, group, |count| count.dropped_at = now);
-    let Ok(digest) = row.digest.parse() else { return dropped(context) };
+    let now = context.counters.now;
+    let dropped = |context| change_count(context, group, |count| count.dropped_at = Some(now));
+    let (Some(repository), Some(digest)) = (row.repository.clone(), row.digest) else { return dropped(context) };
 
-    let key = table::puller_key(group, &digest, row);
+    let puller = PullerKey {
+        group,
+        repository,
+        digest,
+        upstream: row.upstream,
+        account: row.account.clone().unwrap_or_default(),
+        tag: row.tag.clone(),
+        rule: row.rule.clone(),
+    };
+    let key = table::puller_key(&puller);
     let known: Option<Counts> = load(context.rows, TableId::Pullers, &key)?;
 
     // This table may lose rows. What is in use must not depend on it.
-    if !row.is_refusal()
-        && let Some(name) = record_use(context, GroupId(group), digest, row)?
+    if !puller.is_refusal()
+        && let Some(name) = record_use(context, &puller, row.counts.last_pulled_at.unwrap_or_default().min(now))?
         && known.is_none()
     {
-        with_new_clients.insert((GroupId(group), name));
+        with_new_clients.insert((group, name));
     }
 
     if known.is_none() {
-        let free = limits::PULLER_ROWS_MAX.saturating_sub(count(context.rows, 0)?.rows);
+        let free = limits::PULLER_ROWS_MAX.saturating_sub(count(context.rows, None)?.rows);
         // Anonymous clients can have any number of addresses, and refused requests any number of names. Neither may
         // displace the other rows.
-        let limit = if row.account.starts_with(ANONYMOUS) || row.is_refusal() { free / 2 } else { free };
-        if count(context.rows, group)?.rows >= limit {
+        let limit = if puller.account.starts_with(ANONYMOUS) || puller.is_refusal() { free / 2 } else { free };
+        if count(context.rows, Some(group))?.rows >= limit {
             return dropped(context);
         }
         change_count(context, group, |count| count.rows += 1)?;
     }
 
     let mut counts = known.unwrap_or_default();
-    counts.add(row.counts());
-    counts.last_pulled_at = counts.last_pulled_at.min(now);
+    counts.add(row.counts);
+    counts.last_pulled_at = counts.last_pulled_at.map(|at| at.min(now));
     store(context.rows, TableId::Pullers, &key, &counts)
 }
 
 /// Returns the full name of the image, unless its upstream has been deleted.
-fn record_use(
-    context: &mut Context<'_>,
-    group: GroupId,
-    digest: Digest,
-    row: &StatisticsRow,
-) -> Result<Option<FullName>, RowsError> {
-    let Some(upstream) = read::upstream(context.rows, UpstreamId(row.upstream()))? else { return Ok(None) };
-    let Ok(repository) = row.repository.parse() else { return Ok(None) };
+fn record_use(context: &mut Context<'_>, puller: &PullerKey, at: Timestamp) -> Result<Option<FullName>, RowsError> {
+    let Some(id) = puller.upstream else { return Ok(None) };
+    let Some(upstream) = read::upstream(context.rows, id)? else { return Ok(None) };
 
-    let name = upstream.full_name(group, &repository);
-    let place = NamedRepository { group, name: &name, repository: &repository };
-    let at = Timestamp(row.counts().last_pulled_at).min(context.counters.now);
-    digests::record_use(context, &place, upstream.id, digest, row.tag.parse().ok(), at)?;
+    let name = upstream.full_name(puller.group, &puller.repository);
+    let place = NamedRepository { group: puller.group, name: &name, repository: &puller.repository };
+    digests::record_use(context, &place, id, puller.digest, puller.tag.clone(), at)?;
     Ok(Some(name))
 }
 
 /// Whether the sweep removes a row. If so, it is no longer counted.
 pub(crate) fn expires(context: &mut Context<'_>, key: &[u8], value: &[u8], now: Timestamp) -> Result<bool, RowsError> {
     let Some(row) = table::puller_of_key(key) else { return Ok(false) };
-    let has_expired = now.since(Timestamp(Counts::decode(value)?.last_pulled_at)) > limits::PULLERS_KEPT;
+    let has_expired = now.since(Counts::decode(value)?.last_pulled_at.unwrap_or_default()) > limits::PULLERS_KEPT;
     if has_expired {
-        change_count(context, row.group(), |count| count.rows = count.rows.saturating_sub(1))?;
+        change_count(context, row.group, |count| count.rows = count.rows.saturating_sub(1))?;
     }
     Ok(has_expired)
 }

@@ -14,49 +14,49 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use roadstead_proto::configuration::registry::Registry;
+use roadstead_proto::configuration::registry::{GroupId, Registry};
 use roadstead_proto::day::Day;
+use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::limits;
 use roadstead_proto::metadata::outcome::{Changed, Outcome};
 use roadstead_proto::records::statistics::{
     Counts, HalfHour, HalfHourCounts, RowCount, Series, StatisticsRow, WeekCounts,
 };
-use roadstead_proto::time::Timestamp;
 
 use crate::rows::{Rows, RowsError, load, store};
 use crate::table::{self, Labels, TableId, id_key};
 use crate::{ApplyError, Context};
 
-/// Adds the counts that a gateway has reported to the statistics. Ignores counts of deleted virtual registries, and
-/// kinds of statistics that this version does not know.
+/// Adds the counts that a gateway has reported to the statistics. Ignores counts of deleted virtual registries.
 pub(crate) fn record(context: &mut Context<'_>, rows: &[StatisticsRow]) -> Result<Outcome, ApplyError> {
     let now = context.counters.now;
     let mut with_new_clients = BTreeSet::new();
     for row in rows {
-        let registry: Option<Registry> = load(context.rows, TableId::Registries, &id_key(row.registry()))?;
-        let (Some(registry), Ok(series)) = (registry, Series::try_from(row.series)) else { continue };
+        let Some(id) = row.registry else { continue };
+        let Some(registry) = load::<Registry>(context.rows, TableId::Registries, &id_key(id.0))? else { continue };
+        let series = row.series;
         if series == Series::Digests {
-            super::pullers::record(context, registry.group.0, row, &mut with_new_clients)?;
+            super::pullers::record(context, registry.group, row, &mut with_new_clients)?;
             continue;
         }
 
-        let mut half_hour = HalfHour::of(Timestamp(row.start));
-        let mut counts = row.counts();
+        let mut half_hour = HalfHour::of(row.start);
+        let mut counts = row.counts;
         // Counts may be dated tomorrow, because a gateway's clock may be slightly ahead. Counts with an even later date
         // are recorded at the current time. Otherwise they would be kept for longer than the retention time.
         if half_hour.day() > Day::of(now).after(1) {
             half_hour = HalfHour::of(now);
-            counts.last_pulled_at = counts.last_pulled_at.min(now.0);
+            counts.last_pulled_at = counts.last_pulled_at.map(|at| at.min(now));
         }
 
         let labels = Labels {
-            group: registry.group.0,
-            registry: registry.id.0,
-            upstream: row.upstream(),
-            repository: &row.repository,
-            account: &row.account,
-            tag: &row.tag,
-            rule: &row.rule,
+            group: Some(registry.group),
+            registry: Some(registry.id),
+            upstream: row.upstream,
+            repository: row.repository.as_ref().map_or("", RepositoryName::as_str),
+            account: row.account.as_deref().unwrap_or_default(),
+            tag: row.tag.as_ref().map_or("", Tag::as_str),
+            rule: row.rule.as_deref().unwrap_or_default(),
         };
         let key = key_within_limit(context, Partition::of_day(half_hour.day(), series), labels)?;
         if series == Series::Images && counts.distinct_pulls() > 0 {
@@ -121,12 +121,12 @@ impl Partition {
     }
 
     /// The rows that a group has added, or that all groups have if `group` is `None`.
-    pub(crate) fn row_count(self, rows: &dyn Rows, group: Option<u64>) -> Result<u64, RowsError> {
+    pub(crate) fn row_count(self, rows: &dyn Rows, group: Option<GroupId>) -> Result<u64, RowsError> {
         let count: Option<RowCount> = load(rows, self.table, &self.row_count_key(group))?;
         Ok(count.unwrap_or_default().rows)
     }
 
-    fn row_count_key(self, group: Option<u64>) -> Vec<u8> {
+    fn row_count_key(self, group: Option<GroupId>) -> Vec<u8> {
         table::row_count_key(self.first_day, self.series, group)
     }
 }
@@ -177,20 +177,20 @@ fn key_within_limit(context: &mut Context<'_>, partition: Partition, labels: Lab
     let Partition { table, series, .. } = partition;
     let prefix = partition.prefix();
     let key = labels.key(&prefix);
-    let upstream = if series.has_days() { 0 } else { labels.upstream };
+    let upstream = if series.has_days() { None } else { labels.upstream };
     let overflow = Labels { group: labels.group, registry: labels.registry, upstream, ..Labels::default() };
     if labels == overflow || context.rows.contains(table, &key)? {
         return Ok(key);
     }
 
     let total_rows = partition.row_count(context.rows, None)?;
-    let group_rows = partition.row_count(context.rows, Some(labels.group))?;
+    let group_rows = partition.row_count(context.rows, labels.group)?;
     if group_rows >= partition.rows_max().saturating_sub(total_rows) {
         return Ok(overflow.key(&prefix));
     }
 
     store(context.rows, table, &partition.row_count_key(None), &RowCount { rows: total_rows + 1 })?;
-    store(context.rows, table, &partition.row_count_key(Some(labels.group)), &RowCount { rows: group_rows + 1 })?;
+    store(context.rows, table, &partition.row_count_key(labels.group), &RowCount { rows: group_rows + 1 })?;
     Ok(key)
 }
 

@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use roadstead_proto::configuration::registry::UpstreamId;
+use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::image::digest::{Algorithm, Digest};
 use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::records::notices::Outbox;
@@ -49,14 +49,14 @@ pub fn content_key(upstream: UpstreamId, repository: &RepositoryName, digest: &D
 }
 
 /// Key of `TableId::Outboxes`.
-pub fn outbox_key(group: u64, webhook: &str) -> Vec<u8> {
-    Key::default().id(group).text(webhook).0
+pub fn outbox_key(group: GroupId, webhook: &str) -> Vec<u8> {
+    Key::default().id(group.0).text(webhook).0
 }
 
 /// Key of `TableId::AnnouncedEvents`. It includes the webhook's creation time, so that a new webhook of the same name
 /// starts afresh.
-pub fn announced_key(group: u64, outbox: &Outbox, event: u64) -> Vec<u8> {
-    Key(outbox_key(group, &outbox.webhook)).id(outbox.created_at).id(event).0
+pub fn announced_key(group: GroupId, outbox: &Outbox, event: u64) -> Vec<u8> {
+    Key(outbox_key(group, &outbox.webhook)).id(outbox.created_at.0).id(event).0
 }
 
 /// A cursor that parses a key part by part. Its methods return `None` if the key does not have the expected form.

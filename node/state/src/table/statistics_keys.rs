@@ -1,8 +1,10 @@
 //! Builds and parses the keys of the tables of statistics and of `TableId::Pullers`.
 
+use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use roadstead_proto::day::Day;
 use roadstead_proto::image::digest::{Algorithm, Digest};
-use roadstead_proto::records::statistics::{Series, StatisticsRow};
+use roadstead_proto::image::name::{RepositoryName, Tag};
+use roadstead_proto::records::statistics::{PullerKey, Series};
 
 use super::keys::{Key, Parts, id_key};
 
@@ -32,23 +34,23 @@ pub fn series_prefix(day: Day, series: Series) -> Vec<u8> {
 
 /// The key of a counter that holds the number of rows for one kind of statistic (series) on one day. It counts the rows
 /// of `group`, or of all groups if that is `None`.
-pub fn row_count_key(day: Day, series: Series, group: Option<u64>) -> Vec<u8> {
+pub fn row_count_key(day: Day, series: Series, group: Option<GroupId>) -> Vec<u8> {
     let mut key = [&id_key(day.0.into())[..], &[ROW_COUNT, series as u8]].concat();
     if let Some(group) = group {
-        key.extend(id_key(group));
+        key.extend(id_key(group.0));
     }
     key
 }
 
 /// The labels of a statistics row, which follow the [`series_prefix`] in its key. A label that the row does not have is
-/// zero or empty.
+/// `None` or empty. The texts are borrowed from the key and not validated, because a query parses up to a million keys.
 ///
 /// The account comes before the tag, so that the rows of one account in one repository are adjacent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Labels<'a> {
-    pub group: u64,
-    pub registry: u64,
-    pub upstream: u64,
+    pub group: Option<GroupId>,
+    pub registry: Option<RegistryId>,
+    pub upstream: Option<UpstreamId>,
     pub repository: &'a str,
     pub account: &'a str,
     pub tag: &'a str,
@@ -61,7 +63,8 @@ impl<'a> Labels<'a> {
 
     /// The key that consists of `prefix` and these labels.
     pub fn key(&self, prefix: &[u8]) -> Vec<u8> {
-        let ids = [self.group, self.registry, self.upstream].map(id_key);
+        let ids = [self.group.map(|id| id.0), self.registry.map(|id| id.0), self.upstream.map(|id| id.0)];
+        let ids = ids.map(|id| id_key(id.unwrap_or(0)));
         let texts = [self.repository, self.account, self.tag, self.rule].join("\0");
         [prefix, ids.as_flattened(), texts.as_bytes()].concat()
     }
@@ -80,10 +83,11 @@ impl<'a> Labels<'a> {
         let (upstream, key) = key.split_first_chunk()?;
         let mut texts = str::from_utf8(key).ok()?.splitn(4, '\0');
 
+        let id = |bytes: &[u8; 8]| Some(u64::from_be_bytes(*bytes)).filter(|id| *id != 0);
         Some(Self {
-            group: u64::from_be_bytes(*group),
-            registry: u64::from_be_bytes(*registry),
-            upstream: u64::from_be_bytes(*upstream),
+            group: id(group).map(GroupId),
+            registry: id(registry).map(RegistryId),
+            upstream: id(upstream).map(UpstreamId),
             repository: texts.next()?,
             account: texts.next()?,
             tag: texts.next()?,
@@ -93,8 +97,8 @@ impl<'a> Labels<'a> {
 }
 
 /// The common prefix of a group's rows for a repository in `TableId::Pullers`, or of those for one of its digests.
-pub fn puller_prefix(group: u64, repository: &str, digest: Option<&Digest>) -> Vec<u8> {
-    let mut key = Key::default().id(group).text(repository);
+pub fn puller_prefix(group: GroupId, repository: &RepositoryName, digest: Option<&Digest>) -> Vec<u8> {
+    let mut key = Key::default().id(group.0).text(repository.as_str());
     if let Some(digest) = digest {
         key = key.digest(digest);
     }
@@ -102,32 +106,36 @@ pub fn puller_prefix(group: u64, repository: &str, digest: Option<&Digest>) -> V
 }
 
 /// The common prefix of a group's rows for those digests of a repository whose hash starts with the bytes `start`.
-pub fn puller_hash_prefix(group: u64, repository: &str, algorithm: Algorithm, start: &[u8]) -> Vec<u8> {
-    Key::default().id(group).text(repository).hash(algorithm, start).0
+pub fn puller_hash_prefix(group: GroupId, repository: &RepositoryName, algorithm: Algorithm, start: &[u8]) -> Vec<u8> {
+    Key::default().id(group.0).text(repository.as_str()).hash(algorithm, start).0
 }
 
-pub fn puller_key(group: u64, digest: &Digest, row: &StatisticsRow) -> Vec<u8> {
-    let key =
-        Key(puller_prefix(group, &row.repository, Some(digest))).id(row.upstream()).text(&row.account).text(&row.tag);
-    if row.is_refusal() { key.text(&row.rule).0 } else { key.0 }
+pub fn puller_key(puller: &PullerKey) -> Vec<u8> {
+    let key = Key(puller_prefix(puller.group, &puller.repository, Some(&puller.digest)))
+        .id(puller.upstream.map_or(0, |id| id.0))
+        .text(&puller.account)
+        .text(puller.tag.as_ref().map_or("", Tag::as_str));
+    match &puller.rule {
+        Some(rule) => key.text(rule).0,
+        None => key.0,
+    }
 }
 
 /// The labels in a [`puller_key`]. `None` for a [`puller_count_key`].
-pub fn puller_of_key(key: &[u8]) -> Option<StatisticsRow> {
+pub fn puller_of_key(key: &[u8]) -> Option<PullerKey> {
     let mut parts = Parts(key);
-    Some(StatisticsRow {
-        group: Some(parts.id().filter(|group| *group != 0)?),
+    Some(PullerKey {
+        group: GroupId(parts.id().filter(|group| *group != 0)?),
         repository: parts.text()?,
-        digest: parts.digest()?.to_string(),
-        upstream: Some(parts.id()?),
+        digest: parts.digest()?,
+        upstream: Some(parts.id()?).filter(|id| *id != 0).map(UpstreamId),
         account: parts.text()?,
-        tag: parts.text()?,
-        rule: parts.text().unwrap_or_default(),
-        ..StatisticsRow::default()
+        tag: parts.text::<String>()?.parse().ok(),
+        rule: parts.text(),
     })
 }
 
-/// The key of the number of a group's rows in `TableId::Pullers`. The group 0 stands for all.
-pub fn puller_count_key(group: u64) -> Vec<u8> {
-    Key::default().id(0).id(group).0
+/// The key of the number of a group's rows in `TableId::Pullers`. `None` stands for all.
+pub fn puller_count_key(group: Option<GroupId>) -> Vec<u8> {
+    Key::default().id(0).id(group.map_or(0, |id| id.0)).0
 }

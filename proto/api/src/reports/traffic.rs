@@ -1,5 +1,4 @@
 use roadstead_proto::records::statistics::{Resolution, StatisticsRow};
-use roadstead_proto::time::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -233,16 +232,20 @@ pub struct RefusedPulls {
 
 impl From<&StatisticsRow> for TrafficOwner {
     fn from(row: &StatisticsRow) -> Self {
-        Self { group_id: row.group, registry_id: row.registry, upstream_id: row.upstream }
+        Self {
+            group_id: row.group.map(|id| id.0),
+            registry_id: row.registry.map(|id| id.0),
+            upstream_id: row.upstream.map(|id| id.0),
+        }
     }
 }
 
 impl From<&StatisticsRow> for TrafficPeriod {
     fn from(row: &StatisticsRow) -> Self {
-        let counts = row.counts();
+        let counts = row.counts;
         let requests = counts.upstream_requests;
         Self {
-            start: Timestamp(row.start).into(),
+            start: row.start.into(),
             owner: row.into(),
             pulls: counts.pulls,
             hits: counts.hits,

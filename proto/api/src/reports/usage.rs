@@ -1,7 +1,6 @@
 use roadstead_proto::day::Day;
 use roadstead_proto::limits;
 use roadstead_proto::records::statistics::StatisticsRow;
-use roadstead_proto::time::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -128,20 +127,19 @@ impl Usage {
     /// Converts a row of statistics. `has_day` is false if the row is a sum over several days. The caller fills in
     /// `name`.
     pub fn new(row: StatisticsRow, has_day: bool) -> Self {
-        let counts = row.counts();
-        let label = |text: String| Some(text).filter(|text| !text.is_empty());
+        let counts = row.counts;
         Self {
-            day: has_day.then(|| Day::of(Timestamp(row.start)).to_string()),
-            registry_id: row.registry,
-            upstream_id: row.upstream,
+            day: has_day.then(|| Day::of(row.start).to_string()),
+            registry_id: row.registry.map(|id| id.0),
+            upstream_id: row.upstream.map(|id| id.0),
             name: None,
-            image: label(row.repository),
-            tag: label(row.tag),
-            principal: label(row.account),
+            image: row.repository.map(|name| name.as_str().to_owned()),
+            tag: row.tag.map(|tag| tag.as_str().to_owned()),
+            principal: row.account,
             pulls: counts.pulls,
             hits: counts.hits,
             bytes: counts.served_bytes,
-            last_pulled_at: Timestamp(counts.last_pulled_at).into(),
+            last_pulled_at: counts.last_pulled_at.unwrap_or_default().into(),
         }
     }
 }

@@ -1,6 +1,5 @@
 use roadstead_proto::configuration::registry as domain;
 use roadstead_proto::image_reference::{ImageReference, without_command};
-use roadstead_proto::time::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -190,7 +189,7 @@ impl From<&domain::WarmUp> for ScheduledWarmUp {
     fn from(warm_up: &domain::WarmUp) -> Self {
         let domain::WarmUp { images, platforms, every_hours, pulled_days, last_run } = warm_up.clone();
         let last_run = last_run.map(|run| WarmUpRun {
-            ended_at: Timestamp(run.ended_at).into(),
+            ended_at: run.ended_at.into(),
             failed: run.failed,
             failures: run
                 .images

@@ -1,6 +1,8 @@
 //! Encoded values decode to the same value, and arbitrary bytes give an error, never a panic.
 
 mod checks;
+mod notices;
+mod statistics;
 mod strategies;
 
 use std::time::Duration;

@@ -22,7 +22,7 @@ use crate::configuration::identity_provider::{
 };
 use crate::configuration::registry::{
     ClaimRuleId, GroupId, GroupRef, IdentityProviderId, LinkId, RegionId, RegistryId, SigningKeyId, TokenId,
-    UpstreamId, WarmUp,
+    UpstreamId, WarmUp, WarmUpRun,
 };
 use crate::configuration::rule::{Effect, GroupRules, OwnedImages, Rule, Rules};
 use crate::configuration::secret::SealedSecret;
@@ -56,7 +56,9 @@ pub(super) fn digest() -> impl Strategy<Value = Digest> {
 
 pub(super) fn warm_up() -> impl Strategy<Value = WarmUp> {
     (vec("[a-z:]{1,9}", 0..3), vec("[a-z/]{1,9}", 0..3), any::<u32>()).prop_map(|(images, platforms, every_hours)| {
-        WarmUp { pulled_days: None, images, platforms, every_hours, last_run: None }
+        let run = WarmUpRun { ended_at: Timestamp(1), failed: 2, images: images.clone(), errors: images.clone() };
+        let last_run = (!images.is_empty()).then_some(run);
+        WarmUp { pulled_days: None, images, platforms, every_hours, last_run }
     })
 }
 

@@ -16,7 +16,7 @@ pub(super) async fn read(call: &Call, scope: &Scope<'_>) -> Result<Findings, Api
     let mut queries = Vec::new();
     for group in &scope.groups {
         if !group.webhooks.is_empty() {
-            queries.push(OutboxesQuery { group: group.id.0, webhook: String::new() });
+            queries.push(OutboxesQuery { group: group.id, webhook: None });
         }
     }
 
@@ -25,20 +25,18 @@ pub(super) async fn read(call: &Call, scope: &Scope<'_>) -> Result<Findings, Api
         let reads: Vec<_> = batch.iter().map(|query| call.common.meta.outboxes(query, Consistency::Local)).collect();
         let results = try_join_all(reads).await?;
         for (query, result) in batch.iter().zip(results) {
-            items.extend(result.outboxes.iter().filter_map(|outbox| describe(scope, GroupId(query.group), outbox)));
+            items.extend(result.outboxes.iter().filter_map(|outbox| describe(scope, query.group, outbox)));
         }
     }
     Ok(items.into())
 }
 
 fn describe(scope: &Scope<'_>, group: GroupId, outbox: &Outbox) -> Option<AttentionItem> {
-    if outbox.error.is_empty() {
-        return None;
-    }
+    let error = outbox.error.as_ref()?;
 
     let name = &outbox.webhook;
     let summary = format!("Deliveries to webhook `{name}`{} are failing.", scope.in_group(group));
-    let mut advice = sentence(&format!("the last error was: {}", outbox.error));
+    let mut advice = sentence(&format!("the last error was: {error}"));
     if outbox.pending() > 0 {
         advice += &format!(" Roadstead will retry {}.", counted(outbox.pending() as u64, "notice"));
     }

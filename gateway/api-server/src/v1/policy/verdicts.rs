@@ -21,6 +21,7 @@ use roadstead_proto::metadata::query::TagView;
 use roadstead_proto::policy::ImageRules;
 use roadstead_proto::records::statistics::PullersQuery;
 use roadstead_proto::text::Note;
+use roadstead_proto::time::Timestamp;
 
 use crate::call::{Call, ReportCall};
 use crate::confirmation::unconfirmed_gateways;
@@ -163,7 +164,7 @@ async fn change(
         ..VerdictEffects::default()
     };
     if !recalled.is_empty() {
-        let search = PullersQuery { group: group.map(|id| id.0), to: u64::MAX, ..PullersQuery::default() };
+        let search = PullersQuery { group, to: Timestamp(u64::MAX), ..PullersQuery::default() };
         effects.pulled = pullers(&call, &configuration, &recalled, search).await?;
     }
     effects.tags = fallbacks(&call, &before, group, &images.tags, &all, &effects.pulled).await?;

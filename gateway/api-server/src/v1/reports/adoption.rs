@@ -7,7 +7,7 @@ use futures::{Stream, StreamExt as _};
 use http::HeaderValue;
 use roadstead_api::{Adoption, AdoptionQuery, UsageFormat, csv, v1};
 use roadstead_proto::configuration::Configuration;
-use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::configuration::registry::{GroupId, RegistryId};
 use roadstead_proto::day::Day;
 use roadstead_proto::records::statistics::Series;
 
@@ -69,7 +69,7 @@ async fn compute_report(
     call.common.snapshots.wait_for(configuration.revision).await;
     let mut report = AdoptionReport::new(&call.services.hardened_tags, &configuration, &call.snapshot(), group);
 
-    let filter = PullFilter { group, registry, repository: None };
+    let filter = PullFilter { group, registry: registry.map(RegistryId), repository: None };
     let mut weeks = read_weeks(&call, Series::Images, filter, days).await;
     let mut rows_read = 0;
     while let Some(week) = weeks.next().await {

@@ -9,7 +9,7 @@ use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::rule::time_text;
 use roadstead_proto::configuration::verdict::{Verdict, VerdictKind};
 use roadstead_proto::image::digest::Digest;
-use roadstead_proto::image::name::Reference;
+use roadstead_proto::image::name::{Reference, RepositoryName};
 use roadstead_proto::image_reference::ImageReference;
 use roadstead_proto::limits;
 use roadstead_proto::records::checks::{FindingPage, FindingQuery};
@@ -39,15 +39,10 @@ async fn show(call: ReportCall, query: api::PullersQuery) -> Result<Reply<Puller
     let group = call.listed_group(&configuration, query.group_id.as_ref())?;
     let (from, to) = span(&call, query.from.as_deref(), query.to.as_deref())?;
     // The clock of another gateway may be ahead, so there is no end unless the caller sets one.
-    let to = if query.to.is_some() { to.0 } else { u64::MAX };
-    let from = if query.from.is_some() { from.0 } else { 0 };
-    let mut search = PullersQuery {
-        group: group.map(|id| id.0),
-        team: query.team.unwrap_or_default(),
-        from,
-        to,
-        ..Default::default()
-    };
+    let to = if query.to.is_some() { to } else { Timestamp(u64::MAX) };
+    let from = if query.from.is_some() { from } else { Timestamp(0) };
+    let mut search =
+        PullersQuery { group, team: query.team.filter(|team| !team.is_empty()), from, to, ..Default::default() };
 
     let (mut digest, mut finding, mut image) = (None, None, None);
     if let Some(text) = query.image.as_deref().map(str::trim) {
@@ -64,9 +59,9 @@ async fn show(call: ReportCall, query: api::PullersQuery) -> Result<Reply<Puller
 
     // The host of an upstream may have a path, so the repository may be any end of the name.
     if let Some(image) = &image {
-        let path = image.repository.as_str();
-        let ends = path.match_indices('/').map(|(at, _)| &path[at + 1..]).chain([path]).map(str::to_owned);
-        search.repositories = ends.chain(image.repository.official().map(|name| name.to_string())).collect();
+        let path = &image.repository;
+        let ends = std::iter::successors(path.without_first_segment(), RepositoryName::without_first_segment);
+        search.repositories = ends.chain([path.clone()]).chain(path.official()).collect();
     }
 
     let mut answer = match finding {
@@ -81,7 +76,7 @@ async fn show(call: ReportCall, query: api::PullersQuery) -> Result<Reply<Puller
     answer.digest = digest.map(|digest| digest.to_string());
     if let Some(digest) = &answer.digest {
         let group = group.map(|id| id.0);
-        answer.machines = Some(machines::behind(&call, group, digest, &answer.pullers, Timestamp(to)).await);
+        answer.machines = Some(machines::behind(&call, group, digest, &answer.pullers, to).await);
     }
 
     let verdicts = verdicts(&configuration, group).filter(|verdict| Some(verdict.digest) == digest);
@@ -119,13 +114,13 @@ async fn expand(
     group: Option<GroupId>,
     digits: &str,
 ) -> Result<Digest, ApiError> {
-    let query = PullersQuery { group: group.map(|id| id.0), hash_prefix: digits.to_owned(), ..PullersQuery::default() };
+    let query = PullersQuery { group, hash_prefix: Some(digits.to_owned()), ..PullersQuery::default() };
     let slot = call.services.usage_reports.take(&call.caller.group).await;
     call.services.statistics.flush().await;
     let pulled = newest_available(|consistency| call.common.meta.pullers(&query, consistency)).await?;
     drop(slot);
 
-    let mut matches: BTreeSet<Digest> = pulled.matching_digests.iter().filter_map(|text| text.parse().ok()).collect();
+    let mut matches: BTreeSet<Digest> = pulled.matching_digests.into_iter().collect();
     let with_verdict =
         verdicts(configuration, group).filter(|verdict| call.may_see_verdict(verdict)).map(|verdict| verdict.digest);
     matches.extend(with_verdict.filter(|digest| digest.hex().starts_with(digits)));
@@ -159,7 +154,7 @@ async fn with_finding(
     finding: &str,
     search: PullersQuery,
 ) -> Result<Pullers, ApiError> {
-    let found = search_scans(call, search.group.map(GroupId), finding).await?;
+    let found = search_scans(call, search.group, finding).await?;
     let digests = found.digests;
     let mut answer =
         if digests.is_empty() { Pullers::default() } else { pullers(call, configuration, &digests, search).await? };
@@ -234,11 +229,11 @@ pub(crate) async fn pullers(
     mut search: PullersQuery,
 ) -> Result<Pullers, ApiError> {
     let wanted = BTreeSet::from_iter(digests.iter().copied());
-    let caused = verdicts(configuration, search.group.map(GroupId))
+    let caused = verdicts(configuration, search.group)
         .filter(|verdict| verdict.cause.is_some_and(|cause| wanted.contains(&cause)));
     search.recalled_too =
-        caused.filter(|verdict| !wanted.contains(&verdict.digest)).map(|verdict| verdict.digest.to_string()).collect();
-    search.digests = wanted.iter().map(Digest::to_string).collect();
+        caused.filter(|verdict| !wanted.contains(&verdict.digest)).map(|verdict| verdict.digest).collect();
+    search.digests = wanted.into_iter().collect();
 
     let _slot = call.services.usage_reports.take(&call.caller.group).await;
     call.services.statistics.flush().await;
@@ -251,8 +246,8 @@ pub(crate) async fn pullers(
             .iter()
             .filter(|verdict| verdict.digest == *digest && verdict.kind == VerdictKind::Recalled);
         recalls
-            .find(|recall| recall.group.is_none_or(|group| Some(group.0) == search.group))
-            .map_or(search.to, |recall| recall.at.0)
+            .find(|recall| recall.group.is_none_or(|group| Some(group) == search.group))
+            .map_or(search.to, |recall| recall.at)
     };
     let until = digests.iter().map(recalled_at).max().unwrap_or(search.to);
     let missing = reasons_for_gaps(call, &page, search.from, until);
@@ -262,12 +257,12 @@ pub(crate) async fn pullers(
 }
 
 /// The reasons why pulls between the times `from` and `until` may be missing.
-fn reasons_for_gaps(call: &ReportCall, page: &PullersPage, from: u64, until: u64) -> Vec<String> {
-    let oldest = call.now().before(limits::PULLERS_KEPT).0;
-    let is_in_period = |at: u64| at > from.max(oldest);
+fn reasons_for_gaps(call: &ReportCall, page: &PullersPage, from: Timestamp, until: Timestamp) -> Vec<String> {
+    let oldest = call.now().before(limits::PULLERS_KEPT);
+    let is_in_period = |at: Timestamp| at > from.max(oldest);
 
     let mut missing = Vec::new();
-    if (1..oldest).contains(&from) {
+    if Timestamp(0) < from && from < oldest {
         missing.push("Pull records are kept for only 90 days.".to_owned());
     }
     if page.is_cut {
@@ -276,23 +271,27 @@ fn reasons_for_gaps(call: &ReportCall, page: &PullersPage, from: u64, until: u64
                 .to_owned(),
         );
     }
-    if is_in_period(page.dropped_at) {
+    if let Some(at) = page.dropped_at
+        && is_in_period(at)
+    {
         missing.push(format!(
             "Some pulls were not recorded because the record limit was reached, most recently at {}.",
-            time_text(Timestamp(page.dropped_at))
+            time_text(at)
         ));
     }
-    if is_in_period(page.restored_at) {
-        let at = time_text(Timestamp(page.restored_at));
+    if let Some(at) = page.restored_at
+        && is_in_period(at)
+    {
+        let at = time_text(at);
         missing.push(format!(
             "A backup was restored at {at}. Pulls from shortly before the restore are only in the audit log."
         ));
     }
 
-    let first_pull = page.rows.iter().map(|row| row.counts().first_pulled_at).min().unwrap_or_default();
+    let first_pull = page.rows.iter().map(|row| row.counts.first_pulled_at).min().flatten().unwrap_or_default();
     let lost_in_period = page.lost_gateways.iter().filter(|lost| is_in_period(lost.at) && lost.at >= first_pull);
     if let Some(lost) = lost_in_period.max_by_key(|lost| lost.at) {
-        let at = time_text(Timestamp(lost.at));
+        let at = time_text(lost.at);
         missing.push(format!(
             "A gateway that is killed loses up to a minute of pulls. The last gateway to lose contact was {}, at {at}.",
             lost.gateway
@@ -307,7 +306,7 @@ fn reasons_for_gaps(call: &ReportCall, page: &PullersPage, from: u64, until: u64
     let others = fleet.gateways.iter().filter(|member| member.registration.gateway != *session.gateway());
     let unsent =
         others.filter_map(|member| member.report.as_ref()?.unsent_since).chain(call.services.statistics.unsent_since());
-    if let Some(since) = unsent.min().filter(|since| since.0 < until) {
+    if let Some(since) = unsent.min().filter(|since| *since < until) {
         missing.push(format!(
             "Some pulls since {} are not recorded yet; gateways report them every minute.",
             time_text(since)

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use roadstead_api::{Saved, SavingsPart, TrafficGrouping, TrafficOwner};
+use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::records::statistics::{Counts, StatisticsRow};
 
 const GB: f64 = 1e9;
@@ -18,10 +19,10 @@ pub(super) fn calculate(
     by: Option<TrafficGrouping>,
     price_per_gb: f64,
 ) -> (Saved, Vec<SavingsPart>) {
-    let mut upstreams = BTreeMap::<Option<u64>, Counts>::new();
+    let mut upstreams = BTreeMap::<Option<UpstreamId>, Counts>::new();
     let mut parts = BTreeMap::<TrafficOwner, Vec<&StatisticsRow>>::new();
     for sum in sums {
-        upstreams.entry(sum.upstream).or_default().add(sum.counts());
+        upstreams.entry(sum.upstream).or_default().add(sum.counts);
         if let Some(by) = by {
             parts.entry(owner(sum, by)).or_default().push(sum);
         }
@@ -30,9 +31,9 @@ pub(super) fn calculate(
     let saved = |sums: Vec<&StatisticsRow>| {
         let mut counts = Counts::default();
         for sum in &sums {
-            counts.add(sum.counts());
+            counts.add(sum.counts);
         }
-        let seconds = |sum: &StatisticsRow| download_seconds(sum.counts().saved_bytes(), upstreams.get(&sum.upstream)?);
+        let seconds = |sum: &StatisticsRow| download_seconds(sum.counts.saved_bytes(), upstreams.get(&sum.upstream)?);
         Saved {
             pulls: counts.pulls,
             hits: counts.hits,
@@ -69,6 +70,8 @@ fn download_seconds(bytes: i64, upstream: &Counts) -> Option<f64> {
 
 #[cfg(test)]
 mod tests {
+    use roadstead_proto::configuration::registry::GroupId;
+
     use super::*;
 
     fn sum(group: u64, upstream: u64, served_gb: u64, downloaded_gb: u64, seconds: u64) -> StatisticsRow {
@@ -78,7 +81,12 @@ mod tests {
             download_micros: seconds * 1_000_000,
             ..Counts::default()
         };
-        StatisticsRow { group: Some(group), upstream: Some(upstream), counts: Some(counts), ..StatisticsRow::default() }
+        StatisticsRow {
+            group: Some(GroupId(group)),
+            upstream: Some(UpstreamId(upstream)),
+            counts,
+            ..StatisticsRow::default()
+        }
     }
 
     #[test]

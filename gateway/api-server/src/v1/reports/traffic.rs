@@ -13,12 +13,11 @@ use roadstead_api::{
     TrafficFilter, TrafficGrouping, TrafficPeriod, TrafficQuery, TrafficSpan, TrafficStep, v1,
 };
 use roadstead_proto::configuration::Configuration;
-use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
+use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use roadstead_proto::day::Day;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::MetaError;
 use roadstead_proto::records::statistics::{HalfHour, Resolution, Series, StatisticsQuery, StatisticsRow};
-use roadstead_proto::time::Timestamp;
 
 use super::{filters, savings};
 use crate::call::ReportCall;
@@ -39,7 +38,7 @@ async fn over_time(call: ReportCall, query: TrafficQuery) -> Result<Traffic, Api
     let configuration = call.configuration().await?;
     let selected = totals_query(&call, &configuration, &query.filter).await?;
     let query = StatisticsQuery {
-        resolution: Resolution::from(query.step.unwrap_or(TrafficStep::Day)).into(),
+        resolution: Resolution::from(query.step.unwrap_or(TrafficStep::Day)),
         by_group: matches!(query.group_by, Some(TrafficGrouping::Group | TrafficGrouping::Registry)),
         by_registry: query.group_by == Some(TrafficGrouping::Registry),
         by_upstream: query.group_by == Some(TrafficGrouping::Upstream),
@@ -64,23 +63,23 @@ async fn pull_limit(call: ReportCall, filter: TrafficFilter) -> Result<PullLimit
     let selected = totals_query(&call, &configuration, &filter).await?;
     let mut totals = StatisticsQuery { by_registry: false, ..selected };
     if filter.from.is_none() {
-        totals.from = Timestamp(totals.to).before(pull_limit_window(&call, &filter)).0;
+        totals.from = totals.to.before(pull_limit_window(&call, &filter));
     }
 
-    let by_account = StatisticsQuery { series: Series::Accounts.into(), by_account: true, ..totals.clone() };
+    let by_account = StatisticsQuery { series: Series::Accounts, by_account: true, ..totals.clone() };
     let (mut span, sums) = read_statistics(&call, &by_account).await?;
     let account = |sum: StatisticsRow| ManifestDownloads {
-        upstream_id: sum.upstream,
-        group_id: sum.group,
-        manifest_downloads: sum.counts().manifest_downloads,
-        principal: Some(sum.account).filter(|name| !name.is_empty()),
+        upstream_id: sum.upstream.map(|id| id.0),
+        group_id: sum.group.map(|id| id.0),
+        manifest_downloads: sum.counts.manifest_downloads,
+        principal: sum.account,
     };
     let mut accounts: Vec<_> = sums.into_iter().map(account).collect();
 
     if let (Some(owner), None) = (totals.group, totals.registry) {
         let (of_all, sums) = read_statistics(&call, &StatisticsQuery { group: None, ..totals }).await?;
         span.is_complete &= of_all.is_complete;
-        accounts.extend(downloads_by_other_groups(&sums, GroupId(owner), &configuration));
+        accounts.extend(downloads_by_other_groups(&sums, owner, &configuration));
     }
 
     accounts.sort_by_key(|account| Reverse(account.manifest_downloads));
@@ -108,9 +107,9 @@ fn downloads_by_other_groups(
 ) -> Vec<ManifestDownloads> {
     let owned = configuration.upstreams.iter().filter(|upstream| upstream.group == owner);
     let mut downloads: BTreeMap<UpstreamId, u64> = owned.map(|upstream| (upstream.id, 0)).collect();
-    for sum in sums.iter().filter(|sum| sum.group != Some(owner.0)) {
-        if let Some(count) = sum.upstream.and_then(|upstream| downloads.get_mut(&UpstreamId(upstream))) {
-            *count = count.saturating_add(sum.counts().manifest_downloads);
+    for sum in sums.iter().filter(|sum| sum.group != Some(owner)) {
+        if let Some(count) = sum.upstream.and_then(|upstream| downloads.get_mut(&upstream)) {
+            *count = count.saturating_add(sum.counts.manifest_downloads);
         }
     }
 
@@ -126,12 +125,12 @@ fn downloads_by_other_groups(
 async fn refusals(call: ReportCall, filter: TrafficFilter) -> Result<Refusals, ApiError> {
     let configuration = call.configuration().await?;
     let selected = totals_query(&call, &configuration, &filter).await?;
-    let (span, sums) = read_statistics(&call, &StatisticsQuery { series: Series::Rules.into(), ..selected }).await?;
+    let (span, sums) = read_statistics(&call, &StatisticsQuery { series: Series::Rules, ..selected }).await?;
     let refused = |sum: StatisticsRow| RefusedPulls {
         owner: (&sum).into(),
-        refused_pulls: sum.counts().refused_pulls,
-        group_rule: RuleRefusal::group_rule(&sum.rule).map(str::to_owned),
-        rule: Some(sum.rule).filter(|rule| !rule.is_empty()),
+        refused_pulls: sum.counts.refused_pulls,
+        group_rule: sum.rule.as_deref().and_then(RuleRefusal::group_rule).map(str::to_owned),
+        rule: sum.rule,
     };
     let mut rules: Vec<_> = sums.into_iter().map(refused).collect();
     rules.sort_by_key(|rule| Reverse(rule.refused_pulls));
@@ -157,9 +156,9 @@ async fn totals_query(
 
     call.services.statistics.flush().await;
     Ok(StatisticsQuery {
-        group: group.map(|group| group.0),
-        registry: filter.registry_id,
-        upstreams: Vec::from_iter(filter.upstream_id),
+        group,
+        registry: filter.registry_id.map(RegistryId),
+        upstreams: Vec::from_iter(filter.upstream_id.map(UpstreamId)),
         by_group: true,
         by_registry: true,
         by_upstream: true,
@@ -176,7 +175,7 @@ async fn read_statistics(
     // The reported time span is limited to the period for which statistics are kept.
     let kept_days = if query.reads_days() { limits::STATISTICS_KEPT_DAYS } else { limits::HALF_HOURS_KEPT_DAYS };
     let oldest = Day::of(call.now()).before(kept_days).start();
-    let to = Timestamp(query.to);
-    let from = HalfHour::of(Timestamp(query.from).max(oldest).min(to)).start();
+    let to = query.to;
+    let from = HalfHour::of(query.from.max(oldest).min(to)).start();
     Ok((TrafficSpan { from: from.into(), to: to.into(), is_complete: !page.is_cut && !page.has_next }, page.rows))
 }

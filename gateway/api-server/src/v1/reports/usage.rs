@@ -64,14 +64,10 @@ async fn usage(call: ReportCall, query: UsageQuery) -> Result<Reply<Vec<Usage>>,
     let image = image(&call, query.image.as_deref())?;
     let host = image.as_ref().and_then(|filter| filter.host.as_deref());
     let statistics_query = StatisticsQuery {
-        resolution: if by_day { Resolution::Day } else { Resolution::Total }.into(),
-        group: group.map(|group| group.0),
-        registry: query.registry_id,
-        upstreams: snapshot
-            .upstreams()
-            .filter(|view| Some(&*view.host) == host)
-            .map(|view| view.upstream.id.0)
-            .collect(),
+        resolution: if by_day { Resolution::Day } else { Resolution::Total },
+        group,
+        registry: query.registry_id.map(RegistryId),
+        upstreams: snapshot.upstreams().filter(|view| Some(&*view.host) == host).map(|view| view.upstream.id).collect(),
         image: image.as_ref().map(|filter| filter.as_str().to_owned()),
         by_registry: keeps(UsageGrouping::Image),
         by_upstream: keeps(UsageGrouping::Image),

@@ -11,7 +11,6 @@ use roadstead_proto::configuration::webhook::Webhook;
 use roadstead_proto::limits::WEBHOOKS_MAX;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::records::notices::OutboxesQuery;
-use roadstead_proto::time::Timestamp;
 
 use crate::call::{ChangeOptions, SettingsCall};
 use crate::error::ApiError;
@@ -30,7 +29,7 @@ pub(crate) fn routes() -> Vec<Route> {
 
 async fn list(call: SettingsCall, group_name: GroupName) -> Result<Vec<api::Webhook>, ApiError> {
     let group = call.load_group(&group_name).await?;
-    let query = OutboxesQuery { group: group.id.0, webhook: String::new() };
+    let query = OutboxesQuery { group: group.id, webhook: None };
     let outboxes = newest_available(|consistency| call.common.meta.outboxes(&query, consistency)).await?.outboxes;
     let shown = |Webhook { name, host, teams, reports_moves, .. }| {
         let outbox = outboxes.iter().find(|outbox| outbox.webhook == name).cloned().unwrap_or_default();
@@ -41,8 +40,8 @@ async fn list(call: SettingsCall, group_name: GroupName) -> Result<Vec<api::Webh
             reports_moves,
             pending: outbox.pending() as u64,
             dropped: outbox.dropped,
-            delivered_at: (outbox.delivered_at > 0).then(|| Timestamp(outbox.delivered_at).into()),
-            error: Some(outbox.error).filter(|error| !error.is_empty()),
+            delivered_at: outbox.delivered_at.map(Into::into),
+            error: outbox.error,
         }
     };
     Ok(Vec::from_iter(group.webhooks.into_iter().map(shown)))

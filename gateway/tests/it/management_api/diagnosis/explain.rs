@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use roadstead_proto::cache::object::EvictObjects;
 use roadstead_proto::clock::Clock as _;
-use roadstead_proto::configuration::registry::{GroupId, RegionId, UpstreamId};
+use roadstead_proto::configuration::registry::{GroupId, RegionId, RegistryId, UpstreamId};
 use roadstead_proto::configuration::token::{Role, TokenHash};
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::{Command, PutToken};
@@ -180,13 +180,13 @@ async fn pulls_of_another_group_through_a_shared_upstream_stay_unknown() {
     assert_eq!((&body["upstreams"][0]["hidden"], &body["stored_images"]), (&json!(true), &json!([])));
 
     let own = StatisticsRow {
-        start: office.world.clock.now().0,
-        series: Series::Images.into(),
-        registry: Some(2),
-        upstream: Some(2),
-        repository: "team/app".to_owned(),
-        tag: "1".to_owned(),
-        counts: Some(Counts { pulls: 1, ..Counts::default() }),
+        start: office.world.clock.now(),
+        series: Series::Images,
+        registry: Some(RegistryId(2)),
+        upstream: Some(UpstreamId(2)),
+        repository: "team/app".parse().ok(),
+        tag: "1".parse().ok(),
+        counts: Counts { pulls: 1, ..Counts::default() },
         ..StatisticsRow::default()
     };
     office.world.meta.propose(Command::RecordStatistics(vec![own])).await.unwrap();

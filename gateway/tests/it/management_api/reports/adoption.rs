@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use reqwest::Method;
 use roadstead_proto::clock::Clock as _;
-use roadstead_proto::configuration::registry::RegistryId;
+use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
 use roadstead_proto::configuration::upstream::UpstreamSettings;
 use roadstead_proto::day::Day;
 use roadstead_proto::metadata::MetaStore as _;
@@ -44,16 +44,16 @@ impl ManagementWorld {
         let today = Day::of(self.world.clock.now());
         let uses = pulls.iter().map(|&(days_ago, upstream, image, account, pulls)| {
             let (repository, tag) = image.split_once(':').unwrap_or((image, ""));
-            let start = today.before(days_ago).start().0;
+            let start = today.before(days_ago).start();
             StatisticsRow {
                 start,
-                series: Series::Images.into(),
-                registry: Some(registry),
-                upstream: Some(upstream),
-                repository: repository.to_owned(),
-                tag: tag.to_owned(),
-                account: account.to_owned(),
-                counts: Some(Counts { pulls, last_pulled_at: start, ..Counts::default() }),
+                series: Series::Images,
+                registry: Some(RegistryId(registry)),
+                upstream: Some(UpstreamId(upstream)),
+                repository: repository.parse().ok(),
+                tag: tag.parse().ok(),
+                account: Some(account.to_owned()),
+                counts: Counts { pulls, last_pulled_at: Some(start), ..Counts::default() },
                 ..StatisticsRow::default()
             }
         });

@@ -35,8 +35,8 @@ pub(super) async fn hidden_upstreams(
     let Some(tag) = reference.tag() else { return Ok(hidden) };
     let today = Day::of(call.now());
     let query = StatisticsQuery {
-        group: Some(registry.registry.group.0),
-        repository: Some(repository.to_string()),
+        group: Some(registry.registry.group),
+        repository: Some(repository.clone()),
         image: Some(format!("{repository}:{tag}")),
         by_upstream: true,
         by_image: true,
@@ -44,6 +44,6 @@ pub(super) async fn hidden_upstreams(
     };
     let rows = call.common.meta.statistics(&query, Consistency::Local).await?.rows;
 
-    hidden.retain(|upstream| rows.iter().all(|row| row.upstream != Some(upstream.0)));
+    hidden.retain(|upstream| rows.iter().all(|row| row.upstream != Some(*upstream)));
     Ok(hidden)
 }
