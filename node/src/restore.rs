@@ -17,7 +17,7 @@ use roadstead_proto::metadata::row::{Counters, Session};
 use roadstead_proto::records::statistics::LostGateway;
 use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record as _;
-use roadstead_state::table::TableId;
+use roadstead_state::table::{LOST_GATEWAYS, TableId, Unterminated};
 
 use crate::directory::create_private;
 use crate::raft::codec::StoredValue;
@@ -176,7 +176,8 @@ fn lost_gateways(sessions: Vec<Session>, now: Timestamp) -> BTreeMap<Vec<u8>, Ve
             continue;
         }
 
-        let key = [&TableId::LostGateways.id().to_be_bytes(), gateway.as_bytes()].concat();
+        let key =
+            [&TableId::LostGateways.id().to_be_bytes()[..], &LOST_GATEWAYS.key_bytes(Unterminated(&gateway))].concat();
         let lost = LostGateway { gateway, region, at: now, is_accounted_for: false, is_from_before_restore: true };
         rows.insert(key, lost.encode());
     }

@@ -14,8 +14,7 @@ use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::metadata::row::{Lease, Session};
 use roadstead_proto::records::statistics::LostGateway;
 
-use crate::rows::{load, store};
-use crate::table::{LEASES, SESSIONS, TableId};
+use crate::table::{LEASES, LOST_GATEWAYS, SESSIONS, Unterminated};
 use crate::{ApplyError, Context, read};
 
 pub(super) fn open_session(context: &mut Context<'_>, registration: &Registration) -> Result<Outcome, ApplyError> {
@@ -47,7 +46,7 @@ pub(super) fn expire_sessions(context: &mut Context<'_>, ids: &[SessionId]) -> R
         if let Some(Session { gateway, region, .. }) = SESSIONS.get(context.rows, id)? {
             let at = context.counters.now;
             let lost = LostGateway { gateway, region, at, is_accounted_for: false, is_from_before_restore: false };
-            store(context.rows, TableId::LostGateways, lost.gateway.as_bytes(), &lost)?;
+            LOST_GATEWAYS.put(context.rows, Unterminated(&lost.gateway), &lost)?;
         }
     }
     end_sessions(context, ids)
@@ -56,9 +55,9 @@ pub(super) fn expire_sessions(context: &mut Context<'_>, ids: &[SessionId]) -> R
 /// Notes that lost gateways are back, or gone for good. Their rows stay, because they explain gaps in the pull counts.
 pub(super) fn account_for_gateways(context: &mut Context<'_>, gateways: &[String]) -> Result<Outcome, ApplyError> {
     for gateway in gateways {
-        if let Some(lost) = load::<LostGateway>(context.rows, TableId::LostGateways, gateway.as_bytes())? {
+        if let Some(lost) = LOST_GATEWAYS.get(context.rows, Unterminated(gateway))? {
             let lost = LostGateway { is_accounted_for: true, ..lost };
-            store(context.rows, TableId::LostGateways, gateway.as_bytes(), &lost)?;
+            LOST_GATEWAYS.put(context.rows, Unterminated(gateway), &lost)?;
         }
     }
     Ok(Outcome::Done)

@@ -18,12 +18,11 @@ use roadstead_proto::epoch::Epoch;
 use roadstead_proto::image::name::Reference;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::outcome::Outcome;
-use roadstead_proto::metadata::row::{LastUse, Purge, SweepProgress};
+use roadstead_proto::metadata::row::{Purge, SweepProgress};
 use roadstead_proto::records::facts::IN_USE;
-use roadstead_proto::records::statistics::{LostGateway, Series};
+use roadstead_proto::records::statistics::Series;
 use roadstead_proto::records::story::{STORY_KEPT, Story};
 use roadstead_proto::time::Timestamp;
-use roadstead_proto::wire::Record;
 
 use crate::cache::tags;
 use crate::cache::{last_used, removal};
@@ -31,9 +30,9 @@ use crate::configuration::tokens;
 use crate::records::{digests, pullers, stories};
 use crate::rows::{InvalidKey, RawRow, RowsError};
 use crate::table::{
-    self, CONTENT_ACCESS, DESCRIPTORS, DIGEST_FACTS, DIGEST_ORIGINS, ENTRY_COUNTS, ENTRY_USES, LOCATIONS,
-    MISSING_SIGNATURES, PURGES, REGISTRIES, ROUTES, SIGN_OUTS, STORIES, SWEEP, TAGS, TOKENS, TableId, UPSTREAMS, USAGE,
-    id_key,
+    self, ANNOUNCED_EVENTS, CONTENT_ACCESS, DESCRIPTORS, DIGEST_FACTS, DIGEST_ORIGINS, ENTRY_COUNTS, ENTRY_USES,
+    LOCATIONS, LOST_GATEWAYS, MISSING_SIGNATURES, PULLERS, PURGES, REGISTRIES, ROUTES, SIGN_OUTS, STATISTICS_BY_DAY,
+    STORIES, SWEEP, TAGS, TOKENS, TableId, UPSTREAMS, USAGE,
 };
 use crate::{ApplyError, Context, read};
 
@@ -151,7 +150,7 @@ fn kept_days(table: TableId) -> Option<u32> {
 fn day_of_statistics(context: &Context<'_>, confirmed: Timestamp) -> Result<Day, RowsError> {
     let today = Day::of(context.counters.now);
     for day in [today.before(1), today.before(2)] {
-        if context.rows.scan(TableId::StatisticsByDay, &id_key(day.0.into()), None, 1)?.is_empty() {
+        if STATISTICS_BY_DAY.first(context.rows, (day,), None)?.is_none() {
             return Ok(Day::of(confirmed));
         }
     }
@@ -206,7 +205,7 @@ impl Sweep {
 
     /// Whether a key of statistics begins with a day that is more than `days` ago.
     fn is_of_day_older_than(&self, key: &[u8], days: u32) -> bool {
-        key < &id_key(self.day_of_statistics.before(days).0.into())[..]
+        key < STATISTICS_BY_DAY.start_of((self.day_of_statistics.before(days),)).as_slice()
     }
 
     /// Removes one row of `table` if it has expired or refers to something that no longer exists. Returns whether it
@@ -219,7 +218,7 @@ impl Sweep {
     ) -> Result<bool, ApplyError> {
         let now = context.counters.now;
         let is_older = |at: Timestamp, kept: Duration| now.since(at) > kept;
-        let (key, value) = &raw.clone();
+        let key = &raw.0.clone();
 
         let is_obsolete = match table {
             TableId::StatisticsByDay => {
@@ -280,12 +279,12 @@ impl Sweep {
                 let (_, digest) = DIGEST_ORIGINS.row(raw).key()?;
                 LOCATIONS.first(context.rows, (digest,), None)?.is_none()
             }
-            TableId::Pullers => pullers::expires(context, key, value, self.confirmed)?,
-            TableId::AnnouncedEvents => LastUse::decode(value)?.at < self.confirmed,
+            TableId::Pullers => pullers::expires(context, &PULLERS.row(raw), self.confirmed)?,
+            TableId::AnnouncedEvents => ANNOUNCED_EVENTS.row(raw).value()?.at < self.confirmed,
             TableId::DigestFacts => {
                 return Ok(digests::remove_if_expired(context, &DIGEST_FACTS.row(raw), self.confirmed)?);
             }
-            TableId::LostGateways => is_older(LostGateway::decode(value)?.at, limits::PULLERS_KEPT),
+            TableId::LostGateways => is_older(LOST_GATEWAYS.row(raw).value()?.at, limits::PULLERS_KEPT),
             TableId::Stories => {
                 let has_expired = |story: &Story| self.confirmed.since(story.at).max(story.at.since(now)) > STORY_KEPT;
                 return Ok(stories::remove_if(context, &STORIES.row(raw), has_expired)?);

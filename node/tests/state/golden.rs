@@ -39,7 +39,9 @@ use roadstead_proto::metadata::command::{
 use roadstead_proto::metadata::row::{Children, EntryCount, EntryUse, Indexed, LastUse};
 use roadstead_proto::pb::meta::v1 as pb;
 use roadstead_proto::records::facts::{DigestRecord, FactsCount};
-use roadstead_proto::records::statistics::{Counts, HalfHourCounts, RowCount, Series, StatisticsRow, WeekCounts};
+use roadstead_proto::records::statistics::{
+    Counts, HalfHourCounts, PullerKey, RowCount, Series, StatisticsRow, WeekCounts,
+};
 use roadstead_proto::records::statistics::{LostGateway, PullerCount};
 use roadstead_proto::records::story::Story;
 use roadstead_proto::time::Timestamp;
@@ -112,6 +114,30 @@ fn table_numbers() {
 }
 
 #[test]
+fn keys_of_pullers() {
+    let served = PullerKey {
+        group: GroupId(1),
+        repository: "a".parse().unwrap(),
+        digest: Digest::Sha256([7; 32]),
+        upstream: Some(UpstreamId(2)),
+        account: "b".to_owned(),
+        tag: "c".parse().ok(),
+        rule: None,
+    };
+    let refused = PullerKey { upstream: None, tag: None, rule: Some("d".to_owned()), ..served.clone() };
+
+    for (key, end) in [(served, "000000000000000262006300"), (refused, "00000000000000006200006400")] {
+        let bytes = table::PULLERS.key_bytes(&key);
+        assert_eq!(hex(&bytes), format!("0000000000000001610001{}{end}", "07".repeat(32)));
+        assert_eq!(table::PULLERS.row((bytes, Vec::new())).try_key(), Some(key));
+    }
+
+    let count = table::PULLER_COUNTS.key_bytes(table::PullerCountKey(Some(GroupId(1))));
+    assert_eq!(hex(&count), "00000000000000000000000000000001");
+    assert_eq!(table::PULLERS.row((count, Vec::new())).try_key(), None);
+}
+
+#[test]
 fn statistics() {
     let mut golden = Golden::new("statistics");
     let day = Day(20_784);
@@ -125,12 +151,16 @@ fn statistics() {
         rule: "d",
     };
     assert_eq!(
-        hex(&labels.key(&table::series_prefix(day, Series::Accounts))),
+        hex(&table::STATISTICS_BY_DAY.key_bytes(table::StatisticsKey::new(day, Series::Accounts, labels))),
         "00000000000051300100000000000000010000000000000002000000000000000361006200630064"
     );
-    assert_eq!(table::Labels::parse(&labels.key(&[])), Some(labels));
+    assert_eq!(table::Labels::parse(&labels.encode()), Some(labels));
     assert_eq!(
-        hex(&table::row_count_key(day, Series::Images, Some(GroupId(1)))),
+        hex(&table::DAY_ROW_COUNTS.key_bytes(table::RowCountKey {
+            day,
+            series: Series::Images,
+            group: Some(GroupId(1))
+        })),
         "0000000000005130ff030000000000000001"
     );
     golden.add(&RowCount { rows: 1 });

@@ -7,10 +7,8 @@ use roadstead_proto::records::statistics::{
     Counts, Resolution, RowCount, Series, StatisticsPage, StatisticsQuery, StatisticsRow,
 };
 use roadstead_proto::time::Timestamp;
-use roadstead_proto::wire::Record as _;
 use roadstead_state::read;
-use roadstead_state::rows::RowsMut as _;
-use roadstead_state::table::{self, TableId};
+use roadstead_state::table::{DAY_ROW_COUNTS, RowCountKey, TableId};
 
 use crate::statistics::ever;
 use crate::world::StateFixture;
@@ -73,9 +71,9 @@ fn everything() -> StatisticsQuery {
 impl StateFixture {
     /// Counts all but [`FREE_ROWS`] of today's rows as taken by other groups, so that a test reaches the limit quickly.
     pub(crate) fn crowd(&mut self) {
-        let key = table::row_count_key(Day::of(self.now), Series::Images, None);
+        let key = RowCountKey { day: Day::of(self.now), series: Series::Images, group: None };
         let count = RowCount { rows: limits::IMAGE_ROWS_MAX - FREE_ROWS };
-        self.rows.put(TableId::StatisticsByDay, &key, &count.encode()).unwrap();
+        DAY_ROW_COUNTS.put(&mut self.rows, key, &count).unwrap();
     }
 
     fn usage(&self, query: &StatisticsQuery) -> StatisticsPage {

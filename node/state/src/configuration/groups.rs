@@ -10,7 +10,7 @@ use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
 
 use super::size_limit;
-use crate::table::{CHECK_STATES, CLEANUP_POLICIES, GITLAB, GROUPS, PINS, TableId, id_key};
+use crate::table::{CHECK_STATES, CLEANUP_POLICIES, GITLAB, GROUPS, OUTBOXES, PINS};
 use crate::{ApplyError, Context};
 
 /// The upper bound for automatically assigned group ids. A group can have a higher id only if a client has created it
@@ -83,9 +83,7 @@ pub(crate) fn delete(context: &mut Context<'_>, id: GroupId) -> Result<Outcome, 
     CLEANUP_POLICIES.delete(context.rows, id)?;
     PINS.delete_all(context.rows, (id,))?;
     CHECK_STATES.delete_all(context.rows, (id,))?;
-    for (key, _) in context.rows.scan(TableId::Outboxes, &id_key(id.0), None, usize::MAX)? {
-        context.rows.delete(TableId::Outboxes, &key)?;
-    }
+    OUTBOXES.delete_all(context.rows, (id,))?;
     super::verdicts::remove_if(context, |verdict| verdict.group.or(verdict.only_in) == Some(id))?;
 
     // The counter is advanced so that the id of the deleted group is never assigned again. A new group with that id

@@ -6,8 +6,7 @@ use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::records::notices::Outbox;
 
 use super::size_limit;
-use crate::rows::{load, store};
-use crate::table::{self, TableId};
+use crate::table::OUTBOXES;
 use crate::{ApplyError, Context};
 
 pub(crate) fn change(
@@ -23,14 +22,13 @@ pub(crate) fn change(
     let group = Group { webhooks, ..before.clone() };
     size_limit::check(context, Some(id), Some(&before), &group)?;
 
-    let key = table::outbox_key(id, name);
     if let Some(webhook) = webhook {
-        let outbox = load(context.rows, TableId::Outboxes, &key)?;
+        let outbox = OUTBOXES.get(context.rows, (id, name))?;
         let new = Outbox { webhook: name.to_owned(), created_at: webhook.created_at, ..Outbox::default() };
         // A corrected address is tried at once.
-        store(context.rows, TableId::Outboxes, &key, &Outbox { retry_at: None, attempts: 0, ..outbox.unwrap_or(new) })?;
+        OUTBOXES.put(context.rows, (id, name), &Outbox { retry_at: None, attempts: 0, ..outbox.unwrap_or(new) })?;
     } else {
-        context.rows.delete(TableId::Outboxes, &key)?;
+        OUTBOXES.delete(context.rows, (id, name))?;
     }
     context.store_change(&group)?;
     Ok(Outcome::Done)

@@ -15,17 +15,16 @@ use roadstead_proto::image::name::{Reference, RepositoryName};
 use roadstead_proto::metadata::row::Children;
 use roadstead_proto::records::notices::{ClientsPage, ClientsQuery, ImageClient};
 use roadstead_proto::records::statistics::{
-    Counts, PullerKey, PullerRow, PullersPage, PullersQuery, RecalledImage, UNKNOWN_DIGEST,
+    PullerKey, PullerRow, PullersPage, PullersQuery, RecalledImage, UNKNOWN_DIGEST,
 };
 use roadstead_proto::time::Timestamp;
-use roadstead_proto::wire::Record as _;
 
 use super::related_manifests::RelatedManifests;
 use super::single::{counters, upstream};
 use crate::records::pullers::count;
 use crate::resource_tables::load_resources;
-use crate::rows::{InvalidKey, Rows, RowsError, load, load_all};
-use crate::table::{self, TableId, id_key};
+use crate::rows::{Rows, RowsError};
+use crate::table::{AsKey as _, CHILDREN, LOST_GATEWAYS, PULLERS, Row, VERDICTS};
 
 /// The most rows that a query returns. It reads at most ten times as many.
 const FOUND_MAX: usize = 50_000;
@@ -42,7 +41,7 @@ pub(crate) fn search(rows: &dyn Rows, query: &PullersQuery) -> Result<PullersPag
 
     let mut page = PullersPage {
         dropped_at: count(rows, query.group)?.dropped_at,
-        lost_gateways: load_all(rows, TableId::LostGateways, &[])?,
+        lost_gateways: LOST_GATEWAYS.values(rows, ())?,
         restored_at: Some(counters(rows)?.restored_at).filter(|at| *at > Timestamp(0)),
         ..PullersPage::default()
     };
@@ -67,7 +66,7 @@ pub(crate) fn search(rows: &dyn Rows, query: &PullersQuery) -> Result<PullersPag
     }
 
     let mut recalls = HashMap::<_, Vec<_>>::new();
-    for verdict in load_all::<Verdict>(rows, TableId::Verdicts, &[])? {
+    for verdict in VERDICTS.values(rows, ())? {
         if verdict.kind == VerdictKind::Recalled {
             recalls.entry(verdict.digest).or_default().push(verdict);
         }
@@ -117,11 +116,17 @@ fn digests_with_prefix(rows: &dyn Rows, only_group: Option<GroupId>, digits: &st
     for group in load_resources::<Group>(rows)?.iter().filter(|group| only_group.is_none_or(|id| id == group.id)) {
         for repository in repositories(rows, group)? {
             for algorithm in [Algorithm::Sha256, Algorithm::Sha512] {
-                let prefix = table::puller_hash_prefix(group.id, &repository, algorithm, &start);
-                let mut after: Option<Vec<u8>> = None;
-                while let Some((key, _)) = rows.scan(TableId::Pullers, &prefix, after.as_deref(), 1)?.pop() {
-                    let digest = table::puller_of_key(&key).ok_or(InvalidKey(TableId::Pullers))?.digest;
-                    after = Some([table::puller_prefix(group.id, &repository, Some(&digest)), vec![u8::MAX]].concat());
+                // This prefix ends within a part of the key, so the scan can only use it as a cursor.
+                let mut prefix = PULLERS.start_of((group.id, &repository));
+                algorithm.write(&mut prefix);
+                prefix.extend_from_slice(&start);
+
+                let mut after = prefix.clone();
+                while let Some(row) = PULLERS.first(rows, (group.id, &repository), Some(&after))?
+                    && row.key_bytes().starts_with(&prefix)
+                {
+                    let digest = row.key()?.digest;
+                    after = PULLERS.end_of((group.id, &repository, &digest));
                     found.insert(digest);
                 }
             }
@@ -133,24 +138,23 @@ fn digests_with_prefix(rows: &dyn Rows, only_group: Option<GroupId>, digits: &st
 
 /// Lists one page of the accounts that have pulled digests of a repository.
 pub(crate) fn clients(rows: &dyn Rows, query: &ClientsQuery) -> Result<ClientsPage, RowsError> {
-    let prefix = table::puller_prefix(query.group, &query.repository, None);
-    let mut batch = rows.scan(TableId::Pullers, &prefix, query.after.as_deref(), CLIENTS_PAGE)?;
+    let mut batch = PULLERS.scan(rows, (query.group, &query.repository), query.after.as_deref(), CLIENTS_PAGE)?;
 
     let mut distinct = BTreeSet::new();
-    for (key, value) in &batch {
-        let row = table::puller_of_key(key).ok_or(InvalidKey(TableId::Pullers))?;
-        if row.is_refusal() || Counts::decode(value)?.last_pulled_at.unwrap_or_default() < query.from {
+    for row in &batch {
+        let key = row.key()?;
+        if key.is_refusal() || row.value()?.last_pulled_at.unwrap_or_default() < query.from {
             continue;
         }
 
-        let account = if row.account.starts_with(ANONYMOUS) { ANONYMOUS.to_owned() } else { row.account };
-        distinct.insert(ImageClient { upstream: row.upstream, digest: row.digest, tag: row.tag, account });
+        let account = if key.account.starts_with(ANONYMOUS) { ANONYMOUS.to_owned() } else { key.account };
+        distinct.insert(ImageClient { upstream: key.upstream, digest: key.digest, tag: key.tag, account });
     }
 
     Ok(ClientsPage {
         clients: distinct.into_iter().collect(),
         dropped_at: count(rows, Some(query.group))?.dropped_at,
-        next: if batch.len() == CLIENTS_PAGE { batch.pop().map(|(key, _)| key) } else { None },
+        next: if batch.len() == CLIENTS_PAGE { batch.pop().map(Row::into_cursor) } else { None },
     })
 }
 
@@ -173,8 +177,8 @@ fn recalled_images(
 
     for same in found.chunk_by(is_same_manifest) {
         let PullerKey { ref repository, digest, upstream: id, .. } = same[0].key;
-        let children: Option<Children> = match id {
-            Some(id) => load(rows, TableId::Children, &table::content_key(id, repository, &digest))?,
+        let children = match id {
+            Some(id) => CHILDREN.get(rows, (id, repository, &digest))?,
             None => None,
         };
 
@@ -209,12 +213,16 @@ fn read_repository(
 
     let mut found = Vec::new();
     for digest in lookups {
-        let prefix = table::puller_prefix(group.id, repository, digest);
-        for (key, value) in rows.scan(TableId::Pullers, &prefix, None, *room)? {
-            *room -= 1;
-            let row = table::puller_of_key(&key).ok_or(InvalidKey(TableId::Pullers))?;
-            if digests.is_empty() || digests.contains(&row.digest) {
-                found.push(PullerRow { key: row, counts: Counts::decode(&value)? });
+        let stored = match digest {
+            Some(digest) => PULLERS.scan(rows, (group.id, repository, digest), None, *room)?,
+            None => PULLERS.scan(rows, (group.id, repository), None, *room)?,
+        };
+        *room -= stored.len();
+
+        for row in stored {
+            let key = row.key()?;
+            if digests.is_empty() || digests.contains(&key.digest) {
+                found.push(PullerRow { key, counts: row.value()? });
             }
         }
     }
@@ -225,9 +233,9 @@ fn read_repository(
 fn repositories(rows: &dyn Rows, group: &Group) -> Result<Vec<RepositoryName>, RowsError> {
     let mut repositories = Vec::new();
     let mut after = None;
-    while let Some((key, _)) = rows.scan(TableId::Pullers, &id_key(group.id.0), after.as_deref(), 1)?.pop() {
-        let repository = table::puller_of_key(&key).ok_or(InvalidKey(TableId::Pullers))?.repository;
-        after = Some([table::puller_prefix(group.id, &repository, None), vec![u8::MAX]].concat());
+    while let Some(row) = PULLERS.first(rows, (group.id,), after.as_deref())? {
+        let repository = row.key()?.repository;
+        after = Some(PULLERS.end_of((group.id, &repository)));
         repositories.push(repository);
     }
     Ok(repositories)

@@ -13,8 +13,8 @@ use roadstead_proto::metadata::row::Children;
 
 use super::{references, upstream};
 use crate::resource_tables::load_resources;
-use crate::rows::{Rows, RowsError, load_all};
-use crate::table::{CHILDREN, CONTENT_ACCESS, PARENTS, ReferenceKind, TAGS, TableId, parent_key};
+use crate::rows::{Rows, RowsError};
+use crate::table::{CHILDREN, CONTENT_ACCESS, LOST_GATEWAYS, PARENTS, ReferenceKind, TAGS, parent_key};
 
 /// The most repositories of a manifest, and the most tags or indexes in each, that are read.
 const RELATED_MAX: usize = 200;
@@ -150,7 +150,7 @@ fn reachable(
 
 pub fn images(rows: &dyn Rows, group: Option<GroupId>, digests: &[Digest]) -> Result<ImagesView, RowsError> {
     let related = RelatedManifests::new(rows, group)?;
-    let mut view = ImagesView { lost_gateways: load_all(rows, TableId::LostGateways, &[])?, ..ImagesView::default() };
+    let mut view = ImagesView { lost_gateways: LOST_GATEWAYS.values(rows, ())?, ..ImagesView::default() };
     for digest in digests {
         let places = related.places(digest)?;
         if places.is_empty() {

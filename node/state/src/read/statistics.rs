@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use roadstead_proto::configuration::registry::Registry;
+use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use roadstead_proto::day::Day;
 use roadstead_proto::image::filter::ImageFilter;
 use roadstead_proto::image::name::RepositoryName;
@@ -15,21 +15,19 @@ use roadstead_proto::records::statistics::{
     Counts, HALF_HOURS_PER_DAY, HalfHour, HalfHourCounts, Resolution, Series, StatisticsPage, StatisticsQuery,
     StatisticsRow, WeekCounts,
 };
-use roadstead_proto::wire::Record as _;
 
-use crate::records::statistics::{Partition, unpack};
-use crate::rows::{InvalidKey, RawRow, Rows, RowsError, load};
-use crate::table::{Labels, TableId, id_key};
-
-/// No name contains this byte, so a key that ends with it follows all keys with the same beginning.
-const AFTER_ALL_NAMES: u8 = u8::MAX;
+use crate::records::statistics::{Layout, Partition, unpack};
+use crate::rows::{InvalidKey, RawRow, Rows, RowsError};
+use crate::table::{
+    Labels, REGISTRIES, Row, STATISTICS_BY_DAY, STATISTICS_BY_HALF_HOUR, STATISTICS_BY_WEEK, StatisticsKey, TableId,
+};
 
 /// Runs the query. The newest day is read first, so that a limit cuts off the oldest counts.
 pub fn statistics(rows: &dyn Rows, query: &StatisticsQuery) -> Result<StatisticsPage, RowsError> {
     let mut page = StatisticsPage::default();
     let Some(mut sums) = Sums::new(query) else { return Ok(page) };
 
-    let scanner = Scanner { rows, owner: owner_prefix(rows, query)?, repository: query.repository.as_ref() };
+    let scanner = Scanner::new(rows, query)?;
     let offset = usize::try_from(query.offset).unwrap_or(usize::MAX);
     let end = offset.saturating_add(usize::try_from(query.limit.min(limits::STATISTICS_SUMS_MAX)).unwrap_or_default());
     let scan_max = if query.series.has_half_hours() { limits::SERIES_SCAN_MAX } else { limits::IMAGE_SCAN_MAX };
@@ -44,7 +42,7 @@ pub fn statistics(rows: &dyn Rows, query: &StatisticsQuery) -> Result<Statistics
         let slice = scanner.slice(&sources, after)?;
         page.next_slice = slice.end;
         for (source, stored) in sources.iter().zip(slice.rows) {
-            sums.add_source(source, &stored)?;
+            sums.add_source(source, stored)?;
         }
     } else {
         for source in &sources {
@@ -55,7 +53,7 @@ pub fn statistics(rows: &dyn Rows, query: &StatisticsQuery) -> Result<Statistics
                 page.is_cut = true;
                 break;
             }
-            sums.add_source(source, &scanner.scan(source.partition, &[], usize::MAX)?)?;
+            sums.add_source(source, scanner.scan(source.partition, &[], usize::MAX)?)?;
         }
     }
 
@@ -64,17 +62,6 @@ pub fn statistics(rows: &dyn Rows, query: &StatisticsQuery) -> Result<Statistics
     page.has_next = sums.closed.len() > end;
     page.rows = sums.closed.iter().take(end).skip(offset).filter_map(|sum| sum.row(query.series)).collect();
     Ok(page)
-}
-
-/// The bytes that restrict a scan of statistics to the queried group (tenant) or virtual registry. They consist of the
-/// group's id, followed by the registry's id if the query has one. They are empty if the group is unknown.
-fn owner_prefix(rows: &dyn Rows, query: &StatisticsQuery) -> Result<Vec<u8>, RowsError> {
-    let registry: Option<Registry> = match query.registry {
-        Some(id) => load(rows, TableId::Registries, &id_key(id.0))?,
-        None => None,
-    };
-    let group = query.group.or(registry.map(|registry| registry.group));
-    Ok([group.map(|id| id.0), query.registry.map(|id| id.0)].into_iter().map_while(|id| id).flat_map(id_key).collect())
 }
 
 /// A partition that a query reads, with those of its days that the query covers.
@@ -92,19 +79,36 @@ struct Slice {
 }
 
 /// Reads the rows of the queried group, registry and repository, and skips all others.
+///
+/// One query may read from all three tables, so the rows get their value type only in [`Sums::add_source`]. The tables
+/// have the same keys, which lets [`STATISTICS_BY_DAY`] encode the prefixes and cursors for all of them.
 struct Scanner<'a> {
     rows: &'a dyn Rows,
-    /// See [`owner_prefix`].
-    owner: Vec<u8>,
+    /// The queried group, or else that of the queried registry.
+    group: Option<GroupId>,
+    registry: Option<RegistryId>,
     repository: Option<&'a RepositoryName>,
 }
 
-impl Scanner<'_> {
+impl<'a> Scanner<'a> {
+    fn new(rows: &'a dyn Rows, query: &'a StatisticsQuery) -> Result<Self, RowsError> {
+        let group = match (query.group, query.registry) {
+            (None, Some(id)) => REGISTRIES.get(rows, id)?.map(|registry| registry.group),
+            (group, _) => group,
+        };
+        Ok(Self { rows, group, registry: query.registry, repository: query.repository.as_ref() })
+    }
+
     /// Returns at most `limit` rows whose encoded labels follow `after`, in key order. Catch-all rows are included.
     fn scan(&self, partition: Partition, after: &[u8], limit: usize) -> Result<Vec<RawRow>, RowsError> {
-        let (table, prefix) = (partition.table, partition.prefix());
-        let of_owner = [&prefix[..], &self.owner].concat();
-        let mut after = [&prefix, after].concat();
+        let Partition { first_day: day, series, .. } = partition;
+        let table = partition.table();
+        let of_owner = match (self.group, self.registry) {
+            (None, _) => STATISTICS_BY_DAY.start_of((day, series)),
+            (group, None) => STATISTICS_BY_DAY.start_of((day, series, group)),
+            (group, registry) => STATISTICS_BY_DAY.start_of((day, series, group, registry)),
+        };
+        let mut after = cursor(partition, after);
         let Some(repository) = self.repository else { return self.rows.scan(table, &of_owner, Some(&after), limit) };
 
         // Rows are sorted by group, registry and upstream before the repository. The scan therefore visits each
@@ -113,13 +117,13 @@ impl Scanner<'_> {
         while found.len() < limit
             && let Some((key, _)) = self.rows.scan(table, &of_owner, Some(&after), 1)?.pop()
         {
-            let ids = key.get(..prefix.len() + Labels::IDS_LEN).ok_or(InvalidKey(table))?;
+            let Labels { group, registry, upstream, .. } = StatisticsKey::labels_of(&key).ok_or(InvalidKey(table))?;
             // A catch-all row has no repository.
             for name in ["", repository.as_str()] {
-                let of_name = [ids, name.as_bytes(), &[0]].concat();
+                let of_name = STATISTICS_BY_DAY.start_of((day, series, group, registry, upstream, name));
                 found.extend(self.rows.scan(table, &of_name, Some(&after), limit - found.len())?);
             }
-            after = [ids, &[AFTER_ALL_NAMES]].concat();
+            after = STATISTICS_BY_DAY.end_of((day, series, group, registry, upstream));
         }
         Ok(found)
     }
@@ -136,14 +140,18 @@ impl Scanner<'_> {
         for Source { partition, .. } in sources {
             let mut stored = self.scan(*partition, after, share)?;
             if let Some((last, _)) = stored.get(share - 1) {
-                let prefix = partition.prefix();
-                let labels = Labels::parse(&last[prefix.len()..]).ok_or(InvalidKey(partition.table))?;
-                let account = labels.account_prefix();
+                let table = partition.table();
+                let Labels { group, registry, upstream, repository, account, .. } =
+                    StatisticsKey::labels_of(last).ok_or(InvalidKey(table))?;
+                let of_account =
+                    (partition.first_day, partition.series, group, registry, upstream, repository, account);
 
-                let of_account = [&prefix[..], &account].concat();
-                let remaining_tags = self.rows.scan(partition.table, &of_account, Some(last), usize::MAX)?;
+                let labels_start = cursor(*partition, &[]).len();
+                ends.push(STATISTICS_BY_DAY.end_of(of_account).split_off(labels_start));
+
+                let prefix = STATISTICS_BY_DAY.start_of(of_account);
+                let remaining_tags = self.rows.scan(table, &prefix, Some(last), usize::MAX)?;
                 stored.extend(remaining_tags);
-                ends.push([account, vec![AFTER_ALL_NAMES]].concat());
             }
             rows.push(stored);
         }
@@ -152,12 +160,19 @@ impl Scanner<'_> {
         let end = ends.into_iter().min();
         if let Some(end) = &end {
             for (source, stored) in sources.iter().zip(&mut rows) {
-                let end_key = [&source.partition.prefix()[..], end].concat();
+                let end_key = cursor(source.partition, end);
                 stored.truncate(stored.partition_point(|(key, _)| *key < end_key));
             }
         }
         Ok(Slice { rows, end })
     }
+}
+
+/// The position that encoded labels have in a partition.
+fn cursor(partition: Partition, labels: &[u8]) -> Vec<u8> {
+    let mut cursor = STATISTICS_BY_DAY.start_of((partition.first_day, partition.series));
+    cursor.extend_from_slice(labels);
+    cursor
 }
 
 struct Sum {
@@ -263,56 +278,61 @@ impl<'a> Sums<'a> {
         }
     }
 
-    fn add_source(&mut self, source: &Source, stored: &[RawRow]) -> Result<(), RowsError> {
-        let Partition { table, first_day, .. } = source.partition;
-        let prefix_length = source.partition.prefix().len();
+    fn add_source(&mut self, source: &Source, stored: Vec<RawRow>) -> Result<(), RowsError> {
         self.scanned += stored.len();
 
-        let selects_images = self.query.repository.is_some() || self.image.is_some();
-        let mut labelled = Vec::new();
-        for (key, value) in stored {
-            let labels = Labels::parse(&key[prefix_length..]).ok_or(InvalidKey(table))?;
-            if selects_images && labels.repository.is_empty() {
-                self.has_unattributed_pulls = true;
-            } else {
-                labelled.push((labels, &value[..]));
-            }
-        }
-
-        match table {
-            TableId::StatisticsByHalfHour => self.add_half_hours(first_day, &labelled),
-            TableId::StatisticsByWeek => self.add_week(source, &labelled),
-            _ => self.add_day(first_day, &labelled),
+        let Partition { layout, first_day, .. } = source.partition;
+        match layout {
+            Layout::HalfHours => self.add_half_hours(first_day, &STATISTICS_BY_HALF_HOUR.rows(stored)),
+            Layout::Day => self.add_day(first_day, &STATISTICS_BY_DAY.rows(stored)),
+            Layout::Week => self.add_week(source, &STATISTICS_BY_WEEK.rows(stored)),
         }
     }
 
-    fn add_half_hours(&mut self, day: Day, stored: &[(Labels<'_>, &[u8])]) -> Result<(), RowsError> {
-        for (labels, value) in stored {
-            if self.selects(labels) {
-                let mut half_hours = unpack(&HalfHourCounts::decode(value)?)?;
+    /// The labels in a key. `None` for a catch-all row if the query selects particular images, which marks it as cut.
+    fn usable_labels<'k>(&mut self, table: TableId, key: &'k [u8]) -> Result<Option<Labels<'k>>, RowsError> {
+        let labels = StatisticsKey::labels_of(key).ok_or(InvalidKey(table))?;
+        let selects_images = self.query.repository.is_some() || self.image.is_some();
+        if selects_images && labels.repository.is_empty() {
+            self.has_unattributed_pulls = true;
+            return Ok(None);
+        }
+        Ok(Some(labels))
+    }
+
+    fn add_half_hours(&mut self, day: Day, stored: &[Row<StatisticsKey, HalfHourCounts>]) -> Result<(), RowsError> {
+        for row in stored {
+            if let Some(labels) = self.usable_labels(TableId::StatisticsByHalfHour, row.key_bytes())?
+                && self.selects(&labels)
+            {
+                let mut half_hours = unpack(&row.value()?)?;
                 self.scanned += half_hours.len();
                 half_hours.retain(|(index, _)| self.span.contains(&HalfHour::in_day(day, *index)));
-                self.add(*labels, &half_hours);
+                self.add(labels, &half_hours);
             }
         }
         self.finish_day(day);
         Ok(())
     }
 
-    fn add_day(&mut self, day: Day, stored: &[(Labels<'_>, &[u8])]) -> Result<(), RowsError> {
-        let mut counted = Vec::new();
-        for (labels, value) in stored {
-            counted.push((*labels, Counts::decode(value)?));
+    fn add_day(&mut self, day: Day, stored: &[Row<StatisticsKey, Counts>]) -> Result<(), RowsError> {
+        let mut counted = Vec::with_capacity(stored.len());
+        for row in stored {
+            if let Some(labels) = self.usable_labels(TableId::StatisticsByDay, row.key_bytes())? {
+                counted.push((labels, row.value()?));
+            }
         }
         self.add_whole_days(counted);
         self.finish_day(day);
         Ok(())
     }
 
-    fn add_week(&mut self, source: &Source, stored: &[(Labels<'_>, &[u8])]) -> Result<(), RowsError> {
-        let mut weeks = Vec::new();
-        for (labels, value) in stored {
-            weeks.push((*labels, WeekCounts::decode(value)?));
+    fn add_week(&mut self, source: &Source, stored: &[Row<StatisticsKey, WeekCounts>]) -> Result<(), RowsError> {
+        let mut weeks = Vec::with_capacity(stored.len());
+        for row in stored {
+            if let Some(labels) = self.usable_labels(TableId::StatisticsByWeek, row.key_bytes())? {
+                weeks.push((labels, row.value()?));
+            }
         }
 
         let days: Vec<Day> = (source.days.start().0..=source.days.end().0).rev().map(Day).collect();
@@ -322,7 +342,9 @@ impl<'a> Sums<'a> {
                 let mut sum = Counts::default();
                 for day in period {
                     let index = (day.0 - source.partition.first_day.0) as usize;
-                    sum.add(week.days.get(index).copied().unwrap_or_default());
+                    if let Some(counts) = week.days.get(index) {
+                        sum.add(*counts);
+                    }
                 }
                 (*labels, sum)
             });
@@ -364,8 +386,10 @@ impl<'a> Sums<'a> {
             let suffix = if labels.tag.is_empty() { String::new() } else { format!(":{}", labels.tag) };
             !labels.repository.is_empty() && filter.matches(labels.repository, &suffix)
         };
+        // The ID 0 selects the counts that have no upstream.
+        let upstream = labels.upstream.unwrap_or(UpstreamId(0));
         self.query.registry.is_none_or(|id| labels.registry == Some(id))
-            && (self.query.upstreams.is_empty() || labels.upstream.is_some_and(|id| self.query.upstreams.contains(&id)))
+            && (self.query.upstreams.is_empty() || self.query.upstreams.contains(&upstream))
             && self.image.as_ref().is_none_or(is_image)
     }
 
@@ -386,7 +410,7 @@ impl<'a> Sums<'a> {
         };
 
         let empty = || vec![Counts::default(); (HALF_HOURS_PER_DAY / self.period).into()];
-        let periods = self.open.entry(labels.key(&[])).or_insert_with(empty);
+        let periods = self.open.entry(labels.encode()).or_insert_with(empty);
         for (index, counts) in half_hours {
             periods[usize::from(index / self.period)].add(*counts);
         }

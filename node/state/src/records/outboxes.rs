@@ -17,8 +17,8 @@ use roadstead_proto::records::notices::{
 };
 use roadstead_proto::time::Timestamp;
 
-use crate::rows::{Rows, RowsError, load, load_all, store};
-use crate::table::{self, TableId, id_key};
+use crate::rows::{Rows, RowsError};
+use crate::table::{ANNOUNCED_EVENTS, AnnouncedKey, OUTBOXES};
 use crate::{ApplyError, Context};
 
 /// How long the first notice of a message waits for others.
@@ -47,25 +47,26 @@ impl LoadedOutboxes {
     fn accepting(&mut self, rows: &dyn Rows, key: &NoticeKey) -> Result<Option<&mut Outbox>, RowsError> {
         let outbox = match self.by_webhook.entry(key.webhook.clone()) {
             Entry::Occupied(loaded) => loaded.into_mut(),
-            Entry::Vacant(slot) => {
-                slot.insert(load(rows, TableId::Outboxes, &table::outbox_key(self.group, &key.webhook))?)
-            }
+            Entry::Vacant(slot) => slot.insert(OUTBOXES.get(rows, (self.group, &key.webhook))?),
         };
         let Some(outbox) = outbox else { return Ok(None) };
 
-        let is_announced =
-            rows.contains(TableId::AnnouncedEvents, &table::announced_key(self.group, outbox, key.event))?;
+        let is_announced = ANNOUNCED_EVENTS.contains(rows, announced_key(self.group, outbox, key.event))?;
         Ok((!is_announced && outbox.has_room(key.is_urgent)).then_some(outbox))
     }
 }
 
+fn announced_key(group: GroupId, outbox: &Outbox, event: u64) -> AnnouncedKey {
+    AnnouncedKey { group, webhook: outbox.webhook.clone(), created_at: outbox.created_at, event }
+}
+
 pub(crate) fn search(rows: &dyn Rows, query: &OutboxesQuery) -> Result<Outboxes, RowsError> {
     if let Some(webhook) = &query.webhook {
-        let outbox = load(rows, TableId::Outboxes, &table::outbox_key(query.group, webhook))?;
+        let outbox = OUTBOXES.get(rows, (query.group, webhook))?;
         return Ok(Outboxes { outboxes: Vec::from_iter(outbox) });
     }
 
-    let mut outboxes: Vec<Outbox> = load_all(rows, TableId::Outboxes, &id_key(query.group.0))?;
+    let mut outboxes = OUTBOXES.values(rows, (query.group,))?;
     for message in outboxes.iter_mut().flat_map(|outbox| &mut outbox.messages) {
         message.notices.fill(String::new());
     }
@@ -95,11 +96,11 @@ pub(crate) fn add(
         append(outbox, json.clone(), key.is_urgent, now);
 
         let expiry = LastUse { at: now.after(*remembered) };
-        store(context.rows, TableId::AnnouncedEvents, &table::announced_key(*group, outbox, key.event), &expiry)?;
+        ANNOUNCED_EVENTS.put(context.rows, announced_key(*group, outbox, key.event), &expiry)?;
     }
 
     for outbox in outboxes.by_webhook.values().flatten() {
-        store(context.rows, TableId::Outboxes, &table::outbox_key(*group, &outbox.webhook), outbox)?;
+        OUTBOXES.put(context.rows, (*group, &outbox.webhook), outbox)?;
     }
     Ok(Outcome::Done)
 }
@@ -128,8 +129,8 @@ fn append(outbox: &mut Outbox, notice: String, is_urgent: bool, now: Timestamp) 
 
 pub(crate) fn record_delivery(context: &mut Context<'_>, step: &DeliveryStep) -> Result<Outcome, ApplyError> {
     let now = context.counters.now;
-    let key = table::outbox_key(step.group, &step.webhook);
-    let mut outbox: Outbox = load(context.rows, TableId::Outboxes, &key)?.ok_or(Refusal::Changed)?;
+    let key = (step.group, &step.webhook);
+    let mut outbox = OUTBOXES.get(context.rows, key)?.ok_or(Refusal::Changed)?;
 
     let is_unchanged = |message: &OutboxMessage| {
         (message.number, message.notices.len(), message.attempts)
@@ -156,7 +157,7 @@ pub(crate) fn record_delivery(context: &mut Context<'_>, step: &DeliveryStep) ->
         }
     }
 
-    store(context.rows, TableId::Outboxes, &key, &outbox)?;
+    OUTBOXES.put(context.rows, key, &outbox)?;
     Ok(Outcome::Done)
 }
 

@@ -8,24 +8,23 @@ use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::limits;
 use roadstead_proto::records::statistics::{Counts, PullerCount, PullerKey, StatisticsRow};
 use roadstead_proto::time::Timestamp;
-use roadstead_proto::wire::Record as _;
 
 use super::digests;
 use crate::read::facts::NamedRepository;
-use crate::rows::{Rows, RowsError, load, store};
-use crate::table::{self, TableId};
+use crate::rows::{Rows, RowsError};
+use crate::table::{PULLER_COUNTS, PULLERS, PullerCountKey, Row};
 use crate::{Context, read};
 
 /// The number of rows that a group has, or that all groups have if `group` is `None`.
 pub(crate) fn count(rows: &dyn Rows, group: Option<GroupId>) -> Result<PullerCount, RowsError> {
-    Ok(load(rows, TableId::Pullers, &table::puller_count_key(group))?.unwrap_or_default())
+    Ok(PULLER_COUNTS.get(rows, PullerCountKey(group))?.unwrap_or_default())
 }
 
 fn change_count(context: &mut Context<'_>, group: GroupId, change: impl Fn(&mut PullerCount)) -> Result<(), RowsError> {
     for group in [None, Some(group)] {
         let mut count = count(context.rows, group)?;
         change(&mut count);
-        store(context.rows, TableId::Pullers, &table::puller_count_key(group), &count)?;
+        PULLER_COUNTS.put(context.rows, PullerCountKey(group), &count)?;
     }
     Ok(())
 }
@@ -52,8 +51,7 @@ pub(super) fn record(
         tag: row.tag.clone(),
         rule: row.rule.clone(),
     };
-    let key = table::puller_key(&puller);
-    let known: Option<Counts> = load(context.rows, TableId::Pullers, &key)?;
+    let known = PULLERS.get(context.rows, &puller)?;
 
     // This table may lose rows. What is in use must not depend on it.
     if !puller.is_refusal()
@@ -77,7 +75,7 @@ pub(super) fn record(
     let mut counts = known.unwrap_or_default();
     counts.add(row.counts);
     counts.last_pulled_at = counts.last_pulled_at.map(|at| at.min(now));
-    store(context.rows, TableId::Pullers, &key, &counts)
+    PULLERS.put(context.rows, &puller, &counts)
 }
 
 /// Returns the full name of the image, unless its upstream has been deleted.
@@ -92,11 +90,15 @@ fn record_use(context: &mut Context<'_>, puller: &PullerKey, at: Timestamp) -> R
 }
 
 /// Whether the sweep removes a row. If so, it is no longer counted.
-pub(crate) fn expires(context: &mut Context<'_>, key: &[u8], value: &[u8], now: Timestamp) -> Result<bool, RowsError> {
-    let Some(row) = table::puller_of_key(key) else { return Ok(false) };
-    let has_expired = now.since(Counts::decode(value)?.last_pulled_at.unwrap_or_default()) > limits::PULLERS_KEPT;
+pub(crate) fn expires(
+    context: &mut Context<'_>,
+    row: &Row<PullerKey, Counts>,
+    now: Timestamp,
+) -> Result<bool, RowsError> {
+    let Some(puller) = row.try_key() else { return Ok(false) };
+    let has_expired = now.since(row.value()?.last_pulled_at.unwrap_or_default()) > limits::PULLERS_KEPT;
     if has_expired {
-        change_count(context, row.group, |count| count.rows = count.rows.saturating_sub(1))?;
+        change_count(context, puller.group, |count| count.rows = count.rows.saturating_sub(1))?;
     }
     Ok(has_expired)
 }

@@ -1,10 +1,10 @@
 //! Stores the usage counts that gateways report.
 //!
 //! Each statistics table has one row for each day and set of labels, such as repository and tag. In
-//! `TableId::StatisticsByHalfHour`, that row contains all 48 half hours of the day, so that a query reads fewer rows.
+//! [`STATISTICS_BY_HALF_HOUR`], that row contains all 48 half hours of the day, so that a query reads fewer rows.
 //!
 //! The daily rows of images tell which account has pulled which image. There are many of them, so they are kept only
-//! briefly. The same counts are therefore rolled up into `TableId::StatisticsByWeek` twice: by image without the account,
+//! briefly. The same counts are therefore rolled up into [`STATISTICS_BY_WEEK`] twice: by image without the account,
 //! and by account without the image. Doing that at once, and not when the daily rows expire, lets most reports read the
 //! small sums for recent days too.
 //!
@@ -14,17 +14,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use roadstead_proto::configuration::registry::{GroupId, Registry};
+use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::day::Day;
 use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::limits;
 use roadstead_proto::metadata::outcome::{Changed, Outcome};
-use roadstead_proto::records::statistics::{
-    Counts, HalfHour, HalfHourCounts, RowCount, Series, StatisticsRow, WeekCounts,
-};
+use roadstead_proto::records::statistics::{Counts, HalfHour, HalfHourCounts, RowCount, Series, StatisticsRow};
 
-use crate::rows::{Rows, RowsError, load, store};
-use crate::table::{self, Labels, TableId, id_key};
+use crate::rows::{Rows, RowsError};
+use crate::table::{
+    self, DAY_ROW_COUNTS, HALF_HOUR_ROW_COUNTS, Labels, REGISTRIES, RowCountKey, STATISTICS_BY_DAY,
+    STATISTICS_BY_HALF_HOUR, STATISTICS_BY_WEEK, StatisticsKey, Table, TableId, WEEK_ROW_COUNTS,
+};
 use crate::{ApplyError, Context};
 
 /// Adds the counts that a gateway has reported to the statistics. Ignores counts of deleted virtual registries.
@@ -33,7 +34,7 @@ pub(crate) fn record(context: &mut Context<'_>, rows: &[StatisticsRow]) -> Resul
     let mut with_new_clients = BTreeSet::new();
     for row in rows {
         let Some(id) = row.registry else { continue };
-        let Some(registry) = load::<Registry>(context.rows, TableId::Registries, &id_key(id.0))? else { continue };
+        let Some(registry) = REGISTRIES.get(context.rows, id)? else { continue };
         let series = row.series;
         if series == Series::Digests {
             super::pullers::record(context, registry.group, row, &mut with_new_clients)?;
@@ -52,7 +53,8 @@ pub(crate) fn record(context: &mut Context<'_>, rows: &[StatisticsRow]) -> Resul
         let labels = Labels {
             group: Some(registry.group),
             registry: Some(registry.id),
-            upstream: row.upstream,
+            // The key stores both "no upstream" and the ID 0 as zero, so they must compare as equal.
+            upstream: row.upstream.filter(|id| id.0 != 0),
             repository: row.repository.as_ref().map_or("", RepositoryName::as_str),
             account: row.account.as_deref().unwrap_or_default(),
             tag: row.tag.as_ref().map_or("", Tag::as_str),
@@ -79,28 +81,36 @@ pub(crate) fn record(context: &mut Context<'_>, rows: &[StatisticsRow]) -> Resul
     Ok(Outcome::Done)
 }
 
+/// Selects one of the three tables of statistics. They have the same keys, and differ in what a row holds.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Layout {
+    HalfHours,
+    Day,
+    Week,
+}
+
 /// The rows of one series for one day or week. They are adjacent in their table, and share a limit.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Partition {
-    pub(crate) table: TableId,
+    pub(crate) layout: Layout,
     pub(crate) first_day: Day,
-    series: Series,
+    pub(crate) series: Series,
 }
 
 impl Partition {
     /// A series that is stored both by day and by half hour is counted in the table of days.
     pub(crate) fn of_day(day: Day, series: Series) -> Self {
-        let table = if series.has_days() { TableId::StatisticsByDay } else { TableId::StatisticsByHalfHour };
-        Self { table, first_day: day, series }
+        let layout = if series.has_days() { Layout::Day } else { Layout::HalfHours };
+        Self { layout, first_day: day, series }
     }
 
     pub(crate) fn of_half_hours(day: Day, series: Series) -> Self {
-        Self { table: TableId::StatisticsByHalfHour, first_day: day, series }
+        Self { layout: Layout::HalfHours, first_day: day, series }
     }
 
     /// The sums by image, without accounts, of the week that includes `day`.
     pub(crate) fn images_of_week(day: Day) -> Self {
-        Self { table: TableId::StatisticsByWeek, first_day: table::week_start(day), series: Series::Images }
+        Self { layout: Layout::Week, first_day: table::week_start(day), series: Series::Images }
     }
 
     /// The sums by account and upstream, without images, of the week that includes `day`.
@@ -108,13 +118,34 @@ impl Partition {
         Self { series: Series::Accounts, ..Self::images_of_week(day) }
     }
 
-    pub(crate) fn prefix(self) -> Vec<u8> {
-        table::series_prefix(self.first_day, self.series)
+    fn key(self, labels: Labels<'_>) -> StatisticsKey {
+        StatisticsKey::new(self.first_day, self.series, labels)
+    }
+
+    /// The counts of the partition's rows, which are stored in the same table as those rows.
+    fn row_counts(self) -> Table<RowCountKey, RowCount> {
+        match self.layout {
+            Layout::HalfHours => HALF_HOUR_ROW_COUNTS,
+            Layout::Day => DAY_ROW_COUNTS,
+            Layout::Week => WEEK_ROW_COUNTS,
+        }
+    }
+
+    pub(crate) fn table(self) -> TableId {
+        self.row_counts().id()
+    }
+
+    fn contains(self, rows: &dyn Rows, key: &StatisticsKey) -> Result<bool, RowsError> {
+        match self.layout {
+            Layout::HalfHours => STATISTICS_BY_HALF_HOUR.contains(rows, key),
+            Layout::Day => STATISTICS_BY_DAY.contains(rows, key),
+            Layout::Week => STATISTICS_BY_WEEK.contains(rows, key),
+        }
     }
 
     /// The most rows that all groups together may add.
     pub(crate) fn rows_max(self) -> u64 {
-        if self.series == Series::Images || self.table == TableId::StatisticsByWeek {
+        if self.series == Series::Images || self.layout == Layout::Week {
             return limits::IMAGE_ROWS_MAX;
         }
         limits::SERIES_ROWS_MAX
@@ -122,12 +153,12 @@ impl Partition {
 
     /// The rows that a group has added, or that all groups have if `group` is `None`.
     pub(crate) fn row_count(self, rows: &dyn Rows, group: Option<GroupId>) -> Result<u64, RowsError> {
-        let count: Option<RowCount> = load(rows, self.table, &self.row_count_key(group))?;
+        let count = self.row_counts().get(rows, self.row_count_key(group))?;
         Ok(count.unwrap_or_default().rows)
     }
 
-    fn row_count_key(self, group: Option<GroupId>) -> Vec<u8> {
-        table::row_count_key(self.first_day, self.series, group)
+    fn row_count_key(self, group: Option<GroupId>) -> RowCountKey {
+        RowCountKey { day: self.first_day, series: self.series, group }
     }
 }
 
@@ -140,16 +171,16 @@ fn count_pulls(
     context: &mut Context<'_>,
     at: HalfHour,
     labels: Labels<'_>,
-    image_key: &[u8],
+    image_key: &StatisticsKey,
     reported: Counts,
 ) -> Result<Counts, RowsError> {
     let Counts { lookups, client_downloads, .. } = reported;
     let images = Partition::of_day(at.day(), Series::Images);
     let repository_key = key_within_limit(context, images, Labels { tag: "", ..labels })?;
-    let mut sum: Counts = load(context.rows, TableId::StatisticsByDay, &repository_key)?.unwrap_or_default();
+    let mut sum = STATISTICS_BY_DAY.get(context.rows, &repository_key)?.unwrap_or_default();
     let known_pulls = sum.distinct_pulls();
     sum.add(Counts { lookups, client_downloads, ..Counts::default() });
-    store(context.rows, TableId::StatisticsByDay, &repository_key, &sum)?;
+    STATISTICS_BY_DAY.put(context.rows, &repository_key, &sum)?;
 
     let pulls = sum.distinct_pulls() - known_pulls;
     let hits = reported.hits.min(pulls);
@@ -165,7 +196,7 @@ fn count_pulls(
     }
 
     // A tag keeps its own lookups, so that a query can give it the pulls that were counted by their download.
-    let is_row_of_tag = !labels.tag.is_empty() && image_key == labels.key(&images.prefix());
+    let is_row_of_tag = !labels.tag.is_empty() && *image_key == images.key(labels);
     Ok(Counts { pulls, hits, lookups: if is_row_of_tag { lookups } else { 0 }, client_downloads: 0, ..reported })
 }
 
@@ -173,24 +204,27 @@ fn count_pulls(
 ///
 /// If that would be a new row and the limit of rows is reached, returns the key of a catch-all row instead. A
 /// catch-all row has no labels that clients choose, such as repository names, so there are only a few such rows.
-fn key_within_limit(context: &mut Context<'_>, partition: Partition, labels: Labels<'_>) -> Result<Vec<u8>, RowsError> {
-    let Partition { table, series, .. } = partition;
-    let prefix = partition.prefix();
-    let key = labels.key(&prefix);
-    let upstream = if series.has_days() { None } else { labels.upstream };
+fn key_within_limit(
+    context: &mut Context<'_>,
+    partition: Partition,
+    labels: Labels<'_>,
+) -> Result<StatisticsKey, RowsError> {
+    let key = partition.key(labels);
+    let upstream = if partition.series.has_days() { None } else { labels.upstream };
     let overflow = Labels { group: labels.group, registry: labels.registry, upstream, ..Labels::default() };
-    if labels == overflow || context.rows.contains(table, &key)? {
+    if labels == overflow || partition.contains(context.rows, &key)? {
         return Ok(key);
     }
 
     let total_rows = partition.row_count(context.rows, None)?;
     let group_rows = partition.row_count(context.rows, labels.group)?;
     if group_rows >= partition.rows_max().saturating_sub(total_rows) {
-        return Ok(overflow.key(&prefix));
+        return Ok(partition.key(overflow));
     }
 
-    store(context.rows, table, &partition.row_count_key(None), &RowCount { rows: total_rows + 1 })?;
-    store(context.rows, table, &partition.row_count_key(labels.group), &RowCount { rows: group_rows + 1 })?;
+    let row_counts = partition.row_counts();
+    row_counts.put(context.rows, partition.row_count_key(None), &RowCount { rows: total_rows + 1 })?;
+    row_counts.put(context.rows, partition.row_count_key(labels.group), &RowCount { rows: group_rows + 1 })?;
     Ok(key)
 }
 
@@ -201,29 +235,34 @@ fn roll_up(context: &mut Context<'_>, day: Day, labels: Labels<'_>, counts: Coun
         (Partition::accounts_of_week(day), Labels { repository: "", tag: "", ..labels }),
     ] {
         let key = key_within_limit(context, partition, labels)?;
-        let mut week: WeekCounts = load(context.rows, partition.table, &key)?.unwrap_or_default();
+        let mut week = STATISTICS_BY_WEEK.get(context.rows, &key)?.unwrap_or_default();
 
         let index = (day.0 - partition.first_day.0) as usize;
         if week.days.len() <= index {
             week.days.resize(index + 1, Counts::default());
         }
         week.days[index].add(counts);
-        store(context.rows, partition.table, &key, &week)?;
+        STATISTICS_BY_WEEK.put(context.rows, &key, &week)?;
     }
     Ok(())
 }
 
-fn add_to_day(context: &mut Context<'_>, key: &[u8], counts: Counts) -> Result<(), RowsError> {
-    let mut sum: Counts = load(context.rows, TableId::StatisticsByDay, key)?.unwrap_or_default();
+fn add_to_day(context: &mut Context<'_>, key: &StatisticsKey, counts: Counts) -> Result<(), RowsError> {
+    let mut sum = STATISTICS_BY_DAY.get(context.rows, key)?.unwrap_or_default();
     sum.add(counts);
-    store(context.rows, TableId::StatisticsByDay, key, &sum)
+    STATISTICS_BY_DAY.put(context.rows, key, &sum)
 }
 
-fn add_to_half_hour(context: &mut Context<'_>, key: &[u8], at: HalfHour, counts: Counts) -> Result<(), RowsError> {
-    let packed = load(context.rows, TableId::StatisticsByHalfHour, key)?.unwrap_or_default();
+fn add_to_half_hour(
+    context: &mut Context<'_>,
+    key: &StatisticsKey,
+    at: HalfHour,
+    counts: Counts,
+) -> Result<(), RowsError> {
+    let packed = STATISTICS_BY_HALF_HOUR.get(context.rows, key)?.unwrap_or_default();
     let mut half_hours: BTreeMap<u8, Counts> = unpack(&packed)?.into_iter().collect();
     half_hours.entry(at.index()).or_default().add(counts);
-    store(context.rows, TableId::StatisticsByHalfHour, key, &HalfHourCounts::pack(half_hours))
+    STATISTICS_BY_HALF_HOUR.put(context.rows, key, &HalfHourCounts::pack(half_hours))
 }
 
 pub(crate) fn unpack(packed: &HalfHourCounts) -> Result<Vec<(u8, Counts)>, RowsError> {

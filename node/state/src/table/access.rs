@@ -112,7 +112,8 @@ impl<K: Key, V: Value> Table<K, V> {
         Row { table: self, key, value }
     }
 
-    fn rows(self, raw_rows: Vec<RawRow>) -> Vec<Row<K, V>> {
+    /// Like [`Self::row`], for the result of a scan.
+    pub fn rows(self, raw_rows: Vec<RawRow>) -> Vec<Row<K, V>> {
         let mut rows = Vec::with_capacity(raw_rows.len());
         for raw in raw_rows {
             rows.push(self.row(raw));

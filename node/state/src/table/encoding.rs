@@ -81,6 +81,7 @@ tuple_key!(0 K0 T0, 1 K1 T1, 2 K2 T2);
 tuple_key!(0 K0 T0, 1 K1 T1, 2 K2 T2, 3 K3 T3);
 tuple_key!(0 K0 T0, 1 K1 T1, 2 K2 T2, 3 K3 T3, 4 K4 T4);
 tuple_key!(0 K0 T0, 1 K1 T1, 2 K2 T2, 3 K3 T3, 4 K4 T4, 5 K5 T5);
+tuple_key!(0 K0 T0, 1 K1 T1, 2 K2 T2, 3 K3 T3, 4 K4 T4, 5 K5 T5, 6 K6 T6);
 
 /// Makes a struct a key. Its fields are stored in the order in which they are listed here.
 macro_rules! struct_key {

@@ -26,12 +26,18 @@ use roadstead_proto::metadata::row::{
 };
 use roadstead_proto::records::checks::{CheckKey, CheckRun, CheckState, Findings};
 use roadstead_proto::records::facts::{DigestRecord, FactsCount, FactsKey};
+use roadstead_proto::records::notices::Outbox;
+use roadstead_proto::records::statistics::{
+    Counts, HalfHourCounts, LostGateway, PullerCount, PullerKey, RowCount, WeekCounts,
+};
 use roadstead_proto::records::story::{Story, StorySpace};
 
 use super::cache_keys::{EvictionKey, IndexKey, ParentKey};
 use super::check_keys::{CheckListKey, QueuedPriority, ScheduleKey, TurnKey};
 use super::configuration_keys::{PinKey, SignOutKey, VerdictKey};
 use super::encoding::Empty;
+use super::parts::Unterminated;
+use super::statistics_keys::{AnnouncedKey, PullerCountKey, RowCountKey, StatisticsKey};
 use super::story_keys::{StoryKey, StorySeries};
 
 /// A table whose rows have keys of type `K` and values of type `V`.
@@ -198,11 +204,11 @@ tables! {
     /// The total size of each series of [`STORIES`].
     STORY_SPACE: Table<StorySeries, StorySpace> = (38, StorySpace, "story space");
 
-    /// Still accessed as bytes.
-    STATISTICS_BY_DAY: Table<(), Empty> = (39, StatisticsByDay, "statistics by day");
+    /// The counts of one day for one set of labels. Also holds [`DAY_ROW_COUNTS`].
+    STATISTICS_BY_DAY: Table<StatisticsKey, Counts> = (39, StatisticsByDay, "statistics by day");
 
-    /// Still accessed as bytes.
-    STATISTICS_BY_HALF_HOUR: Table<(), Empty> = (40, StatisticsByHalfHour, "statistics by half hour");
+    /// The counts of all half hours of one day for one set of labels. Also holds [`HALF_HOUR_ROW_COUNTS`].
+    STATISTICS_BY_HALF_HOUR: Table<StatisticsKey, HalfHourCounts> = (40, StatisticsByHalfHour, "statistics by half hour");
 
     /// The signature tags that an upstream is known not to have.
     MISSING_SIGNATURES: Table<(UpstreamId, RepositoryName, Tag), TagEntry> = (41, MissingSignatures, "missing signatures");
@@ -219,11 +225,11 @@ tables! {
     /// The digests that were recalled, released or accepted.
     VERDICTS: Table<VerdictKey, Verdict> = (45, Verdicts, "verdicts");
 
-    /// Still accessed as bytes.
-    PULLERS: Table<(), Empty> = (46, Pullers, "pullers");
+    /// Which account has pulled which digest, or was refused it. Also holds [`PULLER_COUNTS`].
+    PULLERS: Table<PullerKey, Counts> = (46, Pullers, "pullers");
 
-    /// Still accessed as bytes.
-    LOST_GATEWAYS: Table<(), Empty> = (47, LostGateways, "lost gateways");
+    /// The gateways that did not end their session themselves, by name.
+    LOST_GATEWAYS: Table<Unterminated, LostGateway> = (47, LostGateways, "lost gateways");
 
     /// The run of each check of each digest.
     CHECKS: Table<CheckKey, CheckRun> = (48, Checks, "checks");
@@ -234,8 +240,8 @@ tables! {
     /// The findings of each run's latest scan.
     FINDINGS: Table<CheckKey, Findings> = (50, Findings, "findings");
 
-    /// Still accessed as bytes.
-    OUTBOXES: Table<(), Empty> = (51, Outboxes, "outboxes");
+    /// The notices that wait for each webhook, by its group and name.
+    OUTBOXES: Table<(GroupId, String), Outbox> = (51, Outboxes, "outboxes");
 
     /// The facts about each digest. A scan of a whole group also finds its row of [`FACTS_COUNTS`].
     DIGEST_FACTS: Table<FactsKey, DigestRecord> = (52, DigestFacts, "digest facts");
@@ -246,11 +252,11 @@ tables! {
     /// When each check has been required, when its workers were seen, and whose turn it was last.
     CHECK_STATES: Table<(GroupId, CheckName), CheckState> = (54, CheckStates, "check states");
 
-    /// Still accessed as bytes.
-    ANNOUNCED_EVENTS: Table<(), Empty> = (55, AnnouncedEvents, "announced events");
+    /// The events that each webhook has been told about. The value is the time at which the row expires.
+    ANNOUNCED_EVENTS: Table<AnnouncedKey, LastUse> = (55, AnnouncedEvents, "announced events");
 
-    /// Still accessed as bytes.
-    STATISTICS_BY_WEEK: Table<(), Empty> = (56, StatisticsByWeek, "statistics by week");
+    /// The daily sums by image and by account, under the first day of their week. Also holds [`WEEK_ROW_COUNTS`].
+    STATISTICS_BY_WEEK: Table<StatisticsKey, WeekCounts> = (56, StatisticsByWeek, "statistics by week");
 }
 
 /// The runs that wait for their due time. They share the table of [`CHECK_QUEUE`], in lanes of their own.
@@ -258,6 +264,18 @@ pub const CHECK_SCHEDULE: Table<ScheduleKey, QueuedPriority> = Table::new(TableI
 
 /// The number of each group's rows in [`DIGEST_FACTS`], whose table it shares.
 pub const FACTS_COUNTS: Table<GroupId, FactsCount> = Table::new(TableId::DigestFacts);
+
+/// How many rows each series has in [`STATISTICS_BY_DAY`].
+pub const DAY_ROW_COUNTS: Table<RowCountKey, RowCount> = Table::new(TableId::StatisticsByDay);
+
+/// How many rows each series has in [`STATISTICS_BY_HALF_HOUR`], unless it is counted in [`DAY_ROW_COUNTS`].
+pub const HALF_HOUR_ROW_COUNTS: Table<RowCountKey, RowCount> = Table::new(TableId::StatisticsByHalfHour);
+
+/// How many rows each series has in [`STATISTICS_BY_WEEK`].
+pub const WEEK_ROW_COUNTS: Table<RowCountKey, RowCount> = Table::new(TableId::StatisticsByWeek);
+
+/// How many rows each group has in [`PULLERS`].
+pub const PULLER_COUNTS: Table<PullerCountKey, PullerCount> = Table::new(TableId::Pullers);
 
 impl TableId {
     /// The number that is stored on disk.

@@ -1,49 +1,68 @@
-//! Builds and parses the keys of the tables of statistics and of `TableId::Pullers`.
+//! The keys of the tables of statistics, pullers and announced events.
 
 use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use roadstead_proto::day::Day;
-use roadstead_proto::image::digest::{Algorithm, Digest};
+use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::records::statistics::{PullerKey, Series};
+use roadstead_proto::time::Timestamp;
 
-use super::keys::{Key, Parts, id_key};
+use super::encoding::{AsKey, Key, stored_as, struct_key};
+use super::parts::read_text;
 
-/// Marks a key whose value is the number of statistics rows of a day, and not a statistic. The byte follows the day in
-/// the key. Ordinary keys have a `Series` number there, which is never 255.
+/// Follows the day in a [`RowCountKey`]. A [`StatisticsKey`] has its series there, which is never 255.
 const ROW_COUNT: u8 = u8::MAX;
 
-/// The number of days in a row of `TableId::StatisticsByWeek`.
+/// The number of days in a row of weekly statistics.
 pub const WEEK_DAYS: u32 = 7;
 
-/// The day with which the keys of `TableId::StatisticsByWeek` begin for the week of `day`. Weeks are counted from
-/// 1970-01-01.
+/// The day with which the keys of weekly statistics begin for the week of `day`. Weeks are counted from 1970-01-01.
 pub fn week_start(day: Day) -> Day {
     day.before(day.0 % WEEK_DAYS)
 }
 
-/// Whether a key belongs to a series, as one of its rows or row counts.
-pub fn is_key_of_series(key: &[u8], series: Series) -> bool {
-    let after_day = key.get(size_of::<u64>()..).unwrap_or_default();
-    after_day.strip_prefix(&[ROW_COUNT]).unwrap_or(after_day).first() == Some(&(series as u8))
+stored_as!(Series: u8, |series| *series as u8, |byte| Self::try_from(i32::from(byte)).ok());
+
+/// The key of a row of statistics: a day, a series and [`Labels`].
+///
+/// The labels stay encoded. A query reads up to a million keys, and borrows their texts with [`Self::labels_of`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StatisticsKey {
+    pub day: Day,
+    pub series: Series,
+    labels: Vec<u8>,
 }
 
-/// The common key prefix of all rows of one kind of statistic (series) on one day.
-pub fn series_prefix(day: Day, series: Series) -> Vec<u8> {
-    [&id_key(day.0.into())[..], &[series as u8]].concat()
-}
-
-/// The key of a counter that holds the number of rows for one kind of statistic (series) on one day. It counts the rows
-/// of `group`, or of all groups if that is `None`.
-pub fn row_count_key(day: Day, series: Series, group: Option<GroupId>) -> Vec<u8> {
-    let mut key = [&id_key(day.0.into())[..], &[ROW_COUNT, series as u8]].concat();
-    if let Some(group) = group {
-        key.extend(id_key(group.0));
+impl StatisticsKey {
+    pub fn new(day: Day, series: Series, labels: Labels<'_>) -> Self {
+        Self { day, series, labels: labels.encode() }
     }
-    key
+
+    /// The labels in the stored form of a key. `None` if they are malformed.
+    pub fn labels_of(key: &[u8]) -> Option<Labels<'_>> {
+        const DAY_AND_SERIES: usize = size_of::<u64>() + 1;
+        Labels::parse(key.get(DAY_AND_SERIES..)?)
+    }
 }
 
-/// The labels of a statistics row, which follow the [`series_prefix`] in its key. A label that the row does not have is
-/// `None` or empty. The texts are borrowed from the key and not validated, because a query parses up to a million keys.
+impl Key for StatisticsKey {
+    /// The day and series, the three IDs, the repository and the account.
+    type Parts = (Day, Series, Option<GroupId>, Option<RegistryId>, Option<UpstreamId>, String, String);
+
+    fn read(bytes: &mut &[u8]) -> Option<Self> {
+        Some(Self { day: Key::read(bytes)?, series: Key::read(bytes)?, labels: std::mem::take(bytes).to_vec() })
+    }
+}
+
+impl AsKey<Self> for StatisticsKey {
+    fn write(&self, bytes: &mut Vec<u8>) {
+        self.day.write(bytes);
+        self.series.write(bytes);
+        bytes.extend_from_slice(&self.labels);
+    }
+}
+
+/// The labels of a row of statistics. A label that the row does not have is `None` or empty.
 ///
 /// The account comes before the tag, so that the rows of one account in one repository are adjacent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -58,36 +77,26 @@ pub struct Labels<'a> {
 }
 
 impl<'a> Labels<'a> {
-    /// The length in bytes of the group, registry and upstream with which the encoded labels begin.
-    pub const IDS_LEN: usize = 3 * size_of::<u64>();
+    /// The form that the labels have in a key. The rule comes last, and has no zero byte at its end.
+    pub fn encode(&self) -> Vec<u8> {
+        let Self { group, registry, upstream, repository, account, tag, rule } = *self;
+        let texts_length = repository.len() + account.len() + tag.len() + rule.len();
 
-    /// The key that consists of `prefix` and these labels.
-    pub fn key(&self, prefix: &[u8]) -> Vec<u8> {
-        let ids = [self.group.map(|id| id.0), self.registry.map(|id| id.0), self.upstream.map(|id| id.0)];
-        let ids = ids.map(|id| id_key(id.unwrap_or(0)));
-        let texts = [self.repository, self.account, self.tag, self.rule].join("\0");
-        [prefix, ids.as_flattened(), texts.as_bytes()].concat()
+        let mut bytes = Vec::with_capacity(3 * size_of::<u64>() + texts_length + 3);
+        (group, registry, upstream, repository, account, tag).write(&mut bytes);
+        bytes.extend_from_slice(rule.as_bytes());
+        bytes
     }
 
-    /// The beginning that these labels have in common with those that differ only in the tag and the rule.
-    pub fn account_prefix(&self) -> Vec<u8> {
-        let mut key = Labels { tag: "", rule: "", ..*self }.key(&[]);
-        key.pop();
-        key
-    }
+    /// The inverse of [`Self::encode`].
+    pub fn parse(mut bytes: &'a [u8]) -> Option<Self> {
+        let (group, registry, upstream) = Key::read(&mut bytes)?;
+        let mut texts = str::from_utf8(bytes).ok()?.splitn(4, '\0');
 
-    /// Parses a key without its prefix.
-    pub fn parse(key: &'a [u8]) -> Option<Self> {
-        let (group, key) = key.split_first_chunk()?;
-        let (registry, key) = key.split_first_chunk()?;
-        let (upstream, key) = key.split_first_chunk()?;
-        let mut texts = str::from_utf8(key).ok()?.splitn(4, '\0');
-
-        let id = |bytes: &[u8; 8]| Some(u64::from_be_bytes(*bytes)).filter(|id| *id != 0);
         Some(Self {
-            group: id(group).map(GroupId),
-            registry: id(registry).map(RegistryId),
-            upstream: id(upstream).map(UpstreamId),
+            group,
+            registry,
+            upstream,
             repository: texts.next()?,
             account: texts.next()?,
             tag: texts.next()?,
@@ -96,46 +105,85 @@ impl<'a> Labels<'a> {
     }
 }
 
-/// The common prefix of a group's rows for a repository in `TableId::Pullers`, or of those for one of its digests.
-pub fn puller_prefix(group: GroupId, repository: &RepositoryName, digest: Option<&Digest>) -> Vec<u8> {
-    let mut key = Key::default().id(group.0).text(repository.as_str());
-    if let Some(digest) = digest {
-        key = key.digest(digest);
-    }
-    key.0
+/// The key of the number of rows that a series has on one day, or in one week.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RowCountKey {
+    pub day: Day,
+    pub series: Series,
+    /// `None` for the rows of all groups. The stored key then ends after the series.
+    pub group: Option<GroupId>,
 }
 
-/// The common prefix of a group's rows for those digests of a repository whose hash starts with the bytes `start`.
-pub fn puller_hash_prefix(group: GroupId, repository: &RepositoryName, algorithm: Algorithm, start: &[u8]) -> Vec<u8> {
-    Key::default().id(group.0).text(repository.as_str()).hash(algorithm, start).0
-}
+impl Key for RowCountKey {
+    type Parts = ();
 
-pub fn puller_key(puller: &PullerKey) -> Vec<u8> {
-    let key = Key(puller_prefix(puller.group, &puller.repository, Some(&puller.digest)))
-        .id(puller.upstream.map_or(0, |id| id.0))
-        .text(&puller.account)
-        .text(puller.tag.as_ref().map_or("", Tag::as_str));
-    match &puller.rule {
-        Some(rule) => key.text(rule).0,
-        None => key.0,
+    fn read(bytes: &mut &[u8]) -> Option<Self> {
+        let (day, ROW_COUNT, series) = Key::read(bytes)? else { return None };
+        Some(Self { day, series, group: GroupId::read(bytes) })
     }
 }
 
-/// The labels in a [`puller_key`]. `None` for a [`puller_count_key`].
-pub fn puller_of_key(key: &[u8]) -> Option<PullerKey> {
-    let mut parts = Parts(key);
-    Some(PullerKey {
-        group: GroupId(parts.id().filter(|group| *group != 0)?),
-        repository: parts.text()?,
-        digest: parts.digest()?,
-        upstream: Some(parts.id()?).filter(|id| *id != 0).map(UpstreamId),
-        account: parts.text()?,
-        tag: parts.text::<String>()?.parse().ok(),
-        rule: parts.text(),
-    })
+impl AsKey<Self> for RowCountKey {
+    fn write(&self, bytes: &mut Vec<u8>) {
+        (self.day, ROW_COUNT, self.series).write(bytes);
+        if let Some(group) = self.group {
+            group.write(bytes);
+        }
+    }
 }
 
-/// The key of the number of a group's rows in `TableId::Pullers`. `None` stands for all.
-pub fn puller_count_key(group: Option<GroupId>) -> Vec<u8> {
-    Key::default().id(0).id(group.map_or(0, |id| id.0)).0
+/// Whether a stored key belongs to a series, as a [`StatisticsKey`] or a [`RowCountKey`].
+pub fn is_key_of_series(key: &[u8], series: Series) -> bool {
+    let after_day = key.get(size_of::<u64>()..).unwrap_or_default();
+    after_day.strip_prefix(&[ROW_COUNT]).unwrap_or(after_day).first() == Some(&(series as u8))
 }
+
+/// A missing tag is stored as an empty text, whereas a missing rule is left out.
+impl Key for PullerKey {
+    type Parts = (GroupId, RepositoryName, Digest);
+
+    fn read(bytes: &mut &[u8]) -> Option<Self> {
+        // A key without a group is a `PullerCountKey`.
+        let group = Option::<GroupId>::read(bytes).flatten()?;
+        Some(Self {
+            group,
+            repository: Key::read(bytes)?,
+            digest: Key::read(bytes)?,
+            upstream: Key::read(bytes)?,
+            account: Key::read(bytes)?,
+            tag: read_text(bytes)?.parse().ok(),
+            // The rule takes the rest of the key, even if its text should contain a zero byte.
+            rule: String::read(&mut std::mem::take(bytes)),
+        })
+    }
+}
+
+impl AsKey<Self> for PullerKey {
+    fn write(&self, bytes: &mut Vec<u8>) {
+        let tag = self.tag.as_ref().map_or("", Tag::as_str);
+        (self.group, &self.repository, &self.digest, self.upstream, &self.account, tag).write(bytes);
+        if let Some(rule) = &self.rule {
+            rule.write(bytes);
+        }
+    }
+}
+
+/// The key of the number of pullers that a group has, or that all groups have if it is `None`. The stored key begins
+/// with a zero, where a [`PullerKey`] has its group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PullerCountKey(pub Option<GroupId>);
+
+stored_as!(PullerCountKey: (u64, Option<GroupId>), |key| (0_u64, key.0), |(id, group)| (id == 0).then_some(Self(group)));
+
+/// An event that a webhook has been told about.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AnnouncedKey {
+    pub group: GroupId,
+    pub webhook: String,
+    /// When the webhook was created, so that a new webhook of the same name starts afresh.
+    pub created_at: Timestamp,
+    /// A hash of what identifies the event.
+    pub event: u64,
+}
+
+struct_key!(AnnouncedKey { group: GroupId, webhook: String, created_at: Timestamp, event: u64 });
