@@ -1,10 +1,10 @@
-//! Typed access to the state machine's ordered key-value tables. A raft node keeps the tables on disk. Tests keep them
-//! in memory.
+//! The state machine's ordered key-value tables as bytes, which is how a host provides them. A raft node keeps them on
+//! disk, and tests keep them in memory. [`crate::table`] adds the types.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use roadstead_proto::wire::{DecodeError, Record};
+use roadstead_proto::wire::DecodeError;
 
 use crate::table::schema::TableId;
 
@@ -104,18 +104,6 @@ impl RowsMut for MemoryRows {
     }
 }
 
-pub(super) fn load<R: Record>(rows: &dyn Rows, table: TableId, key: &[u8]) -> Result<Option<R>, RowsError> {
-    rows.get(table, key)?.map(|bytes| R::decode(&bytes)).transpose().map_err(RowsError::new)
-}
-
-/// Decodes every row under `prefix`. Only for tables that stay small; large ones are scanned in pages.
-pub(super) fn load_all<R: Record>(rows: &dyn Rows, table: TableId, prefix: &[u8]) -> Result<Vec<R>, RowsError> {
-    rows.scan(table, prefix, None, usize::MAX)?
-        .iter()
-        .map(|(_, value)| R::decode(value).map_err(RowsError::new))
-        .collect()
-}
-
 /// Scans the rows under `prefix` whose key is greater than `after`, in pages of `size` rows. The last page is shorter,
 /// and may be empty.
 pub(super) fn raw_pages(
@@ -136,18 +124,4 @@ pub(super) fn raw_pages(
         has_more = after.is_some();
         Some(page)
     })
-}
-
-pub(super) fn store(rows: &mut dyn RowsMut, table: TableId, key: &[u8], record: &impl Record) -> Result<(), RowsError> {
-    rows.put(table, key, &record.encode())
-}
-
-pub(super) fn pages(
-    rows: &dyn Rows,
-    table: TableId,
-    prefix: &[u8],
-    after: Option<Vec<u8>>,
-    size: usize,
-) -> impl Iterator<Item = Result<Vec<RawRow>, RowsError>> {
-    raw_pages(rows, table, prefix.to_vec(), after, size)
 }

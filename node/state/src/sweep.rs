@@ -218,12 +218,12 @@ impl Sweep {
     ) -> Result<bool, ApplyError> {
         let now = context.counters.now;
         let is_older = |at: Timestamp, kept: Duration| now.since(at) > kept;
-        let key = &raw.0.clone();
+        let key = raw.0.clone();
 
         let is_obsolete = match table {
             TableId::StatisticsByDay => {
-                table::is_key_of_series(key, Series::Images)
-                    || self.is_of_day_older_than(key, limits::STATISTICS_KEPT_DAYS)
+                table::is_key_of_series(&key, Series::Images)
+                    || self.is_of_day_older_than(&key, limits::STATISTICS_KEPT_DAYS)
             }
             TableId::StatisticsByHalfHour | TableId::StatisticsByWeek => true,
             TableId::Tokens => {
@@ -293,7 +293,7 @@ impl Sweep {
         };
 
         if is_obsolete {
-            context.rows.delete(table, key)?;
+            context.rows.delete(table, &key)?;
         }
         Ok(is_obsolete)
     }
