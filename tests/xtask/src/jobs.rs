@@ -93,7 +93,7 @@ pub const JOBS: &[Job] = &[
         "the documented GitHub workflow, run by act", &[".ci/tools e2e act", BUILD, e2e!("test(act_runs)")]),
     job("object-stores", Guards(&["Cargo.lock", "storage/", "cli/src/settings/storage", "tests/e2e/src/object_stores.rs", "tests/e2e/gcs_proxy.py"]),
         "the storage suite over S3, and emulators of the clouds", &[".ci/tools e2e emulators", BUILD, e2e!("test(/^object_stores::.*(emulated|minio|storage_suite)/)")]),
-    job("certificates", Guards(&["Cargo.lock", "clients/https/", "gateway/upstream/", "tests/e2e/src/unusual_registries/", "tests/e2e/tls_server.py"]),
+    job("certificates", Guards(&["Cargo.lock", "proto/https/", "gateway/upstream/", "tests/e2e/src/unusual_registries/", "tests/e2e/tls_server.py"]),
         "registries with unusual certificates and responses", &[TOOLS, BUILD, e2e!("test(/^unusual_registries::/) and not test(emulated)")]),
     job("clouds", Guards(&["Cargo.lock", "gateway/upstream/", "tests/e2e/src/unusual_registries/clouds.rs", "tests/e2e/clouds.py"]),
         "registries of clouds, whose passwords expire", &[".ci/tools e2e emulators", BUILD, e2e!("test(::clouds::)")]),
