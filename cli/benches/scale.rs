@@ -26,9 +26,9 @@ use roadstead_proto::configuration::registry::{GroupId, RegionId, Registry};
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::upstream::UpstreamSettings;
 use roadstead_proto::image::name::Reference;
-use roadstead_proto::metadata::MetaStore;
 use roadstead_proto::metadata::command::{self, Bootstrap};
-use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::query::{Consistency, RouteQuery};
+use roadstead_proto::metadata::{MetaStore, MetaStoreExt as _};
 use roadstead_proto::time::Timestamp;
 use roadstead_rpc::{Dialer, Identity, IdentityPem, ProcessRole};
 use tokio::net::TcpListener;
@@ -228,7 +228,7 @@ impl Load {
         let reads = pace(self.reads, stop.clone(), |number| {
             let meta = self.meta.clone();
             let key = tag(number);
-            async move { meta.route(&key, Consistency::Local).await.is_ok_and(|route| route.is_some()) }
+            async move { meta.query(&RouteQuery(key.clone()), Consistency::Local).await.is_ok_and(|route| route.is_some()) }
         });
         let writes = pace(self.writes, stop.clone(), |number| {
             let meta = self.meta.clone();

@@ -16,14 +16,14 @@ use openraft::{Instant as _, LinearizerOption};
 use roadstead_proto::cache::lease::{AcquireRequest, Acquired, Completion, LeaseKey, SESSION_TTL, SessionId};
 use roadstead_proto::clock::Clock;
 use roadstead_proto::epoch::{FencingToken, Revision};
-use roadstead_proto::metadata::ChangeFeed;
 use roadstead_proto::metadata::command::{Command, Proposal};
 use roadstead_proto::metadata::fleet::{Fleet, Registration, Report};
 use roadstead_proto::metadata::outcome::{CompletionResult, Outcome};
-use roadstead_proto::metadata::query::{Consistency, Query, QueryResponse};
+use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::metadata::row::Session;
 use roadstead_proto::metadata::{self, Leases, MetaError, MetaStore, SnapshotPieces, Watch};
+use roadstead_proto::metadata::{AnyAnswer, AnyQuery, ChangeFeed};
 use roadstead_proto::offload::offload;
 use roadstead_proto::time::Timestamp;
 use roadstead_proto::trace::{Span, SpanKind};
@@ -84,9 +84,9 @@ impl LocalMeta {
     /// Runs a query. Also returns the revision (raft log index) of the state that was read.
     pub(crate) async fn read_at(
         &self,
-        query: Query,
+        query: AnyQuery,
         consistency: Consistency,
-    ) -> Result<(QueryResponse, Revision), MetaError> {
+    ) -> Result<(AnyAnswer, Revision), MetaError> {
         let view = self.view(consistency).await?;
         let scans = query.scans();
         let run = move || {
@@ -263,7 +263,7 @@ fn revision(view: &StateView) -> Result<Revision, RowsError> {
 
 #[async_trait]
 impl MetaStore for LocalMeta {
-    async fn read(&self, query: Query, consistency: Consistency) -> Result<QueryResponse, MetaError> {
+    async fn read(&self, query: AnyQuery, consistency: Consistency) -> Result<AnyAnswer, MetaError> {
         let span = Span::begin(SpanKind::Internal, || "metadata read".to_owned());
         let (response, _) = self.read_at(query, consistency).await?;
         span.end(None);

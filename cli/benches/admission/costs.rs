@@ -26,8 +26,8 @@ use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_proto::metadata::command::{Bootstrap, Command};
 use roadstead_proto::metadata::fleet::{Registration, Report};
 use roadstead_proto::metadata::outcome::Outcome;
-use roadstead_proto::metadata::query::Consistency;
-use roadstead_proto::metadata::{Leases, MetaStore};
+use roadstead_proto::metadata::query::{Consistency, FactsCountQuery, TagEntryQuery};
+use roadstead_proto::metadata::{Leases, MetaStore, MetaStoreExt as _};
 use roadstead_proto::policy::{ClientRules, Decision, Obstacle, StoredEvidence};
 use roadstead_proto::records::checks::{CheckClaim, CheckPriority, CheckReport, CheckSource};
 use roadstead_proto::records::facts::FactsQuery;
@@ -187,7 +187,8 @@ impl Driver {
     async fn is_served(&self, image: &NewImage) -> Result<bool, Failure> {
         let NewImage { repository, tag, digest } = image;
         let name = FullName::new(&self.host(), repository);
-        let entry = self.meta.tag_entry(self.upstream.id, repository, tag, Consistency::Local).await?;
+        let query = TagEntryQuery::new(self.upstream.id, repository, tag);
+        let entry = self.meta.query(&query, Consistency::Local).await?;
         let history = entry.ok_or("the tag was not recorded")?.history;
         let query = FactsQuery {
             group: self.registry.group,
@@ -198,7 +199,7 @@ impl Driver {
             with_lineage: true,
             with_platforms: true,
         };
-        let page = self.meta.facts(query, Consistency::Linearizable).await?;
+        let page = self.meta.query(&query, Consistency::Linearizable).await?;
 
         let evidence = StoredEvidence::new(page.facts).with_history(history);
         let rules = ClientRules::of_all_clients(&self.rules, SystemClock.now()).of_image(&name);
@@ -231,7 +232,7 @@ impl Driver {
     }
 
     async fn measure(&self, digests: u64) -> Result<Costs, Failure> {
-        let counted = self.meta.facts_count(self.registry.group, Consistency::Linearizable).await?.rows;
+        let counted = self.meta.query(&FactsCountQuery(self.registry.group), Consistency::Linearizable).await?.rows;
         if counted != digests {
             return Err(format!("the state has {counted} digests instead of {digests}").into());
         }

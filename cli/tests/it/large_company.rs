@@ -18,10 +18,10 @@ use roadstead_proto::configuration::upstream::UpstreamSettings;
 use roadstead_proto::day::Day;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::limits::IMAGE_DETAILS_KEPT_DAYS;
-use roadstead_proto::metadata::MetaStore;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::outcome::Outcome;
-use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::query::{AllowancesQuery, Consistency};
+use roadstead_proto::metadata::{MetaStore, MetaStoreExt as _};
 use roadstead_proto::records::statistics::{Counts, Series, StatisticsRow};
 use roadstead_proto::time::Timestamp;
 use roadstead_testkit::{Roadstead, http_client};
@@ -117,7 +117,7 @@ async fn record(directory: &Path, days: u64) {
     }
     while let Outcome::Swept { is_complete: false, .. } = meta.propose(Command::Sweep(now)).await.unwrap() {}
 
-    let allowances = meta.allowances(Consistency::Local).await.unwrap();
+    let allowances = meta.query(&AllowancesQuery, Consistency::Local).await.unwrap();
     let used = allowances.groups[0].image_statistics;
     assert!(used.used == 2 * PULLS_PER_DAY && used.percent() < 80, "no warning is due: {used:?}");
     node.shutdown().await.unwrap();

@@ -6,12 +6,12 @@ use std::time::Duration;
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::metadata::MetaError;
 use roadstead_proto::metadata::fleet::{Fleet, FleetMember};
+use roadstead_proto::metadata::query::ImagesQuery;
 use roadstead_proto::records::statistics::LostGateway;
 use roadstead_rpc::pb::admin::v1::NodeStatus;
 use tokio::time::{Instant, sleep};
 
 use crate::call::ReportCall;
-use crate::services::newest_available;
 
 /// How long a change waits for the gateways. They normally confirm within two keep-alives.
 const CONFIRMATION_WAIT: Duration = Duration::from_secs(8);
@@ -90,7 +90,8 @@ async fn stale_nodes(call: &ReportCall, revision: Revision) -> Option<Vec<NodeSt
 }
 
 async fn lost_gateways(call: &ReportCall) -> Result<Vec<LostGateway>, MetaError> {
-    Ok(newest_available(|consistency| call.common.meta.images(None, &[], consistency)).await?.lost_gateways)
+    let query = ImagesQuery::default();
+    Ok(call.common.newest_available(&query).await?.lost_gateways)
 }
 
 fn has_applied(member: &FleetMember, revision: Revision) -> bool {

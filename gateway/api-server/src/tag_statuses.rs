@@ -13,8 +13,8 @@ use roadstead_proto::configuration::verdict::VerdictKind;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::{RepositoryName, Tag};
-use roadstead_proto::metadata::MetaStore;
-use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::query::{Consistency, ImagesQuery};
+use roadstead_proto::metadata::{MetaStore, MetaStoreExt as _};
 use roadstead_proto::policy::{ClientRules, TagState, TagStatus};
 use roadstead_proto::records::facts::{ImageInUse, TagInUse};
 use roadstead_proto::time::Timestamp;
@@ -279,7 +279,8 @@ async fn recalled_digests(meta: &dyn MetaStore, group: GroupId) -> Result<HashSe
 
     let mut recalled: HashSet<Digest> = digests.iter().copied().collect();
     for batch in digests.chunks(BATCH) {
-        recalled.extend(meta.images(Some(group), batch, Consistency::Local).await?.indexes);
+        let query = ImagesQuery { group: Some(group), digests: batch.to_vec() };
+        recalled.extend(meta.query(&query, Consistency::Local).await?.indexes);
     }
     Ok(recalled)
 }

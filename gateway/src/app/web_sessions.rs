@@ -8,7 +8,8 @@ use roadstead_api::{Caller, PrincipalLine};
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::metadata::command::Command;
-use roadstead_proto::metadata::{MetaError, MetaStore};
+use roadstead_proto::metadata::query::{Consistency, SignOutQuery};
+use roadstead_proto::metadata::{MetaError, MetaStore, MetaStoreExt as _};
 use roadstead_proto::time::Timestamp;
 use roadstead_records::audit::queue::AuditLog;
 use roadstead_records::audit::record::ChangeRecord;
@@ -41,14 +42,15 @@ impl WebSessions {
     }
 
     pub async fn is_signed_out(&self, caller: &Caller, ends_at: Timestamp) -> Result<bool, MetaError> {
-        self.meta.is_signed_out(caller.identity(), ends_at).await
+        self.meta.query(&SignOutQuery { owner: caller.identity(), ends_at }, Consistency::Local).await
     }
 
     /// Marks a single-use sign-in link as used, for all gateways. Returns whether it was still unused. The check and
     /// the write are not atomic, so two simultaneous requests may both succeed.
     pub async fn use_link(&self, caller: &Caller, ends_at: Timestamp) -> Result<bool, MetaError> {
         let owner = format!("link {}", caller.identity());
-        if self.meta.is_signed_out(owner.clone(), ends_at).await? {
+        let query = SignOutQuery { owner: owner.clone(), ends_at };
+        if self.meta.query(&query, Consistency::Local).await? {
             return Ok(false);
         }
 

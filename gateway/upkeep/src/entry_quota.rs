@@ -11,8 +11,8 @@ use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::limits;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::outcome::Outcome;
-use roadstead_proto::metadata::query::Consistency;
-use roadstead_proto::metadata::{MetaError, MetaStore};
+use roadstead_proto::metadata::query::{Consistency, EntryCountsQuery};
+use roadstead_proto::metadata::{MetaError, MetaStore, MetaStoreExt as _};
 use roadstead_proto::time::Timestamp;
 use roadstead_records::statistics::UsageLog;
 use tokio::time::sleep;
@@ -52,7 +52,7 @@ pub(crate) struct GroupEntries {
 
 pub(crate) async fn entries_by_group(meta: &dyn MetaStore) -> Result<HashMap<GroupId, GroupEntries>, MetaError> {
     let configuration = meta.configuration(Consistency::Local).await?;
-    let counts: HashMap<_, _> = meta.entry_counts(Consistency::Local).await?.0.into_iter().collect();
+    let counts: HashMap<_, _> = meta.query(&EntryCountsQuery, Consistency::Local).await?.0.into_iter().collect();
 
     let mut of_groups = HashMap::<_, GroupEntries>::new();
     for upstream in &configuration.upstreams {

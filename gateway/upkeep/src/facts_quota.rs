@@ -14,8 +14,8 @@ use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::outcome::Outcome;
-use roadstead_proto::metadata::query::Consistency;
-use roadstead_proto::metadata::{MetaError, MetaStore};
+use roadstead_proto::metadata::query::{Consistency, FactsCountQuery};
+use roadstead_proto::metadata::{MetaError, MetaStore, MetaStoreExt as _};
 use tokio::time::{Instant, sleep};
 use tracing::debug;
 
@@ -57,7 +57,7 @@ impl FactsQuota {
 
         let groups: Vec<GroupId> = self.snapshots.current().groups.values().map(|group| group.id).collect();
         for group in groups {
-            let count = self.meta.facts_count(group, Consistency::Local).await?;
+            let count = self.meta.query(&FactsCountQuery(group), Consistency::Local).await?;
             let used = count.rows.saturating_mul(100) / self.limit.max(1);
 
             let is_due = examined_at.get(&group).is_none_or(|at| at.elapsed() >= EXAMINE_EVERY);

@@ -14,8 +14,8 @@ use roadstead_metadata::configuration_watch::Snapshots;
 use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::limits;
-use roadstead_proto::metadata::query::Consistency;
-use roadstead_proto::metadata::{MetaError, MetaStore};
+use roadstead_proto::metadata::query::{AllowancesQuery, Consistency};
+use roadstead_proto::metadata::{MetaError, MetaStore, MetaStoreExt as _};
 use roadstead_proto::records::allowances::Allowance;
 use roadstead_records::audit::AuditSpace;
 use tokio::time::{Instant, sleep};
@@ -194,7 +194,7 @@ pub fn measure_audit_log(audit: &AuditSpace) -> Option<Reading> {
 /// # Errors
 /// If the metadata cannot be read.
 pub async fn measure_metadata(meta: &dyn MetaStore, settings: &Limits) -> Result<Vec<Reading>, MetaError> {
-    let allowances = meta.allowances(Consistency::Local).await?;
+    let allowances = meta.query(&AllowancesQuery, Consistency::Local).await?;
     let entries = entries_by_group(meta).await?;
     let Limits { entries_per_group, configuration_per_group, .. } = *settings;
 

@@ -19,7 +19,7 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::command::{Command, UpdateRegistry};
 use roadstead_proto::metadata::query::Consistency;
-use roadstead_proto::metadata::{MetaError, MetaStore};
+use roadstead_proto::metadata::{MetaError, MetaStore, MetaStoreExt as _};
 use roadstead_proto::records::facts::InUseQuery;
 use roadstead_proto::text::counted;
 use roadstead_proto::time::{DAY, HOUR, Timestamp};
@@ -251,7 +251,7 @@ impl WarmUpSchedule {
         let mut query =
             InUseQuery { group: registry.registry.group, name: None, now, with_platforms: true, after: None };
         loop {
-            let page = self.meta.in_use(&query, Consistency::Local).await?;
+            let page = self.meta.query(&query, Consistency::Local).await?;
             for image in &page.images {
                 let Some(upstream) = registry.upstream(image.upstream) else { continue };
                 if now.since(image.last_used_at) > DAY * days {

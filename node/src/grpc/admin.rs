@@ -6,8 +6,8 @@ use std::pin::Pin;
 use futures::{Stream, StreamExt};
 use roadstead_proto::limits;
 use roadstead_proto::metadata::command::Command;
-use roadstead_proto::metadata::query::Consistency;
-use roadstead_proto::metadata::{MetaError, MetaStore as _};
+use roadstead_proto::metadata::query::{Consistency, ImagesQuery};
+use roadstead_proto::metadata::{MetaError, MetaStore as _, MetaStoreExt as _};
 use roadstead_proto::wire::Record as _;
 use roadstead_rpc::pb::admin::v1 as pb;
 use roadstead_rpc::pb::admin::v1::admin_client::AdminClient;
@@ -68,7 +68,8 @@ impl Service {
             error => MembershipError::Unavailable(error.to_string()),
         };
 
-        let lost = self.meta.images(None, &[], Consistency::Linearizable).await.map_err(failed)?.lost_gateways;
+        let lost =
+            self.meta.query(&ImagesQuery::default(), Consistency::Linearizable).await.map_err(failed)?.lost_gateways;
         if let Some(gateway) = gateways.iter().find(|gateway| lost.iter().all(|lost| lost.gateway != **gateway)) {
             return Err(MembershipError::NoLostGateway { gateway: gateway.clone() });
         }

@@ -12,10 +12,10 @@ use roadstead_proto::epoch::{FencingToken, Revision};
 use roadstead_proto::metadata::command::{Command, Proposal};
 use roadstead_proto::metadata::fleet::{Fleet, MergedSources, OutdatedSecretUse, Registration, Report};
 use roadstead_proto::metadata::outcome::{CompletionResult, Outcome};
-use roadstead_proto::metadata::query::{Consistency, Query, QueryResponse};
+use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::metadata::row::Session;
-use roadstead_proto::metadata::{ChangeFeed, Leases, MetaError, MetaStore, Watch};
+use roadstead_proto::metadata::{AnyAnswer, AnyQuery, ChangeFeed, Leases, MetaError, MetaStore, Watch};
 use roadstead_proto::time::Monotonic;
 use tokio::sync::Notify;
 
@@ -83,8 +83,8 @@ impl InMemoryMeta {
 
 #[async_trait]
 impl MetaStore for InMemoryMeta {
-    async fn read(&self, query: Query, _: Consistency) -> Result<QueryResponse, MetaError> {
-        if matches!(query, Query::Route(_) | Query::TagEntry { .. } | Query::Content(_)) {
+    async fn read(&self, query: AnyQuery, _: Consistency) -> Result<AnyAnswer, MetaError> {
+        if matches!(query, AnyQuery::Route(_) | AnyQuery::TagEntry(_) | AnyQuery::Content(_)) {
             self.reads_for_pulls.fetch_add(1, Ordering::SeqCst);
         }
         self.with(|(rows, revision)| query::run(rows, &query, *revision))

@@ -1,7 +1,7 @@
 //! Answers every query of the metadata.
 
 use roadstead_proto::epoch::Revision;
-use roadstead_proto::metadata::query::{Query, QueryResponse};
+use roadstead_proto::metadata::{AnyAnswer, AnyQuery, Query as _};
 
 use crate::records::{outboxes, stories};
 use crate::rows::{Rows, RowsError};
@@ -9,50 +9,44 @@ use crate::table::{CONTENT_ACCESS, TAGS};
 use crate::{dry_run, read, sign_outs};
 
 /// Runs a query. `rows` must be a consistent view of the metadata at the raft log index `revision`.
-pub fn run(rows: &dyn Rows, query: &Query, revision: Revision) -> Result<QueryResponse, RowsError> {
+pub fn run(rows: &dyn Rows, query: &AnyQuery, revision: Revision) -> Result<AnyAnswer, RowsError> {
     Ok(match query {
-        Query::Configuration => QueryResponse::Configuration(read::configuration(rows, revision)?),
-        Query::DryRun(proposals) => QueryResponse::DryRun(Box::new(dry_run::run(rows, proposals)?)),
-        Query::Route(key) => QueryResponse::Route(read::route(rows, key)?),
-        Query::TagEntry { upstream, repository, tag } => {
-            QueryResponse::TagEntry(read::tag_entry(rows, *upstream, repository, tag)?)
+        AnyQuery::Configuration(query) => query.answer(read::configuration(rows, revision)?),
+        AnyQuery::DryRun(query) => query.answer(Box::new(dry_run::run(rows, &query.0)?)),
+        AnyQuery::Route(query) => query.answer(read::route(rows, &query.0)?),
+        AnyQuery::TagEntry(query) => {
+            query.answer(read::tag_entry(rows, query.upstream, &query.repository, &query.tag)?)
         }
-        Query::NewestTags { upstream, repository } => {
-            QueryResponse::NewestTags(read::facts::newest_tags(rows, *upstream, repository)?)
-        }
-        Query::Facts(query) => QueryResponse::Facts(read::facts::search(rows, query, revision)?),
-        Query::FactsCount(group) => QueryResponse::FactsCount(read::facts::count(rows, *group)?),
-        Query::InUse(query) => QueryResponse::InUse(read::facts::in_use(rows, query)?),
-        Query::Images { group, digests } => {
-            QueryResponse::Images(read::related_manifests::images(rows, *group, digests)?)
-        }
-        Query::Pullers(query) => QueryResponse::Pullers(read::pullers::search(rows, query)?),
-        Query::Checks(query) => QueryResponse::Checks(read::checks::of_digests(rows, query)?),
-        Query::CheckList(query) => QueryResponse::Checks(read::checks::list(rows, query)?),
-        Query::CheckQueue(query) => QueryResponse::CheckQueue(read::checks::queue(rows, query)?),
-        Query::Finding(query) => QueryResponse::Finding(read::checks::with_finding(rows, query)?),
-        Query::Outboxes(query) => QueryResponse::Outboxes(outboxes::search(rows, query)?),
-        Query::NewNotices(keys) => QueryResponse::NewNotices(outboxes::new_notices(rows, keys)?),
-        Query::Clients(query) => QueryResponse::Clients(read::pullers::clients(rows, query)?),
-        Query::FetchedFrom { upstream, repository } => {
-            let prefix = (upstream, repository);
+        AnyQuery::NewestTags(query) => query.answer(read::facts::newest_tags(rows, query.upstream, &query.repository)?),
+        AnyQuery::Facts(query) => query.answer(read::facts::search(rows, query, revision)?),
+        AnyQuery::FactsCount(query) => query.answer(read::facts::count(rows, query.0)?),
+        AnyQuery::InUse(query) => query.answer(read::facts::in_use(rows, query)?),
+        AnyQuery::Images(query) => query.answer(read::related_manifests::images(rows, query.group, &query.digests)?),
+        AnyQuery::Pullers(query) => query.answer(read::pullers::search(rows, query)?),
+        AnyQuery::Checks(query) => query.answer(read::checks::of_digests(rows, query)?),
+        AnyQuery::CheckList(query) => query.answer(read::checks::list(rows, query)?),
+        AnyQuery::CheckQueue(query) => query.answer(read::checks::queue(rows, query)?),
+        AnyQuery::Finding(query) => query.answer(read::checks::with_finding(rows, query)?),
+        AnyQuery::Outboxes(query) => query.answer(outboxes::search(rows, query)?),
+        AnyQuery::NewNotices(query) => query.answer(outboxes::new_notices(rows, &query.0)?),
+        AnyQuery::Clients(query) => query.answer(read::pullers::clients(rows, query)?),
+        AnyQuery::FetchedFrom(query) => {
+            let prefix = (query.upstream, &query.repository);
             let has_tag = TAGS.first(rows, prefix, None)?.is_some();
-            QueryResponse::FetchedFrom(has_tag || CONTENT_ACCESS.first(rows, prefix, None)?.is_some())
+            query.answer(has_tag || CONTENT_ACCESS.first(rows, prefix, None)?.is_some())
         }
-        Query::IsSignedOut { owner, ends_at } => QueryResponse::IsSignedOut(sign_outs::contain(rows, owner, *ends_at)?),
-        Query::Content(query) => QueryResponse::Content(read::content(rows, query, revision)?),
-        Query::Usage(entry) => QueryResponse::Usage(read::usage(rows, entry)?),
-        Query::Entries(query) => QueryResponse::Entries(read::entries(rows, query)?),
-        Query::Entry(key) => QueryResponse::Entry(read::entry(rows, key)?),
-        Query::EntryCounts => QueryResponse::EntryCounts(read::entry_counts(rows)?),
-        Query::Allowances => QueryResponse::Allowances(read::allowances::of_all_groups(rows)?),
-        Query::Tokens(group) => QueryResponse::Tokens(read::tokens(rows, *group)?),
-        Query::Statistics(query) => QueryResponse::Statistics(read::statistics(rows, query)?),
-        Query::Storage(query) => QueryResponse::Storage(read::storage(rows, query)?),
-        Query::Objects(query) => QueryResponse::Objects(read::objects(rows, query)?),
-        Query::UnknownObjects { region, objects } => {
-            QueryResponse::UnknownObjects(read::unknown_objects(rows, region, objects)?)
-        }
-        Query::Stories(query) => QueryResponse::Stories(stories::search(rows, query)?),
+        AnyQuery::IsSignedOut(query) => query.answer(sign_outs::contain(rows, &query.owner, query.ends_at)?),
+        AnyQuery::Content(query) => query.answer(read::content(rows, query, revision)?),
+        AnyQuery::Usage(query) => query.answer(read::usage(rows, &query.0)?),
+        AnyQuery::Entries(query) => query.answer(read::entries(rows, query)?),
+        AnyQuery::Entry(query) => query.answer(read::entry(rows, &query.0)?),
+        AnyQuery::EntryCounts(query) => query.answer(read::entry_counts(rows)?),
+        AnyQuery::Allowances(query) => query.answer(read::allowances::of_all_groups(rows)?),
+        AnyQuery::Tokens(query) => query.answer(read::tokens(rows, query.0)?),
+        AnyQuery::Statistics(query) => query.answer(read::statistics(rows, query)?),
+        AnyQuery::Storage(query) => query.answer(read::storage(rows, query)?),
+        AnyQuery::Objects(query) => query.answer(read::objects(rows, query)?),
+        AnyQuery::UnknownObjects(query) => query.answer(read::unknown_objects(rows, &query.region, &query.objects)?),
+        AnyQuery::Stories(query) => query.answer(stories::search(rows, query)?),
     })
 }

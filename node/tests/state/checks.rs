@@ -8,8 +8,8 @@ use roadstead_proto::configuration::verdict::{Verdict, VerdictKind};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::outcome::Outcome;
-use roadstead_proto::metadata::query::{Query, QueryResponse};
 use roadstead_proto::metadata::refusal::Refusal;
+use roadstead_proto::metadata::{AnyAnswer, AnyQuery};
 use roadstead_proto::records::checks::{
     CLAIM, CheckClaim, CheckPriority, CheckReport, CheckRequest, CheckRun, ChecksQuery, Finding, Findings, Severity,
     VoidResults,
@@ -174,8 +174,8 @@ impl Gate {
     }
 
     fn run(&self, image: &str) -> CheckRun {
-        let query = Query::Checks(ChecksQuery { group: self.group, digests: vec![digest(image)] });
-        let Ok(QueryResponse::Checks(mut page)) = query::run(&self.world.rows, &query, self.world.revision) else {
+        let query = AnyQuery::Checks(ChecksQuery { group: self.group, digests: vec![digest(image)] });
+        let Ok(AnyAnswer::Checks(mut page)) = query::run(&self.world.rows, &query, self.world.revision) else {
             panic!()
         };
         page.runs.remove(0)

@@ -5,8 +5,8 @@ use roadstead_proto::configuration::secret::SealedSecret;
 use roadstead_proto::configuration::webhook::Webhook;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::outcome::Outcome;
-use roadstead_proto::metadata::query::{Query, QueryResponse};
 use roadstead_proto::metadata::refusal::Refusal;
+use roadstead_proto::metadata::{AnyAnswer, AnyQuery};
 use roadstead_proto::records::notices::{
     AddNotices, DeliveryState, DeliveryStep, NewNotice, NoticeKey, Outbox, OutboxMessage, OutboxesQuery,
 };
@@ -52,8 +52,8 @@ impl Chat {
     }
 
     fn outbox(&self) -> Outbox {
-        let query = Query::Outboxes(OutboxesQuery { group: self.group, webhook: Some("chat".to_owned()) });
-        let Ok(QueryResponse::Outboxes(mut found)) = query::run(&self.world.rows, &query, self.world.revision) else {
+        let query = AnyQuery::Outboxes(OutboxesQuery { group: self.group, webhook: Some("chat".to_owned()) });
+        let Ok(AnyAnswer::Outboxes(mut found)) = query::run(&self.world.rows, &query, self.world.revision) else {
             panic!()
         };
         found.outboxes.remove(0)

@@ -4,7 +4,7 @@ use proptest::prelude::*;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::image::name::Reference;
 use roadstead_proto::metadata::command::Command;
-use roadstead_proto::metadata::query::{Query, QueryResponse};
+use roadstead_proto::metadata::{AnyAnswer, AnyQuery};
 use roadstead_proto::records::story::search::{FoundStories, StoryQuery};
 use roadstead_proto::records::story::search_terms::SearchTerms;
 use roadstead_proto::records::story::{Cause, STORIES_BYTES_MAX, Story};
@@ -17,8 +17,8 @@ use crate::world::StateFixture;
 
 fn find(world: &StateFixture, request_id: &str) -> Option<Story> {
     let search = StoryQuery { terms: SearchTerms::of(request_id), now: world.now, limit: 1, ..StoryQuery::default() };
-    match query::run(&world.rows, &Query::Stories(search), world.revision).unwrap() {
-        QueryResponse::Stories(mut found) => found.stories.pop(),
+    match query::run(&world.rows, &AnyQuery::Stories(search), world.revision).unwrap() {
+        AnyAnswer::Stories(mut found) => found.stories.pop(),
         other => panic!("{other:?}"),
     }
 }
@@ -37,8 +37,8 @@ fn the_last_failures_are_one_recent_story_for_each_tag() {
     world.propose(Command::RecordStories(stories)).unwrap();
     let search =
         StoryQuery { last_failures_since: Some(Timestamp(2)), now: world.now, limit: 10, ..StoryQuery::default() };
-    let response = query::run(&world.rows, &Query::Stories(search), world.revision).unwrap();
-    let QueryResponse::Stories(found) = response else { panic!("{response:?}") };
+    let response = query::run(&world.rows, &AnyQuery::Stories(search), world.revision).unwrap();
+    let AnyAnswer::Stories(found) = response else { panic!("{response:?}") };
     assert_eq!(found.stories.iter().map(|story| story.request_id.as_str()).collect::<Vec<_>>(), ["last", "other"]);
 }
 
@@ -90,8 +90,8 @@ fn clients_without_a_token_neither_push_out_nor_hide_the_stories_of_those_with_o
             limit: 1,
             ..StoryQuery::default()
         };
-        let response = query::run(&world.rows, &Query::Stories(search), world.revision).unwrap();
-        let QueryResponse::Stories(found) = response else { panic!("{response:?}") };
+        let response = query::run(&world.rows, &AnyQuery::Stories(search), world.revision).unwrap();
+        let AnyAnswer::Stories(found) = response else { panic!("{response:?}") };
         assert_eq!(found.stories[0].request_id, "id-1499");
     }
 }
@@ -138,7 +138,7 @@ proptest! {
         let search = StoryQuery { terms: SearchTerms::of(text), now: world.now, limit, ..StoryQuery::default() };
         let mut expected = FoundStories::default();
         expected.search(&search, stories);
-        let response = query::run(&world.rows, &Query::Stories(search), world.revision).unwrap();
-        prop_assert_eq!(response, QueryResponse::Stories(expected));
+        let response = query::run(&world.rows, &AnyQuery::Stories(search), world.revision).unwrap();
+        prop_assert_eq!(response, AnyAnswer::Stories(expected));
     }
 }

@@ -15,8 +15,9 @@ use roadstead_proto::image::name::Tag;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::command::{Command, CreateToken, PutToken};
 use roadstead_proto::metadata::outcome::Outcome;
-use roadstead_proto::metadata::query::{Query, QueryResponse};
+use roadstead_proto::metadata::query::SignOutQuery;
 use roadstead_proto::metadata::refusal::Refusal;
+use roadstead_proto::metadata::{AnyAnswer, AnyQuery};
 use roadstead_proto::records::story::Story;
 use roadstead_proto::time::Timestamp;
 use roadstead_state::table::{MISSING_SIGNATURES, TableId};
@@ -179,8 +180,8 @@ fn sign_outs_take_few_rows_and_hold_until_their_sessions_expire() {
         assert_eq!(world.apply(Command::SignOut { owner, ends_at }).changes, [], "no gateway loads the configuration");
     }
     let is_signed_out = |(owner, ends_at)| {
-        let response = query::run(&world.rows, &Query::IsSignedOut { owner, ends_at }, world.revision);
-        response.unwrap() == QueryResponse::IsSignedOut(true)
+        let response = query::run(&world.rows, &AnyQuery::IsSignedOut(SignOutQuery { owner, ends_at }), world.revision);
+        response.unwrap() == AnyAnswer::IsSignedOut(true)
     };
     assert!(is_signed_out(session("ada", 2)) && (3..1000).all(|number| is_signed_out(session("eve", number))));
     assert!(!is_signed_out(session("ada", 1)) && !is_signed_out(session("eve", 1000)));

@@ -1,28 +1,20 @@
-//! Queries of the metadata, and their responses.
+//! The queries for the configuration and the cache entries, and their answers. Other subjects, such as checks, define
+//! their own. [`AnyQuery`](super::AnyQuery) lists them all.
 
 use super::command::Proposal;
 use super::outcome::Outcome;
 use super::refusal::Refusal;
 use super::row::EntryCount;
-use crate::cache::entry::{
-    BlobLocation, CachedEntry, ContentAccess, Descriptor, EntryRef, ObjectKey, Route, TagEntry, TagKey, Usage,
-};
-use crate::cache::object::{ObjectsPage, ObjectsQuery, StorageQuery, StorageView};
+use crate::cache::entry::{BlobLocation, CachedEntry, ContentAccess, Descriptor, EntryRef, ObjectKey, TagKey};
 use crate::configuration::Configuration;
 use crate::configuration::registry::{GroupId, RegionId, UpstreamId};
 use crate::configuration::token::Token;
 use crate::epoch::Revision;
 use crate::image::digest::Digest;
 use crate::image::name::{RepositoryName, Tag};
-use crate::image::tag_history::{HISTORY_MAX, TagHistory};
-use crate::records::allowances::Allowances;
-use crate::records::checks::{
-    CheckListQuery, CheckQueue, CheckQueueQuery, ChecksPage, ChecksQuery, FindingPage, FindingQuery,
-};
-use crate::records::facts::{FactsCount, FactsPage, FactsQuery, InUsePage, InUseQuery};
-use crate::records::notices::{ClientsPage, ClientsQuery, NoticeKeys, Outboxes, OutboxesQuery};
-use crate::records::statistics::{LostGateway, PullersPage, PullersQuery, StatisticsPage, StatisticsQuery};
-use crate::records::story::search::{FoundStories, StoryQuery};
+use crate::image::tag_history::TagHistory;
+use crate::records::notices::NoticeKeys;
+use crate::records::statistics::LostGateway;
 use crate::time::Timestamp;
 
 /// What a recall of some digests affects.
@@ -51,7 +43,7 @@ pub struct TagView {
 /// command can therefore refer to them.
 pub const DRY_RUN_IDS: u64 = 1_000_000_000_000;
 
-/// The result of [`Query::DryRun`].
+/// The answer to a [`DryRunQuery`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DryRun {
     /// The groups, registries, prefixes, upstreams and links after the commands. The other lists are empty. Its
@@ -70,137 +62,100 @@ pub enum Consistency {
     Local,
 }
 
-/// Every read of the metadata.
+/// Asks for the whole configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Query {
-    Configuration,
-    /// Applies commands to a copy of the groups, registries and upstreams. Changes nothing.
-    DryRun(Vec<Proposal>),
-    Route(TagKey),
-    TagEntry {
-        upstream: UpstreamId,
-        repository: RepositoryName,
-        tag: Tag,
-    },
-    /// The tags of a repository that were first seen most recently.
-    NewestTags {
-        upstream: UpstreamId,
-        repository: RepositoryName,
-    },
-    Facts(FactsQuery),
-    /// The number of digests about which a group has facts.
-    FactsCount(GroupId),
-    InUse(InUseQuery),
-    /// The tags and platforms of manifests, at the upstreams that a group uses, or at all.
-    Images {
-        group: Option<GroupId>,
-        digests: Vec<Digest>,
-    },
-    Pullers(PullersQuery),
-    Checks(ChecksQuery),
-    /// Answered with [`QueryResponse::Checks`].
-    CheckList(CheckListQuery),
-    CheckQueue(CheckQueueQuery),
-    Finding(FindingQuery),
-    /// The outboxes of a group's webhooks.
-    Outboxes(OutboxesQuery),
-    /// Which of these notices their webhooks have not had, and have room for.
-    NewNotices(NoticeKeys),
-    Clients(ClientsQuery),
-    /// Whether an upstream ever delivered anything of a repository.
-    FetchedFrom {
-        upstream: UpstreamId,
-        repository: RepositoryName,
-    },
-    /// Whether a session of the web interface was ended by `Command::SignOut`.
-    IsSignedOut {
-        owner: String,
-        ends_at: Timestamp,
-    },
-    /// Where a digest is stored, and which upstreams may serve it.
-    Content(ContentQuery),
-    /// How often an entry was downloaded.
-    Usage(EntryRef),
-    /// A page of an upstream's cache entries.
-    Entries(EntryQuery),
-    /// One cache entry.
-    Entry(EntryRef),
-    /// The number of cache entries of each upstream.
-    EntryCounts,
-    /// How much of the limits on the configuration and the statistics each group uses.
-    Allowances,
-    /// The tokens of a group, or of all groups.
-    Tokens(Option<GroupId>),
-    /// Sums of the statistics in a time span.
-    Statistics(StatisticsQuery),
-    /// The space that a region's object store takes, and the objects in it that are marked for deletion.
-    Storage(StorageQuery),
-    /// A page of the objects in a region's store that are not marked for deletion.
-    Objects(ObjectsQuery),
-    /// Which of `objects` the metadata does not list as stored in the region.
-    UnknownObjects {
-        region: RegionId,
-        objects: Vec<ObjectKey>,
-    },
-    /// A search in the records of failed and slow requests.
-    Stories(StoryQuery),
+pub struct ConfigurationQuery;
+
+/// Applies commands to a copy of the groups, registries and upstreams. Changes nothing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DryRunQuery(pub Vec<Proposal>);
+
+/// Asks for the tokens of a group, or of all groups, and when they were last used.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TokensQuery(pub Option<GroupId>);
+
+/// Asks whether a session of the web interface was ended by `Command::SignOut`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SignOutQuery {
+    pub owner: String,
+    pub ends_at: Timestamp,
 }
 
-/// The response to a [`Query`], in the variant of the same name.
+/// Asks how much of the limits on the configuration and the statistics each group uses.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum QueryResponse {
-    Configuration(Configuration),
-    DryRun(Box<DryRun>),
-    Route(Option<Route>),
-    /// The last cache entry that was recorded for the tag. It is returned even if the upstream's cache was cleared
-    /// since, as proof that the upstream once had the tag.
-    TagEntry(Option<TagEntry>),
-    NewestTags(Vec<TagView>),
-    Facts(FactsPage),
-    FactsCount(FactsCount),
-    InUse(InUsePage),
-    Images(ImagesView),
-    Pullers(PullersPage),
-    Checks(ChecksPage),
-    CheckQueue(CheckQueue),
-    Finding(FindingPage),
-    Outboxes(Outboxes),
-    NewNotices(NoticeKeys),
-    Clients(ClientsPage),
-    FetchedFrom(bool),
-    IsSignedOut(bool),
-    Content(ContentView),
-    Usage(Option<Usage>),
-    Entries(EntryPage),
-    /// The cache entry, or `None` if it does not exist or was invalidated.
-    ///
-    /// An invalidated tag is still returned while it reserves its name, that is, while lower-priority upstreams may not
-    /// serve that tag.
-    Entry(Option<CachedEntry>),
-    EntryCounts(EntryCounts),
-    Allowances(Allowances),
-    Tokens(Vec<TokenView>),
-    Statistics(StatisticsPage),
-    Storage(StorageView),
-    Objects(ObjectsPage),
-    UnknownObjects(Vec<ObjectKey>),
-    Stories(FoundStories),
+pub struct AllowancesQuery;
+
+/// Asks which upstream last served a tag in a virtual registry. The route is out of date unless its `routing` is that
+/// of the registry.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RouteQuery(pub TagKey);
+
+/// Asks for the last cache entry that was recorded for a tag of one upstream.
+///
+/// The entry is returned even if the upstream's cache was cleared since. Its `upstream_epoch` is then older than the
+/// upstream's `epoch`, and it only proves that the upstream once had the tag.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TagEntryQuery {
+    pub upstream: UpstreamId,
+    pub repository: RepositoryName,
+    pub tag: Tag,
 }
 
-impl Query {
-    /// Whether the query may read many rows.
-    pub fn scans(&self) -> bool {
-        match self {
-            Self::Facts(query) => query.digests.len() > HISTORY_MAX,
-            Self::NewestTags { .. } | Self::InUse(_) | Self::DryRun(_) => true,
-            Self::Checks(query) => query.digests.len() > HISTORY_MAX,
-            Self::CheckQueue(query) => query.limit > 1,
-            Self::Outboxes(query) => query.webhook.is_none(),
-            Self::CheckList(_) | Self::Finding(_) | Self::Clients(_) => true,
-            Self::Entries(_) | Self::EntryCounts | Self::Objects(_) | Self::Stories(_) | Self::Statistics(_) => true,
-            _ => false,
-        }
+impl TagEntryQuery {
+    pub fn new(upstream: UpstreamId, repository: &RepositoryName, tag: &Tag) -> Self {
+        Self { upstream, repository: repository.clone(), tag: tag.clone() }
     }
+}
+
+/// Asks for the tags of a repository that were first seen most recently.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NewestTagsQuery {
+    pub upstream: UpstreamId,
+    pub repository: RepositoryName,
+}
+
+/// Asks whether an upstream ever delivered any content of a repository, even before its URL or credentials changed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FetchedFromQuery {
+    pub upstream: UpstreamId,
+    pub repository: RepositoryName,
+}
+
+/// Asks for the tags and platforms of manifests, at the upstreams that a group uses, or at all upstreams.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ImagesQuery {
+    pub group: Option<GroupId>,
+    pub digests: Vec<Digest>,
+}
+
+/// Asks for one cache entry. The answer is `None` if it does not exist or was invalidated.
+///
+/// An invalidated tag is still returned while it reserves its name, that is, while lower-priority upstreams may not
+/// serve that tag.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CachedEntryQuery(pub EntryRef);
+
+/// Asks how often a cache entry was downloaded.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct EntryUsageQuery(pub EntryRef);
+
+/// Asks for the number of cache entries of each upstream.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct EntryCountsQuery;
+
+/// Asks for the number of digests about which a group has facts.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FactsCountQuery(pub GroupId);
+
+/// Asks which of these notices their webhooks have not had, and have room for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NewNoticesQuery(pub NoticeKeys);
+
+/// Asks which of `objects` the metadata does not list as stored in the region.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UnknownObjectsQuery {
+    pub region: RegionId,
+    pub objects: Vec<ObjectKey>,
 }
 
 /// A query for one digest, for one or more upstreams of a registry.

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::codec::{DecodeError, Record};
-use crate::cache::entry::{BlobLocation, ContentAccess, ContentKind, EntryRef, ObjectKey, Route, TagEntry, Usage};
+use crate::cache::entry::{
+    BlobLocation, CachedEntry, ContentAccess, ContentKind, EntryRef, ObjectKey, Route, TagEntry, Usage,
+};
 use crate::cache::lease::{GatewayId, LeaseKey, SessionId};
 use crate::cache::object::{EvictionPosition, ProtectedImages, StoreUsage, StoredObject};
 use crate::configuration::cleanup_policy::{Cadence, CleanupSettings, KeepDays};
@@ -39,7 +41,10 @@ use crate::image::namespace::Namespace;
 use crate::image::pattern::Pattern;
 use crate::image::tag_history::TagHistory;
 use crate::metadata::fleet::Report;
-use crate::metadata::query::Consistency;
+use crate::metadata::query::{
+    AllowancesQuery, CachedEntryQuery, ConfigurationQuery, Consistency, DryRun, EntryCountsQuery, EntryUsageQuery,
+    FactsCountQuery, NewNoticesQuery, RouteQuery, TagView, TokenView,
+};
 use crate::metadata::row::EntryCount;
 use crate::pb::meta::v1 as pb;
 use crate::records::allowances::Allowance;
@@ -155,6 +160,23 @@ wire_fields! {
     (UpstreamId, EntryCount) => pb::UpstreamEntries:
         |(upstream, count)| pb::UpstreamEntries { upstream: upstream.0, count: count.to_wire() },
         |m| Some((UpstreamId(m.upstream), valid(m.count)?));
+
+    // Queries without arguments or with a single one, and answers that are a list or an optional value.
+    AllowancesQuery, ConfigurationQuery, EntryCountsQuery => pb::AllQuery: |_| pb::AllQuery {}, |_| Some(Self);
+    CachedEntryQuery, EntryUsageQuery => pb::EntryRef: |query| query.0.to_wire(), |m| valid(m).map(Self);
+    RouteQuery => pb::TagQuery: |query| query.0.to_wire(), |m| valid(m).map(Self);
+    NewNoticesQuery => pb::NoticeKeys: |query| query.0.to_wire(), |m| valid(m).map(Self);
+    FactsCountQuery => u64: |query| query.0.to_wire(), |group| valid(group).map(Self);
+    Box<DryRun> => pb::DryRun: |dry_run| dry_run.to_message(), |m| valid(m).map(Box::new);
+    Option<CachedEntry> => pb::EntryView: |entry| pb::EntryView { entry: entry.to_wire() }, |m| valid(m.entry);
+    Option<Route> => pb::RouteView: |route| pb::RouteView { route: route.to_wire() }, |m| valid(m.route);
+    Option<TagEntry> => pb::TagEntryView: |entry| pb::TagEntryView { entry: entry.to_wire() }, |m| valid(m.entry);
+    Option<Usage> => pb::UsageView: |usage| pb::UsageView { usage: usage.to_wire() }, |m| valid(m.usage);
+    Vec<TagView> => pb::TagViews: |tags| pb::TagViews { tags: list(tags) }, |m| valid(m.tags);
+    Vec<TokenView> => pb::TokensView: |tokens| pb::TokensView { tokens: list(tokens) }, |m| valid(m.tokens);
+    Vec<ObjectKey> => pb::ObjectKeys:
+        |objects| pb::ObjectKeys { region: String::new(), objects: list(objects) },
+        |m| valid(m.objects);
 }
 
 /// Decodes a value that is nested in a field. The error is dropped, because the caller reports the whole field as

@@ -3,7 +3,7 @@
 //! A new field is first added to `proto/schema/`, from which the code in [`crate::pb`] is generated. Its name is then
 //! added to a row of the macro call that generates both encoding and decoding. For example, the row
 //! `Lease { session, token }` converts the struct `Lease` with its two fields. The rows for structs are in
-//! `structs.rs` and `reshaped.rs`, and those for enums in `command.rs`, `lease.rs`, `outcome.rs` and `query.rs`.
+//! `structs.rs` and `reshaped.rs`, and those for enums in `command.rs`, `lease.rs` and `outcome.rs`.
 //! `macros.rs` explains their syntax. The domain type defines what a value means and which values are valid.
 
 #[macro_use]
@@ -21,6 +21,7 @@ mod statistics;
 mod structs;
 
 pub use codec::{DecodeError, Record};
+pub(crate) use field_types::WireField;
 pub use hand_written::group_of_row;
 pub use lease::{AwaitRelease, KeepAlive};
 pub use query::ReadRequest;

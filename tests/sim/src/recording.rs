@@ -10,9 +10,9 @@ use roadstead_proto::epoch::{FencingToken, Revision};
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::fleet::{Fleet, Registration, Report};
 use roadstead_proto::metadata::outcome::{CompletionResult, Outcome, WatchEvent};
-use roadstead_proto::metadata::query::{Consistency, Query, QueryResponse};
+use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::refusal::Refusal;
-use roadstead_proto::metadata::{Leases, MetaError, MetaStore, Watch};
+use roadstead_proto::metadata::{AnyAnswer, AnyQuery, Leases, MetaError, MetaStore, Watch};
 use tokio::sync::mpsc;
 
 use crate::history::{Counter, EventKind, Recorder};
@@ -76,7 +76,7 @@ pub(crate) fn revision_of(event: &WatchEvent) -> u64 {
 
 #[async_trait]
 impl<M: MetaStore> MetaStore for Recording<M> {
-    async fn read(&self, query: Query, consistency: Consistency) -> Result<QueryResponse, MetaError> {
+    async fn read(&self, query: AnyQuery, consistency: Consistency) -> Result<AnyAnswer, MetaError> {
         self.inner.read(query, consistency).await
     }
 

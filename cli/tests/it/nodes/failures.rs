@@ -15,8 +15,8 @@ use roadstead_proto::image::name::Reference;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::outcome::{Change, Changed, WatchEvent};
-use roadstead_proto::metadata::query::Consistency;
-use roadstead_proto::metadata::{MetaError, MetaStore, Watch};
+use roadstead_proto::metadata::query::{Consistency, RouteQuery};
+use roadstead_proto::metadata::{MetaError, MetaStore, MetaStoreExt as _, Watch};
 use tokio::time::Instant;
 
 use super::wire::ConnectionState;
@@ -47,7 +47,7 @@ async fn write_until_accepted(client: &GrpcMeta) {
 
 async fn read_row(client: &GrpcMeta) -> Result<(), MetaError> {
     let key = TagKey { registry: RegistryId(1), repository: "library/x".parse().unwrap(), tag: "1.0".parse().unwrap() };
-    client.route(&key, Consistency::Local).await.map(drop)
+    client.query(&RouteQuery(key.clone()), Consistency::Local).await.map(drop)
 }
 
 async fn revision(meta: &impl MetaStore, consistency: Consistency) -> Result<Revision, MetaError> {

@@ -6,11 +6,11 @@ use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::rule::Effect;
 use roadstead_proto::configuration::token::Role;
 use roadstead_proto::epoch::Revision;
-use roadstead_proto::metadata::MetaError;
 use roadstead_proto::metadata::command::{Command, CreateToken, Proposal, PutToken, UpdateRegistry};
 use roadstead_proto::metadata::outcome::Outcome;
-use roadstead_proto::metadata::query::{Consistency, DryRun};
+use roadstead_proto::metadata::query::{Consistency, DryRun, DryRunQuery};
 use roadstead_proto::metadata::refusal::Refusal;
+use roadstead_proto::metadata::{MetaError, MetaStoreExt as _};
 use tokio::sync::Mutex;
 
 use super::Call;
@@ -160,7 +160,8 @@ impl Call {
             let consistency = if attempt == 0 { Consistency::Local } else { Consistency::Linearizable };
             let before = meta.configuration(consistency).await?;
             let proposal = Proposal { at: self.now(), command: self.limited(command, open_shared_upstreams, None) };
-            let DryRun { configuration: after, outcome } = meta.dry_run(vec![proposal], Consistency::Local).await?;
+            let DryRun { configuration: after, outcome } =
+                *meta.query(&DryRunQuery(vec![proposal]), Consistency::Local).await?;
             if after.revision > before.revision {
                 continue;
             }
@@ -198,7 +199,8 @@ impl Call {
         // The earlier commands have passed their limits, which are costly to check again.
         let mut proposals = state.proposals.clone();
         proposals.push(Proposal { at, command: self.limited(&command, open_shared_upstreams, None) });
-        let DryRun { configuration, outcome } = self.common.meta.dry_run(proposals, Consistency::Local).await?;
+        let DryRun { configuration, outcome } =
+            *self.common.meta.query(&DryRunQuery(proposals), Consistency::Local).await?;
         let outcome = outcome?;
 
         if may_be_hazardous(&command) {

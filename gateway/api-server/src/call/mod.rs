@@ -24,7 +24,7 @@ use roadstead_proto::limits;
 use roadstead_proto::metadata::MetaError;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::outcome::Outcome;
-use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::query::{CachedEntryQuery, Consistency};
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::time::Timestamp;
 use roadstead_records::audit::record::ChangeRecord;
@@ -41,7 +41,6 @@ use crate::pagination::{ListExtent, PageParams};
 use crate::reply::Reply;
 use crate::services::{
     AccessServices, CommonServices, DiagnosisServices, MaintenanceServices, ReportServices, Services, SettingsServices,
-    newest_available,
 };
 
 /// The key under which admins take turns. No group has this ID.
@@ -325,7 +324,7 @@ impl Call {
 
     /// Deletes a cache entry. Returns whether it existed.
     pub(crate) async fn purge_entry(&self, entry: EntryRef) -> Result<bool, ApiError> {
-        if newest_available(|read| self.common.meta.entry(&entry, read)).await?.is_none() {
+        if self.common.newest_available(&CachedEntryQuery(entry.clone())).await?.is_none() {
             return Ok(false);
         }
         self.change(Command::PurgeEntry(entry)).await?;

@@ -4,8 +4,8 @@ use roadstead_cache::admission::facts::tag_evidence;
 use roadstead_metadata::snapshot::{RegistryView, UpstreamView};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::Reference;
-use roadstead_proto::metadata::query::Consistency;
-use roadstead_proto::metadata::{MetaError, MetaStore};
+use roadstead_proto::metadata::query::{Consistency, TagEntryQuery};
+use roadstead_proto::metadata::{MetaError, MetaStore, MetaStoreExt as _};
 use roadstead_proto::policy::{Evidence as _, ImageRules, StoredEvidence};
 use roadstead_proto::records::facts::InUseQuery;
 use roadstead_proto::time::Timestamp;
@@ -52,7 +52,8 @@ pub(crate) async fn requests(
 ) -> Result<Vec<(Reference, StoredEvidence)>, MetaError> {
     let repository = &image.repository;
     if let Some(tag) = &image.tag {
-        let Some(entry) = meta.tag_entry(image.upstream, repository, tag, Consistency::Local).await? else {
+        let query = TagEntryQuery::new(image.upstream, repository, tag);
+        let Some(entry) = meta.query(&query, Consistency::Local).await? else {
             return Ok(Vec::new());
         };
         let evidence = tag_evidence(meta, registry, view, repository, &entry.history).await?;
@@ -68,7 +69,7 @@ pub(crate) async fn requests(
     };
     let mut requests = Vec::new();
     loop {
-        let page = meta.in_use(&query, Consistency::Local).await?;
+        let page = meta.query(&query, Consistency::Local).await?;
         for image in page.images {
             requests.push((Reference::Digest(image.facts.digest), StoredEvidence::new([image.facts])));
         }

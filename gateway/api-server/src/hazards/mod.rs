@@ -23,8 +23,8 @@ use roadstead_proto::configuration::registry::{GroupId, Registry, UpstreamId};
 use roadstead_proto::configuration::rule::Effect;
 use roadstead_proto::configuration::token::Role;
 use roadstead_proto::configuration::upstream::Upstream;
-use roadstead_proto::metadata::MetaError;
-use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::query::{Consistency, EntryCountsQuery};
+use roadstead_proto::metadata::{MetaError, MetaStoreExt as _};
 
 use self::lineup::Lineup;
 use self::usage::Usage;
@@ -153,7 +153,7 @@ impl Examiner {
             return Ok(Vec::new());
         }
 
-        let counts = self.common.meta.entry_counts(Consistency::Local).await?.0;
+        let counts = self.common.meta.query(&EntryCountsQuery, Consistency::Local).await?.0;
         let mut hazards = Vec::new();
         for upstream in emptied {
             if counts.iter().any(|(id, count)| *id == upstream.id && count.epoch == upstream.epoch && count.entries > 0)

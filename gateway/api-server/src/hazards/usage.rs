@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::image::name::{RepositoryName, Tag};
-use roadstead_proto::metadata::MetaError;
 use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::{MetaError, MetaStoreExt as _};
 use roadstead_proto::records::facts::{IN_USE, ImageInUse, InUseQuery};
 use roadstead_proto::records::notices::ClientsQuery;
 
@@ -32,7 +32,7 @@ impl Usage {
         let mut usage = Self::default();
         let mut query = InUseQuery { group, name: None, now: common.clock.now(), with_platforms: true, after: None };
         loop {
-            let Ok(page) = common.meta.in_use(&query, Consistency::Local).await else {
+            let Ok(page) = common.meta.query(&query, Consistency::Local).await else {
                 return Self { is_incomplete: true, ..usage };
             };
             for image in page.images {
@@ -79,7 +79,7 @@ impl Clients {
 
         let mut clients = Self::default();
         loop {
-            let page = common.meta.clients(&query, Consistency::Local).await?;
+            let page = common.meta.query(&query, Consistency::Local).await?;
             clients.is_incomplete = page.dropped_at.is_some_and(|at| at > from);
             for client in page.clients {
                 clients.accounts.entry(client.tag).or_default().insert(client.account);

@@ -9,7 +9,6 @@ use crate::call::SettingsCall;
 use crate::error::ApiError;
 use crate::pagination::ListExtent;
 use crate::reply::Reply;
-use crate::services::newest_available;
 
 pub(crate) async fn list(
     call: SettingsCall,
@@ -28,7 +27,7 @@ pub(crate) async fn list(
         per_page,
     };
 
-    let found = newest_available(|read| call.common.meta.entries(&query, read)).await?;
+    let found = call.common.newest_available(&query).await?;
     let extent = ListExtent { has_next: found.has_next, total: found.total };
     let entries: Vec<_> = found.entries.iter().map(|entry| CacheEntry::new(upstream.group, entry)).collect();
     call.paged(&entries, extent)

@@ -32,7 +32,6 @@ use super::upstreams::{credentials, permitted};
 use crate::audited_changes::tried;
 use crate::call::SettingsCall;
 use crate::error::ApiError;
-use crate::services::newest_available;
 
 /// How long a connection test waits for a free slot. The wait and the test together end within 30 s, after which
 /// clients give up.
@@ -293,7 +292,7 @@ async fn known_layer(call: &SettingsCall, upstream: UpstreamId) -> Option<(Repos
     let query =
         EntryQuery { upstream, repository: None, search, reserved: false, page: 1, per_page: MANIFESTS_FOR_A_LAYER };
 
-    let found = newest_available(|read| call.common.meta.entries(&query, read)).await.ok()?;
+    let found = call.common.newest_available(&query).await.ok()?;
     for cached in found.entries {
         let repository = cached.entry.repository;
         let Some(stored) = call.services.resolver.stored_manifest(&view, &repository, &cached.digest).await else {

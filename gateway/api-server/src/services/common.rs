@@ -11,8 +11,8 @@ use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::{GroupId, RegionId};
 use roadstead_proto::epoch::Revision;
-use roadstead_proto::metadata::query::Consistency;
-use roadstead_proto::metadata::{MetaError, MetaStore};
+use roadstead_proto::metadata::query::{ConfigurationQuery, Consistency};
+use roadstead_proto::metadata::{MetaError, MetaStore, MetaStoreExt as _, Query};
 use roadstead_records::audit::queue::AuditLog;
 use roadstead_records::statistics::Statistics;
 use tokio_util::sync::CancellationToken;
@@ -43,14 +43,25 @@ pub struct CommonServices {
 }
 
 impl CommonServices {
+    /// Runs a linearizable read. Without a quorum it reads from any node instead, whose answer may be out of date.
+    pub(crate) async fn newest_available<Q: Query>(&self, query: &Q) -> Result<Q::Answer, MetaError> {
+        match self.meta.query(query, Consistency::Linearizable).await {
+            Err(error @ (MetaError::Unavailable(_) | MetaError::NotLeader { .. })) => {
+                debug!(%error, "reading the metadata without a quorum");
+                self.meta.query(query, Consistency::Local).await
+            }
+            answer => answer,
+        }
+    }
+
     /// Reads the current configuration. If the metadata nodes have no quorum, the result may be out of date.
     pub(crate) async fn configuration(&self) -> Result<Configuration, MetaError> {
-        newest_available(|consistency| self.meta.configuration(consistency)).await
+        self.newest_available(&ConfigurationQuery).await
     }
 
     /// The space that this region's object store takes.
     pub(crate) async fn store_usage(&self) -> Result<StoreUsage, MetaError> {
-        Ok(self.meta.storage(&usage_query(self.region.clone()), Consistency::Local).await?.usage)
+        Ok(self.meta.query(&usage_query(self.region.clone()), Consistency::Local).await?.usage)
     }
 
     /// Reads the configuration after a change, and waits until this gateway uses that configuration for pulls.
@@ -65,18 +76,4 @@ impl CommonServices {
 /// for deletion after the revision `after`. That list is not needed, so `after` is set beyond any real revision.
 pub(crate) fn usage_query(region: RegionId) -> StorageQuery {
     StorageQuery { region, after: Revision(u64::MAX - 1) }
-}
-
-/// Runs a linearizable read. Without a quorum it reads from any node instead, whose answer may be out of date.
-pub(crate) async fn newest_available<T, F>(read: impl Fn(Consistency) -> F) -> Result<T, MetaError>
-where
-    F: Future<Output = Result<T, MetaError>>,
-{
-    match read(Consistency::Linearizable).await {
-        Err(error @ (MetaError::Unavailable(_) | MetaError::NotLeader { .. })) => {
-            debug!(%error, "reading the metadata without a quorum");
-            read(Consistency::Local).await
-        }
-        answer => answer,
-    }
 }

@@ -31,7 +31,7 @@ use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::health::cluster_failures::ClusterFailures;
 
 pub use self::common::CommonServices;
-pub(crate) use self::common::{newest_available, usage_query};
+pub(crate) use self::common::usage_query;
 use crate::adoption::tag_lists::TagLists;
 use crate::image_listing::ImageListing;
 use crate::limit_readings::LimitReadings;

@@ -19,7 +19,7 @@ use roadstead_proto::limits;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::refusal::Refusal;
-use roadstead_proto::metadata::{MetaError, MetaStore};
+use roadstead_proto::metadata::{MetaError, MetaStore, MetaStoreExt as _};
 use roadstead_proto::policy::Evidence as _;
 use roadstead_proto::records::checks::{
     CLAIM, CheckKey, CheckPriority, CheckQueueQuery, CheckRequest, CheckSource, ChecksQuery,
@@ -185,7 +185,7 @@ impl CheckRequests {
             wanted.iter().filter(|request| request.name == missed.name && request.check == missed.check);
         let digests = BTreeSet::from_iter(of_same_check.map(|request| request.digest));
         let query = ChecksQuery { group: missed.group, digests: Vec::from_iter(digests) };
-        let mut runs = self.meta.checks(&query, Consistency::Local).await?.runs;
+        let mut runs = self.meta.query(&query, Consistency::Local).await?.runs;
         runs.retain(|run| run.name == missed.name && run.check == missed.check);
 
         let Some(own) = runs.iter().find(|run| run.digest == missed.digest) else { return Ok(CheckProgress::Queued) };
@@ -211,7 +211,7 @@ impl CheckRequests {
 
     async fn has_active_worker(&self, request: &CheckRequest, now: Timestamp) -> Result<bool, MetaError> {
         let query = CheckQueueQuery { group: request.group, check: request.check.clone(), now, limit: 1 };
-        let queue = self.meta.check_queue(&query, Consistency::Local).await?;
+        let queue = self.meta.query(&query, Consistency::Local).await?;
         Ok(queue.has_seen_worker_within(CLAIM, now))
     }
 

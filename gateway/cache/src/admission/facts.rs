@@ -14,7 +14,7 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::image::tag_history::TagHistory;
 use roadstead_proto::metadata::query::Consistency;
-use roadstead_proto::metadata::{MetaError, MetaStore};
+use roadstead_proto::metadata::{MetaError, MetaStore, MetaStoreExt as _};
 use roadstead_proto::policy::StoredEvidence;
 use roadstead_proto::records::facts::{DigestFacts, FactsKey, FactsQuery, PassesChanged};
 use roadstead_proto::time::Timestamp;
@@ -63,7 +63,8 @@ pub fn query(
 /// # Errors
 /// If the metadata is unavailable.
 pub async fn stored_evidence(meta: &dyn MetaStore, query: FactsQuery) -> Result<StoredEvidence, MetaError> {
-    let page = meta.facts(FactsQuery { with_platforms: true, ..query }, Consistency::Local).await?;
+    let query = FactsQuery { with_platforms: true, ..query };
+    let page = meta.query(&query, Consistency::Local).await?;
     Ok(StoredEvidence::new(page.facts))
 }
 
@@ -103,7 +104,7 @@ impl FactsCache {
         consistency: Consistency,
     ) -> Result<Vec<Arc<DigestFacts>>, MetaError> {
         let (group, name) = (query.group, query.name.clone());
-        let page = self.meta.facts(query, consistency).await?;
+        let page = self.meta.query(&query, consistency).await?;
 
         let missed = self.missed.lock();
         let mut all = Vec::new();

@@ -12,8 +12,8 @@ use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::image::name::{Reference, RepositoryName};
 use roadstead_proto::image::tag_history::{SeenDigest, first_image};
 use roadstead_proto::limits;
-use roadstead_proto::metadata::query::Consistency;
-use roadstead_proto::metadata::{MetaError, MetaStore};
+use roadstead_proto::metadata::query::{Consistency, TagEntryQuery};
+use roadstead_proto::metadata::{MetaError, MetaStore, MetaStoreExt as _};
 
 use crate::metadata_cache::MetadataCache;
 
@@ -95,7 +95,8 @@ impl Predecessors {
 
         for view in registry.upstreams.iter().filter(|view| view.host == own.host && view.upstream.id != entry.upstream)
         {
-            let other = self.meta.tag_entry(view.upstream.id, &entry.repository, tag, Consistency::Local).await?;
+            let query = TagEntryQuery::new(view.upstream.id, &entry.repository, tag);
+            let other = self.meta.query(&query, Consistency::Local).await?;
             if other.is_some_and(|other| began(&other.history) < began(history)) {
                 return Ok(Some(EntryRef { upstream: view.upstream.id, ..entry.clone() }));
             }

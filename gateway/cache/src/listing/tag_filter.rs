@@ -7,7 +7,8 @@ use std::sync::Arc;
 use roadstead_access::authorization::{Candidate, Permit};
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::limits;
-use roadstead_proto::metadata::query::{Consistency, TagView};
+use roadstead_proto::metadata::MetaStoreExt as _;
+use roadstead_proto::metadata::query::{Consistency, NewestTagsQuery, TagView};
 use roadstead_proto::policy::{Decision, StoredEvidence};
 
 use super::Lister;
@@ -60,7 +61,8 @@ impl Lister {
             return Some(newest);
         }
 
-        let tags = self.meta.newest_tags(upstream, permit.repository(), Consistency::Local).await.ok()?;
+        let query = NewestTagsQuery { upstream, repository: permit.repository().clone() };
+        let tags = self.meta.query(&query, Consistency::Local).await.ok()?;
         let digests = tags.iter().flat_map(|tag| tag.history.iter()).map(|seen| seen.digest).collect();
         let query =
             facts::query(permit.registry(), permit.registry().upstream(upstream)?, permit.repository(), digests);

@@ -26,8 +26,8 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_proto::limits;
 use roadstead_proto::metadata::command::Command;
-use roadstead_proto::metadata::query::{Consistency, ContentQuery};
-use roadstead_proto::metadata::{MetaError, MetaStore};
+use roadstead_proto::metadata::query::{Consistency, ContentQuery, FetchedFromQuery, RouteQuery, TagEntryQuery};
+use roadstead_proto::metadata::{MetaError, MetaStore, MetaStoreExt as _};
 
 use self::recent_failures::RecentFailures;
 pub use self::recent_failures::RequestKey;
@@ -272,7 +272,7 @@ impl MetadataCache {
             region: self.region.clone(),
         };
         let generation = self.generation();
-        let response = self.meta.content(&query, consistency).await?;
+        let response = self.meta.query(&query, consistency).await?;
 
         let unreadable = response.location.filter(|location| self.unreadable.contains_key(&location.key));
         let unreadable = unreadable.map(|location| location.key.token);
@@ -368,7 +368,8 @@ impl MetadataCache {
     pub async fn reread_tag(&self, EntryRef { upstream, repository, reference }: &EntryRef) {
         if let Some(tag) = reference.tag()
             && let Some(cached) = self.tags.get(&(*upstream, repository.clone(), tag.clone()))
-            && let Ok(Some(entry)) = self.meta.tag_entry(*upstream, repository, tag, Consistency::Local).await
+            && let Ok(Some(entry)) =
+                self.meta.query(&TagEntryQuery::new(*upstream, repository, tag), Consistency::Local).await
         {
             let is_announced = false;
             cached.merge_entry(entry, is_announced, self.clock.now());
@@ -386,7 +387,8 @@ impl MetadataCache {
         tag: &Tag,
         consistency: Consistency,
     ) -> Result<(), MetaError> {
-        if let Some(entry) = self.meta.tag_entry(view.upstream.id, repository, tag, consistency).await? {
+        let query = TagEntryQuery::new(view.upstream.id, repository, tag);
+        if let Some(entry) = self.meta.query(&query, consistency).await? {
             let is_announced = false;
             cached.merge_entry(entry, is_announced, self.clock.now());
         }
@@ -449,7 +451,7 @@ impl MetadataCache {
         if permit.registry().is_narrowed {
             return Ok(None);
         }
-        self.meta.route(&route_key(permit, tag), consistency).await
+        self.meta.query(&RouteQuery(route_key(permit, tag)), consistency).await
     }
 
     /// Records in the metadata which of a registry's upstreams serves a tag. Usually this is part of the write that
@@ -480,7 +482,8 @@ impl MetadataCache {
         if self.has_manifests(view, repository) {
             return Ok(true);
         }
-        self.meta.fetched_from(view.upstream.id, repository, Consistency::Local).await
+        let query = FetchedFromQuery { upstream: view.upstream.id, repository: repository.clone() };
+        self.meta.query(&query, Consistency::Local).await
     }
 
     /// Drops the cached rows of evicted entries. Other rows stay, because a full store evicts continually and clearing

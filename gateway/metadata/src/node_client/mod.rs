@@ -38,9 +38,9 @@ use roadstead_proto::limits;
 use roadstead_proto::metadata::command::{Command, Proposal};
 use roadstead_proto::metadata::fleet::{Fleet, Registration, Report};
 use roadstead_proto::metadata::outcome::{CompletionResult, Outcome};
-use roadstead_proto::metadata::query::{Consistency, Query, QueryResponse};
+use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::refusal::Refusal;
-use roadstead_proto::metadata::{self, Leases, MetaError, MetaStore, SnapshotPieces, Watch};
+use roadstead_proto::metadata::{self, AnyAnswer, AnyQuery, Leases, MetaError, MetaStore, SnapshotPieces, Watch};
 use roadstead_proto::pb::meta::v1 as pb;
 use roadstead_proto::time::Timestamp;
 use roadstead_proto::trace::TraceContext;
@@ -91,7 +91,7 @@ impl GrpcMeta {
     /// Reports the state of every metadata node, by sending `query` to each. Also asks one of them for the members of
     /// the raft group.
     pub async fn probe_nodes(&self, query: StorageQuery) -> NodeProbes {
-        probe::all(&self.members, &Query::Storage(query)).await
+        probe::all(&self.members, &AnyQuery::Storage(query)).await
     }
 
     /// The status of every member of the raft group, including those that this client is not configured with. `None` if
@@ -146,10 +146,10 @@ fn undecodable(error: DecodeError) -> MetaError {
 
 #[async_trait]
 impl MetaStore for GrpcMeta {
-    async fn read(&self, query: Query, consistency: Consistency) -> Result<QueryResponse, MetaError> {
+    async fn read(&self, query: AnyQuery, consistency: Consistency) -> Result<AnyAnswer, MetaError> {
         // Reads of the configuration and of tokens must never go back in time, because that could make a revoked token
         // valid again. Other reads may return older data if every reachable node lags behind.
-        let must_be_current = matches!(query, Query::Configuration | Query::DryRun(_) | Query::Tokens(_));
+        let must_be_current = matches!(query, AnyQuery::Configuration(_) | AnyQuery::DryRun(_) | AnyQuery::Tokens(_));
         let message = ReadRequest { query, consistency }.to_message();
         let span = client_span("roadstead.meta.v1.Meta/Read");
         let context = span.context();
@@ -185,7 +185,7 @@ impl MetaStore for GrpcMeta {
 
         span.end(None);
         self.highest_revision.raise(revision_of(answer.metadata()));
-        QueryResponse::from_message(answer.into_inner()).map_err(undecodable)
+        AnyAnswer::from_message(answer.into_inner()).map_err(undecodable)
     }
 
     async fn propose(&self, command: Command) -> Result<Outcome, MetaError> {

@@ -6,8 +6,8 @@ use std::time::Duration;
 use futures::future::join_all;
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::limits;
-use roadstead_proto::metadata::MetaError;
-use roadstead_proto::metadata::query::{Consistency, Query};
+use roadstead_proto::metadata::query::{Consistency, SignOutQuery};
+use roadstead_proto::metadata::{AnyQuery, MetaError};
 use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::{ReadRequest, Record as _};
 use roadstead_rpc::pb::admin::v1::admin_client::AdminClient;
@@ -56,11 +56,11 @@ pub struct NodeProbes {
 /// Sends a trivial read to every node. The responses matter only for the time of the restore that they carry.
 pub(super) async fn find_newest_restore(members: &Members) {
     let Ok(addresses) = members.addresses().await else { return };
-    let query = Query::IsSignedOut { owner: String::new(), ends_at: Timestamp(0) };
+    let query = AnyQuery::IsSignedOut(SignOutQuery { owner: String::new(), ends_at: Timestamp(0) });
     join_all(addresses.iter().map(|address| read(members, address, &query, Consistency::Local))).await;
 }
 
-pub(super) async fn all(members: &Members, query: &Query) -> NodeProbes {
+pub(super) async fn all(members: &Members, query: &AnyQuery) -> NodeProbes {
     let deadline = Instant::now() + TOTAL_TIMEOUT;
     let mut names = BTreeMap::new();
     let mut probes = BTreeMap::new();
@@ -108,7 +108,7 @@ async fn group_status(members: &Members, address: &str, deadline: Instant) -> Op
     has_voter.then_some(nodes)
 }
 
-async fn probe(members: &Members, address: &str, query: &Query) -> Result<NodeProbe, ProbeFailure> {
+async fn probe(members: &Members, address: &str, query: &AnyQuery) -> Result<NodeProbe, ProbeFailure> {
     // The linearizable read shows whether the node is the raft leader, because only the leader serves such reads.
     let (local, linearizable) = tokio::join!(
         read(members, address, query, Consistency::Local),
@@ -121,7 +121,7 @@ async fn probe(members: &Members, address: &str, query: &Query) -> Result<NodePr
 async fn read(
     members: &Members,
     address: &str,
-    query: &Query,
+    query: &AnyQuery,
     consistency: Consistency,
 ) -> Result<(Revision, Duration), ProbeFailure> {
     let began = Instant::now();

@@ -13,7 +13,7 @@ use roadstead_proto::day::Day;
 use roadstead_proto::limits::STATISTICS_SUMS_MAX;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::query::Consistency;
-use roadstead_proto::metadata::{MetaError, MetaStore};
+use roadstead_proto::metadata::{MetaError, MetaStore, MetaStoreExt as _};
 use roadstead_proto::records::statistics::{
     Counts, Resolution, Series, StatisticsPage, StatisticsQuery, StatisticsRow,
 };
@@ -206,9 +206,9 @@ impl Statistics {
         // answered. The node keeps working on it even if the client disconnects.
         let read = tokio::spawn(async move {
             let _slot = slot;
-            match meta.statistics(&query, wanted).await {
+            match meta.query(&query, wanted).await {
                 Err(MetaError::Unavailable(_) | MetaError::NotLeader { .. }) if wanted == Consistency::Linearizable => {
-                    (meta.statistics(&query, Consistency::Local).await, Consistency::Local)
+                    (meta.query(&query, Consistency::Local).await, Consistency::Local)
                 }
                 answer => (answer, wanted),
             }

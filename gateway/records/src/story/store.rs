@@ -11,9 +11,9 @@ use roadstead_base::headers::client_address::ClientNetwork;
 use roadstead_metadata::configuration_watch::Snapshots;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::GroupId;
-use roadstead_proto::metadata::MetaStore;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::{MetaStore, MetaStoreExt as _};
 use roadstead_proto::records::story::search::{FoundStories, StoryQuery};
 use roadstead_proto::records::story::{Cause, Story};
 use roadstead_proto::time::{MINUTE, Monotonic};
@@ -148,11 +148,11 @@ impl StoryLog {
             }
         }
 
-        let current = self.meta.stories(query, Consistency::Linearizable).await;
+        let current = self.meta.query(query, Consistency::Linearizable).await;
         let is_complete = current.is_ok();
         let mut found = match current {
             Ok(found) => found,
-            Err(_) => self.meta.stories(query, Consistency::Local).await.unwrap_or_default(),
+            Err(_) => self.meta.query(query, Consistency::Local).await.unwrap_or_default(),
         };
 
         let causes = found.causes.clone();

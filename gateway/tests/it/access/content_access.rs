@@ -11,8 +11,8 @@ use roadstead_proto::epoch::Revision;
 use roadstead_proto::image::name::Reference;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::outcome::Outcome;
-use roadstead_proto::metadata::query::{Consistency, Query, QueryResponse};
-use roadstead_proto::metadata::{MetaError, MetaStore, Watch};
+use roadstead_proto::metadata::query::{Consistency, EntryUsageQuery};
+use roadstead_proto::metadata::{AnyAnswer, AnyQuery, MetaError, MetaStore, MetaStoreExt as _, Watch};
 use roadstead_state::memory::InMemoryMeta;
 use roadstead_synthetic::image::{Image, Manifest};
 use roadstead_synthetic::registry::{self, Effect, Fault, Kind};
@@ -130,11 +130,11 @@ struct Overtaken {
 
 #[async_trait]
 impl MetaStore for Overtaken {
-    async fn read(&self, query: Query, consistency: Consistency) -> Result<QueryResponse, MetaError> {
+    async fn read(&self, query: AnyQuery, consistency: Consistency) -> Result<AnyAnswer, MetaError> {
         match (&query, consistency) {
             // The request has to miss the stored blob, so that it asks for a lease.
-            (Query::Content(_), Consistency::Local) => return Err(MetaError::Unavailable("not yet".to_owned())),
-            (Query::Content(_), Consistency::Linearizable) => {
+            (AnyQuery::Content(_), Consistency::Local) => return Err(MetaError::Unavailable("not yet".to_owned())),
+            (AnyQuery::Content(_), Consistency::Linearizable) => {
                 assert_eq!(client().get(&self.other_pull).send().await.unwrap().status(), 200);
             }
             _ => {}
@@ -265,7 +265,7 @@ async fn downloads_are_counted_in_batches() {
     world.head(&manifest("a", "x")).await;
     world.stop().await;
     let entry = EntryRef { upstream: UpstreamId(1), repository: "a".parse().unwrap(), reference: "x".parse().unwrap() };
-    let usage = world.meta.usage(&entry, Consistency::Local).await.unwrap().unwrap();
+    let usage = world.meta.query(&EntryUsageQuery(entry.clone()), Consistency::Local).await.unwrap().unwrap();
     assert_eq!(usage.downloads, 3);
 }
 

@@ -8,10 +8,10 @@ use reqwest::{Method, Response};
 use roadstead_proto::clock::Clock as _;
 use roadstead_proto::configuration::registry::{GroupId, GroupRef, RegistryId, TokenId};
 use roadstead_proto::configuration::token::{Role, TokenHash};
-use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::{Command, CreateRegistry, CreateToken, UpdateRegistry};
 use roadstead_proto::metadata::outcome::Outcome;
-use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::query::{Consistency, TokensQuery};
+use roadstead_proto::metadata::{MetaStore as _, MetaStoreExt as _};
 use roadstead_proto::time::Timestamp;
 use roadstead_synthetic::image::Image;
 use serde_json::Value;
@@ -286,7 +286,7 @@ async fn the_last_use_of_a_token_is_recorded() {
 async fn wait_until_recorded(world: &GatewayFixture, id: roadstead_proto::configuration::registry::TokenId) {
     let now = world.clock.now();
     let wait_until_recorded = async || {
-        let tokens = world.meta.tokens(None, Consistency::Local).await.unwrap();
+        let tokens = world.meta.query(&TokensQuery(None), Consistency::Local).await.unwrap();
         tokens.iter().any(|view| view.token.id == id && view.last_used_at == Some(now))
     };
     eventually("the last use of the token is recorded", wait_until_recorded).await;

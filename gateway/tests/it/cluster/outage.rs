@@ -14,9 +14,9 @@ use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::token::{Role, TokenHash};
 use roadstead_proto::epoch::FencingToken;
 use roadstead_proto::image::name::Reference;
-use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::{Command, PutToken};
-use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::query::{Consistency, TagEntryQuery};
+use roadstead_proto::metadata::{MetaStore as _, MetaStoreExt as _};
 use roadstead_proto::time::Timestamp;
 use roadstead_rpc::{Dialer, Identity, IdentityPem};
 use roadstead_synthetic::content::digest_of;
@@ -124,7 +124,8 @@ async fn a_tag_is_recorded_after_the_outage_with_its_original_time() {
     let recorded = async || {
         let repository = "a".parse().unwrap();
         let tag = "x".parse().unwrap();
-        world.meta.tag_entry(UpstreamId(1), &repository, &tag, Consistency::Local).await.unwrap()
+        let query = TagEntryQuery::new(UpstreamId(1), &repository, &tag);
+        world.meta.query(&query, Consistency::Local).await.unwrap()
     };
     eventually("the tag is recorded", async || recorded().await.is_some()).await;
     assert_eq!(recorded().await.unwrap().checked_at, checked_at);
@@ -139,7 +140,8 @@ async fn a_download_that_spans_the_end_of_an_outage_is_recorded() {
     let recorded = async || {
         let repository = "a".parse().unwrap();
         let tag = "x".parse().unwrap();
-        world.meta.tag_entry(UpstreamId(1), &repository, &tag, Consistency::Local).await.unwrap()
+        let query = TagEntryQuery::new(UpstreamId(1), &repository, &tag);
+        world.meta.query(&query, Consistency::Local).await.unwrap()
     };
     // First by GET, then by HEAD: the manifest is cached already, and only the tag has to be recorded.
     for kind in [Kind::ManifestGet, Kind::ManifestHead] {

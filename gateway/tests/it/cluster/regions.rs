@@ -13,7 +13,7 @@ use futures::stream::BoxStream;
 use futures::{FutureExt as _, StreamExt as _};
 use roadstead_proto::cache::entry::ObjectKey;
 use roadstead_proto::configuration::registry::UpstreamId;
-use roadstead_proto::metadata::MetaStore as _;
+use roadstead_proto::metadata::MetaStoreExt as _;
 use roadstead_proto::metadata::query::{Consistency, ContentQuery, ContentView};
 use roadstead_storage::blob::{BlobStore, BlobStream, ListedObject, ListingScope, ObjectStat, PutBody, SignedUrl};
 use roadstead_storage::error::StorageError;
@@ -143,7 +143,7 @@ async fn content(world: &GatewayFixture, region: &str, repository: &str, digest:
         digest: digest.parse().unwrap(),
         region: region.parse().unwrap(),
     };
-    world.meta.content(&query, Consistency::Local).await.unwrap()
+    world.meta.query(&query, Consistency::Local).await.unwrap()
 }
 
 async fn wait_until_recorded_in(world: &GatewayFixture, region: &str, digest: &str) {

@@ -13,8 +13,8 @@ use roadstead_proto::configuration::webhook::Webhook;
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::outcome::Outcome;
-use roadstead_proto::metadata::query::{Consistency, Query, QueryResponse};
-use roadstead_proto::metadata::{MetaError, MetaStore, Watch};
+use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::{AnyAnswer, AnyQuery, MetaError, MetaStore, Watch};
 use roadstead_state::memory::InMemoryMeta;
 use serde_json::{Value, json};
 
@@ -29,7 +29,7 @@ struct Crowded {
 
 #[async_trait]
 impl MetaStore for Crowded {
-    async fn read(&self, query: Query, consistency: Consistency) -> Result<QueryResponse, MetaError> {
+    async fn read(&self, query: AnyQuery, consistency: Consistency) -> Result<AnyAnswer, MetaError> {
         self.inner.read(query, consistency).await
     }
 
@@ -76,7 +76,7 @@ struct Overtaken {
 
 #[async_trait]
 impl MetaStore for Overtaken {
-    async fn read(&self, query: Query, consistency: Consistency) -> Result<QueryResponse, MetaError> {
+    async fn read(&self, query: AnyQuery, consistency: Consistency) -> Result<AnyAnswer, MetaError> {
         self.inner.read(query, consistency).await
     }
 

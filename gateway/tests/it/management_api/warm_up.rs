@@ -5,9 +5,9 @@ use std::time::Duration;
 use roadstead_proto::cache::object::ObjectsQuery;
 use roadstead_proto::clock::Clock as _;
 use roadstead_proto::configuration::registry::{RegionId, RegistryId, WarmUp, WarmUpRun};
-use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::{Command, UpdateRegistry};
 use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::{MetaStore as _, MetaStoreExt as _};
 use roadstead_synthetic::image::{Form, Image, Manifest};
 use roadstead_synthetic::index::Index;
 use roadstead_synthetic::registry::{Effect, Fault, Kind};
@@ -169,7 +169,7 @@ async fn an_image_that_is_kept_warm_is_in_use() {
     // Sends the recorded uses.
     office.world.stop().await;
     let query = ObjectsQuery::all(RegionId::default_region());
-    let objects = office.world.meta.objects(&query, Consistency::Local).await.unwrap().objects;
+    let objects = office.world.meta.query(&query, Consistency::Local).await.unwrap().objects;
     let now = office.world.clock.now();
     let ages: Vec<Duration> = objects.iter().map(|object| now.since(object.stored.last_used)).collect();
     assert!(ages.len() == 3 && ages.iter().all(|age| *age < Duration::from_secs(60)), "{ages:?}");

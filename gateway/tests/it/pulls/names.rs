@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use roadstead_proto::cache::entry::TagKey;
 use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
-use roadstead_proto::metadata::MetaStore as _;
-use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::MetaStoreExt as _;
+use roadstead_proto::metadata::query::{Consistency, RouteQuery, TagEntryQuery};
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Config, Fault};
 use serde_json::{Value, json};
@@ -235,7 +235,9 @@ async fn one_word_is_the_official_image_only_until_an_upstream_has_had_it() {
     assert_eq!(pull(&office, "all/mysql").await.digest(), hardened);
     // An answer that is recorded after the clock has jumped would count as fresh.
     let (repository, tag) = ("mysql".parse().unwrap(), "1".parse().unwrap());
-    let recorded = async || world.meta.tag_entry(UpstreamId(2), &repository, &tag, Consistency::Local).await.unwrap();
+    let recorded = async || {
+        world.meta.query(&TagEntryQuery::new(UpstreamId(2), &repository, &tag), Consistency::Local).await.unwrap()
+    };
     eventually("the tag is recorded", async || recorded().await.is_some()).await;
 
     office.admin().patch("/api/v1/upstreams/2", json!({ "on_not_found": "gone", "cache_validity_seconds": 1 })).await;
@@ -254,7 +256,7 @@ async fn in_an_outage_one_word_is_the_official_image_only_if_it_was_before() {
     }
     let key = TagKey { registry: RegistryId(1), repository: "mysql".parse().unwrap(), tag: "1".parse().unwrap() };
     eventually("the route is recorded", async || {
-        office.world.meta.route(&key, Consistency::Local).await.unwrap().is_some()
+        office.world.meta.query(&RouteQuery(key.clone()), Consistency::Local).await.unwrap().is_some()
     })
     .await;
 

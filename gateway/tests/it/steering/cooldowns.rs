@@ -2,9 +2,9 @@
 
 use roadstead_proto::cache::entry::TagKey;
 use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
-use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::Command;
-use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::query::{Consistency, RouteQuery};
+use roadstead_proto::metadata::{MetaStore as _, MetaStoreExt as _};
 use roadstead_synthetic::image::{Form, Image, Manifest};
 use roadstead_synthetic::index::Index;
 use roadstead_synthetic::registry::{Config, Fault};
@@ -180,7 +180,7 @@ async fn a_name_keeps_its_image_while_that_of_an_earlier_upstream_is_new() {
         office.world.upstreams[old_upstream].push(old_name, "1", &old);
         assert_eq!(pulled().await, old.digest(), "{name}");
         let key = TagKey { registry: RegistryId(1), repository: name.parse().unwrap(), tag: "1".parse().unwrap() };
-        let route = async || office.world.meta.route(&key, Consistency::Local).await.unwrap();
+        let route = async || office.world.meta.query(&RouteQuery(key.clone()), Consistency::Local).await.unwrap();
         eventually("the route is recorded", async || route().await.is_some()).await;
         office.wait_days(4).await;
 
@@ -304,7 +304,7 @@ async fn a_second_take_over_does_not_release_the_image_of_the_first() {
         office.world.upstreams[usize::try_from(upstream).unwrap() - 1].push("app", "1", &image(upstream));
         eventually("the upstream has taken the name over", async || {
             assert_eq!(office.pull_as(SHOP, "all/app:1").await.digest(), image(3).digest(), "upstream {upstream}");
-            let route = office.world.meta.route(&key, Consistency::Local).await.unwrap();
+            let route = office.world.meta.query(&RouteQuery(key.clone()), Consistency::Local).await.unwrap();
             route.is_some_and(|route| route.served.upstream == UpstreamId(upstream))
         })
         .await;

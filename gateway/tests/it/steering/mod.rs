@@ -25,9 +25,9 @@ use roadstead_api::Rule;
 use roadstead_proto::cache::object::EvictObjects;
 use roadstead_proto::clock::Clock as _;
 use roadstead_proto::configuration::registry::{RegionId, RegistryId, UpstreamId};
-use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::{Command, UpdateRegistry};
-use roadstead_proto::metadata::query::{Consistency, ContentQuery};
+use roadstead_proto::metadata::query::{Consistency, ContentQuery, TagEntryQuery};
+use roadstead_proto::metadata::{MetaStore as _, MetaStoreExt as _};
 use roadstead_synthetic::index::Index;
 use roadstead_synthetic::registry::Config;
 use serde_json::{Value, json};
@@ -161,7 +161,9 @@ impl ManagementWorld {
     async fn until_recorded_at(&self, upstream: UpstreamId, name: &str, digest: &str) {
         let (repository, tag) = name.split_once(':').unwrap();
         let (repository, tag) = (repository.parse().unwrap(), tag.parse().unwrap());
-        let entry = async || self.world.meta.tag_entry(upstream, &repository, &tag, Consistency::Local).await.unwrap();
+        let entry = async || {
+            self.world.meta.query(&TagEntryQuery::new(upstream, &repository, &tag), Consistency::Local).await.unwrap()
+        };
         eventually("the tag is recorded", async || {
             entry().await.is_some_and(|entry| entry.digest.to_string() == digest)
         })
@@ -175,7 +177,7 @@ impl ManagementWorld {
             let (repository, region) = ("app".parse().unwrap(), RegionId::default_region());
             let query =
                 ContentQuery { upstreams: vec![UpstreamId(1)], repository, digest: digest.parse().unwrap(), region };
-            if self.world.meta.content(&query, Consistency::Local).await.unwrap().location.is_none() {
+            if self.world.meta.query(&query, Consistency::Local).await.unwrap().location.is_none() {
                 return false;
             }
         }

@@ -6,10 +6,10 @@ use roadstead_proto::cache::object::StorageQuery;
 use roadstead_proto::configuration::registry::RegionId;
 use roadstead_proto::configuration::upstream::UpstreamSettings;
 use roadstead_proto::epoch::Revision;
-use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::{Command, CreateRegistry};
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::{MetaStore as _, MetaStoreExt as _};
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Effect, Fault, Kind};
 
@@ -19,7 +19,7 @@ use crate::support::world::{GatewayFixture, blob, eventually, manifest, pause_ti
 /// Waits until the store takes less than 92 % of its budget.
 pub(crate) async fn until_evicted(world: &GatewayFixture, budget: u64) {
     let query = StorageQuery { region: RegionId::default_region(), after: Revision(0) };
-    let used = async || world.meta.storage(&query, Consistency::Local).await.unwrap().usage.bytes();
+    let used = async || world.meta.query(&query, Consistency::Local).await.unwrap().usage.bytes();
     eventually("there is room in the store", async || used().await < budget / 100 * 92).await;
 }
 

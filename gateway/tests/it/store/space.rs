@@ -11,9 +11,9 @@ use roadstead_proto::cache::object::{EvictObjects, StorageQuery};
 use roadstead_proto::configuration::registry::{LinkId, RegionId, UpstreamId};
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::image::name::Reference;
-use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::{MetaStore as _, MetaStoreExt as _};
 use roadstead_storage::testing::faulty::{FaultKind, FaultyStore, Op, When};
 use roadstead_storage::testing::sample::Sample;
 use roadstead_synthetic::image::Image;
@@ -47,7 +47,7 @@ impl GatewayFixture {
 
     async fn live_objects(&self) -> u64 {
         let query = StorageQuery { region: RegionId::default_region(), after: Revision(0) };
-        self.meta.storage(&query, Consistency::Local).await.unwrap().usage.live_objects
+        self.meta.query(&query, Consistency::Local).await.unwrap().usage.live_objects
     }
 }
 
@@ -106,7 +106,7 @@ async fn an_object_is_deleted_only_after_it_has_been_read() {
     world.upstream().push("a", "x", &image);
     world.pull_image("x", &image).await;
     let query = StorageQuery { region: RegionId::default_region(), after: Revision(0) };
-    let live = async || world.meta.storage(&query, Consistency::Local).await.unwrap().usage.live_objects;
+    let live = async || world.meta.query(&query, Consistency::Local).await.unwrap().usage.live_objects;
     eventually("manifest and layer are recorded", async || live().await == 2).await;
     let second = world.second_gateway().await;
     // This client takes the beginning and then pauses.
@@ -136,7 +136,7 @@ async fn a_slow_reader_of_a_download_keeps_the_stored_object() {
     let mut received = body.next().await.unwrap().unwrap().to_vec();
     world.pull_image("other", &other).await;
     let query = StorageQuery { region: RegionId::default_region(), after: Revision(0) };
-    let live = async || world.meta.storage(&query, Consistency::Local).await.unwrap().usage.live_objects;
+    let live = async || world.meta.query(&query, Consistency::Local).await.unwrap().usage.live_objects;
     eventually("everything is recorded", async || live().await == 3).await;
     world.meta.propose(PURGE).await.unwrap();
     // The layer, and its file with checksums.
@@ -193,7 +193,7 @@ async fn images_that_are_no_longer_protected_are_evicted_after_a_restart() {
         world.pull_image(&tag, &image).await;
     }
     let query = StorageQuery { region: RegionId::default_region(), after: Revision(0) };
-    let live_bytes = async || world.meta.storage(&query, Consistency::Local).await.unwrap().usage.live_bytes;
+    let live_bytes = async || world.meta.query(&query, Consistency::Local).await.unwrap().usage.live_bytes;
     eventually("protected images fill the store", async || live_bytes().await > 3_700_000).await;
     // An eviction finds them protected.
     let eviction = EvictObjects {
@@ -207,7 +207,7 @@ async fn images_that_are_no_longer_protected_are_evicted_after_a_restart() {
     assert!(live_bytes().await > 3_700_000);
     world.storage.protected_images.clear();
     world.restart().await;
-    let live_bytes = async || world.meta.storage(&query, Consistency::Local).await.unwrap().usage.live_bytes;
+    let live_bytes = async || world.meta.query(&query, Consistency::Local).await.unwrap().usage.live_bytes;
     eventually("they are evicted", async || live_bytes().await < 3_600_000).await;
 }
 
@@ -229,7 +229,7 @@ async fn warm_pulls_read_no_metadata_while_other_images_are_evicted() {
         let stored = world.stored().len();
         let eviction = EvictObjects {
             region: RegionId::default_region(),
-            live_bytes: world.meta.storage(&query, Consistency::Local).await.unwrap().usage.live_bytes - 1,
+            live_bytes: world.meta.query(&query, Consistency::Local).await.unwrap().usage.live_bytes - 1,
             protected: vec!["r0".parse().unwrap()],
             forget_protected: false,
             divided_bytes: 0,
@@ -330,7 +330,7 @@ async fn a_manifest_that_the_store_has_refused_is_stored_later() {
     world.get(&manifest("a", "x")).await;
     bucket.heal();
     let query = StorageQuery { region: RegionId::default_region(), after: Revision(0) };
-    let live = async || world.meta.storage(&query, Consistency::Local).await.unwrap().usage.live_objects;
+    let live = async || world.meta.query(&query, Consistency::Local).await.unwrap().usage.live_objects;
     eventually("the manifest is recorded", async || live().await == 1).await;
     world.restart().await;
     world.upstream().stop().await;

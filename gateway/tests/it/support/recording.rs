@@ -3,8 +3,8 @@
 use roadstead_proto::cache::entry::BlobLocation;
 use roadstead_proto::clock::Clock as _;
 use roadstead_proto::configuration::registry::{RegionId, UpstreamId};
-use roadstead_proto::metadata::MetaStore as _;
-use roadstead_proto::metadata::query::{Consistency, ContentQuery};
+use roadstead_proto::metadata::MetaStoreExt as _;
+use roadstead_proto::metadata::query::{Consistency, ContentQuery, TagEntryQuery};
 
 use crate::support::world::{GatewayFixture, eventually};
 
@@ -17,7 +17,7 @@ impl GatewayFixture {
             digest: digest.parse().unwrap(),
             region: RegionId::default_region(),
         };
-        self.meta.content(&query, Consistency::Local).await.unwrap().location
+        self.meta.query(&query, Consistency::Local).await.unwrap().location
     }
 
     /// Whether a digest is stored and recorded.
@@ -40,7 +40,8 @@ impl GatewayFixture {
         let repository = repository.parse().unwrap();
         let tag = tag.parse().unwrap();
         eventually("the tag is recorded", async || {
-            let entry = self.meta.tag_entry(upstream, &repository, &tag, Consistency::Local).await.unwrap();
+            let query = TagEntryQuery::new(upstream, &repository, &tag);
+            let entry = self.meta.query(&query, Consistency::Local).await.unwrap();
             entry.is_some_and(|entry| entry.checked_at == self.clock.now())
         })
         .await;

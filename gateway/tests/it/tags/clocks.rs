@@ -8,8 +8,8 @@ use roadstead_base::http_exchange::{ExchangeError, ForbiddenAddress, HttpExchang
 use roadstead_proto::clock::ManualClock;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::upstream::UpstreamUrl;
-use roadstead_proto::metadata::MetaStore as _;
-use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::MetaStoreExt as _;
+use roadstead_proto::metadata::query::{Consistency, TagEntryQuery};
 use roadstead_proto::time::Timestamp;
 use roadstead_synthetic::image::Image;
 use serde_json::json;
@@ -58,7 +58,8 @@ impl GatewayFixture {
         let repository = "a".parse().unwrap();
         let tag = "x".parse().unwrap();
         eventually("the tag is recorded", async || {
-            let entry = self.meta.tag_entry(UpstreamId(1), &repository, &tag, Consistency::Local).await.unwrap();
+            let query = TagEntryQuery::new(UpstreamId(1), &repository, &tag);
+            let entry = self.meta.query(&query, Consistency::Local).await.unwrap();
             entry.is_some_and(|entry| entry.digest.to_string() == digest)
         })
         .await;

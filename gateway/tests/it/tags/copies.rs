@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use roadstead_proto::cache::entry::TagKey;
 use roadstead_proto::configuration::registry::{GroupId, GroupRef, LinkId, RegistryId, UpstreamId};
-use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::{Command, CreateRegistry};
-use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::query::{Consistency, RouteQuery};
+use roadstead_proto::metadata::{MetaStore as _, MetaStoreExt as _};
 use roadstead_storage::testing::faulty::FaultyStore;
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::index::Index;
@@ -136,7 +136,7 @@ async fn the_route_is_recorded_again_when_an_earlier_upstream_serves_a_tag_again
         world.meta.propose(Command::MoveLink { id: LinkId(upstream), position: 1 }).await.unwrap();
         eventually("the route names the first upstream", async || {
             world.get(&manifest("a", "x")).await;
-            let route = world.meta.route(&key, Consistency::Local).await.unwrap();
+            let route = world.meta.query(&RouteQuery(key.clone()), Consistency::Local).await.unwrap();
             route.is_some_and(|route| route.served.upstream == UpstreamId(upstream))
         })
         .await;

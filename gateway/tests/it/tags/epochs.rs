@@ -4,9 +4,9 @@ use roadstead_proto::cache::entry::EntryRef;
 use roadstead_proto::configuration::registry::{RegionId, UpstreamId};
 use roadstead_proto::configuration::upstream::UpstreamSettings;
 use roadstead_proto::image::name::Reference;
-use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::Command;
-use roadstead_proto::metadata::query::{Consistency, ContentQuery};
+use roadstead_proto::metadata::query::{Consistency, ContentQuery, TagEntryQuery};
+use roadstead_proto::metadata::{MetaStore as _, MetaStoreExt as _};
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{self, Effect, Fault, Kind};
 
@@ -29,14 +29,15 @@ async fn is_recorded(world: &GatewayFixture, digest: &str) -> bool {
         digest: digest.parse().unwrap(),
         region: RegionId::default_region(),
     };
-    let found = world.meta.content(&query, Consistency::Local).await.unwrap();
+    let found = world.meta.query(&query, Consistency::Local).await.unwrap();
     found.location.is_some() || found.upstreams.iter().any(|at| at.access.is_some())
 }
 
 async fn is_tag_known(world: &GatewayFixture) -> bool {
     let repository = "a".parse().unwrap();
     let tag = "x".parse().unwrap();
-    world.meta.tag_entry(UpstreamId(1), &repository, &tag, Consistency::Local).await.unwrap().is_some()
+    let query = TagEntryQuery::new(UpstreamId(1), &repository, &tag);
+    world.meta.query(&query, Consistency::Local).await.unwrap().is_some()
 }
 
 /// Pulls while the upstream holds its answer, executes the commands, and releases the answer.

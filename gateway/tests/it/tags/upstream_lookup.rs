@@ -8,9 +8,9 @@ use roadstead_proto::configuration::registry::{GroupId, GroupRef, RegistryId, Up
 use roadstead_proto::configuration::rule::{OwnedImages, Rules};
 use roadstead_proto::configuration::upstream::{OnError, UpstreamSettings};
 use roadstead_proto::image::name::Reference;
-use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::{Command, CreateRegistry};
-use roadstead_proto::metadata::query::{Consistency, EntryQuery};
+use roadstead_proto::metadata::query::{Consistency, EntryQuery, RouteQuery};
+use roadstead_proto::metadata::{MetaStore as _, MetaStoreExt as _};
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{self, Fault, Kind};
 
@@ -77,7 +77,9 @@ async fn at_expiry_the_lookup_restarts_at_the_first_upstream() {
     world.upstreams[1].push("a", "x", &below);
     assert_eq!(world.get(&manifest("a", "x")).await.digest(), below.digest());
     let key = tag_key("a", "x");
-    let route = async |world: &GatewayFixture, key: &TagKey| world.meta.route(key, Consistency::Local).await.unwrap();
+    let route = async |world: &GatewayFixture, key: &TagKey| {
+        world.meta.query(&RouteQuery(key.clone()), Consistency::Local).await.unwrap()
+    };
     eventually("the route is recorded", async || route(&world, &key).await.is_some()).await;
     let recorded = route(&world, &key).await.unwrap();
     assert_eq!((recorded.served.upstream, recorded.not_here[0].upstream), (UpstreamId(2), UpstreamId(1)));
@@ -169,7 +171,7 @@ async fn an_upstream_without_the_tag_is_asked_again_at_growing_intervals() {
         assert_eq!(pulled().await, public.digest(), "no pull waits for it");
         eventually("the upstream has received another request", async || requests() == times).await;
         let recorded = async || {
-            let route = world.meta.route(&tag_key("a", "x"), Consistency::Local).await.unwrap().unwrap();
+            let route = world.meta.query(&RouteQuery(tag_key("a", "x")), Consistency::Local).await.unwrap().unwrap();
             u64::from(route.not_here[0].times) == times
         };
         eventually("the result is recorded", recorded).await;
@@ -222,7 +224,7 @@ async fn tag_lists_and_other_registries_do_not_use_the_lower_upstream_either() {
     world.upstreams[0].set_faults([Fault::status(404, "NAME_UNKNOWN")]);
     let query =
         EntryQuery { upstream: UpstreamId(1), repository: None, search: None, reserved: false, page: 1, per_page: 1 };
-    let is_listed = async || world.meta.entries(&query, Consistency::Local).await.unwrap().total == Some(2);
+    let is_listed = async || world.meta.query(&query, Consistency::Local).await.unwrap().total == Some(2);
     eventually("its entries are listed", is_listed).await;
     let list = world.get("a/tags/list").await;
     assert!(list.status.as_u16() == 404 && list.message().contains("served it before"), "{}", list.message());

@@ -8,7 +8,7 @@ use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::webhook::Webhook;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::query::Consistency;
-use roadstead_proto::metadata::{MetaError, MetaStore};
+use roadstead_proto::metadata::{MetaError, MetaStore, MetaStoreExt as _};
 use roadstead_proto::records::notices::{DeliveryState, DeliveryStep, Outbox, OutboxMessage, OutboxesQuery};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
@@ -42,7 +42,7 @@ impl Delivery {
 
     async fn deliver_or_wait(&self) -> Result<(), MetaError> {
         let query = OutboxesQuery { group: self.group, webhook: Some(self.webhook.clone()) };
-        let outbox = self.meta.outboxes(&query, Consistency::Local).await?.outboxes.pop().unwrap_or_default();
+        let outbox = self.meta.query(&query, Consistency::Local).await?.outboxes.pop().unwrap_or_default();
         let (Some(message), Some(webhook)) = (outbox.next_message(self.client.clock.now()), self.settings()) else {
             self.wait_for_change(&outbox).await;
             return Ok(());

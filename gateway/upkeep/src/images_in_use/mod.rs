@@ -23,7 +23,7 @@ use roadstead_cache::cluster::session::Session;
 use roadstead_metadata::configuration_watch::Snapshots;
 use roadstead_proto::configuration::registry::{Group, GroupId};
 use roadstead_proto::metadata::query::Consistency;
-use roadstead_proto::metadata::{MetaError, MetaStore};
+use roadstead_proto::metadata::{MetaError, MetaStore, MetaStoreExt as _};
 use roadstead_proto::records::checks::CheckQueueQuery;
 use roadstead_proto::records::notices::OutboxesQuery;
 use tokio::time::sleep;
@@ -165,7 +165,7 @@ impl ImagesInUse {
         for group in snapshot.groups.values() {
             for check in group.rules.required_checks(now) {
                 let query = CheckQueueQuery { group: group.id, check: check.clone(), now, limit: MEASURED_CHECKS_MAX };
-                let awaited = self.meta.check_queue(&query, Consistency::Local).await?.awaited();
+                let awaited = self.meta.query(&query, Consistency::Local).await?.awaited();
                 if let Some(since) = awaited.since {
                     waits.check = waits.check.max(now.since(since));
                 }
@@ -175,7 +175,7 @@ impl ImagesInUse {
                 continue;
             }
             let query = OutboxesQuery { group: group.id, webhook: None };
-            for outbox in self.meta.outboxes(&query, Consistency::Local).await?.outboxes {
+            for outbox in self.meta.query(&query, Consistency::Local).await?.outboxes {
                 waits.notice = waits.notice.max(now.since(outbox.waiting_since().unwrap_or(now)));
             }
         }

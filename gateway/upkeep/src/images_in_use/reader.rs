@@ -9,7 +9,7 @@ use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::metadata::query::Consistency;
-use roadstead_proto::metadata::{MetaError, MetaStore};
+use roadstead_proto::metadata::{MetaError, MetaStore, MetaStoreExt as _};
 use roadstead_proto::policy::{ClientRules, StoredEvidence, is_on_probation};
 use roadstead_proto::records::checks::{CheckRun, ChecksQuery};
 use roadstead_proto::records::facts::{ImageInUse, InUseQuery, Takeover};
@@ -80,7 +80,7 @@ impl<'a> RepositoryReader<'a> {
 
     async fn next_image(&mut self) -> Result<Option<ImageInUse>, MetaError> {
         while self.unread.is_empty() && self.has_more_pages {
-            let page = self.meta.in_use(&self.query, Consistency::Local).await?;
+            let page = self.meta.query(&self.query, Consistency::Local).await?;
             self.unread = page.images.into();
             self.has_more_pages = page.next.is_some();
             self.query.after = page.next;
@@ -114,10 +114,10 @@ impl<'a> RepositoryReader<'a> {
         for batch in digests.chunks(BATCH) {
             let mut query = facts::query(registry, upstream, &first.repository, batch.to_vec());
             query.with_platforms = true;
-            all_facts.extend(meta.facts(query, Consistency::Local).await?.facts);
+            all_facts.extend(meta.query(&query, Consistency::Local).await?.facts);
 
             let query = ChecksQuery { group: self.query.group, digests: batch.to_vec() };
-            for run in meta.checks(&query, Consistency::Local).await?.runs {
+            for run in meta.query(&query, Consistency::Local).await?.runs {
                 if run.name == name {
                     runs.entry(run.digest).or_default().push(run);
                 }
@@ -161,7 +161,7 @@ impl<'a> RepositoryReader<'a> {
             let name = view.full_name(&successor.repository);
             let evidence = facts::tag_evidence(self.meta, registry, view, &successor.repository, history).await?;
             let query = ChecksQuery { group: self.query.group, digests: vec![newest.digest] };
-            let mut newest_runs = self.meta.checks(&query, Consistency::Local).await?.runs;
+            let mut newest_runs = self.meta.query(&query, Consistency::Local).await?.runs;
             newest_runs.retain(|run| run.name == name);
             successors.push(SuccessorTag { takeover, name, evidence, newest_runs });
         }

@@ -17,9 +17,9 @@ use roadstead_proto::configuration::team::ANONYMOUS;
 use roadstead_proto::configuration::verdict::Verdicts;
 use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::metadata::command::Command;
-use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::query::{Consistency, NewNoticesQuery};
 use roadstead_proto::metadata::refusal::Refusal;
-use roadstead_proto::metadata::{MetaError, MetaStore};
+use roadstead_proto::metadata::{MetaError, MetaStore, MetaStoreExt as _};
 use roadstead_proto::policy::ClientRules;
 use roadstead_proto::records::checks::{CheckPriority, CheckSource};
 use roadstead_proto::records::facts::{IN_USE, ImageInUse};
@@ -260,7 +260,7 @@ impl Review<'_> {
 
         let mut clients = Clients::default();
         loop {
-            let page = self.reviewer.meta.clients(&query, Consistency::Local).await?;
+            let page = self.reviewer.meta.query(&query, Consistency::Local).await?;
             for ImageClient { upstream, digest, tag, account } in page.clients {
                 if upstream.is_some_and(|id| own.contains(&id)) {
                     clients.accounts.entry(digest).or_default().entry(tag).or_default().insert(account);
@@ -326,7 +326,7 @@ impl Review<'_> {
         let group = self.group.id;
         for batch in addressed.chunks(BATCH) {
             let keys = batch.iter().map(|(key, ..)| key.clone()).collect();
-            let new = meta.new_notices(NoticeKeys { group, keys }, Consistency::Local).await?.keys;
+            let new = meta.query(&NewNoticesQuery(NoticeKeys { group, keys }), Consistency::Local).await?.keys;
             if new.is_empty() {
                 continue;
             }

@@ -34,7 +34,7 @@ use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::fleet::{FleetMember, Report};
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::query::Consistency;
-use roadstead_proto::metadata::{MetaError, MetaStore};
+use roadstead_proto::metadata::{MetaError, MetaStore, MetaStoreExt as _};
 use roadstead_records::audit::AuditRetention;
 use roadstead_storage::blob::BlobStore;
 use roadstead_storage::disk_tier::DiskTier;
@@ -304,7 +304,7 @@ impl SpaceManager {
         loop {
             let region = self.session.region().clone();
             let after = self.objects.closed();
-            let view = self.meta.storage(&StorageQuery { region, after }, Consistency::Local).await?;
+            let view = self.meta.query(&StorageQuery { region, after }, Consistency::Local).await?;
             let Some(last) = view.retired.last() else { return Ok(view.usage) };
 
             self.objects.close(&view.retired, last.revision);
@@ -375,7 +375,7 @@ impl SpaceManager {
 
         let region = self.session.region().clone();
         let query = StorageQuery { region: region.clone(), after: Revision(0) };
-        let mut retired = self.meta.storage(&query, Consistency::Linearizable).await?.retired;
+        let mut retired = self.meta.query(&query, Consistency::Linearizable).await?.retired;
         retired.retain(|retired| retired.revision <= released && !read.contains(&retired.object));
         let now = self.scrubber.clock.now();
         retired.retain(|retired| !progress.may_have_url(now.since(retired.retired_at), self.url_expiry));

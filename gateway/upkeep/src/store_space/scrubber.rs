@@ -16,8 +16,8 @@ use roadstead_proto::configuration::registry::RegionId;
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::image::digest::{Digest, Verifier};
 use roadstead_proto::metadata::command::Command;
-use roadstead_proto::metadata::query::Consistency;
-use roadstead_proto::metadata::{MetaError, MetaStore};
+use roadstead_proto::metadata::query::{Consistency, UnknownObjectsQuery};
+use roadstead_proto::metadata::{MetaError, MetaStore, MetaStoreExt as _};
 use roadstead_proto::time::Timestamp;
 use roadstead_storage::blob::{BlobStore, ListedObject, ListingScope, PutPart};
 use roadstead_storage::error::StorageError;
@@ -168,7 +168,8 @@ impl Scrubber {
         }
 
         let keys = sizes.keys().copied().collect();
-        let mut unknown = self.meta.unknown_objects(&self.region, keys, Consistency::Linearizable).await?;
+        let query = UnknownObjectsQuery { region: self.region.clone(), objects: keys };
+        let mut unknown = self.meta.query(&query, Consistency::Linearizable).await?;
         if !unknown.is_empty() {
             let retired = match retired {
                 Some(retired) => retired,
@@ -187,7 +188,7 @@ impl Scrubber {
         let mut after = Revision(0);
         loop {
             let query = StorageQuery { region: self.region.clone(), after };
-            let page = self.meta.storage(&query, Consistency::Linearizable).await?.retired;
+            let page = self.meta.query(&query, Consistency::Linearizable).await?.retired;
             let Some(last) = page.last() else { return Ok(retired) };
             after = last.revision;
             retired.extend(page.iter().map(|retired| retired.object));
@@ -202,7 +203,7 @@ impl Scrubber {
     pub async fn verify(&self, after: Option<Digest>, bytes_per_second: u64) -> Result<VerifiedObjects, MetaError> {
         let end = Instant::now() + VERIFY_FOR;
         let query = ObjectsQuery { after, ..ObjectsQuery::all(self.region.clone()) };
-        let page = self.meta.objects(&query, Consistency::Local).await?;
+        let page = self.meta.query(&query, Consistency::Local).await?;
 
         let mut verified = VerifiedObjects { next: page.next, ..VerifiedObjects::default() };
         for object in page.objects {

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use roadstead_metadata::snapshot::Snapshot;
-use roadstead_proto::metadata::MetaStore;
 use roadstead_proto::metadata::query::{Consistency, EntryQuery};
+use roadstead_proto::metadata::{MetaStore, MetaStoreExt as _};
 
 use crate::UpstreamClient;
 
@@ -21,7 +21,7 @@ pub async fn load(meta: Arc<dyn MetaStore>, snapshot: Arc<Snapshot>, client: Arc
 
     for (upstream, view) in views_by_id {
         let query = EntryQuery { upstream, repository: None, search: None, reserved: false, page: 1, per_page: 1 };
-        let Ok(page) = meta.entries(&query, Consistency::Local).await else { return };
+        let Ok(page) = meta.query(&query, Consistency::Local).await else { return };
         if let Some(newest) = page.entries.first() {
             client.add_known_repository(view, &newest.entry.repository);
         }

@@ -13,9 +13,9 @@ use roadstead_proto::configuration::secret::SealedSecret;
 use roadstead_proto::configuration::token::{Role, TokenHash, TokenUse};
 use roadstead_proto::metadata::command::{Command, CreateToken, UpdateCleanupPolicy};
 use roadstead_proto::metadata::outcome::Outcome;
-use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::query::{Consistency, TokensQuery};
 use roadstead_proto::metadata::refusal::Refusal;
-use roadstead_proto::metadata::{Leases, MetaError, MetaStore};
+use roadstead_proto::metadata::{Leases, MetaError, MetaStore, MetaStoreExt as _};
 use roadstead_proto::time::Timestamp;
 
 use super::world::*;
@@ -37,16 +37,16 @@ pub(super) async fn tokens_are_created_used_and_revoked<S: MetaStore + Leases>(s
     let used = TokenUse { token: TokenId(1), used_at: Timestamp(70) };
     store.propose(Command::RecordTokenUses(vec![used])).await.expect("recorded");
     for group in [None, Some(GROUP)] {
-        let tokens = store.tokens(group, Consistency::Linearizable).await.expect("the tokens");
+        let tokens = store.query(&TokensQuery(group), Consistency::Linearizable).await.expect("the tokens");
         let [view] = &tokens[..] else { panic!("expected one token, got {tokens:?}") };
         assert_eq!(
             (view.token.name.as_str(), view.token.role, view.last_used_at),
             ("ci", Role::Maintainer, Some(Timestamp(70)))
         );
     }
-    assert_eq!(store.tokens(Some(GroupId(2)), Consistency::Linearizable).await, Ok(vec![]));
+    assert_eq!(store.query(&TokensQuery(Some(GroupId(2))), Consistency::Linearizable).await, Ok(vec![]));
     assert_eq!(store.propose(Command::RevokeToken(TokenId(1))).await, Ok(Outcome::Done));
-    assert_eq!(store.tokens(None, Consistency::Linearizable).await, Ok(vec![]));
+    assert_eq!(store.query(&TokensQuery(None), Consistency::Linearizable).await, Ok(vec![]));
     assert_eq!(
         store.propose(Command::RevokeToken(TokenId(1))).await,
         Err(MetaError::Refused(Refusal::NoToken(TokenId(1))))

@@ -14,9 +14,9 @@ use roadstead_proto::image::media_type::MediaType;
 use roadstead_proto::image::name::Reference;
 use roadstead_proto::metadata::command::{Bootstrap, Command};
 use roadstead_proto::metadata::outcome::{CompletionResult, Outcome};
-use roadstead_proto::metadata::query::{Consistency, ContentQuery};
+use roadstead_proto::metadata::query::{Consistency, ContentQuery, EntryUsageQuery, RouteQuery, TagEntryQuery};
 use roadstead_proto::metadata::refusal::Refusal;
-use roadstead_proto::metadata::{Leases, MetaError, MetaStore};
+use roadstead_proto::metadata::{Leases, MetaError, MetaStore, MetaStoreExt as _};
 use roadstead_proto::time::Timestamp;
 
 use super::world::*;
@@ -29,11 +29,17 @@ pub(super) async fn a_completion_records_tag_route_and_content<S: MetaStore + Le
 
     let Reference::Tag(name) = &entry.reference else { unreachable!("made from a tag") };
     let tag_key = TagKey { registry: RegistryId(1), repository: entry.repository.clone(), tag: name.clone() };
-    let route = store.route(&tag_key, Consistency::Linearizable).await.expect("a response").expect("a route");
+    let route = store
+        .query(&RouteQuery(tag_key.clone()), Consistency::Linearizable)
+        .await
+        .expect("a response")
+        .expect("a route");
     assert_eq!((route.served.upstream, route.routing), (UpstreamId(2), Revision(3)));
     assert_eq!(route.not_here.iter().map(|absence| absence.upstream).collect::<Vec<_>>(), [UpstreamId(1)]);
-    let direct =
-        store.tag_entry(UpstreamId(2), &entry.repository, name, Consistency::Linearizable).await.expect("a response");
+    let direct = store
+        .query(&TagEntryQuery::new(UpstreamId(2), &entry.repository, name), Consistency::Linearizable)
+        .await
+        .expect("a response");
     assert_eq!(direct.map(|entry| entry.digest), Some(digest()));
 
     // If the client named the upstream itself, there was no upstream lookup, and no registry may get a route from it.
@@ -46,8 +52,9 @@ pub(super) async fn a_completion_records_tag_route_and_content<S: MetaStore + Le
     store.complete(completion).await.expect("recorded");
     let Reference::Tag(name) = &unrouted.reference else { unreachable!("made from a tag") };
     let tag_key = TagKey { registry: RegistryId(1), repository: unrouted.repository.clone(), tag: name.clone() };
-    assert_eq!(store.route(&tag_key, Consistency::Linearizable).await.expect("a response"), None);
-    let direct = store.tag_entry(UpstreamId(2), &unrouted.repository, name, Consistency::Linearizable).await;
+    assert_eq!(store.query(&RouteQuery(tag_key.clone()), Consistency::Linearizable).await.expect("a response"), None);
+    let query = TagEntryQuery::new(UpstreamId(2), &unrouted.repository, name);
+    let direct = store.query(&query, Consistency::Linearizable).await;
     assert_eq!(direct.expect("a response").map(|entry| entry.digest), Some(digest()));
 
     let manifest = content(store, &blob(2, "library/x")).await;
@@ -60,7 +67,7 @@ pub(super) async fn a_completion_records_tag_route_and_content<S: MetaStore + Le
         digest: Digest::sha256(b"child"),
         region: region(),
     };
-    let child = store.content(&child, Consistency::Linearizable).await.expect("a response");
+    let child = store.query(&child, Consistency::Linearizable).await.expect("a response");
     assert!(child.upstreams[0].descriptor.is_none());
     assert_eq!(child.upstreams[1].descriptor.as_ref().map(|descriptor| descriptor.size), Some(5));
     assert!(child.upstreams[1].access.is_none(), "a reference in a manifest grants no content access");
@@ -139,7 +146,7 @@ pub(super) async fn a_copy_records_only_a_location<S: MetaStore + Leases>(store:
         let repository = entry.repository.clone();
         let region = region.parse().expect("a region");
         let query = ContentQuery { upstreams, repository, digest: digest(), region };
-        store.content(&query, Consistency::Linearizable).await.expect("a response")
+        store.query(&query, Consistency::Linearizable).await.expect("a response")
     };
     assert_eq!(from("elsewhere").await.location, Some(copy));
     let third = from("third").await;
@@ -258,7 +265,8 @@ pub(super) async fn a_tag_that_was_deleted_upstream_is_marked<S: MetaStore + Lea
         let tag = Some(TagOutcome::NotHere { forbidden, registry: None });
         let not_here = Completion { fetched: None, tag, ..completion(key, token, &entry) };
         assert_eq!(store.complete(not_here).await, Ok(CompletionResult::Live(None)));
-        let tag_entry = store.tag_entry(UpstreamId(1), &entry.repository, name, Consistency::Linearizable).await;
+        let query = TagEntryQuery::new(UpstreamId(1), &entry.repository, name);
+        let tag_entry = store.query(&query, Consistency::Linearizable).await;
         let tag_entry = tag_entry.expect("a response").expect("an entry");
         assert_eq!(tag_entry.digest, digest());
         tag_entry.gone_since
@@ -274,7 +282,8 @@ pub(super) async fn a_route_counts_negative_answers_and_is_removed_by_a_purge<S:
     let second = tag(2, "1.0");
     let Reference::Tag(name) = &second.reference else { unreachable!("made from a tag") };
     let tag_key = TagKey { registry: RegistryId(1), repository: second.repository.clone(), tag: name.clone() };
-    let route = async || store.route(&tag_key, Consistency::Linearizable).await.expect("a response");
+    let route =
+        async || store.query(&RouteQuery(tag_key.clone()), Consistency::Linearizable).await.expect("a response");
     let not_here = async || {
         let absence = route().await.expect("a route").not_here[0];
         assert!(absence.asked_at > Timestamp(0));
@@ -300,7 +309,7 @@ pub(super) async fn usage_adds_up<S: MetaStore + Leases>(store: &S) {
     download(store, session, &entry).await;
     let touch =
         |downloads, at| Touch { entry: entry.clone(), group: GroupId(1), downloads, downloaded_at: Timestamp(at) };
-    assert_eq!(store.usage(&entry, Consistency::Linearizable).await, Ok(None));
+    assert_eq!(store.query(&EntryUsageQuery(entry.clone()), Consistency::Linearizable).await, Ok(None));
     store
         .propose(Command::RecordUsage { region: RegionId::default_region(), touches: vec![touch(3, 50), touch(1, 40)] })
         .await
@@ -309,7 +318,11 @@ pub(super) async fn usage_adds_up<S: MetaStore + Leases>(store: &S) {
         .propose(Command::RecordUsage { region: RegionId::default_region(), touches: vec![touch(1, 60)] })
         .await
         .expect("recorded");
-    let usage = store.usage(&entry, Consistency::Linearizable).await.expect("a response").expect("a row");
+    let usage = store
+        .query(&EntryUsageQuery(entry.clone()), Consistency::Linearizable)
+        .await
+        .expect("a response")
+        .expect("a row");
     assert_eq!((usage.downloads, usage.downloaded_at), (5, Timestamp(60)));
 }
 
@@ -324,7 +337,7 @@ pub(super) async fn locations_in_other_regions_are_returned<S: MetaStore + Lease
             digest: digest(),
             region,
         };
-        store.content(&query, Consistency::Linearizable).await.expect("a response")
+        store.query(&query, Consistency::Linearizable).await.expect("a response")
     };
     let remote = from("elsewhere".parse().expect("a region")).await;
     assert!(remote.location.is_none());

@@ -3,8 +3,8 @@
 use roadstead_proto::cache::entry::{ContentKind, Touch};
 use roadstead_proto::configuration::registry::{GroupId, RegionId, UpstreamId};
 use roadstead_proto::metadata::command::Command;
-use roadstead_proto::metadata::query::{Consistency, EntryPage, EntryQuery};
-use roadstead_proto::metadata::{Leases, MetaStore};
+use roadstead_proto::metadata::query::{CachedEntryQuery, Consistency, EntryCountsQuery, EntryPage, EntryQuery};
+use roadstead_proto::metadata::{Leases, MetaStore, MetaStoreExt as _};
 use roadstead_proto::time::Timestamp;
 
 use super::world::*;
@@ -18,7 +18,7 @@ async fn page<S: MetaStore>(store: &S, upstream: u64, search: Option<&str>, numb
         page: number,
         per_page,
     };
-    store.entries(&query, Consistency::Linearizable).await.expect("a page")
+    store.query(&query, Consistency::Linearizable).await.expect("a page")
 }
 
 fn paths(page: &EntryPage) -> Vec<String> {
@@ -46,18 +46,18 @@ pub(super) async fn entries_are_listed<S: MetaStore + Leases>(store: &S) {
     let [row] = &found.entries[..] else { panic!("expected one row, got {:?}", found.entries) };
     assert_eq!((row.digest, row.usage.downloads, row.kind), (digest(), 3, ContentKind::Manifest));
     assert_eq!(row.upstream_etag.as_deref(), Some("\"etag\""));
-    let single = store.entry(&entry, Consistency::Linearizable).await;
+    let single = store.query(&CachedEntryQuery(entry.clone()), Consistency::Linearizable).await;
     assert_eq!(single, Ok(Some(row.clone())));
-    assert_eq!(store.entry(&tag(1, "2.0"), Consistency::Linearizable).await, Ok(None));
+    assert_eq!(store.query(&CachedEntryQuery(tag(1, "2.0")), Consistency::Linearizable).await, Ok(None));
     assert_eq!(page(store, 2, None, 1, 20).await.total, Some(0), "upstreams do not share entries");
 
     let repository = Some(entry.repository.clone());
     let query =
         EntryQuery { upstream: UpstreamId(1), repository, search: None, reserved: false, page: 1, per_page: 20 };
-    let of_repository = store.entries(&query, Consistency::Linearizable).await;
+    let of_repository = store.query(&query, Consistency::Linearizable).await;
     assert_eq!(of_repository, Ok(page(store, 1, Some("/library/x/"), 1, 20).await), "the same as a search finds");
 
-    let counts = store.entry_counts(Consistency::Linearizable).await.expect("counts").0;
+    let counts = store.query(&EntryCountsQuery, Consistency::Linearizable).await.expect("counts").0;
     assert_eq!(counts.iter().map(|(upstream, count)| (upstream.0, count.entries)).collect::<Vec<_>>(), [(1, 3)]);
 
     store.propose(Command::PurgeEntry(entry)).await.expect("purged");

@@ -5,9 +5,9 @@ use std::time::Duration;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::outcome::CompletionResult;
-use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::query::{Consistency, TagEntryQuery};
 use roadstead_proto::metadata::refusal::Refusal;
-use roadstead_proto::metadata::{Leases, MetaError, MetaStore};
+use roadstead_proto::metadata::{Leases, MetaError, MetaStore, MetaStoreExt as _};
 
 use super::world::*;
 
@@ -41,7 +41,8 @@ pub(super) async fn a_change_of_url_invalidates_all_entries<S: MetaStore + Lease
     assert!(!has_content_access(store, &blob(1, "library/x")).await);
     let name = "1.0".parse().expect("a tag");
     let repository = "library/x".parse().expect("a name");
-    let entry = store.tag_entry(UpstreamId(1), &repository, &name, Consistency::Linearizable).await;
+    let query = TagEntryQuery::new(UpstreamId(1), &repository, &name);
+    let entry = store.query(&query, Consistency::Linearizable).await;
     let upstream = store.configuration(Consistency::Linearizable).await.expect("a configuration").upstreams.remove(0);
     assert!(
         entry.expect("an entry").is_some_and(|entry| entry.upstream_epoch < upstream.epoch),

@@ -4,7 +4,7 @@ use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use roadstead_proto::day::Day;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::query::Consistency;
-use roadstead_proto::metadata::{Leases, MetaStore};
+use roadstead_proto::metadata::{Leases, MetaStore, MetaStoreExt as _};
 use roadstead_proto::records::statistics::{Counts, HalfHour, Resolution, Series, StatisticsQuery, StatisticsRow};
 
 use super::world::*;
@@ -31,7 +31,7 @@ pub(super) async fn statistics_are_summed_by_period_and_label<S: MetaStore + Lea
     let rows = vec![total(0, 1, 1), total(1, 2, 2), total(2, 1, 4), image("ci", 2), image("dev", 1), image("ci", 3)];
     store.propose(Command::RecordStatistics(rows)).await.expect("recorded");
 
-    let read = async |query| store.statistics(&query, Consistency::Linearizable).await.expect("a page");
+    let read = async |query: StatisticsQuery| store.query(&query, Consistency::Linearizable).await.expect("a page");
     let pulls = async |query| read(query).await.rows.iter().map(|row| row.counts.pulls).collect::<Vec<_>>();
     let all = |series| StatisticsQuery::total(series, day.start(), day.after(1).start());
     assert_eq!(

@@ -3,7 +3,7 @@
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::query::Consistency;
-use roadstead_proto::metadata::{Leases, MetaStore};
+use roadstead_proto::metadata::{Leases, MetaStore, MetaStoreExt as _};
 use roadstead_proto::records::story::search::{CauseCount, StoryQuery};
 use roadstead_proto::records::story::search_terms::SearchTerms;
 use roadstead_proto::records::story::{Cause, Story};
@@ -28,7 +28,7 @@ pub(super) async fn a_story_is_stored_once_and_found_by_its_terms<S: MetaStore +
         now,
         limit: 10,
     };
-    let found = store.stories(&query, Consistency::Linearizable).await.expect("found");
+    let found = store.query(&query, Consistency::Linearizable).await.expect("found");
     assert_eq!(found.stories, [story]);
     assert_eq!(found.causes, [(Cause::UpstreamUnavailable, CauseCount { requests: 1, first_at: now })].into());
 }

@@ -19,7 +19,7 @@ use roadstead_proto::metadata::command::{Bootstrap, Command};
 use roadstead_proto::metadata::fleet::Registration;
 use roadstead_proto::metadata::outcome::CompletionResult;
 use roadstead_proto::metadata::query::{Consistency, ContentQuery, ContentView};
-use roadstead_proto::metadata::{Leases, MetaStore};
+use roadstead_proto::metadata::{Leases, MetaStore, MetaStoreExt as _};
 
 /// Timeout for events that the check expects.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
@@ -174,7 +174,7 @@ pub(super) async fn content<S: MetaStore>(store: &S, entry: &EntryRef) -> Conten
         digest: digest(),
         region: region(),
     };
-    store.content(&query, Consistency::Linearizable).await.expect("a response")
+    store.query(&query, Consistency::Linearizable).await.expect("a response")
 }
 
 pub(super) async fn has_content_access<S: MetaStore>(store: &S, entry: &EntryRef) -> bool {

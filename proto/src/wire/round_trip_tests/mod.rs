@@ -39,10 +39,13 @@ use crate::metadata::command::{Command, Proposal, PutToken};
 use crate::metadata::fleet::{Fleet, FleetMember, Registration};
 use crate::metadata::outcome::{Change, Changed, Outcome, WatchEvent};
 use crate::metadata::query::{
-    Consistency, ContentView, EntryCounts, EntryPage, EntryQuery, Query, QueryResponse, TokenView, UpstreamContent,
+    AllowancesQuery, CachedEntryQuery, ConfigurationQuery, Consistency, ContentView, DryRunQuery, EntryCounts,
+    EntryCountsQuery, EntryPage, EntryQuery, EntryUsageQuery, FetchedFromQuery, RouteQuery, SignOutQuery,
+    TagEntryQuery, TokenView, TokensQuery, UpstreamContent,
 };
 use crate::metadata::refusal::Refusal;
 use crate::metadata::row::{Children, Counters, EntryCount, EntryUse, Indexed, LastUse, Lease, Purge, Session};
+use crate::metadata::{AnyAnswer, AnyQuery};
 use crate::time::Timestamp;
 
 #[track_caller]
@@ -51,7 +54,7 @@ fn assert_round_trip<R: Record + PartialEq + std::fmt::Debug>(value: &R) {
 }
 
 #[track_caller]
-fn assert_query_round_trip(query: Query) {
+fn assert_query_round_trip(query: AnyQuery) {
     assert_round_trip(&ReadRequest { query, consistency: Consistency::Local });
 }
 
@@ -91,7 +94,7 @@ fn no_decoding_panics(bytes: &[u8]) {
     decode_does_not_panic::<ClaimRule>(bytes);
     decode_does_not_panic::<GitLabInstance>(bytes);
     decode_does_not_panic::<ReadRequest>(bytes);
-    decode_does_not_panic::<QueryResponse>(bytes);
+    decode_does_not_panic::<AnyAnswer>(bytes);
     decode_does_not_panic::<TokenView>(bytes);
     decode_does_not_panic::<Indexed>(bytes);
     decode_does_not_panic::<EntryCount>(bytes);
@@ -122,7 +125,7 @@ proptest! {
             None => command,
         };
         assert_round_trip(&Proposal { at, command: command.clone() });
-        assert_query_round_trip(Query::DryRun(vec![Proposal { at, command }]));
+        assert_query_round_trip(AnyQuery::DryRun(DryRunQuery(vec![Proposal { at, command }])));
     }
 
     #[test]
@@ -222,16 +225,16 @@ proptest! {
         assert_round_trip(&WatchEvent::Changed(Change { revision: Revision(a), kind: Changed::Configuration }));
         assert_round_trip(&WatchEvent::Changed(Change { revision: Revision(b), kind: Changed::Purged(entry.clone()) }));
         assert_round_trip(&WatchEvent::Changed(Change { revision: Revision(b), kind: Changed::Evicted(vec![entry.clone()]) }));
-        let mut queries = vec![Query::Configuration, Query::Usage(entry.clone()), Query::Entry(entry.clone())];
+        let mut queries = vec![AnyQuery::Configuration(ConfigurationQuery), AnyQuery::Usage(EntryUsageQuery(entry.clone())), AnyQuery::Entry(CachedEntryQuery(entry.clone()))];
         if let Reference::Tag(tag) = entry.reference {
             let upstream = entry.upstream;
             let repository = entry.repository;
             let registry = RegistryId(a);
-            queries.push(Query::Route(TagKey { registry, repository: repository.clone(), tag: tag.clone() }));
-            queries.push(Query::IsSignedOut { owner: repository.to_string(), ends_at: Timestamp(upstream.0) });
-            queries.push(Query::FetchedFrom { upstream, repository: repository.clone() });
+            queries.push(AnyQuery::Route(RouteQuery(TagKey { registry, repository: repository.clone(), tag: tag.clone() })));
+            queries.push(AnyQuery::IsSignedOut(SignOutQuery { owner: repository.to_string(), ends_at: Timestamp(upstream.0) }));
+            queries.push(AnyQuery::FetchedFrom(FetchedFromQuery { upstream, repository: repository.clone() }));
             let (upstreams, digest) = (vec![upstream], fetched.then(|| Digest::sha256(b"")));
-            queries.push(Query::Facts(crate::records::facts::FactsQuery {
+            queries.push(AnyQuery::Facts(crate::records::facts::FactsQuery {
                 group: GroupId(1),
                 name: FullName::from_stored("a.io/b"),
                 upstreams,
@@ -240,7 +243,7 @@ proptest! {
                 with_lineage: true,
                 with_platforms: false,
             }));
-            queries.push(Query::TagEntry { upstream, repository, tag });
+            queries.push(AnyQuery::TagEntry(TagEntryQuery { upstream, repository, tag }));
         }
         for (query, consistency) in queries.into_iter().zip([Consistency::Local, Consistency::Linearizable].into_iter().cycle()) {
             assert_round_trip(&ReadRequest { query, consistency });
@@ -278,8 +281,8 @@ proptest! {
         let PutToken { name, hash, group, role, expires_at } = token;
         let token = Token { check: None, rotation: None, id: TokenId(a), name, hash, group, role, created_at, expires_at };
         let tokens = vec![TokenView { token, last_used_at: maybe }];
-        assert_round_trip(&QueryResponse::Tokens(tokens));
-        assert_query_round_trip(Query::Tokens(maybe.map(|at| GroupId(at.0))));
+        assert_round_trip(&AnyAnswer::Tokens(tokens));
+        assert_query_round_trip(AnyQuery::Tokens(TokensQuery(maybe.map(|at| GroupId(at.0)))));
         let finished_in = vec!["eu".parse().unwrap()];
         let run = CleanupRun { at: updated_at, unused_since: created_at, deleted_objects: deleted.0, deleted_bytes: deleted.1, finished_in };
         assert_round_trip(&EntryUse { at: created_at, groups: [GroupId(created_at.0)].into() });
@@ -321,11 +324,11 @@ proptest! {
         assert_round_trip(&Indexed { kind, descriptors: 7, other_group: Some(GroupId(page)) });
         assert_round_trip(&EntryCount { epoch: Epoch(upstream), entries: page, descriptors: upstream, other_groups: [(GroupId(page), upstream)].into() });
         assert_round_trip(&EntryCounts(vec![(UpstreamId(upstream), EntryCount { epoch: Epoch(page), entries: upstream, descriptors: page, other_groups: [].into() })]));
-        assert_query_round_trip(Query::EntryCounts);
-        assert_query_round_trip(Query::Allowances);
-        assert_query_round_trip(Query::Entries(EntryQuery { upstream: UpstreamId(upstream), repository: entries.first().map(|cached| cached.entry.repository.clone()), search, reserved: page % 2 == 0, page, per_page }));
-        assert_round_trip(&QueryResponse::Entry(entries.first().cloned()));
-        assert_round_trip(&QueryResponse::Entries(EntryPage { entries, has_next, total, is_cut }));
+        assert_query_round_trip(AnyQuery::EntryCounts(EntryCountsQuery));
+        assert_query_round_trip(AnyQuery::Allowances(AllowancesQuery));
+        assert_query_round_trip(AnyQuery::Entries(EntryQuery { upstream: UpstreamId(upstream), repository: entries.first().map(|cached| cached.entry.repository.clone()), search, reserved: page % 2 == 0, page, per_page }));
+        assert_round_trip(&AnyAnswer::Entry(entries.first().cloned()));
+        assert_round_trip(&AnyAnswer::Entries(EntryPage { entries, has_next, total, is_cut }));
     }
 
     #[test]
@@ -341,9 +344,9 @@ proptest! {
         assert_round_trip(&RetiredObject { size, retired_at: at });
         let usage = StoreUsage { live_objects: count, live_bytes: size, retired_objects: revision, retired_bytes: count, evicted_until: is_live.then_some(at) };
         let retired = Retired { revision: Revision(revision), object, size, retired_at: at, is_live };
-        assert_round_trip(&QueryResponse::Storage(StorageView { usage, retired: vec![retired] }));
+        assert_round_trip(&AnyAnswer::Storage(StorageView { usage, retired: vec![retired] }));
         let region = crate::configuration::registry::RegionId::default_region();
-        assert_query_round_trip(Query::Storage(StorageQuery { region: region.clone(), after: Revision(revision) }));
+        assert_query_round_trip(AnyQuery::Storage(StorageQuery { region: region.clone(), after: Revision(revision) }));
         let eviction = EvictObjects { region: region.clone(), live_bytes: size, protected: vec!["a/**:1.*".parse().expect("a pattern")], forget_protected: is_live, divided_bytes: count };
         assert_round_trip(&eviction);
     }

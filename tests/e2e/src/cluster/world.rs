@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use reqwest::Client;
 use roadstead_metadata::GrpcMeta;
 use roadstead_proto::configuration::registry::{RegionId, UpstreamId};
-use roadstead_proto::metadata::MetaStore as _;
+use roadstead_proto::metadata::MetaStoreExt as _;
 use roadstead_proto::metadata::query::{Consistency, ContentQuery};
 use roadstead_rpc::pb::admin::v1 as admin;
 
@@ -335,7 +335,7 @@ impl ClusterFixture {
                 region: region.clone(),
             };
             wait_until("the image is recorded", TIMEOUT, async || {
-                let content = meta.content(&query, Consistency::Linearizable).await;
+                let content = meta.query(&query, Consistency::Linearizable).await;
                 content.is_ok_and(|content| content.location.is_some() && content.upstreams[0].access.is_some())
             })
             .await;

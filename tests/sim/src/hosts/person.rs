@@ -13,7 +13,7 @@ use roadstead_proto::configuration::upstream::UpstreamSettings;
 use roadstead_proto::image::name::{Reference, RepositoryName};
 use roadstead_proto::metadata::command::{Bootstrap, Command, PutToken};
 use roadstead_proto::metadata::query::Consistency;
-use roadstead_proto::metadata::{MetaError, MetaStore};
+use roadstead_proto::metadata::{MetaError, MetaStore, MetaStoreExt as _};
 use roadstead_rpc::pb::admin::v1::admin_client::AdminClient;
 use roadstead_rpc::pb::admin::v1::{AddNodeRequest, InitRequest};
 use roadstead_rpc::{Dialer, ProcessRole as Peer};
@@ -160,7 +160,7 @@ async fn named_objects(meta: &GrpcMeta) -> Result<BTreeSet<String>, MetaError> {
     let mut after = None;
     loop {
         let query = ObjectsQuery { after, ..ObjectsQuery::all(RegionId::default_region()) };
-        let page = meta.objects(&query, Consistency::Linearizable).await?;
+        let page = meta.query(&query, Consistency::Linearizable).await?;
         named.extend(page.objects.iter().map(|object| object.object.to_string()));
         match page.next {
             Some(next) => after = Some(next),

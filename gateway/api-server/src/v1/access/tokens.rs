@@ -14,6 +14,7 @@ use roadstead_proto::configuration::token::{TOKEN_PREFIX, TokenHash};
 use roadstead_proto::image::digest::encode_hex;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::command::{Command, CreateToken};
+use roadstead_proto::metadata::query::TokensQuery;
 use roadstead_proto::time::{DAY, Timestamp};
 
 use crate::call::{Call, ReportCall, find_group};
@@ -21,7 +22,6 @@ use crate::confirmation::unconfirmed_gateways;
 use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::Route;
-use crate::services::newest_available;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
@@ -37,12 +37,12 @@ pub(super) fn routes() -> Vec<Route> {
 
 async fn list(call: Call, query: GroupQuery) -> Result<Reply<Vec<Token>>, ApiError> {
     let group = call.listed_group(&call.configuration().await?, query.group_id.as_ref())?;
-    let tokens = newest_available(|read| call.common.meta.tokens(group, read)).await?;
+    let tokens = call.common.newest_available(&TokensQuery(group)).await?;
     call.page_of(&tokens, |view| Token::new(&view.token, view.last_used_at))
 }
 
 async fn show(call: Call, id: u64) -> Result<Token, ApiError> {
-    let tokens = newest_available(|read| call.common.meta.tokens(None, read)).await?;
+    let tokens = call.common.newest_available(&TokensQuery(None)).await?;
     let view = tokens.iter().find(|view| view.token.id == TokenId(id)).ok_or(ApiError::NotFound)?;
     Ok(Token::new(&view.token, view.last_used_at))
 }

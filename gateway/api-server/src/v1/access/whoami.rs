@@ -1,7 +1,8 @@
 //! The handler that tells callers which token, CI job or person they are authenticated as.
 
 use roadstead_api::{Caller, Time, v1};
-use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::MetaStoreExt as _;
+use roadstead_proto::metadata::query::{Consistency, TokensQuery};
 
 use crate::call::Call;
 use crate::error::ApiError;
@@ -16,7 +17,8 @@ async fn show(call: Call) -> Result<Caller, ApiError> {
     let expires_at = call.caller.token().and_then(|token| token.expires_at);
     let has_previous_secret = match call.caller.token() {
         Some(presented) => {
-            let tokens = call.common.meta.tokens(Some(presented.group), Consistency::Local).await.unwrap_or_default();
+            let query = TokensQuery(Some(presented.group));
+            let tokens = call.common.meta.query(&query, Consistency::Local).await.unwrap_or_default();
             tokens.iter().any(|view| view.token.id == presented.id && view.token.generation() > presented.generation())
         }
         None => false,

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use roadstead_api::{AttentionItem, AttentionKind, AttentionSeverity};
+use roadstead_proto::metadata::MetaStoreExt as _;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::records::checks::{CheckQueue, CheckQueueQuery, WORKER_SILENT_AFTER};
 
@@ -28,7 +29,7 @@ pub(super) async fn read(call: &Call, scope: &Scope<'_>) -> Result<Findings, Api
 
     let mut items = Vec::new();
     for batch in queries.chunks(QUERIES_AT_ONCE) {
-        let reads: Vec<_> = batch.iter().map(|query| call.common.meta.check_queue(query, Consistency::Local)).collect();
+        let reads: Vec<_> = batch.iter().map(|query| call.common.meta.query(query, Consistency::Local)).collect();
         let queues = try_join_all(reads).await?;
         items.extend(batch.iter().zip(&queues).filter_map(|(query, queue)| describe(scope, query, queue)));
     }

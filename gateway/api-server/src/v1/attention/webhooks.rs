@@ -3,6 +3,7 @@
 use futures::future::try_join_all;
 use roadstead_api::{AttentionItem, AttentionKind, AttentionSeverity};
 use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::metadata::MetaStoreExt as _;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::records::notices::{Outbox, OutboxesQuery};
 use roadstead_proto::text::{counted, sentence, shell_word};
@@ -22,7 +23,7 @@ pub(super) async fn read(call: &Call, scope: &Scope<'_>) -> Result<Findings, Api
 
     let mut items = Vec::new();
     for batch in queries.chunks(QUERIES_AT_ONCE) {
-        let reads: Vec<_> = batch.iter().map(|query| call.common.meta.outboxes(query, Consistency::Local)).collect();
+        let reads: Vec<_> = batch.iter().map(|query| call.common.meta.query(query, Consistency::Local)).collect();
         let results = try_join_all(reads).await?;
         for (query, result) in batch.iter().zip(results) {
             items.extend(result.outboxes.iter().filter_map(|outbox| describe(scope, query.group, outbox)));

@@ -5,6 +5,7 @@ use roadstead_api::{Backups, Cluster, ClusterGateway, ClusterNode, Region, v1};
 use roadstead_metadata::{NodeProbe, NodeProbes};
 use roadstead_proto::cache::object::StoreUsage;
 use roadstead_proto::configuration::registry::RegionId;
+use roadstead_proto::metadata::MetaStoreExt as _;
 use roadstead_proto::metadata::fleet::FleetMember;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::time::{Timestamp, millis};
@@ -81,7 +82,7 @@ impl<'a> ClusterReader<'a> {
 
     async fn region_with_usage(&self, name: RegionId) -> Region {
         let query = usage_query(name);
-        let usage = self.common.meta.storage(&query, Consistency::Local).await.ok().map(|view| view.usage);
+        let usage = self.common.meta.query(&query, Consistency::Local).await.ok().map(|view| view.usage);
         self.region(&query.region, usage)
     }
 

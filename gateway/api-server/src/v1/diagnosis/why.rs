@@ -19,7 +19,8 @@ use roadstead_proto::configuration::token::Role;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image_reference::ImageReference;
 use roadstead_proto::limits;
-use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::MetaStoreExt as _;
+use roadstead_proto::metadata::query::{Consistency, ImagesQuery};
 use roadstead_proto::records::story::search::{FoundStories, STORIES_FOUND_MAX, StoryQuery};
 use roadstead_proto::records::story::search_terms::SearchTerms;
 use roadstead_proto::records::story::{self, Cause};
@@ -100,7 +101,8 @@ async fn digest_of_another_image(call: &DiagnosisCall, why: &Why) -> Option<Stri
     let snapshot = call.snapshot();
     let registry = snapshot.registries.get(&RegistryId(story.registry_id?))?;
     let group = Some(registry.registry.group);
-    let images = call.common.meta.images(group, &digests, Consistency::Local).await.ok()?;
+    let query = ImagesQuery { group, digests: digests.to_vec() };
+    let images = call.common.meta.query(&query, Consistency::Local).await.ok()?;
 
     let other = images.tags.iter().find_map(|tag| {
         // The cache of a shared upstream would reveal what other groups pull.

@@ -9,6 +9,7 @@ use roadstead_api::{
 };
 use roadstead_metadata::snapshot::RegistryView;
 use roadstead_proto::configuration::rule::CheckName;
+use roadstead_proto::metadata::MetaStoreExt as _;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::query::Consistency;
@@ -24,7 +25,6 @@ use crate::error::ApiError;
 use crate::pagination::ListExtent;
 use crate::reply::Reply;
 use crate::router::Route;
-use crate::services::newest_available;
 use crate::v1::access::tokens::login_token;
 
 /// The most due runs that are counted for each priority.
@@ -57,7 +57,7 @@ async fn list(
     };
 
     let _slot = call.services.usage_reports.take(&call.caller.group).await;
-    let runs = newest_available(|consistency| call.common.meta.check_list(&query, consistency)).await?.runs;
+    let runs = call.common.newest_available(&query).await?.runs;
 
     let extent = ListExtent { has_next: runs.len() as u64 > per_page, total: None };
     let results: Vec<_> =
@@ -72,7 +72,7 @@ async fn list_queues(call: ReportCall, group_name: GroupName) -> Result<Vec<Chec
     let mut queues = Vec::new();
     for check in group.rules.required_checks(call.now()) {
         let query = CheckQueueQuery { group: group.id, check: check.clone(), now: call.now(), limit: COUNTED_MAX };
-        let queue = newest_available(|consistency| call.common.meta.check_queue(&query, consistency)).await?;
+        let queue = call.common.newest_available(&query).await?;
         queues.push(CheckQueue::new(check.to_string(), &queue));
     }
     Ok(queues)
@@ -126,7 +126,7 @@ async fn claim(call: Call, CheckClaim { check: name }: CheckClaim) -> Result<Opt
 
     // A claim records that a worker is alive. While the queue is empty, one is made only every few minutes.
     let query = CheckQueueQuery { group, check: check.clone(), now: call.now(), limit: 1 };
-    let queue = call.common.meta.check_queue(&query, Consistency::Local).await?;
+    let queue = call.common.meta.query(&query, Consistency::Local).await?;
     if queue.is_empty() && queue.has_seen_worker_within(WORKER_SEEN_EVERY, call.now()) {
         return Ok(None);
     }

@@ -17,7 +17,7 @@ use roadstead_proto::image::name::split_host;
 use roadstead_proto::image_reference::ImageReference;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::command::Command;
-use roadstead_proto::metadata::query::TagView;
+use roadstead_proto::metadata::query::{ImagesQuery, TagView};
 use roadstead_proto::policy::ImageRules;
 use roadstead_proto::records::statistics::PullersQuery;
 use roadstead_proto::text::Note;
@@ -28,7 +28,6 @@ use crate::confirmation::unconfirmed_gateways;
 use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::Route;
-use crate::services::newest_available;
 use crate::v1::reports::pullers::{parse_digest, pullers, verdicts};
 
 pub(crate) fn routes() -> Vec<Route> {
@@ -143,11 +142,13 @@ async fn change(
         .filter(|verdict| verdict.cause.is_some_and(|cause| roots.contains(&cause)));
     let mut all: BTreeSet<_> = caused.map(|verdict| verdict.digest).chain(recalled.iter().copied()).collect();
     let digests = Vec::from_iter(all.iter().copied());
-    let images = newest_available(|consistency| call.common.meta.images(group, &digests, consistency)).await?;
+    let query = ImagesQuery { group, digests: digests.to_vec() };
+    let images = call.common.newest_available(&query).await?;
 
     all.extend(&images.indexes);
 
-    let named = newest_available(|consistency| call.common.meta.images(group, &recalled, consistency)).await?;
+    let query = ImagesQuery { group, digests: recalled.to_vec() };
+    let named = call.common.newest_available(&query).await?;
     let mut spared = BTreeSet::from_iter(named.platforms);
     for verdict in verdicts(&configuration, group).filter(|verdict| verdict.kind == VerdictKind::Recalled) {
         spared.remove(&verdict.digest);
@@ -173,7 +174,8 @@ async fn change(
 
 /// Refuses to recall an image ID or a layer. Such a recall would look like a success, and stop nothing.
 async fn refuse_blobs(call: &ReportCall, group: Option<GroupId>, digests: &[Digest]) -> Result<(), ApiError> {
-    let images = newest_available(|consistency| call.common.meta.images(group, digests, consistency)).await?;
+    let query = ImagesQuery { group, digests: digests.to_vec() };
+    let images = call.common.newest_available(&query).await?;
     let Some(blob) = images.blobs.first() else { return Ok(()) };
     Err(ApiError::field(
         WHOLE_OBJECT,

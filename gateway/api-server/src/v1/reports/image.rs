@@ -16,7 +16,6 @@ use crate::call::ReportCall;
 use crate::error::ApiError;
 use crate::image_listing::ImagePulls;
 use crate::router::Route;
-use crate::services::newest_available;
 
 /// The maximum number of pages that are read when the cache entries of a repository are listed. Each page costs a scan
 /// of all entries of the repository.
@@ -114,7 +113,7 @@ async fn entries(
 
     let mut entries = Vec::new();
     loop {
-        let page = newest_available(|read| call.common.meta.entries(&query, read)).await?;
+        let page = call.common.newest_available(&query).await?;
         entries.extend(page.entries);
         if !page.has_next || query.page == PAGES_MAX {
             return Ok((entries, !page.has_next && !page.is_cut));

@@ -18,7 +18,8 @@ use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::day::Day;
 use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::limits;
-use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::MetaStoreExt as _;
+use roadstead_proto::metadata::query::{Consistency, EntryCountsQuery};
 use roadstead_proto::records::statistics::Series;
 use roadstead_proto::records::story::search::{STORIES_FOUND_MAX, StoryQuery};
 use roadstead_proto::time::Timestamp;
@@ -257,7 +258,7 @@ pub(super) async fn listing_of_all(
 ) -> Result<Arc<ImageListing>, ApiError> {
     let owned: BTreeSet<_> = owned_upstreams(configuration, group).map(|upstream| upstream.id).collect();
     let changes = call.common.changes.load(Ordering::Relaxed);
-    let counts = call.common.meta.entry_counts(Consistency::Local).await?.0.into_iter();
+    let counts = call.common.meta.query(&EntryCountsQuery, Consistency::Local).await?.0.into_iter();
     let counts = counts.filter(|(id, _)| owned.contains(id));
     let source = CountSource { changes, entries: counts.map(|(id, count)| (id, count.epoch, count.entries)).collect() };
 

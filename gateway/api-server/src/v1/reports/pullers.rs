@@ -26,7 +26,6 @@ use crate::call::ReportCall;
 use crate::error::ApiError;
 use crate::reply::{CsvExport, Reply};
 use crate::router::Route;
-use crate::services::newest_available;
 
 const INVALID_DIGEST: &str = "is not a valid digest. Enter the full digest, or at least its first 12 digits";
 
@@ -117,7 +116,7 @@ async fn expand(
     let query = PullersQuery { group, hash_prefix: Some(digits.to_owned()), ..PullersQuery::default() };
     let slot = call.services.usage_reports.take(&call.caller.group).await;
     call.services.statistics.flush().await;
-    let pulled = newest_available(|consistency| call.common.meta.pullers(&query, consistency)).await?;
+    let pulled = call.common.newest_available(&query).await?;
     drop(slot);
 
     let mut matches: BTreeSet<Digest> = pulled.matching_digests.into_iter().collect();
@@ -180,7 +179,7 @@ async fn search_scans(call: &ReportCall, group: Option<GroupId>, finding: &str) 
     let mut query = FindingQuery { group, id: finding.to_owned(), now: call.now(), after: None };
     let mut found = FindingPage::default();
     loop {
-        let page = newest_available(|consistency| call.common.meta.finding(&query, consistency)).await?;
+        let page = call.common.newest_available(&query).await?;
         found.digests.extend(page.digests);
         found.images += page.images;
         found.unscanned += page.unscanned;
@@ -237,7 +236,7 @@ pub(crate) async fn pullers(
 
     let _slot = call.services.usage_reports.take(&call.caller.group).await;
     call.services.statistics.flush().await;
-    let page = newest_available(|consistency| call.common.meta.pullers(&search, consistency)).await?;
+    let page = call.common.newest_available(&search).await?;
 
     // No gateway has served a digest since its recall.
     let recalled_at = |digest: &Digest| {

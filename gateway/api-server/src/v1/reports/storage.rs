@@ -9,6 +9,7 @@ use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::limits;
+use roadstead_proto::metadata::MetaStoreExt as _;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::time::Timestamp;
 use tokio::time::Instant;
@@ -56,7 +57,7 @@ pub(super) async fn for_each_object(
         ..ObjectsQuery::all(call.common.region.clone())
     };
     while Instant::now() < end {
-        let page = call.common.meta.objects(&query, Consistency::Local).await?;
+        let page = call.common.meta.query(&query, Consistency::Local).await?;
         for object in &page.objects {
             visit(object);
         }

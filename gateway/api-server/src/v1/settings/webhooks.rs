@@ -15,7 +15,6 @@ use roadstead_proto::records::notices::OutboxesQuery;
 use crate::call::{ChangeOptions, SettingsCall};
 use crate::error::ApiError;
 use crate::router::Route;
-use crate::services::newest_available;
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
@@ -30,7 +29,7 @@ pub(crate) fn routes() -> Vec<Route> {
 async fn list(call: SettingsCall, group_name: GroupName) -> Result<Vec<api::Webhook>, ApiError> {
     let group = call.load_group(&group_name).await?;
     let query = OutboxesQuery { group: group.id, webhook: None };
-    let outboxes = newest_available(|consistency| call.common.meta.outboxes(&query, consistency)).await?.outboxes;
+    let outboxes = call.common.newest_available(&query).await?.outboxes;
     let shown = |Webhook { name, host, teams, reports_moves, .. }| {
         let outbox = outboxes.iter().find(|outbox| outbox.webhook == name).cloned().unwrap_or_default();
         api::Webhook {

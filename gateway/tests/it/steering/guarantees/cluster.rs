@@ -5,10 +5,10 @@ use std::time::Duration;
 use reqwest::Method;
 use roadstead_proto::clock::Clock as _;
 use roadstead_proto::configuration::registry::{RegionId, RegistryId, UpstreamId};
-use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::{Command, UpdateRegistry};
 use roadstead_proto::metadata::outcome::Outcome;
-use roadstead_proto::metadata::query::{Consistency, ContentQuery};
+use roadstead_proto::metadata::query::{Consistency, ContentQuery, TagEntryQuery};
+use roadstead_proto::metadata::{MetaStore as _, MetaStoreExt as _};
 use roadstead_proto::time::Timestamp;
 use roadstead_synthetic::index::Index;
 use roadstead_synthetic::registry::Config;
@@ -109,7 +109,8 @@ impl Cluster {
     /// The digest that the metadata has recorded for the tag.
     async fn recorded(&self, repository: Repository) -> Option<String> {
         let (name, tag) = (repository.name().parse().unwrap(), TAG.parse().unwrap());
-        let entry = self.office.world.meta.tag_entry(UpstreamId(1), &name, &tag, Consistency::Local).await.unwrap();
+        let query = TagEntryQuery::new(UpstreamId(1), &name, &tag);
+        let entry = self.office.world.meta.query(&query, Consistency::Local).await.unwrap();
         entry.map(|entry| entry.digest.to_string())
     }
 
@@ -124,7 +125,7 @@ impl Cluster {
             digest: digest.parse().unwrap(),
             region: RegionId::default_region(),
         };
-        self.office.world.meta.content(&query, Consistency::Local).await.unwrap().location.is_some()
+        self.office.world.meta.query(&query, Consistency::Local).await.unwrap().location.is_some()
     }
 
     /// Waits until both gateways have written to the metadata what they have fetched or revalidated for clients.

@@ -12,9 +12,9 @@ use roadstead_proto::cache::object::{ObjectsQuery, StorageQuery};
 use roadstead_proto::configuration::registry::{RegionId, UpstreamId};
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::image::digest::Digest;
-use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::{MetaStore as _, MetaStoreExt as _};
 use tokio_util::sync::CancellationToken;
 
 use super::{in_short_and_long, measured};
@@ -120,9 +120,9 @@ async fn a_bucket_within_its_budget_serves_ten_times_as_much() {
     let meta = world.meta();
     wait_until("bucket and metadata name the same objects", TIMEOUT, async || {
         let query = StorageQuery { region: RegionId::default_region(), after: Revision(0) };
-        let retired = meta.storage(&query, Consistency::Linearizable).await.unwrap().retired.len();
+        let retired = meta.query(&query, Consistency::Linearizable).await.unwrap().retired.len();
         let query = ObjectsQuery::all(RegionId::default_region());
-        let page = meta.objects(&query, Consistency::Linearizable).await.unwrap();
+        let page = meta.query(&query, Consistency::Linearizable).await.unwrap();
         assert!(page.next.is_none(), "the objects fit into one page");
         let live = page.objects.iter().map(|object| object.object.to_string().replace("sha256:", ""));
         let live: std::collections::BTreeSet<String> = live.collect();

@@ -5,6 +5,7 @@ use roadstead_metadata::snapshot::RegistryView;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::day::Day;
 use roadstead_proto::image::name::{Reference, RepositoryName};
+use roadstead_proto::metadata::MetaStoreExt as _;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::records::statistics::{Series, StatisticsQuery};
 
@@ -42,7 +43,7 @@ pub(super) async fn hidden_upstreams(
         by_image: true,
         ..StatisticsQuery::total(Series::Images, today.before(OWN_PULLS_OF_DAYS).start(), today.after(2).start())
     };
-    let rows = call.common.meta.statistics(&query, Consistency::Local).await?.rows;
+    let rows = call.common.meta.query(&query, Consistency::Local).await?.rows;
 
     hidden.retain(|upstream| rows.iter().all(|row| row.upstream != Some(*upstream)));
     Ok(hidden)

@@ -23,7 +23,8 @@ use roadstead_proto::image::name::{Reference, RepositoryName};
 use roadstead_proto::image::namespace::{HUB, Namespace};
 use roadstead_proto::image::tag_history::TagHistory;
 use roadstead_proto::image_reference::{ImageReference, with_reference};
-use roadstead_proto::metadata::query::{Consistency, ContentView};
+use roadstead_proto::metadata::MetaStoreExt as _;
+use roadstead_proto::metadata::query::{Consistency, ContentView, TagEntryQuery};
 
 use self::findings::{Findings, TagCopy};
 use self::hidden_upstreams::hidden_upstreams;
@@ -172,7 +173,9 @@ async fn gather_findings<'a>(
 
         for view in shown(&registry.upstreams) {
             let id = view.upstream.id;
-            let Some(entry) = meta.tag_entry(id, repository, tag, Consistency::Local).await? else { continue };
+            let Some(entry) = meta.query(&TagEntryQuery::new(id, repository, tag), Consistency::Local).await? else {
+                continue;
+            };
             let content = stored_content(call, &[Arc::clone(&view)], repository, entry.digest).await?;
             let is_stored = is_in_a_region(&content) && content.upstreams.iter().any(|at| at.access.is_some());
             // If a pull would be served from this upstream's cached copy, the tag counts as cached. Its manifest may

@@ -13,8 +13,8 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::Tag;
 use roadstead_proto::image::tag_history::{SeenDigest, TagHistory};
-use roadstead_proto::metadata::MetaError;
 use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::{MetaError, MetaStoreExt as _};
 use roadstead_proto::policy::{Basis, Decision, Evidence as _, ImageRules, StoredEvidence};
 use roadstead_proto::records::checks::{CheckRun, ChecksQuery};
 use roadstead_proto::records::story::{Step, StepKind};
@@ -141,7 +141,7 @@ impl RuleEffects {
         let digests = digests.filter(|digest| known.insert(*digest)).collect();
 
         let query = ChecksQuery { group, digests };
-        let mut runs = call.common.meta.checks(&query, Consistency::Local).await?.runs;
+        let mut runs = call.common.meta.query(&query, Consistency::Local).await?.runs;
         runs.retain(|run| run.name == *name);
         if let Some(missed) = unchecked {
             let is_missed = |run: &&CheckRun| run.digest == missed.digest && run.check == missed.check;

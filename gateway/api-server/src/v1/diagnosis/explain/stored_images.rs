@@ -10,6 +10,7 @@ use roadstead_base::oci::manifest::{self, EntryPlatform};
 use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::RepositoryName;
+use roadstead_proto::metadata::MetaStoreExt as _;
 use roadstead_proto::metadata::query::{Consistency, ContentQuery, ContentView};
 
 use crate::call::DiagnosisCall;
@@ -36,7 +37,7 @@ pub(super) async fn stored_content(
 ) -> Result<ContentView, ApiError> {
     let upstreams = upstreams.iter().map(|view| view.upstream.id).collect();
     let query = ContentQuery { upstreams, repository: repository.clone(), digest, region: call.common.region.clone() };
-    Ok(call.common.meta.content(&query, Consistency::Local).await?)
+    Ok(call.common.meta.query(&query, Consistency::Local).await?)
 }
 
 /// Finds out which parts of the image with the manifest digest `root` are stored in the caches of `upstreams`.
